@@ -1,5 +1,6 @@
 """tests/cases.md: upstream test cases, documented behaviour and bug reports, each with its test."""
 
+import re
 import tomllib
 from collections import Counter
 from collections.abc import Iterator
@@ -35,6 +36,7 @@ def render_lines() -> Iterator[str]:
         ("case", "behaviour", "test"),
         ((case["id"], plain(case["summary"]), format_status(case["status"])) for case in cases),
     )
+    yield from _render_v1_groups({case["id"]: case["status"] for case in cases})
     for file, kind, title, header in SECTIONS:
         entries = tomllib.loads((ROOT / f"tests/{file}.toml").read_text())[kind]
         yield from ("", f"## {title}")
@@ -47,6 +49,31 @@ def render_lines() -> Iterator[str]:
         yield from table(
             (*header, "test"), ((*map(plain, row[:-1]), format_status(row[-1])) for row in rows)
         )
+
+
+def expand(numbers: str) -> list[int]:
+    """Return the numbers of a text such as ``1 4-6``."""
+    ranges = [[int(end) for end in part.split("-")] for part in numbers.split()]
+    return [number for ends in ranges for number in range(ends[0], ends[-1] + 1)]
+
+
+def _render_v1_groups(statuses: dict[str, str]) -> Iterator[str]:
+    groups = tomllib.loads((ROOT / "tests/cases_v1.toml").read_text())["group"]
+    counts, rows = Counter[str](), []
+    for group in groups:
+        kind, _, rest = group["status"].partition(":")
+        counts[kind] += len(expand(group["cases"]))
+        tests = [statuses[case] for case in rest.split()] if kind == "as" else [group["status"]]
+        cases = re.sub(r"\d+", lambda number: f"V{number[0]:0>3}", group["cases"])
+        links = ", ".join(map(format_status, dict.fromkeys(tests)))
+        rows.append((cases.replace(" ", ", "), plain(group["summary"]), links))
+    yield from ("", "## Karpenter v1", "")
+    yield (
+        f"Of {counts.total()} cases, {counts['test']} have a test, {counts['as']} repeat a v0.30 "
+        f"case and share its test, and {counts['excluded']} are excluded. Both API versions use "
+        "the same controllers, so many of these tests run on v1alpha5 objects."
+    )
+    yield from table(("cases", "behaviour", "test"), rows)
 
 
 def format_status(status: str) -> str:

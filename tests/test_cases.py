@@ -9,10 +9,11 @@ import tomllib
 from itertools import groupby
 from pathlib import Path
 
-from hack.cases import SOURCES
+from hack.cases import SOURCES, expand
 
 ROOT = Path(__file__).parents[1]
 CASES = tomllib.loads((ROOT / "tests/cases.toml").read_text())["case"]
+V1_GROUPS = tomllib.loads((ROOT / "tests/cases_v1.toml").read_text())["group"]
 SENTENCES = tomllib.loads((ROOT / "tests/sentences.toml").read_text())["sentence"]
 CODE = re.compile(r"excluded:(webhook|linking|go-internals|overridden-by-R\d+) \w+")
 SHUTDOWN = {
@@ -59,7 +60,7 @@ def function_names(path: str) -> set[str]:
 
 
 def test_every_referenced_test_exists() -> None:
-    entries = (*CASES, *SENTENCES)
+    entries = (*CASES, *SENTENCES, *V1_GROUPS)
     referenced = [
         case["status"].removeprefix("test:") for case in entries if case["status"][:5] == "test:"
     ]
@@ -100,6 +101,22 @@ def test_cases_are_complete_unique_and_sorted() -> None:
 
     assert listed == sorted(set(listed), key=sort_key)
     assert sorted(EXPECTED_IDS - set(listed)) == []
+
+
+def test_every_v1_case_is_in_one_group() -> None:
+    listed = [number for group in V1_GROUPS for number in expand(group["cases"])]
+
+    assert sorted(listed) == list(range(1, 464))
+
+
+def test_every_v1_group_has_a_test_or_a_reason() -> None:
+    tested = "|".join(case["id"] for case in CASES if case["status"].startswith("test:"))
+    rulings = "|".join(re.findall(r"\| (R\d+) \|", (ROOT / "docs/differences.md").read_text()))
+    valid = re.compile(
+        rf"test:\S+|as:(({tested}) ?)+|excluded:(not-built|go-internals|overridden-by-({rulings})) .+"
+    )
+
+    assert [group for group in V1_GROUPS if not valid.fullmatch(group["status"])] == []
 
 
 def test_every_case_has_a_summary() -> None:

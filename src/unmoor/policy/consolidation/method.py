@@ -105,7 +105,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
     )
     order = ctx.view.settings.consolidation_order
     ordered = cost.sort_candidates(full_scan.candidates, order, ctx.moment)
-    # Empty reserved nodes go last, since they can take the pods of nodes that cost money.
+    # Empty reserved nodes go last, since they can take the pods of nodes that cost money (R91).
     billed = [c for c in ordered if not names.is_reserved(c.node.metadata.labels)]
     proposal = _propose_among(ctx, full_scan, billed)
     if proposal.command is None and len(billed) < len(ordered):
