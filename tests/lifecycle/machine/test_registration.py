@@ -97,6 +97,16 @@ def test_t136_taints_are_merged() -> None:
     assert get_node(env).spec.taints == (existing, other)
 
 
+@pytest.mark.parametrize(("label", "is_synced"), [("true", False), ("false", True)])
+def test_v1_taints_at_registration(label: str, *, is_synced: bool) -> None:
+    unregistered = Taint(key=names.UNREGISTERED, effect="NoExecute")
+    joined = node(is_joined=False, taints=(unregistered,), labels={names.DO_NOT_SYNC_TAINTS: label})
+    env = launched_env(joined, taints=(CUSTOM_TAINT,), startup_taints=(STARTUP,))
+    env.settle(MACHINE)
+
+    assert get_node(env).spec.taints == (CUSTOM_TAINT, STARTUP) * is_synced
+
+
 def test_t137_startup_taints_are_merged() -> None:
     env = launched_env(node(is_joined=False), startup_taints=(STARTUP,))
     env.settle(MACHINE)
