@@ -27,6 +27,9 @@ from unmoor.model.cluster import AWS_SCHEME, SIMULATED_SCHEME
 from unmoor.model.config import settings
 from unmoor.model.formatting import join_limited
 from unmoor.model.karpenter.api import KarpenterApi, Origin
+from unmoor.model.karpenter.ignored_fields import (
+    describe_ignored_values,
+)
 from unmoor.model.moment import Moment, to_utc
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
@@ -135,6 +138,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
             adoption.overwrite(store, node_classes.annotate(found, store, pool, catalog.types))
         adoption.set_conditions(store, moment)
         revisions.update_converted(found, store)
+    _report_ignored_values(found, is_managed=is_managed)
     notes += node_classes.describe_unusable_pools(store)
     notes += cost_notes.describe(store, catalog.types)
     if found.ignored:
@@ -159,6 +163,14 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         unconverted=found if found.objects["NodePool"] and not is_managed else None,
         is_one_namespace=bool(namespace_warning),
     )
+
+
+def _report_ignored_values(inventory: Inventory, *, is_managed: bool) -> None:
+    """Report those of overlays, and of the pools that were not converted."""
+    pools = inventory.sorted(kinds.NODE_POOLS) if is_managed else []
+    for obj in (*pools, *inventory.sorted(kinds.NODE_OVERLAYS)):
+        for problem in describe_ignored_values(obj):
+            inventory.report(obj, problem)
 
 
 def controller_note(controller: NodeAutoscaler) -> str:

@@ -15,6 +15,7 @@ from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.ignored_fields import (
     describe_ignored_values,
     describe_unknown_fields,
+    describe_unsupported_fields,
 )
 from unmoor.model.kinds import (
     DISRUPTIONS,
@@ -53,7 +54,10 @@ def _find_ignored(view: View) -> Iterator[Verdict]:
     for resource in V1_KINDS:
         seen: set[str] = set()
         for obj in view.sorted(resource):
-            for problem in (*describe_unknown_fields(obj), *describe_ignored_values(obj)):
+            # If unmoor launches the nodes itself, it refuses a class with unsupported fields.
+            unsupported = describe_unsupported_fields(obj) if view.identity.is_beside else ()
+            unknown = describe_unknown_fields(obj)
+            for problem in (*unknown, *describe_ignored_values(obj), *unsupported):
                 if resource is NODE_CLAIMS and problem in seen:
                     continue
                 seen.add(problem)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.node_class import NodeClass, find_unsupported_fields
 from unmoor.model.karpenter.node_overlay import NodeOverlay, parse_overlay
 from unmoor.model.karpenter.node_pool import CONSOLIDATING_POLICIES, WHEN_EMPTY, NodePool
 from unmoor.model.validation import truncate_text
@@ -61,6 +61,12 @@ def describe_unknown_fields(obj: object) -> list[str]:
         f"{path} is ignored: unmoor does not know this field; correct it, or upgrade unmoor"
         for path in (obj.unknown_fields if isinstance(obj, CHECKED_TYPES) else ())
     ]
+
+
+def describe_unsupported_fields(obj: object) -> list[str]:
+    """Return the fields of a node class that Karpenter applies at a launch and unmoor does not."""
+    paths = find_unsupported_fields(obj) if isinstance(obj, NodeClass) else ()
+    return [f"{path} is not applied: new nodes are planned without it" for path in paths]
 
 
 def describe_ignored_values(obj: object) -> Iterator[str]:

@@ -175,6 +175,17 @@ def test_what_is_not_applied_is_reported_also_after_a_dump(item, warning):
     assert warning in read_report(run(items, "dump", "-"), "plan")
 
 
+def test_ignored_values_are_reported_in_a_cluster_that_unmoor_manages():
+    node, claim = member("a")
+    claim["metadata"]["annotations"] = {names.MANAGED_BY: "demo"}
+    owner = node_pool(disruption={"consolidationPolicy": "Balanced"})
+
+    report = read_report([owner, node, claim, overlay(price="x")], "check")
+
+    assert "karpenter manages" not in report
+    assert report.count("consolidationPolicy Balanced") == report.count("spec.price is 'x'") == 1
+
+
 def test_an_unknown_field_of_many_claims_is_reported_once():
     items = [node_pool(), *member("a", warm=True), *member("b", warm=True)]
 

@@ -19,6 +19,7 @@ from unmoor.model.core.meta import Object, with_meta
 from unmoor.model.core.workload import TemplateMeta
 from unmoor.model.karpenter.ignored_fields import (
     describe_ignored_values,
+    describe_unsupported_fields,
 )
 from unmoor.model.karpenter.node_claim import (
     NEVER,
@@ -28,7 +29,6 @@ from unmoor.model.karpenter.node_claim import (
     NodeClassRef,
     parse_seconds,
 )
-from unmoor.model.karpenter.node_class import find_unsupported_fields
 from unmoor.model.karpenter.node_pool import (
     NODES_LIMIT,
     NodeClaimTemplate,
@@ -47,12 +47,9 @@ _EC2_DEFAULT_LABELS = {f"{names.INSTANCE_LABEL_PREFIX}tenancy": "default"}
 def convert(inventory: Inventory, store: Store, types: Sequence[InstanceType]) -> None:
     """Add the converted objects to the store, and adopt every node that Karpenter manages."""
     for node_class in inventory.sorted(kinds.NODE_CLASSES):
-        for path in find_unsupported_fields(node_class):
-            inventory.report(node_class, f"{path} is not applied: new nodes are planned without it")
+        for problem in describe_unsupported_fields(node_class):
+            inventory.report(node_class, problem)
         overwrite(store, with_meta(node_class, name=_class_name(inventory, node_class.name)))
-    for overlay in inventory.sorted(kinds.NODE_OVERLAYS):
-        for problem in describe_ignored_values(overlay):
-            inventory.report(overlay, problem)
     for pool in inventory.sorted(kinds.NODE_POOLS):
         overwrite(store, convert_node_pool(inventory, pool, types))
     for machine in inventory.sorted(kinds.MACHINES):
