@@ -112,9 +112,8 @@ def test_every_v1_case_is_in_one_group() -> None:
 def test_every_v1_group_has_a_test_or_a_reason() -> None:
     tested = "|".join(case["id"] for case in CASES if case["status"].startswith("test:"))
     rulings = "|".join(re.findall(r"\| (R\d+) \|", (ROOT / "docs/differences.md").read_text()))
-    valid = re.compile(
-        rf"test:\S+|as:(({tested}) ?)+|excluded:(not-built|go-internals|overridden-by-({rulings})) .+"
-    )
+    codes = f"not-built|go-internals|overridden-by-({rulings})"
+    valid = re.compile(rf"test:\S+|as:(({tested}) ?)+|excluded:({codes}) .+")
 
     assert [group for group in V1_GROUPS if not valid.fullmatch(group["status"])] == []
 
