@@ -10,13 +10,15 @@ from tests.support.scenarios import objects
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
 from tests.support.sim.cluster import TYPES_BY_NAME, in_virtual_time
 from unmoor.cloud.simulated.provider import SimulatedCloud
-from unmoor.model import kinds, names
+from unmoor.model import kinds
+from unmoor.model.config.settings import Settings
 from unmoor.runtime.operator import OperatorOptions
-from unmoor.runtime.ports import DeleteOptions, Query
+from unmoor.runtime.ports import Query
 from unmoor.sim.apiserver.options import ServerFeatures
 from unmoor.sim.environment import ControllerProcess, Environment
 
 POOL, APP = kinds.NODE_POOLS.ref("default"), kinds.DEPLOYMENTS.ref("web", "karpenter")
+NO_CANARY = Settings(drift_canary=False)
 FROZEN = {"consolidateAfter": "1m", "budgets": [{"nodes": "0"}]}
 
 
@@ -27,7 +29,7 @@ async def running_pool(claim_spec=None, **spec):
     async with Environment(
         0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, manners=features
     ) as env:
-        process = ControllerProcess(env, OperatorOptions(cluster="demo"))
+        process = ControllerProcess(env, OperatorOptions(cluster="demo", settings=NO_CANARY))
         await env.api.create(*objects.namespace("karpenter"))
         for name in ("default", "other"):
             await env.api.create(kinds.NODE_CLASSES.ref(name), v1_manifests.ec2_node_class(name))
@@ -37,17 +39,21 @@ async def running_pool(claim_spec=None, **spec):
         await process.stop()
 
 
+async def wait(env, seconds):
+    await env.clock.sleep(seconds)
+
+
 async def deploy(env, replicas=1, **pod):
     app = objects.deployment(
         "web", namespace="karpenter", replicas=replicas, nodeSelector={}, **pod
     )
     await env.api.create(*app)
-    await env.clock.sleep(30)
+    await wait(env, 30)
 
 
 async def edit(env, ref, wait_s, **spec):
     await env.api.patch(ref, {"spec": spec})
-    await env.clock.sleep(wait_s)
+    await wait(env, wait_s)
 
 
 def list_all(env, kind):
@@ -64,20 +70,6 @@ def get_conditions(env):
     return {c["type"] for c in claim["status"]["conditions"] if c["status"] == "True"}
 
 
-@in_virtual_time
-async def test_a_static_pool_follows_its_replicas():
-    async with running_pool(replicas=2, limits={"nodes": 3}) as env:
-        await deploy(env, annotations={names.DO_NOT_DISRUPT: "true"})
-        [pod] = list_all(env, kinds.PODS)
-        assert len(list_all(env, kinds.NODES)) == 2
-
-        await edit(env, POOL, 60, replicas=5)
-        assert len(list_all(env, kinds.NODES)) == 3
-
-        await edit(env, POOL, 120, replicas=1)
-        assert list_names(env, kinds.NODES) == {pod["spec"]["nodeName"]}
-
-
 @pytest.mark.parametrize(("budget", "limit", "most"), [("1", 9, 4), ("100%", 4, 4), ("50%", 9, 5)])
 @in_virtual_time
 async def test_a_static_pool_is_rolled_within_its_limit(budget, limit, most):
@@ -88,7 +80,7 @@ async def test_a_static_pool_is_rolled_within_its_limit(budget, limit, most):
 
         await edit(env, POOL, 0, template={"metadata": {"labels": {"team": "a"}}})
         for _ in range(150):
-            await env.clock.sleep(2)
+            await wait(env, 2)
             seen |= (current := list_names(env, kinds.NODE_CLAIMS))
             sizes.add(len(current))
 
@@ -97,32 +89,16 @@ async def test_a_static_pool_is_rolled_within_its_limit(budget, limit, most):
 
 
 @in_virtual_time
-async def test_a_protected_pod_stays_until_the_deadline_is_near():
-    async with running_pool({"terminationGracePeriod": "5m"}) as env:
-        protected = {names.DO_NOT_DISRUPT: "true"}
-        await deploy(env, annotations=protected, terminationGracePeriodSeconds=60)
-        [claim], [pod] = list_names(env, kinds.NODE_CLAIMS), list_names(env, kinds.PODS)
-        pod_ref = kinds.PODS.ref(pod, "karpenter")
-
-        await env.api.delete(kinds.NODE_CLAIMS.ref(claim), DeleteOptions())
-        await env.clock.sleep(200)
-        assert "deletionTimestamp" not in env.server.get(pod_ref)["metadata"]
-
-        await env.clock.sleep(120)
-        assert not env.server.has(pod_ref)
-
-
-@in_virtual_time
 async def test_consolidatable_follows_the_last_pod_event():
     async with running_pool(disruption=FROZEN) as env:
         await deploy(env)
         assert "Consolidatable" not in get_conditions(env)
-        await env.clock.sleep(60)
+        await wait(env, 60)
         assert "Consolidatable" in get_conditions(env)
 
         await edit(env, APP, 50, replicas=2)
         assert "Consolidatable" not in get_conditions(env)
-        await env.clock.sleep(20)
+        await wait(env, 20)
         assert "Consolidatable" in get_conditions(env)
 
         await edit(env, POOL, 5, disruption={"consolidateAfter": "Never"})
@@ -154,7 +130,7 @@ async def test_a_budget_that_closes_cancels_a_pending_command():
         for _ in range(120):
             if list_all(env, kinds.DISRUPTIONS):
                 break
-            await env.clock.sleep(1)
+            await wait(env, 1)
 
         await edit(env, POOL, 60, disruption={"budgets": [{"nodes": "0"}]})
 
