@@ -15,7 +15,7 @@ from unmoor.model.config.settings import Settings
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import Query
 from unmoor.sim.apiserver.options import ServerFeatures
-from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.environment import ControllerProcess, Environment, SimDelays
 
 POOL, APP = kinds.NODE_POOLS.ref("default"), kinds.DEPLOYMENTS.ref("web", "karpenter")
 NO_CANARY = Settings(drift_canary=False)
@@ -23,11 +23,11 @@ FROZEN = {"consolidateAfter": "1m", "budgets": [{"nodes": "0"}]}
 
 
 @asynccontextmanager
-async def running_pool(claim_spec=None, **spec):
+async def running_pool(claim_spec=None, delays=FAST_DELAYS, **spec):
     claim = v1_manifests.node_claim(requirements=[ON_DEMAND, SIZES], **(claim_spec or {}))
     features = ServerFeatures(karpenter_api="v1")
     async with Environment(
-        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, manners=features
+        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=delays, manners=features
     ) as env:
         process = ControllerProcess(env, OperatorOptions(cluster="demo", settings=NO_CANARY))
         await env.api.create(*objects.namespace("karpenter"))
@@ -70,17 +70,20 @@ def get_conditions(env):
     return {c["type"] for c in claim["status"]["conditions"] if c["status"] == "True"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("budget", "limit", "most"), [("1", 9, 4), ("100%", 4, 4), ("50%", 9, 5)])
 @in_virtual_time
 async def test_a_static_pool_is_rolled_within_its_limit(budget, limit, most):
     disruption = {"consolidateAfter": "0s", "budgets": [{"nodes": budget}]}
-    async with running_pool(replicas=3, limits={"nodes": limit}, disruption=disruption) as env:
-        await deploy(env)
+    spec = {"replicas": 3, "limits": {"nodes": limit}, "disruption": disruption}
+    # With the default delays, a launch is slow enough for commands to overlap.
+    async with running_pool(delays=SimDelays(), **spec) as env:
+        await wait(env, 120)
         old, seen, sizes = list_names(env, kinds.NODE_CLAIMS), set(), set()
 
         await edit(env, POOL, 0, template={"metadata": {"labels": {"team": "a"}}})
-        for _ in range(150):
-            await wait(env, 2)
+        for _ in range(100):
+            await wait(env, 5)
             seen |= (current := list_names(env, kinds.NODE_CLAIMS))
             sizes.add(len(current))
 
