@@ -1,21 +1,15 @@
 """unmoor disrupts the nodes that real Karpenter launched, and Karpenter launches nothing more."""
 
-import json
-
 import pytest
 
 from tests.support.e2e.beside import find_starting, get_phase, is_drifted, is_tainted
-from tests.support.e2e.karpenter import deployment, node_pool, requirement
+from tests.support.e2e.karpenter import NAMESPACE, deployment, node_pool, requirement
 from unmoor.model import names
 from unmoor.sim.node.kubelet import READY, STOP_SECONDS
 
 pytestmark = pytest.mark.timeout(600)
 
 ALL_AT_ONCE = {"budgets": [{"nodes": "100%"}]}
-
-
-def patch(karpenter, kind, name, body):
-    karpenter.plane.kubectl("patch", kind, name, "--type=merge", "--patch", json.dumps(body))
 
 
 def test_it_deletes_and_replaces_nodes_until_the_pool_is_released(karpenter, beside):
@@ -75,12 +69,12 @@ def test_it_rolls_drifted_nodes_although_it_is_killed_in_each_phase(karpenter, b
     karpenter.deploy(workload | {"kind": "StatefulSet"})
     old, kubectl = karpenter.claims("roll"), karpenter.plane.kubectl
     unready = {"metadata": {"annotations": {READY: "false"}}}
-    patch(karpenter, "statefulset", "roll", {"spec": {"template": unready}})
+    beside.patch("statefulset", "roll", {"spec": {"template": unready}})
     beside.configure({"timing.cordonPropagationDelay": "1h"})
 
     # Each phase lasts until the test ends it, which it does while unmoor is down.
     startup = {"startupTaints": [{"key": "starting", "effect": "NoSchedule"}]}
-    patch(karpenter, "nodepool", "roll", {"spec": {"template": {"spec": startup}}})
+    beside.patch("nodepool", "roll", {"spec": {"template": {"spec": startup}}})
     beside.until("taint", lambda: any(map(is_tainted, beside.nodes("roll"))))
     beside.kill()
     beside.configure()
@@ -115,3 +109,29 @@ def test_it_rolls_drifted_nodes_although_it_is_killed_in_each_phase(karpenter, b
     assert new["spec"]["startupTaints"] == startup["startupTaints"]
     assert not is_drifted(new)
     assert beside.count_karpenters_claims("roll") == 1
+
+
+def test_it_runs_an_applied_plan(karpenter, beside, tmp_path):
+    pool = node_pool(
+        "plan", types=["c6a.large", "c6a.xlarge"], disruption={"consolidateAfter": "Never"}
+    )
+    karpenter.create_pool(pool)
+    karpenter.deploy(deployment("plan", pool="plan", replicas=3))
+    old = karpenter.claims("plan")
+    karpenter.plane.kubectl("scale", "deployment/plan", "--replicas=1")
+    beside.configure({"unmoor.applyOnly": "true"})
+    beside.cli("adopt", "nodepool/plan")
+    beside.patch("nodepool", "plan", {"spec": {"disruption": {"consolidateAfter": "0s"}}})
+    karpenter.wait(
+        "nodeclaims", f"--selector={names.NODE_POOL}=plan", "--for=condition=Consolidatable"
+    )
+    karpenter.wait("nodepool/plan", "--for=condition=Ready")
+
+    file, namespace = tmp_path / "plan.json", f"--namespace={NAMESPACE}"
+    file.write_text(beside.cli("plan", namespace, "--output=json"))
+    beside.cli("apply", str(file), namespace, "--yes")
+
+    [command] = beside.commands(old)
+    assert (command["spec"]["action"], get_phase(command)) == ("replace", "Succeeded")
+    assert names.PLAN in command["metadata"]["annotations"]
+    assert beside.count_karpenters_claims("plan") == 1

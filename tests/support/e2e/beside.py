@@ -85,6 +85,9 @@ class Beside:
     def log_tail(self) -> str:
         return self.log_file.read_text()[-6000:] if self.log_file.exists() else ""
 
+    def patch(self, kind: str, name: str, body) -> None:
+        self.plane.kubectl("patch", kind, name, "--type=merge", "--patch", json.dumps(body))
+
     def nodes(self, pool):
         return self.plane.get("nodes", f"--selector={names.NODE_POOL}={pool}")["items"]
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from unmoor.lifecycle.step import Step, report_step
+from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model import names
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
@@ -10,14 +10,20 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import permission
 from unmoor.policy.verdict import Method, Reason, Verdict
 
+SETTLE_S = 15.0
+"""After any edit, Karpenter briefly reports a pool as not Ready."""
 
-def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
-    del memory, moment
+
+def reconcile(view: View, key: str, memory: float | None, moment: Moment) -> Step[float]:
+    """``memory`` is the monotonic time at which the pool's problem is reported."""
     pool = view.provisioner(key)
     if pool is None or names.ADOPTED not in pool.metadata.annotations:
         return Step()
     if not (problem := permission.check_launch(view, pool)):
         return Step()
+    due_at = moment.after(SETTLE_S) if memory is None else memory
+    if moment.mono < due_at:
+        return Step(memory=due_at, wake_at=due_at)
     verdict = Verdict(
         subject=object_ref(pool),
         method=Method.LIFECYCLE,
@@ -26,4 +32,4 @@ def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
         event="ReplacementsBlocked",
         is_warning=True,
     )
-    return report_step(verdict)
+    return join(report_step(verdict), Step(memory=due_at))

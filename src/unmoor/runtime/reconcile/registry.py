@@ -180,6 +180,14 @@ def map_pod_to_tainted_node(view: View, old: Pod | None, new: Pod | None) -> Ite
     return map_tainted_node(view, None, view.node(new_or_old(old, new).node_name))
 
 
+def map_deleting_claim_to_node(
+    view: View, old: NodeClaim | None, new: NodeClaim | None
+) -> Iterable[str]:
+    del old
+    nodes = view.nodes_by_provider_id(new.provider_id) if new and new.is_deleting else ()
+    return [node.name for node in nodes if node.has_disrupted_taint]
+
+
 def map_disruption_to_nodes(
     view: View, old: Disruption | None, new: Disruption | None
 ) -> Iterable[str]:
@@ -550,6 +558,7 @@ BESIDE_RECONCILERS: tuple[Reconciler, ...] = (
         step=beside_drain.reconcile,
         watches=(
             WatchSpec("Node", map_tainted_node),
+            WatchSpec("NodeClaim", map_deleting_claim_to_node, at_start=False),
             WatchSpec("Disruption", map_disruption_to_nodes, at_start=False),
             WatchSpec("Pod", map_pod_to_tainted_node, at_start=False),
             WatchSpec("Pod", map_pod_to_later_nodes, at_start=False),

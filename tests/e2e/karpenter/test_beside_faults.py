@@ -1,0 +1,82 @@
+"""Faults in mid-command with real Karpenter. Each leaves no taint and no unused NodeClaim."""
+
+import pytest
+
+from tests.support.e2e.beside import find_starting
+from tests.support.e2e.karpenter import deployment, node_pool
+
+pytestmark = pytest.mark.timeout(600)
+
+
+@pytest.fixture
+def pool(request, karpenter, beside):
+    """An adopted pool with one node that runs a pod. It is not consolidated."""
+    name = request.node.callspec.id
+    disruption = {"consolidateAfter": "Never", "budgets": [{"nodes": "100%"}]}
+    karpenter.create_pool(node_pool(name, types=["c6a.large"], disruption=disruption))
+    beside.cli("adopt", f"nodepool/{name}")
+    karpenter.deploy(deployment(name, pool=name))
+    beside.configure({"timing.replacementBackoff": "30m", "timing.karpenterLaunchTimeout": "20s"})
+    return name
+
+
+def edit_template(beside, pool, **spec):
+    beside.patch("nodepool", pool, {"spec": {"template": {"spec": spec}}})
+
+
+def edit_pool(beside, pool, _claim):
+    edit_template(beside, pool, expireAfter="500h")
+
+
+def delete_claim(beside, _pool, claim):
+    beside.plane.kubectl("delete", "nodeclaim", claim, "--wait=false")
+
+
+def stop_karpenter(beside, _pool, _claim):
+    beside.karpenter.stop()
+
+
+@pytest.mark.parametrize(
+    ("fault", "reason", "message"),
+    [
+        pytest.param(edit_pool, "ReplacementFailed", "it drifted before it was ready", id="edit"),
+        pytest.param(delete_claim, "ReplacementFailed", "deleted", id="delete"),
+        pytest.param(stop_karpenter, "DeprovisioningCancelled", "Karpenter's Lease", id="stop"),
+    ],
+)
+def test_a_fault_while_the_replacement_starts(beside, pool, fault, reason, message):
+    karpenter = beside.karpenter
+    old = karpenter.claims(pool)
+    edit_template(beside, pool, startupTaints=[{"key": "starting", "effect": "NoSchedule"}])
+    beside.until("replacement", lambda: find_starting(beside, pool))
+    command = beside.wait_for_phase(old, "Launching")
+
+    fault(beside, pool, command["spec"]["replacements"][0]["name"])
+
+    assert message in beside.wait_for_event(command["metadata"]["name"], reason)
+    if fault is stop_karpenter:
+        beside.cli("release", f"nodepool/{pool}")
+        beside.patch("nodepool", pool, {"spec": {"disruption": {"budgets": [{"nodes": "0"}]}}})
+        karpenter.start()
+    expect_unchanged(beside, pool, old)
+
+
+@pytest.mark.parametrize("instance_type", [pytest.param("c5.large", id="unknown")])
+def test_a_claim_that_karpenter_cannot_launch_is_withdrawn(beside, pool, instance_type):
+    old = beside.karpenter.claims(pool)
+    template = node_pool(pool, types=["c6a.large", instance_type])["spec"]["template"]["spec"]
+
+    # The kwok provider fails to launch a claim that lists a type which it does not know.
+    edit_template(beside, pool, requirements=template["requirements"], expireAfter="500h")
+
+    command = beside.wait_for_phase(old, "Cancelled")
+    assert "did not launch it within 20s (LaunchFailed" in command["status"]["message"]
+    expect_unchanged(beside, pool, old)
+
+
+def expect_unchanged(beside, pool, old):
+    beside.wait_until_clean(pool)
+    [claim] = beside.karpenter.claims(pool)
+    assert claim["metadata"]["uid"] == old[0]["metadata"]["uid"]
+    assert "deletionTimestamp" not in claim["metadata"]
+    assert beside.count_karpenters_claims(pool) == 1

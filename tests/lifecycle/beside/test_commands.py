@@ -1,0 +1,411 @@
+"""Commands beside Karpenter, from the decision to the end, in virtual time."""
+
+import functools
+import inspect
+
+import pytest
+
+from tests.support.e2e.karpenter import requirement
+from tests.support.sim.beside import HASHES, LEASE, POOL, ZONE, beside_cluster
+from unmoor.model import handover, kinds, names
+from unmoor.model.kinds import NODE_CLAIMS, NODES, PODS
+from unmoor.runtime.ports import DeleteOptions
+from unmoor.sim.node.kubelet import STOP_SECONDS
+from unmoor.sim.virtual_time import run
+
+OLD = NODE_CLAIMS.ref("old")
+
+
+def in_virtual_time(test):
+    """Run an async test, whose first argument is a cluster, as a plain one."""
+
+    @functools.wraps(test)
+    def wrapper(tmp_path, **parameters):
+        async def scenario():
+            async with beside_cluster(tmp_path) as cluster:
+                await test(cluster, **parameters)
+
+        run(scenario())
+
+    first, *others = inspect.signature(test).parameters.values()
+    wrapper.__signature__ = inspect.Signature([first.replace(name="tmp_path"), *others])
+    del wrapper.__wrapped__
+    return wrapper
+
+
+def add_oversized(cluster, instance_type="large", **pool):
+    cluster.add_pool(**pool)
+    cluster.add_node("old", instance_type)
+    cluster.deploy(terminationGracePeriodSeconds=100)
+
+
+def get_requirements(claim):
+    return {(r["key"], r["operator"]): r for r in claim["spec"]["requirements"]}
+
+
+def get_template(pool):
+    return pool["spec"]["template"]
+
+
+async def reach(cluster, phase):
+    """Run the replacement of node "old" up to a phase, in which it then stays for a while."""
+    cluster.launches = phase != "Launching"
+    await cluster.until(lambda: cluster.get_all(PODS))
+    pod = PODS.ref(cluster.get_names(PODS)[0], "default")
+    cluster.server.patch(pod, {"metadata": {"annotations": {STOP_SECONDS: "100"}}})
+    await cluster.start(timing__consolidationValidationDelay="30s")
+    await cluster.until(lambda: cluster.phases() == [phase] and cluster.tainted())
+    await cluster.run_for(3)
+
+
+async def expect_cancelled(cluster, reason, message):
+    await cluster.until(lambda: "Cancelled" in cluster.phases())
+    await cluster.run_for(1)
+    assert cluster.tainted() == []
+    cluster.is_up = True
+    await cluster.run_for(8)
+    assert message in cluster.events(reason)
+    assert "deletionTimestamp" not in cluster.server.get(OLD)["metadata"]
+    used = {pod["spec"].get("nodeName") for pod in cluster.get_all(PODS)}
+    assert set(cluster.get_names(NODE_CLAIMS)) <= {"old", *used}
+
+
+@in_virtual_time
+async def test_the_claim_is_deleted_only_after_the_evicted_pod_is_gone(cluster):
+    add_oversized(cluster)
+    await reach(cluster, "Deleting")
+    await cluster.run_for(60)
+
+    assert "unschedulable" not in cluster.server.get(NODES.ref("old"))["spec"]
+    assert "deletionTimestamp" not in cluster.server.get(OLD)["metadata"]
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"])
+    [claim] = cluster.get_all(NODE_CLAIMS)
+    assert claim["metadata"]["labels"][names.INSTANCE_TYPE] == "small"
+
+
+@in_virtual_time
+async def test_a_replacement_carries_the_pools_template_and_karpenters_hash(cluster):
+    def edit(pool):
+        get_template(pool)["metadata"]["annotations"] = {"example.com/owner": "shop"}
+        get_template(pool)["spec"] |= {"expireAfter": "100h", "terminationGracePeriod": "1h"}
+        get_template(pool)["spec"]["requirements"] = [
+            requirement(names.INSTANCE_TYPE, "small", "medium", "large") | {"minValues": 2},
+            requirement("example.com/team", "b", "a"),
+            requirement("karpenter.azure.com/sku-family", "D"),
+            {"key": "example.com/tier", "operator": "Gte", "values": ["0"]},
+            {"key": "example.com/tier", "operator": "Lte", "values": ["4"]},
+        ]
+
+    cluster.add_pool(edit=edit)
+    cluster.launch_labels = {"karpenter.azure.com/sku-family": "D"}
+    for name, kind in (("old", "large"), ("a", "small"), ("b", "medium")):
+        cluster.add_node(name, kind)  # Only nodes show which types are of that family.
+    for name in ("a", "b"):
+        cluster.server.patch(NODES.ref(name), {"spec": {"unschedulable": True}})
+        cluster.server.patch(NODES.ref(name), {"metadata": {"annotations": {names.PAUSED: "true"}}})
+    cluster.deploy()
+    await cluster.start()
+    await cluster.until(lambda: cluster.created)
+
+    [claim], pool = cluster.created, cluster.server.get(POOL)
+    meta, found = claim["metadata"], get_requirements(claim)
+    assert meta["labels"] == get_template(pool)["metadata"]["labels"] | {
+        names.NODE_POOL: "default",
+        "karpenter.kwok.sh/kwoknodeclass": "default",
+        "example.com/team": "a",
+        "example.com/tier": "0",
+    }
+    assert (HASHES | {"example.com/owner": "shop"}).items() <= meta["annotations"].items()
+    assert meta["annotations"][names.REPLACEMENT_FOR] == cluster.get_names(kinds.DISRUPTIONS)[0]
+    assert names.MANAGED_BY not in meta["annotations"]
+    assert "finalizers" not in meta
+    assert [owner["uid"] for owner in meta["ownerReferences"]] == [pool["metadata"]["uid"]]
+    for field in ("nodeClassRef", "expireAfter", "terminationGracePeriod"):
+        assert claim["spec"][field] == get_template(pool)["spec"][field]
+    assert found[names.CAPACITY_TYPE, "In"]["values"] == [names.SPOT]
+    assert found[names.ZONE, "In"]["values"] == [ZONE]
+    assert found[names.INSTANCE_TYPE, "In"]["values"] == ["medium", "small"]
+    assert found[names.INSTANCE_TYPE, "In"]["minValues"] == 2
+    assert found["karpenter.azure.com/sku-family", "In"]["values"] == ["D"]
+    assert not {"Gte", "Lte"} & {operator for _, operator in found}, "older CRDs lack them"
+
+
+def stop_karpenter(cluster):
+    cluster.is_up = False
+
+
+def release(cluster):
+    cluster.server.patch(POOL, handover.release_patch(cluster.server.get(POOL)))
+
+
+def delete_pool(cluster):
+    cluster.server.delete(POOL, DeleteOptions(propagation="Orphan"))
+
+
+def untaint(cluster):
+    cluster.server.patch(NODES.ref("old"), {"spec": {"taints": None}})
+
+
+def protect(cluster):
+    body = {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}}
+    cluster.server.patch(NODES.ref("old"), body)
+
+
+@pytest.mark.parametrize("phase", ["Pending", "Launching", "Deleting"])
+@pytest.mark.parametrize(
+    ("fault", "message"),
+    [
+        (stop_karpenter, "check that Karpenter is running"),
+        (release, "NodePool default is not handed over any more"),
+        (delete_pool, "NodePool default was deleted"),
+        (untaint, "a user uncordoned old"),
+    ],
+)
+@in_virtual_time
+async def test_a_command_is_cancelled_in_every_phase(cluster, phase, fault, message):
+    add_oversized(cluster)
+    await reach(cluster, phase)
+
+    fault(cluster)
+
+    await expect_cancelled(cluster, "DeprovisioningCancelled", message)
+
+
+@in_virtual_time
+async def test_a_node_that_becomes_protected_during_the_drain_stays(cluster):
+    add_oversized(cluster)
+    await reach(cluster, "Deleting")
+
+    protect(cluster)
+
+    await expect_cancelled(cluster, "DeprovisioningCancelled", names.DO_NOT_DISRUPT)
+
+
+@pytest.mark.parametrize(
+    ("phase", "reason"),
+    [("Launching", "ReplacementFailed"), ("Deleting", "DeprovisioningCancelled")],
+)
+@in_virtual_time
+async def test_karpenter_deletes_the_replacement(cluster, phase, reason):
+    add_oversized(cluster)
+    await reach(cluster, phase)
+
+    cluster.server.delete(NODE_CLAIMS.ref(cluster.created[0]["metadata"]["name"]))
+
+    await expect_cancelled(cluster, reason, "was deleted")
+
+
+@in_virtual_time
+async def test_an_edit_of_the_pool_drifts_the_replacement(cluster):
+    add_oversized(cluster)
+    await reach(cluster, "Launching")
+
+    cluster.set_conditions(NODE_CLAIMS.ref(cluster.created[0]["metadata"]["name"]), "Drifted")
+
+    await expect_cancelled(cluster, "ReplacementFailed", "it drifted before it was ready")
+
+
+@in_virtual_time
+async def test_no_claim_is_created_right_after_the_template_changes(cluster):
+    add_oversized(cluster)
+    await reach(cluster, "Pending")
+    for version in range(20):
+        template = {"metadata": {"labels": {"version": str(version)}}}
+        cluster.server.patch(POOL, {"spec": {"template": template}})
+        await cluster.run_for(2)
+
+    assert (cluster.phases(), cluster.created) == (["Launching"], [])
+    await cluster.until(lambda: cluster.created)
+    assert cluster.created[0]["metadata"]["labels"]["version"] == "19"
+
+
+@in_virtual_time
+async def test_an_unlaunched_claim_is_withdrawn_and_on_demand_is_tried_after_a_backoff(cluster):
+    add_oversized(
+        cluster,
+        edit=lambda pool: get_template(pool)["spec"]["requirements"].pop(),
+        disruption={"consolidateAfter": "Never"},
+    )
+    cluster.set_conditions(OLD, "Drifted")
+    await reach(cluster, "Launching")
+
+    await expect_cancelled(cluster, "ReplacementFailed", "did not launch it within 45s")
+    await cluster.run_for(45)
+    assert cluster.phases() == ["Cancelled"]
+
+    await cluster.until(lambda: len(cluster.created) == 2)
+    requested = [get_requirements(c)[names.CAPACITY_TYPE, "In"]["values"] for c in cluster.created]
+    assert requested == [[names.SPOT], [names.ON_DEMAND]]
+
+
+@in_virtual_time
+async def test_a_claim_launched_as_something_else_is_not_used(cluster):
+    add_oversized(cluster)
+    cluster.launch_labels = {names.INSTANCE_TYPE: "large"}
+    await cluster.start()
+
+    await expect_cancelled(cluster, "ReplacementFailed", "=large, which was not requested")
+
+
+@in_virtual_time
+async def test_a_restart_removes_what_a_deleted_command_left_behind(cluster):
+    add_oversized(cluster)
+    await reach(cluster, "Launching")
+    await cluster.process.kill()
+    cluster.launches = True
+    cluster.server.delete(kinds.DISRUPTIONS.ref(cluster.get_names(kinds.DISRUPTIONS)[0]))
+    release(cluster)
+    await cluster.until(lambda: len(cluster.get_all(NODES)) == 2)
+
+    await cluster.start()
+
+    await cluster.until(lambda: cluster.get_names(NODE_CLAIMS) == ["old"] and not cluster.tainted())
+
+
+@pytest.mark.parametrize("phase", ["Pending", "Launching"])
+@in_virtual_time
+async def test_karpenter_expires_the_node_meanwhile(cluster, phase):
+    add_oversized(cluster)
+    await reach(cluster, phase)
+    cluster.is_up = False
+
+    cluster.server.delete(OLD)
+    await cluster.run_for(6)
+    cluster.is_up = True
+
+    await cluster.until(lambda: cluster.phases() in (["Succeeded"], ["Cancelled"]), 900)
+    await cluster.run_for(5)
+    assert "node old was deleted before" in cluster.events("DeletedBeforeDrain")
+    assert cluster.get_all(NODE_CLAIMS) == []
+
+
+@in_virtual_time
+async def test_a_pod_that_tolerates_every_taint_does_not_keep_its_node(cluster):
+    cluster.add_pool()
+    cluster.add_node("old")
+    cluster.deploy(tolerations=[{"operator": "Exists"}])
+    await cluster.start()
+
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"], 900)
+    assert not cluster.server.has(OLD)
+
+
+def lose_hash(pool):
+    pool["metadata"]["annotations"] = {}
+
+
+@pytest.mark.parametrize(
+    ("pool", "reason", "message"),
+    [
+        ({"is_adopted": False}, "", ""),
+        ({"replicas": 1}, "ReplacementsBlocked", "has spec.replicas"),
+        ({"edit": lose_hash}, "ReplacementsBlocked", "supports the node class kind KWOKNodeClass"),
+        ({"disruption": {"budgets": [{"nodes": "0"}]}}, "", ""),
+        ({"disruption": {"consolidateAfter": "1h"}}, "", ""),
+        ({"limits": {"cpu": "9"}}, "Unconsolidatable", "leaves no room for a replacement"),
+        ({"limits": {"nodes": "1"}}, "Unconsolidatable", "leaves no room for a replacement"),
+    ],
+)
+@in_virtual_time
+async def test_the_pool_is_left_alone(cluster, pool, reason, message):
+    add_oversized(cluster, **pool)
+    await cluster.start()
+    await cluster.run_for(60)
+
+    assert cluster.phases() == []
+    assert message in cluster.events(reason)
+
+
+@in_virtual_time
+async def test_only_types_that_fit_the_limits_beside_the_old_node_are_requested(cluster):
+    add_oversized(cluster, limits={"cpu": "11"})
+    await cluster.start()
+    await cluster.until(lambda: cluster.created)
+
+    assert get_requirements(cluster.created[0])[names.INSTANCE_TYPE, "In"]["values"] == ["small"]
+
+
+@in_virtual_time
+async def test_no_pod_is_planned_onto_a_new_node_of_another_pool_or_one_not_ready(cluster):
+    add_oversized(cluster)
+    cluster.add_pool("karpenters", is_adopted=False, weight=100)
+    cluster.set_conditions(POOL, "Ready", status="False")
+    await cluster.start()
+    await cluster.run_for(60)
+    assert cluster.phases() == []
+    assert "NodePool default is not Ready" in cluster.events("ReplacementsBlocked")
+
+    cluster.set_conditions(POOL, "Ready")
+
+    await cluster.until(lambda: cluster.created)
+    assert cluster.created[0]["metadata"]["labels"][names.NODE_POOL] == "default"
+
+
+@in_virtual_time
+async def test_without_a_lease_nothing_starts_until_the_setting_allows_it(cluster):
+    add_oversized(cluster)
+    await cluster.start()
+    await cluster.run_for(1)
+    cluster.server.delete(LEASE)
+    await cluster.run_for(60)
+    assert cluster.phases() == []
+    assert "unmoor.requireKarpenterLease" in cluster.events("DeprovisioningHeld")
+
+    await cluster.start(unmoor__requireKarpenterLease="false")
+
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"])
+
+
+@in_virtual_time
+async def test_an_empty_node_goes_consolidate_after_karpenters_last_pod_event(cluster):
+    cluster.add_pool(disruption={"consolidationPolicy": "WhenEmpty", "consolidateAfter": "2m"})
+    cluster.add_node("old")
+    await cluster.start()
+    await cluster.run_for(60)
+    event = {"lastPodEventTime": cluster.now()}
+    cluster.server.patch(OLD, {"status": event}, subresource="status")
+    await cluster.run_for(110)
+    assert cluster.phases() == []
+
+    await cluster.until(lambda: not cluster.server.has(OLD), 40)
+    assert [c["spec"]["method"] for c in cluster.get_all(kinds.DISRUPTIONS)] == ["emptiness"]
+
+
+@in_virtual_time
+async def test_a_node_is_replaced_ahead_of_its_expiry(cluster):
+    cluster.add_pool()
+    cluster.add_node("old", "small", expireAfter="10m")
+    cluster.deploy()
+    await cluster.start(unmoor__expirationLeadTime="2m")
+    await cluster.run_for(470)
+    assert cluster.phases() == []
+
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"], 120)
+    [command] = cluster.get_all(kinds.DISRUPTIONS)
+    assert command["spec"]["reason"].startswith("within 2m of expireAfter (10m)")
+
+
+@in_virtual_time
+async def test_karpenters_own_disruptions_use_the_budget(cluster):
+    cluster.add_pool(disruption={"budgets": [{"nodes": "1"}]})
+    cluster.add_node("old")
+    cluster.add_node("karpenters")
+    taints = [{"key": names.KARPENTER_DISRUPTED, "effect": "NoSchedule"}]
+    cluster.server.patch(NODES.ref("karpenters"), {"spec": {"taints": taints}})
+    await cluster.start()
+    await cluster.run_for(60)
+    assert cluster.phases() == []
+
+    cluster.server.delete(NODE_CLAIMS.ref("karpenters"))
+
+    await cluster.until(lambda: not cluster.server.has(OLD))
+
+
+@in_virtual_time
+async def test_observing_needs_neither_a_handover_nor_karpenter(cluster):
+    add_oversized(cluster, is_adopted=False)
+    cluster.is_up = False
+    await cluster.start(is_observing=True)
+    await cluster.run_for(90)
+
+    assert (cluster.phases(), cluster.tainted(), cluster.created) == (["Observed"], [], [])
