@@ -124,7 +124,7 @@ async def test_a_replacement_carries_the_pools_template_and_karpenters_hash(clus
         assert claim["spec"][field] == get_template(pool)["spec"][field]
     assert found[names.CAPACITY_TYPE, "In"]["values"] == [names.SPOT]
     assert found[names.ZONE, "In"]["values"] == [ZONE]
-    assert found[names.INSTANCE_TYPE, "In"]["values"] == ["medium", "small"]
+    assert found[names.INSTANCE_TYPE, "In"]["values"] == ["large", "medium", "small"]
     assert found[names.INSTANCE_TYPE, "In"]["minValues"] == 2
     assert found["karpenter.azure.com/sku-family", "In"]["values"] == ["D"]
     assert not {"Gte", "Lte"} & {operator for _, operator in found}, "older CRDs lack them"

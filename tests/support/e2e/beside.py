@@ -20,6 +20,7 @@ FAST_SETTINGS = {
     "timing.replacementPollInterval": "1s",
     "timing.maxReplacementPollInterval": "1s",
     "unmoor.maxConsecutiveFailures": "0",
+    "unmoor.driftBakeTime": "0s",
 }
 
 

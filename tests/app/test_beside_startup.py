@@ -1,0 +1,104 @@
+"""The startup of `unmoor run --mode beside`, and its sources of instance types and prices."""
+
+import pytest
+from click.testing import CliRunner
+
+from tests.support.app.loopback_cluster import serve_cluster
+from tests.support.app.run import run_controller
+from tests.support.kube.fake_server import FakeServer, respond
+from unmoor.app import karpenter
+from unmoor.app.cli.run import run
+from unmoor.app.connect import connect
+from unmoor.app.errors import Failure
+from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog, check_crds
+from unmoor.app.snapshot.instance_types import PriceSource
+from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.model.config.settings import Settings
+from unmoor.model.config.timing import Timing
+from unmoor.runtime.cache.store import Store
+from unmoor.runtime.clock import SystemClock
+from unmoor.runtime.ports import CloudError
+from unmoor.runtime.reconcile.loop import InlineExecutor
+
+
+@pytest.mark.parametrize(
+    ("args", "message"),
+    [
+        (["--api=v1alpha5"], "needs karpenter.sh/v1: remove --api v1alpha5"),
+        (["--karpenter-metrics=leader", "--prices=+5%"], "cannot be combined with --prices"),
+        (["--karpenter-metrics=ftp://x"], "not an HTTP URL"),
+        (["--prices=5"], "write +5% for a percentage"),
+    ],
+)
+def test_bad_flags_are_rejected_before_connecting(args, message, tmp_path):
+    result = CliRunner().invoke(run, ["--mode=beside", f"--kubeconfig={tmp_path / 'none'}", *args])
+
+    assert result.exit_code in {1, 2}
+    assert message in result.output
+
+
+@pytest.mark.parametrize(
+    ("kind", "message"),
+    [
+        ("NodeClaim", "nodeclaims.karpenter.sh/v1: --mode beside needs Karpenter 1.0"),
+        ("Disruption", "unmoor crds --mode beside"),
+    ],
+)
+async def test_a_missing_crd_is_named_with_its_remedy(kind, message, tmp_path):
+    async with serve_cluster(tmp_path, "v1") as cluster:
+        cluster.unserved_kinds.add(kind)
+        async with connect(str(cluster.kubeconfig), "", cluster.clock) as api:
+            with pytest.raises(Failure, match=message):
+                await check_crds(api)
+
+
+@pytest.mark.slow
+async def test_it_starts_without_the_aws_kinds_and_says_that_nothing_is_handed_over(tmp_path):
+    async with serve_cluster(tmp_path, "v1") as cluster:
+        cluster.unserved_kinds |= {"EC2NodeClass", "NodeOverlay", "Instance"}
+        async with run_controller(cluster, "--mode=beside", "--cloud=none") as controller:
+            started = await controller.wait_for_log(cluster, "starting")
+            warning = "no NodePool is handed over yet, so no node is disrupted"
+            await controller.wait_for_log(cluster, warning)
+
+    assert (started["mode"], started["prices"]) == ("beside", "the bundled catalog")
+
+
+def build_catalog(metrics="", cloud=None):
+    options = BesideOptions(PriceSource(), metrics=metrics)
+    catalog = KarpenterCatalog(None, SystemClock(), options, cloud)
+    catalog.attach(Store(Settings(timing=Timing(instance_types_ttl_s=0))), InlineExecutor())
+    return catalog
+
+
+def respond_with_offering(price, available):
+    labels = '{instance_type="m5.large",zone="us-east-1a",capacity_type="spot"}'
+    values = {karpenter.PRICE_METRIC: price, karpenter.AVAILABLE_METRIC: available}
+    return respond(200, "".join(f"{name}{labels} {v}\n" for name, v in values.items()).encode())
+
+
+async def test_karpenters_prices_and_availability_are_read_again():
+    async def read_offering():
+        [kind] = [kind for kind in await catalog.instance_types() if kind.name == "m5.large"]
+        [found] = [offering for offering in kind.offerings if offering.price_usd_per_h]
+        return found.price_usd_per_h, found.is_available
+
+    responses = respond_with_offering(0.03, 1), respond(503, b""), respond_with_offering(0.04, 0)
+    async with FakeServer(*responses) as server:
+        catalog = build_catalog(f"{server.url}/metrics")
+
+        assert await read_offering() == (0.03, True)
+        with pytest.raises(CloudError, match="HTTP 503"):
+            await read_offering()
+        assert await read_offering() == (0.04, False)
+
+
+async def test_a_cloud_only_lists_its_types():
+    cloud = SimulatedCloud(None)
+    catalog = build_catalog(cloud=cloud)
+
+    listed = {kind.name for kind in await catalog.instance_types()}
+
+    assert listed == {kind.name for kind in await cloud.instance_types()}
+    with pytest.raises(CloudError, match="does not manage instances"):
+        await catalog.terminate("sim:///i-1")
