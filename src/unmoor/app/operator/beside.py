@@ -153,14 +153,13 @@ class KarpenterCatalog:
 
     def _prepare_pool(self, pool: NodePool) -> NodePool:
         """Return the pool as a plan sees it. ``written`` keeps the template for new claims."""
-        template = pool.written.template if pool.written else pool.spec.template
+        template = pool.as_written.spec.template
         known = self._store.provisioner(pool.name)
         written = known.written if known is not None and known.uid == pool.uid else None
         if written is None or written.template != template:
             written = WrittenTemplate(template, self._clock.now().mono)
         inventory = self._take_inventory()
-        original = replace(pool, spec=replace(pool.spec, template=template))
-        converted = karpenter_v1.convert_node_pool(inventory, original, self._types)
+        converted = karpenter_v1.convert_node_pool(inventory, pool.as_written, self._types)
         converted = node_classes.annotate(inventory, self._store, converted, self._types)
         imported = {names.NODE_CLASS: converted.metadata.annotations[names.NODE_CLASS]}
         spec = replace(pool.spec, template=converted.spec.template)

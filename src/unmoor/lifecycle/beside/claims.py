@@ -128,8 +128,8 @@ def _build_create(
     types: Mapping[str, InstanceType],
     purpose: MachinePurpose,
 ) -> Create:
-    template = pool.written.template if pool.written else pool.spec.template
-    written = replace(pool, spec=replace(pool.spec, template=template))
+    written = pool.as_written
+    template = written.spec.template
     requirements = planned.requirements.intersection(node_requirements(written))
     labels = (
         _pick_custom_labels(requirements, types[planned.instance_types[0]]) | written.node_labels

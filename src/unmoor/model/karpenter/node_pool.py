@@ -93,7 +93,7 @@ class WrittenTemplate(Struct):
     """A pool's template as its user wrote it, and since when (monotonic) it has been that way."""
 
     template: NodeClaimTemplate
-    seen_at: float
+    seen_at: float = 0.0
 
 
 class NodePool(Object):
@@ -114,6 +114,13 @@ class NodePool(Object):
     unknown_fields: tuple[str, ...] = ()
     written: WrittenTemplate | None = None
     """Set beside Karpenter, where ``spec.template`` has only what the simulation can evaluate."""
+
+    @property
+    def as_written(self) -> NodePool:
+        """The pool with the template that its user wrote."""
+        if self.written is None:
+            return self
+        return replace(self, spec=replace(self.spec, template=self.written.template))
 
     @property
     def definition(self) -> tuple[object, ...]:

@@ -84,8 +84,9 @@ def get_revision(view: View, pool: NodePool) -> str:
 
     Karpenter's own hashes are included, since they cover fields that unmoor does not read.
     """
-    requirements = pool.spec.template.spec.requirements
-    parts = [provisioner_hash(pool), pool.metadata.annotations.get(_KARPENTER_POOL_HASH, "")]
+    written = pool.as_written  # Beside Karpenter, the other template changes with the nodes.
+    requirements = written.spec.template.spec.requirements
+    parts = [provisioner_hash(written), pool.metadata.annotations.get(_KARPENTER_POOL_HASH, "")]
     parts += sorted(f"{r.key} {r.operator} {sorted(r.values)}" for r in requirements)
     if (node_class := get_node_template(view, pool)) is not None:
         status = node_class.status

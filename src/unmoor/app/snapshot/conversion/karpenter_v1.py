@@ -34,10 +34,12 @@ from unmoor.model.karpenter.node_pool import (
     NodeClaimTemplate,
     NodePool,
     NodePoolSpec,
+    WrittenTemplate,
 )
 from unmoor.model.quantity import is_quantity
 from unmoor.model.requirement import NodeSelectorRequirement, Requirement, RequirementError
 from unmoor.model.validation import truncate_text
+from unmoor.policy.beside import permission
 from unmoor.runtime.cache.store import Store
 
 CLASS_SUFFIX = ".ec2nodeclass"
@@ -135,7 +137,11 @@ def convert_node_pool(
         pool.spec.replicas,
     )
     status = replace(pool.status, resources={})  # A plan computes the usage itself.
-    return NodePool(metadata=replace(pool.metadata, name=name), spec=spec, status=status)
+    # A plan must compute the same rollout revision as the controller beside Karpenter.
+    written = WrittenTemplate(template) if permission.is_handed_over(pool) else None
+    return NodePool(
+        metadata=replace(pool.metadata, name=name), spec=spec, status=status, written=written
+    )
 
 
 def _class_labels(ref: NodeClassRef | None) -> dict[str, str]:
