@@ -13,7 +13,8 @@ ALL_AT_ONCE = {"budgets": [{"nodes": "100%"}]}
 
 
 def test_it_deletes_and_replaces_nodes_until_the_pool_is_released(karpenter, beside):
-    pool = node_pool("shop", types=["c6a.large", "c6a.2xlarge"], disruption=ALL_AT_ONCE)
+    beside.configure({"unmoor.workloadMoveCooldown": "0s"})
+    pool = node_pool("shop", types=["c6a.2xlarge"], disruption=ALL_AT_ONCE)
     template = pool["spec"]["template"]
     template["metadata"]["annotations"] = {"example.com/owner": "shop"}
     template["spec"]["requirements"] += [
@@ -29,7 +30,9 @@ def test_it_deletes_and_replaces_nodes_until_the_pool_is_released(karpenter, bes
     karpenter.plane.kubectl("scale", "deployment/shop", "--replicas=2")
     beside.until("one node", lambda: len(karpenter.claims("shop")) == 1)
     karpenter.plane.kubectl("scale", "deployment/shop", "--replicas=1")
-    beside.configure({"unmoor.workloadMoveCooldown": "0s"})
+    karpenter.wait("deployment/shop", "--for=jsonpath={.status.replicas}=1")
+    template["spec"]["requirements"][0]["values"].append("c6a.large")
+    beside.patch("nodepool", "shop", {"spec": {"template": template}})
 
     def find_small():
         claims = karpenter.claims("shop")
