@@ -23,7 +23,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 20
       nodeSelector:
-        karpenter.sh/provisioner-name: general
+        karpenter.sh/nodepool: general
       containers:
         - name: cart
           image: registry.example/shop/cart:1.4

@@ -23,7 +23,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 20
       nodeSelector:
-        karpenter.sh/provisioner-name: general
+        karpenter.sh/nodepool: general
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -66,7 +66,7 @@ spec:
         app: search
     spec:
       nodeSelector:
-        karpenter.sh/provisioner-name: general
+        karpenter.sh/nodepool: general
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:

@@ -14,7 +14,7 @@ spec:
     spec:
       restartPolicy: Never
       nodeSelector:
-        karpenter.sh/provisioner-name: batch
+        karpenter.sh/nodepool: batch
       containers:
         - name: report
           image: registry.example/shop/report:1.0

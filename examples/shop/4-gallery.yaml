@@ -1,21 +1,26 @@
 # A thumbnail service that scales down in the evening, so that its nodes are consolidated.
-apiVersion: karpenter.sh/v1alpha5
-kind: Provisioner
+apiVersion: karpenter.sh/v1
+kind: NodePool
 metadata:
   name: gallery
 spec:
-  requirements:
-    - key: karpenter.k8s.aws/instance-cpu
-      operator: Lt
-      values: ["5"]
-  taints:
-    - key: dedicated
-      value: gallery
-      effect: NoSchedule
-  consolidation:
-    enabled: true
-  providerRef:
-    name: default
+  template:
+    spec:
+      nodeClassRef: {group: karpenter.k8s.aws, kind: EC2NodeClass, name: default}
+      requirements:
+        - {key: karpenter.sh/capacity-type, operator: In, values: [on-demand]}
+        - {key: kubernetes.io/arch, operator: In, values: [amd64]}
+        - {key: karpenter.k8s.aws/instance-category, operator: In, values: [c, m, r]}
+        - {key: karpenter.k8s.aws/instance-generation, operator: Gt, values: ["2"]}
+        - {key: karpenter.k8s.aws/instance-cpu, operator: Lt, values: ["5"]}
+      taints:
+        - {key: dedicated, value: gallery, effect: NoSchedule}
+  disruption:
+    consolidationPolicy: WhenEmptyOrUnderutilized
+    consolidateAfter: 0s
+    budgets:
+      - {nodes: "100%", reasons: [Empty]}
+      - {nodes: "1", reasons: [Underutilized, Drifted]}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -35,7 +40,7 @@ spec:
         app: gallery
     spec:
       nodeSelector:
-        karpenter.sh/provisioner-name: gallery
+        karpenter.sh/nodepool: gallery
       tolerations:
         - key: dedicated
           value: gallery

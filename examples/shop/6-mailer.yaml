@@ -19,7 +19,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 15
       nodeSelector:
-        karpenter.sh/provisioner-name: batch
+        karpenter.sh/nodepool: batch
       containers:
         - name: mailer
           image: registry.example/shop/mailer:1.2

@@ -94,7 +94,8 @@ def explain_unmanaged_node(view: View, node: Node) -> str:
         if not is_managed_machine(machine, identity)
     ]
     return _explain_missing_annotation(
-        f"machine {unmanaged[0]}" if unmanaged else f"node {node.name}", identity
+        f"{identity.api.terms.claim_noun} {unmanaged[0]}" if unmanaged else f"node {node.name}",
+        identity,
     )
 
 
@@ -129,8 +130,8 @@ def check_cluster_name(view: View) -> str:
         f" and {pluralize(more, 'more cluster')}" if more > 0 else ""
     )
     return (
-        f"no Machine is annotated {names.MANAGED_BY}: {name}; annotated for other clusters: "
-        f"{listed}"
+        f"no {view.identity.api.terms.claim_kind} is annotated {names.MANAGED_BY}: {name}; "
+        f"annotated for other clusters: {listed}"
     )
 
 

@@ -150,9 +150,7 @@ def _resolve_node_refs(view: View, plan: PlanDocument, position: int) -> Iterato
         disruption = find_matching_disruption(view, plan, earlier)
         name = disruption.spec.replacements[index].name if disruption else ""
         if disruption is None or not (uid := disruption.status.launched.get(name)):
-            raise PreconditionError(
-                f"no Disruption records which machine was launched as {ref.name}"
-            )
+            raise PreconditionError(f"no Disruption records which node was launched as {ref.name}")
         machine = view.machine(name)
         nodes = (
             view.nodes_by_provider_id(machine.provider_id) if machine and machine.uid == uid else ()
@@ -305,13 +303,13 @@ def _match_planned_replacements(
     simulation: SchedulingSimulation, outcome: SchedulingOutcome, planned: Sequence[PlanReplacement]
 ) -> Placement:
     if len(outcome.machines) != len(planned):
-        needs = pluralize(len(outcome.machines), "new machine")
+        needs = pluralize(len(outcome.machines), "new node")
         raise PreconditionError(f"its pods now need {needs}, but the plan has {len(planned)}")
     machines = []
     for new, needed in zip(planned, outcome.machines, strict=True):
         if new.provisioner != needed.provisioner:
             raise PreconditionError(
-                f"{new.name} would now be launched by provisioner {needed.provisioner}"
+                f"{new.name} would now be launched by pool {needed.provisioner}"
             )
         if unavailable := set(new.instance_types) - set(needed.compatible_types):
             raise PreconditionError(
@@ -319,9 +317,7 @@ def _match_planned_replacements(
             )
         required = Requirements.from_api(new.requirements)
         if conflict := required.first_conflict(needed.requirements):
-            raise PreconditionError(
-                f"{new.name} no longer matches its provisioner or pods: {conflict}"
-            )
+            raise PreconditionError(f"{new.name} no longer matches its pool or pods: {conflict}")
         required = required.intersection(needed.requirements)
         types = simulation.get_instance_types(new.provisioner)
         if not filter_available((types[name] for name in new.instance_types), required):

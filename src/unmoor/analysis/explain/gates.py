@@ -95,7 +95,7 @@ PER_METHOD = (
 """The gates that each method checks, in order, on an unprotected node that it wants to disrupt."""
 
 REMEDIES: Mapping[Reason, str] = {
-    Reason.NO_MACHINE: "exactly one Machine must have the node's providerID",
+    Reason.NO_MACHINE: "exactly one NodeClaim or Machine must have the node's providerID",
     Reason.NOT_INITIALIZED: "it must be Ready, report its resources and lose its startup taints",
     Reason.LABEL_MISSING: "add the label with kubectl label node",
     Reason.PROVISIONER_MISSING: (

@@ -64,13 +64,14 @@ BASELINE_LABEL = "before any node was removed"
 def demo(folder: Path | None, seed: int, only: str | None, output: str, **options: Any) -> None:
     """Apply manifests to a simulated cluster and watch unmoor remove nodes.
 
-    FOLDER contains Provisioners, workloads, PDBs and optionally Machines, as YAML. The default is a
-    small example shop. Kinds that the simulated cluster does not serve are skipped with a warning.
+    FOLDER contains NodePools, an EC2NodeClass, workloads, PDBs and optionally NodeClaims, as YAML,
+    or their v1alpha5 equivalents. The default is a small example shop. Kinds that the simulated
+    cluster does not serve are skipped with a warning.
 
-    Machines are launched for pending pods. Then one node is deleted and drained within its PDBs,
+    Nodes are launched for pending pods. Then one node is deleted and drained within its PDBs,
     and empty nodes are removed after their TTL. Deployments annotated with
     sim.unmoor.dev/evening-replicas are scaled to that value, and consolidation reduces the cost. If
-    a node template has sim.unmoor.dev/evening-image, that image is published and the drifted nodes
+    a node class has sim.unmoor.dev/evening-image, that image is published and the drifted nodes
     are replaced. A Deployment with sim.unmoor.dev/evening-spot-interruption is scaled to that
     value, and its spot node is interrupted. A summary of savings and cost follows.
 
@@ -187,7 +188,7 @@ def _print_summary(console: Console, result: DemoResult, *, is_verbose: bool) ->
     for summary in result.other_methods:
         echo(str(summary))
     if result.unused_machines:
-        echo(f"unused machines: {', '.join(result.unused_machines)}")
+        echo(f"launched but never used: {', '.join(result.unused_machines)}")
     _print_checks(console, result.checks)
 
 

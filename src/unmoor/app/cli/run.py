@@ -50,7 +50,7 @@ def validate_object_name(_context: click.Context, _option: click.Parameter, valu
 def _validate_cluster_name(_context: click.Context, _option: click.Parameter, value: str) -> str:
     if value == CLUSTER_NAME_PLACEHOLDER:
         raise click.BadParameter(
-            f"{value} is a placeholder: replace it with the cluster name that your Machines are "
+            f"{value} is a placeholder: replace it with the cluster name that your NodeClaims are "
             f"annotated with ({MANAGED_BY})"
         )
     return value
@@ -87,7 +87,7 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     show_default=True,
     metavar="[aws|simulated|none|PLUGIN]",
     help=(
-        "The cloud provider that launches and terminates instances. Machines of any other provider "
+        "The cloud provider that launches and terminates instances. Nodes of any other provider "
         "are ignored."
     ),
 )
@@ -109,7 +109,7 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     callback=_validate_cluster_name,
     metavar="NAME",
     help=(
-        "Manage the Machines annotated unmoor.dev/managed-by with this name. Defaults to "
+        "Manage the NodeClaims annotated unmoor.dev/managed-by with this name. Defaults to "
         "aws.clusterName in the settings."
     ),
 )

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 DEFAULT_PORT = 17443
 DEFAULT_KUBECONFIG = "unmoor-sim.kubeconfig"
 DEFAULT_CLUSTER = "sim"
-DEFAULT_EXAMPLE = "three-zones"
+DEFAULT_EXAMPLES = {"v1": "three-zones", "v1alpha5": "v1alpha5"}
 MAX_NODES_SHOWN = 12
 MAX_SPEED = 100.0
 """Above this ``--speed``, the Python interpreter cannot keep up with the simulation."""
@@ -49,8 +49,8 @@ EXAMPLES = (
     "unmoor sim up --port 0 --kubeconfig /tmp/a.kubeconfig --speed 10",
     "unmoor sim up --load ./manifests --faults api,node-dies",
     (
-        "kubectl get nodes,pods,rs,deploy,ds,sts,jobs,pdb,machines,provisioners -A -o json"
-        " | unmoor sim up --load -"
+        "kubectl get nodes,pods,rs,deploy,ds,sts,jobs,pdb,nodeclaims,nodepools,ec2nodeclasses "
+        "-A -o json | unmoor sim up --load -"
     ),
     "unmoor sim up --no-controller",
     "unmoor run --cloud simulated --kubeconfig unmoor-sim.kubeconfig",
@@ -98,14 +98,14 @@ EXAMPLES = (
     type=click.Choice(("v1", "v1alpha5")),
     help=(
         "Serve NodePools (v1) or Provisioners (v1alpha5). Defaults to the version of the loaded "
-        "objects, or else v1alpha5."
+        "objects, or else v1."
     ),
 )
 @click.option(
     "--no-controller",
     is_flag=True,
     help=(
-        "Do not run unmoor: Machines get no nodes until you start `unmoor run --cloud simulated` "
+        "Do not run unmoor: no node is launched until you start `unmoor run --cloud simulated` "
         "separately."
     ),
 )
@@ -149,10 +149,10 @@ def up(
     controller acts on them; see docs/reference/kinds.md. Kinds that the cluster does not serve are
     skipped with a warning, unless their CustomResourceDefinition is among the objects.
 
-    A dump must include the owners of its objects. On Karpenter v1, get nodeclaims, nodepools and
-    ec2nodeclasses instead of machines and provisioners. A loaded Machine's cloud
-    instance is replaced by a simulated one, so it can be disrupted like any other. unmoor ignores
-    Machines without the annotation unmoor.dev/managed-by.
+    A dump must include the owners of its objects. On v1alpha5, get machines and provisioners
+    instead of nodeclaims, nodepools and ec2nodeclasses. A loaded NodeClaim's cloud instance is
+    replaced by a simulated one, so it can be disrupted like any other. unmoor ignores NodeClaims
+    without the annotation unmoor.dev/managed-by.
     """
     if faults == HELP:
         _print_faults()
@@ -164,7 +164,8 @@ def up(
 
     configure_logging(level="error", log_format="text")
     kubeconfig: Path = kwargs.pop("kubeconfig")
-    objects = _read_objects(load, (report := ManifestReport()), is_empty=kwargs.pop("empty"))
+    api, report = kwargs.pop("api"), ManifestReport()
+    objects = _read_objects(load, report, api, is_empty=kwargs.pop("empty"))
     prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
     catalog, price_warning = pricing.load_catalog(prices, keep_rest=keep_rest)
     _warn(price_warning)
@@ -172,7 +173,7 @@ def up(
         faults=_parse_faults(faults, has_controller=not kwargs["no_controller"]),
         cluster=(cluster := infer_cluster_name(objects, DEFAULT_CLUSTER)),
         objects=_add_instances(objects, cluster),
-        api=_choose_api(objects, kwargs.pop("api")),
+        api=_choose_api(objects, api),
         manifest_report=report,
         catalog=catalog,
         controller_manager=controller_manager_options.pop_controller_manager_options(kwargs),
@@ -211,14 +212,14 @@ def _serve(options: SandboxOptions, printer: SandboxPrinter, kubeconfig: Path) -
 
 
 def _read_objects(
-    load: tuple[Path, ...], manifest_report: ManifestReport, *, is_empty: bool
+    load: tuple[Path, ...], manifest_report: ManifestReport, api: str | None, *, is_empty: bool
 ) -> ManifestList:
     from unmoor.app.manifests.reader import read_manifests  # noqa: PLC0415
 
     if load and is_empty:
         raise click.UsageError("--empty and --load are mutually exclusive")
     if not load:
-        return [] if is_empty else read_manifests(find_example(DEFAULT_EXAMPLE))
+        return [] if is_empty else read_manifests(find_example(DEFAULT_EXAMPLES[api or "v1"]))
     objects = read_manifests(*load, report=manifest_report)
     _warn(manifest_report.warning)
     return objects
@@ -228,12 +229,12 @@ def _choose_api(objects: ManifestList, requested: str | None) -> KarpenterApi:
     from unmoor.app.manifests.reader import infer_api  # noqa: PLC0415
     from unmoor.model import kinds  # noqa: PLC0415
 
-    api = KarpenterApi(requested) if requested else infer_api(objects)
+    inferred = infer_api(objects) if objects else KarpenterApi.V1
+    api = KarpenterApi(requested) if requested else inferred
     for ref, _ in objects:
         if ref.kind in kinds.KINDS and kinds.served_as(ref.kind, api).kind != ref.kind:
             raise click.UsageError(
-                f"--api {api} does not serve {ref}: omit --api, use --empty, or load objects of "
-                "that version"
+                f"--api {api} does not serve {ref}: omit --api, or load objects of that version"
             )
     return api
 
@@ -245,11 +246,12 @@ def _warn(message: str) -> None:
 
 def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
     from unmoor.app.manifests.instances import add_simulated_instances  # noqa: PLC0415
+    from unmoor.app.manifests.reader import infer_api  # noqa: PLC0415
     from unmoor.model import names  # noqa: PLC0415
 
     all_objects, replaced = add_simulated_instances(objects, cluster=cluster)
     for cloud, count in sorted(replaced.items()):
-        machines = pluralize(count, "machine")
+        machines = pluralize(count, infer_api(objects).terms.claim_noun)
         verb = "uses a simulated instance" if count == 1 else "use simulated instances"
         click.echo(f"unmoor: {machines} {verb} instead of {cloud}", err=True)
     for kind in ("Machine", "NodeClaim"):
@@ -352,9 +354,10 @@ class _TextPrinter:
 
     def print_started(self, info: SandboxInfo) -> None:
         echo = partial(self._console.print, soft_wrap=True)
+        terms = info.api.terms
         echo(f"A simulated Kubernetes cluster is up: {info.server}\n")
         if not info.nodes:
-            waiting = pluralize(info.machines, "Machine") if info.machines else ""
+            waiting = pluralize(info.machines, terms.claim_kind) if info.machines else ""
             echo("  no nodes yet" + (f": {waiting} to be launched by unmoor" if waiting else ""))
         elif len(info.nodes) <= MAX_NODES_SHOWN:
             for node in info.nodes:
@@ -367,14 +370,15 @@ class _TextPrinter:
         path = shlex.quote(str(info.kubeconfig))
         echo(f"\n  [bold]export KUBECONFIG={path}[/bold]\n")
         if info.has_controller:
-            echo(f"unmoor manages {pluralize(info.machines, 'machine')}.")
+            echo(f"unmoor manages {pluralize(info.machines, terms.claim_noun)}.")
         else:
             echo(
                 "unmoor is not running. To start it, run in another terminal:\n\n  unmoor run "
                 f"--cloud simulated --kubeconfig {path}{self._prices}\n"
             )
         echo(f"Prices: {format_price_book(info.prices)}.")
-        echo("Node templates are optional: any providerRef is accepted.")
+        if info.api is KarpenterApi.V1ALPHA5:
+            echo("Node templates are optional: any providerRef is accepted.")
         echo("Press Ctrl-C to stop. Events follow (negative times are from startup):\n")
 
     def print_entry(self, entry: TimelineEntry, at: datetime) -> None:
@@ -400,7 +404,7 @@ class _TextPrinter:
         for line in summary.cost.format_lines("at startup", "spent:"):
             echo(line)
         if summary.unused_machines:
-            echo(f"unused machines: {', '.join(summary.unused_machines)}")
+            echo(f"launched but never used: {', '.join(summary.unused_machines)}")
         if summary.crashes:
             echo(
                 f"[red]{pluralize(summary.crashes, 'controller step')} crashed: this is a bug[/red]"

@@ -87,7 +87,7 @@ _LIVE_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         "--cluster-name",
         default="",
         metavar="NAME",
-        help="As for `unmoor run`. Defaults to the name in the settings, then on the Machines.",
+        help="As for `unmoor run`. Defaults to the name in the settings, then on NodeClaims.",
     ),
     click.option(
         "--namespace", default=NAMESPACE, show_default=True, help="The namespace of the settings."

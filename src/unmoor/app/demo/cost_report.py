@@ -38,7 +38,7 @@ class CostSum(msgspec.Struct, frozen=True):
         if not self.unpriced:
             return f"{format_usd(self.usd)} {unit}"
         amount = f"at least {format_usd(self.usd)} {unit}" if self.usd else f"an {UNKNOWN} amount"
-        return f"{amount} ({pluralize(self.unpriced, 'machine')} without a price)"
+        return f"{amount} ({pluralize(self.unpriced, 'node')} without a price)"
 
 
 class CostReport(msgspec.Struct, frozen=True, kw_only=True):

@@ -54,8 +54,8 @@ QUIET_S = 20.0
 SPOT_INTERRUPTION = "sim.unmoor.dev/evening-spot-interruption"
 """Annotation that gives a Deployment's replica count in the spot interruption stage."""
 NO_MACHINES = (
-    "the manifests contain no Provisioner or Machine, so there are no nodes to disrupt: add one, "
-    "as in examples/shop/1-provisioners.yaml"
+    "the manifests contain no NodePool or Provisioner, so there are no nodes to disrupt: add one, "
+    "as in examples/shop/1-nodepools.yaml"
 )
 OUTCOMES = (
     ("launches", "launched", "node"),
@@ -123,6 +123,7 @@ class Demo:
             types=catalog.types_by_name,
             manners=msgspec.structs.replace(LENIENT_ALL_KINDS, karpenter_api=infer_api(objects)),
         )
+        self._terms = infer_api(objects).terms
         self._store = Store()
         self._timeline = Timeline(self._env.clock, catalog.types_by_name, self._record_entry)
         self._entries: list[TimelineEntry] = []
@@ -262,7 +263,7 @@ class Demo:
         machines = self._store.sorted(kinds.NODE_CLAIMS)
         missing = ", ".join(machine.name for machine in machines if not machine.is_initialized)
         return [
-            DemoCheck("every Machine is initialized", not missing, missing),
+            DemoCheck(f"every {self._terms.claim_kind} is initialized", not missing, missing),
             DemoCheck("every pod is scheduled", not pending, pending),
         ]
 
@@ -302,8 +303,9 @@ class Demo:
         self._next_stage("Empty nodes")
         ttls = {p.name: p.ttl_after_empty_s for p in self._store.sorted(kinds.NODE_POOLS)}
         if not any(ttl is not None for ttl in ttls.values()):
+            terms = self._terms
             self._timeline.highlight(
-                "unmoor", "no Provisioner sets ttlSecondsAfterEmpty, so empty nodes are kept"
+                "unmoor", f"no {terms.kind} removes only empty nodes, after {terms.empty_ttl}"
             )
             return []
         is_done = await self._wait_until(self._is_emptiness_done, EMPTINESS_TIMEOUT_S)
@@ -384,7 +386,7 @@ class Demo:
         outdated = stages.find_outdated_instances(self._store, images)
         missing = ", ".join(stages.describe_unrecovered(self._store, ready))
         return [
-            DemoCheck("every machine runs the new image", is_done, ", ".join(outdated)),
+            DemoCheck("every node runs the new image", is_done, ", ".join(outdated)),
             DemoCheck("every workload recovered after the rollout", not missing, missing),
         ]
 

@@ -24,6 +24,7 @@ from unmoor.model import kinds
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import VolumeAttachment
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.policy.shutdown.config import Config
 from unmoor.policy.shutdown.out_of_service_taint import get_out_of_service_taints, read_taint_record
 from unmoor.policy.shutdown.schedule import get_priority
@@ -56,7 +57,7 @@ class ShutdownDemo:
             seed,
             cloud=lambda api: SimulatedCloud(api, tuple(types.values())),
             types=types,
-            manners=LENIENT_ALL_KINDS,
+            manners=msgspec.structs.replace(LENIENT_ALL_KINDS, karpenter_api=KarpenterApi.V1),
         )
         self._on_entry, self._on_stage = on_entry, on_stage
         self._view = self._env.ctx.store

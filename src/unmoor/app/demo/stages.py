@@ -1,7 +1,7 @@
 """Helpers for the demo's stages: scale-down, workload readiness and image rollout.
 
 The annotation ``sim.unmoor.dev/evening-replicas`` gives a Deployment's size after the scale-down.
-``sim.unmoor.dev/evening-image`` gives the image that is later published for an AWSNodeTemplate's
+``sim.unmoor.dev/evening-image`` gives the image that is later published for a node class's
 family.
 """
 
@@ -20,7 +20,6 @@ from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import format_usd_per_h, pluralize, round_usd
-from unmoor.model.karpenter.node_template import DEFAULT_AMI_FAMILY
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.methods.registry import get_method_spec
@@ -129,8 +128,9 @@ def find_new_images(objects: ManifestList) -> dict[str, str]:
     images = {}
     for ref, body in objects:
         image = str((body["metadata"].get("annotations") or {}).get(IMAGE_ANNOTATION, ""))
-        if ref.kind == kinds.NODE_TEMPLATES.kind and len(image.split()) == 1:
-            images[str((body.get("spec") or {}).get("amiFamily") or DEFAULT_AMI_FAMILY)] = image
+        if kinds.stored_kind(ref.kind) == kinds.NODE_CLASSES.kind and len(image.split()) == 1:
+            node_class = kinds.to_core(msgspec.convert(body, kinds.KINDS[ref.kind].type))
+            images[node_class.ami_family] = image
     return images
 
 

@@ -151,15 +151,14 @@ class Timeline:
         self._report_startup_taints(new)
         drifted = new.condition(CLAIM_DRIFTED)
         if drifted is not None and drifted.is_true and not (old and old.has(CLAIM_DRIFTED)):
-            subject = f"node {new.node_name}" if new.node_name else f"machine {new.name}"
+            subject = f"node {new.node_name}" if new.node_name else new.display_name
             self.add("unmoor", f"{subject} has drifted, {drifted.reason}: {drifted.message}")
         if new.is_empty and (old is None or not old.is_empty):
             self.empty_since[new.node_name] = self.at_s
             self.provisioner_by_node[new.node_name] = new.provisioner_name
             detail = "" if self.machine_usage.is_used(new.node_name) else " (never used)"
-            self.add(
-                "unmoor", f"node {new.node_name} is empty{detail}; ttlSecondsAfterEmpty starts now"
-            )
+            timer = new.terms.empty_ttl
+            self.add("unmoor", f"node {new.node_name} is empty{detail}; {timer} starts now")
         if old is not None and old.is_empty and not new.is_empty:
             self.empty_since.pop(new.node_name, None)
 
@@ -356,7 +355,8 @@ class Timeline:
             and not outcome.problem
         ):
             self.machine_usage.machine_created(effect.ref.name)
-            self._add_provisioning(f"created machine {effect.ref.name} {effect.cause}")
+            noun = "machine" if effect.ref.kind == "Machine" else effect.ref.kind
+            self._add_provisioning(f"created {noun} {effect.ref.name} {effect.cause}")
         if isinstance(effect, Nominate):
             self.machine_usage.set_nominations(effect.nominations)
         if isinstance(effect, Evict):

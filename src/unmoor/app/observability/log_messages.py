@@ -162,12 +162,12 @@ def _format_patch(effect: Patch, view: View | None) -> LogLine:
         machine = view.machine(effect.ref.name) if view is not None else None
         return (
             "info",
-            "launched machine",
-            {"machine": effect.ref.name, **_launch_fields(effect, machine)},
+            f"launched {kind}",
+            {kind: effect.ref.name, **_launch_fields(effect, machine)},
         )
     for sample_name, message in _MILESTONES.items():
         if sample_name in sample_names:
-            return "debug", message, fields
+            return "debug", f"{kind} {message}", fields
     if "unschedulable" in spec:
         verb = "cordoned" if spec["unschedulable"] else "uncordoned"
         return "info", f"{verb} {kind}", fields
@@ -178,9 +178,9 @@ def _format_patch(effect: Patch, view: View | None) -> LogLine:
 
 
 _MILESTONES = {
-    "machines_registered": "machine registered",
-    "machines_initialized": "machine initialized",
-    "machines_disrupted": "machine is eligible for disruption",
+    "machines_registered": "registered",
+    "machines_initialized": "initialized",
+    "machines_disrupted": "is eligible for disruption",
 }
 """The log message for a patch that carries one of these metrics, instead of a generic message."""
 

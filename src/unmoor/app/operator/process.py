@@ -276,17 +276,17 @@ def _log_startup(options: RunOptions, controller: Operator) -> None:
         lease=f"{options.namespace}/{_lease_name(options)}" if options.has_lease else "none",
     )
     if options.observe:
-        log.warning("observe mode: no node, pod or machine is modified", remedy="omit --observe")
+        log.warning("observe mode: no node, pod or instance is modified", remedy="omit --observe")
     if options.beside:
         return
     if not cluster:
         log.warning(
-            "no cluster name is set, so no Machine is managed",
+            "no cluster name is set, so no node is managed",
             remedy="use --cluster-name, or set aws.clusterName in the settings",
         )
     if options.cloud == "none":
         log.warning(
-            "no cloud provider is set, so no Machine is managed",
+            "no cloud provider is set, so no node is managed",
             remedy="start with --cloud aws or simulated",
         )
     if options.price_warning:
@@ -300,7 +300,7 @@ async def _warn_on_unmanaged_claims(controller: Operator, options: RunOptions) -
         return
     if problem := check_cluster_name(controller.store):
         log.warning(
-            "no Machine has this cluster name",
+            f"no {controller.store.identity.api.terms.claim_kind} has this cluster name",
             problem=problem,
             remedy="check --cluster-name, or aws.clusterName in the settings",
         )

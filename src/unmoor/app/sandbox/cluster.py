@@ -120,6 +120,7 @@ class SandboxInfo(msgspec.Struct, frozen=True, kw_only=True):
     nodes: tuple[SandboxNode, ...]
     pods: int
     machines: int
+    api: KarpenterApi
     prices: str
     speed: float
     has_controller: bool
@@ -301,6 +302,7 @@ class Sandbox:
                     for node in nodes
                 ),
                 pods=len(self._store.sorted(kinds.PODS)),
+                api=self._options.api,
                 machines=sum(
                     m.metadata.annotations.get(names.MANAGED_BY) == self._options.cluster
                     for m in self._store.sorted(kinds.NODE_CLAIMS)

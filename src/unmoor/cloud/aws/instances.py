@@ -78,7 +78,7 @@ class Instances:
             raise CloudError(
                 "failed",
                 f"instance {node_provider_id} is tagged for cluster {', '.join(sorted(owners))}, "
-                f"not {self._cluster()}; check aws.clusterName and the Machine's providerID",
+                f"not {self._cluster()}; check aws.clusterName and the providerID",
             )
         if state is InstanceState.SHUTTING_DOWN:
             return

@@ -32,7 +32,7 @@ MAX_DOMAINS = 64
 MIN_FEASIBLE_NODES = 2
 """With this many feasible nodes, one remains when the pod's own node is removed."""
 _INFINITY = 2**40
-NO_DESTINATION = FilterFailure(Constraint.RESOURCES, "", "fits no other node and no new machine")
+NO_DESTINATION = FilterFailure(Constraint.RESOURCES, "", "fits no other node and no new node")
 """Stands for any constraint that keeps a pod off all other nodes, since none is diagnosed here."""
 
 

@@ -268,7 +268,7 @@ def _explain_failure(
     if failure.constraint is Constraint.REQUIREMENTS and failure.subject == names.HOSTNAME:
         return _explain_pinned_pod(info) or failure
     if failure.constraint is Constraint.REQUIREMENTS and failure.subject in template.defaults:
-        hint = "a provisioner default: add a requirement to override it"
+        hint = f"a {template.terms.noun} default: add a requirement to override it"
     elif failure.constraint is Constraint.INSTANCE_TYPE:
         return _explain_type_failure(failure, template, info, residual)
     else:

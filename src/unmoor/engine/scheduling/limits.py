@@ -17,7 +17,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.resources import Resources
 from unmoor.model.validation import ErrorList
 
-IN_FLIGHT_NOTE = "an unlaunched machine counts as its largest possible type"
+IN_FLIGHT_NOTE = "an unlaunched node counts as its largest possible type"
 """Explains why usage can look higher than it is, and why launches come in smaller batches."""
 
 
@@ -64,7 +64,7 @@ class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
         if self.has_in_flight:
             message += f" or in flight ({IN_FLIGHT_NOTE})"
         if remaining >= 0:
-            message += f", this machine needs {needed}"
+            message += f", this node needs {needed}"
         return FilterFailure(Constraint.LIMITS, name, message, amount - remaining, self.provisioner)
 
 

@@ -415,7 +415,7 @@ class ReferenceScheduler:
         ):
             by_provisioner.insert(0, nearest)
         if not by_provisioner:
-            message = "no nodes, and no provisioner to launch one"
+            message = "no nodes, and no pool to launch one"
             return (FilterFailure(Constraint.PROVISIONER, "", message),)
         return tuple(chain.from_iterable(by_provisioner))
 

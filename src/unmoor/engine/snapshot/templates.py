@@ -424,7 +424,7 @@ def _explain_unavailable(
     if avoided:
         until = min(excluded.avoided[name] for name in avoided)
         return (
-            f"matching offerings {format_names(avoided)} are avoided because machines "
+            f"matching offerings {format_names(avoided)} are avoided because nodes "
             f"failed to start there; the first is tried again at {until}: investigate the "
             "failures, or relax the requirements"
         ), until

@@ -114,6 +114,7 @@ def _failure_cause(
 ) -> str:
     """Return why the replacement has failed, or "" if it has not."""
     uid = command.status.launched.get(replacement.name, "")
+    kind = view.identity.api.terms.claim_kind
     if machine is None and not uid:
         return _create_blocker(view, command, replacement, moment)
     if machine is None or machine.is_deleting or uid not in {"", machine.uid}:
@@ -122,7 +123,7 @@ def _failure_cause(
     if any(node.is_deleting for node in view.nodes_by_provider_id(machine.provider_id)):
         return "its node is being deleted"
     if machine.replacement_for != command.name:
-        return "the Machine is not annotated as this command's replacement"
+        return f"the {kind} is not annotated as this command's replacement"
     drifted = machine.condition(CLAIM_DRIFTED)
     if drifted is not None and drifted.status == "True":
         # Otherwise the drifted replacement would itself be replaced, in an endless loop.
@@ -149,7 +150,7 @@ def _create_blocker(
     if provisioner is None or provisioner.is_deleting:
         return f"{view.identity.api.terms.noun} {replacement.provisioner} was deleted"
     if errors := validate(provisioner):
-        return f"its provisioner is invalid: {errors[0]}"
+        return f"its {provisioner.terms.noun} is invalid: {errors[0]}"
     if not replacement.instance_types:
         return "replacement has no instance types"
     try:
@@ -160,7 +161,8 @@ def _create_blocker(
         return message
     hold = exclusions.find_exclusions(view, {}, moment).holds.get(replacement.provisioner)
     if hold is not None and not hold.allows_probe:
-        return f"{provisioner.display_name} cannot launch machines: {hold.message}"
+        noun = provisioner.terms.claim_noun
+        return f"{provisioner.display_name} cannot launch {noun}s: {hold.message}"
     is_beside = view.identity.is_beside
     return claims.check_creatable(view, command, replacement, provisioner) if is_beside else ""
 
@@ -172,7 +174,8 @@ def _create_error(view: View, command: Disruption, provisioner: NodePool) -> str
     if obs is None or obs.problem is None or since is None or obs.at.wall < since:
         return ""
     return create_backoff.describe_rejection(
-        CreateBackoff(obs.problem, obs.at.mono, 1, obs.at.mono), "the Machine"
+        CreateBackoff(obs.problem, obs.at.mono, 1, obs.at.mono),
+        f"the {provisioner.api.terms.claim_kind}",
     )
 
 
@@ -245,7 +248,8 @@ def launch_events(command: Disruption, machines: tuple[NodeClaim, ...]) -> tuple
 
 
 def waiting_events(command: Disruption, machines: tuple[NodeClaim, ...]) -> tuple[Publish, ...]:
-    message = f"waiting for the machine to become ready ({command.name})"
+    noun = machines[0].terms.claim_noun if machines else ""
+    message = f"waiting for the {noun} to become ready ({command.name})"
     return tuple(
         Publish(regarding=object_ref(m), reason="DeprovisioningWaitingReadiness", message=message)
         for m in machines[:MAX_EVENTS_PER_STEP]

@@ -118,8 +118,9 @@ def check_node_shape(
             issues.append(
                 ConsistencyIssue(
                     "NodeShape",
-                    f"node {node.name} has {actual / expected:.1%} of the {name} that its machine "
-                    f"was launched with ({resources.humanize(name, actual)} of "
+                    f"node {node.name} has {actual / expected:.1%} of the {name} that its "
+                    f"{machine.terms.claim_noun} was launched with "
+                    f"({resources.humanize(name, actual)} of "
                     f"{resources.humanize(name, expected, up=True)})",
                 )
             )

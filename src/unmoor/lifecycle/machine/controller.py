@@ -175,9 +175,10 @@ def _check_duplicate_claim(view: View, key: str) -> Verdict | None:
                 method=Method.LIFECYCLE,
                 reason=Reason.DUPLICATE_PROVIDER_ID,
                 message=(
-                    f"machines {machine.name} and {', '.join(other.name for other in others)} "
+                    f"{machine.terms.claim_noun}s {machine.name} and "
+                    f"{', '.join(other.name for other in others)} "
                     f"claim the same instance {provider_id}; delete the duplicate; the instance is "
-                    "kept while any Machine claims it"
+                    f"kept while any {machine.terms.claim_kind} claims it"
                 ),
                 evidence={"provider_id": provider_id, "others": len(others)},
                 event="ClaimedTwice",

@@ -212,8 +212,8 @@ def _release_shared(view: View, phase: InstanceShared) -> Step[Any]:
         message=(
             f"removing {machine.display_name} only: "
             f"{machine.terms.claim_noun} {listed} also claims instance "
-            f"{phase.provider_id}, so the instance and its node are kept; delete that Machine too "
-            "to terminate them"
+            f"{phase.provider_id}, so the instance and its node are kept; delete that "
+            f"{machine.terms.claim_kind} too to terminate them"
         ),
         evidence={"provider_id": phase.provider_id, "others": len(others)},
         event="ClaimedTwice",

@@ -238,7 +238,7 @@ def _sync_node_annotation(
         return ()
     value = active[0] if active else None
     body = {"metadata": {"annotations": {names.VOLUNTARY_DISRUPTION: value}}}
-    cause = f"its machine is {value}" if value else f"its machine is no longer {current}"
+    cause = f"its {machine.terms.claim_noun} is {value or f'no longer {current}'}"
     return (patch_if_unchanged(node, body, cause=cause),)
 
 

@@ -272,7 +272,7 @@ def _confirm_orphaned(
         kind=QueryKind.OBJECT,
         subject=str(ref),
         ref=ref,
-        cause="confirming that the Machine is gone",
+        cause=f"confirming that the {view.identity.api.terms.claim_kind} is gone",
     )
     queries = (get_machine,) if instance.machine else ()
     if not view.nodes_by_provider_id(instance.provider_id):
@@ -309,7 +309,8 @@ def _undecodable_verdict(view: View, name: str) -> Verdict:
         method=Method.LIFECYCLE,
         reason=Reason.INVALID,
         message=(
-            f"machine {name} cannot be decoded ({view.decode_errors(NODE_CLAIMS)['', name]}); "
+            f"{view.identity.api.terms.claim_noun} {name} cannot be decoded "
+            f"({view.decode_errors(NODE_CLAIMS)['', name]}); "
             "instance garbage collection is suspended until it is fixed or deleted"
         ),
         event="Invalid",
@@ -318,17 +319,18 @@ def _undecodable_verdict(view: View, name: str) -> Verdict:
 
 
 def _unknown_provisioner_verdict(view: View, instance: CloudInstance, provisioner: str) -> Verdict:
+    terms = view.identity.api.terms
     return _skipped_verdict(
         view,
         instance,
         Reason.PROVISIONER_MISSING,
-        f"instance {instance.provider_id} has no machine, but is kept because its provisioner "
-        f"{provisioner} does not exist; terminate it, or recreate the provisioner",
+        f"instance {instance.provider_id} has no {terms.claim_noun}, but is kept because its "
+        f"{terms.noun} {provisioner} does not exist; terminate it, or recreate the {terms.noun}",
     )
 
 
 def _collect_instance(view: View, instance: CloudInstance, moment: Moment) -> Step[Memory]:
-    msg = f"instance {instance.provider_id} has no machine"
+    msg = f"instance {instance.provider_id} has no {view.identity.api.terms.claim_noun}"
     nodes = view.nodes_by_provider_id(instance.provider_id)
     if not nodes and (undecodable := sorted(view.decode_errors(NODES))):
         node_name = undecodable[0][1]
@@ -373,7 +375,10 @@ def _terminate(view: View, instance: CloudInstance, message: str, moment: Moment
             view, verdict.subject, Method.LIFECYCLE, instance.provider_id
         )
         return Step(verdicts=(verdict, _attach_to_objects(view, instance, error)), wake_at=due)
-    terminate = Terminate(provider_id=instance.provider_id, cause="no Machine claims the instance")
+    terminate = Terminate(
+        provider_id=instance.provider_id,
+        cause=f"no {view.identity.api.terms.claim_kind} claims the instance",
+    )
     return Step(effects=(terminate,), verdicts=(verdict,))
 
 

@@ -226,7 +226,7 @@ def _launch(
             Requirement.parse(req.key, req.operator, req.values)
         except RequirementError as error:
             return _invalid(machine, "spec.requirements", str(error))
-    findings = ErrorList(f"machine/{machine.name}")
+    findings = ErrorList(str(object_ref(machine)))
     spec = machine.spec
     findings.check_taints({"spec.taints": spec.taints, "spec.startupTaints": spec.startup_taints})
     if findings.errors:
@@ -264,7 +264,7 @@ def _invalid(machine: NodeClaim, field: str, problem: str) -> Step[int]:
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.INVALID,
-        message=f"machine/{machine.name}: {field}: {problem}",
+        message=f"{object_ref(machine)}: {field}: {problem}",
         evidence={"field": field},
         event="Invalid",
         is_warning=True,

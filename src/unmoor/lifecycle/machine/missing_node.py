@@ -66,7 +66,8 @@ def report_missing(view: View, machine: NodeClaim, moment: Moment) -> Step[Any]:
         machine,
         f"node {machine.node_name} of {machine.display_name} was removed without being terminated; "
         f"restart its kubelet to register it again; if no node registers by {rfc3339(until)} "
-        "(timing.missingNodeTimeout), the machine is deleted and its instance terminated",
+        f"(timing.missingNodeTimeout), the {machine.terms.claim_noun} is deleted and its instance "
+        "terminated",
     )
     return report_step(verdict)
 
@@ -86,7 +87,7 @@ def delete_machine(view: View, machine: NodeClaim, moment: Moment) -> Step[Any]:
     verdict = _node_lost_verdict(
         machine,
         f"node {machine.node_name} of {machine.display_name} has been missing for {limit_min:g}m; "
-        "deleting the machine and terminating its instance",
+        f"deleting the {machine.terms.claim_noun} and terminating its instance",
     )
     return delete_failed_machine(
         machine, verdict, cause="its node did not come back", metric_reason="liveness"
@@ -106,8 +107,9 @@ def _wait_for_pods(
     verdict = _node_lost_verdict(
         machine,
         f"node {machine.node_name} of {machine.display_name} has been missing for longer than "
-        f"timing.missingNodeTimeout, but pod {pods[0]} is still bound to it; keeping the machine "
-        "until no pod is bound; restart the kubelet, or delete the pods if they no longer run",
+        f"timing.missingNodeTimeout, but pod {pods[0]} is still bound to it; keeping the "
+        f"{machine.terms.claim_noun} until no pod is bound; restart the kubelet, or delete the "
+        "pods if they no longer run",
     )
     requeue_at = moment.after(view.settings.timing.resync_interval_s)
     with_count = msgspec.structs.replace(verdict, evidence={**verdict.evidence, "pods": len(pods)})

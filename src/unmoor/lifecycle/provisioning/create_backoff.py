@@ -57,7 +57,7 @@ def update_backoffs(
     return backoffs, tuple(verdicts)
 
 
-def describe_rejection(backoff: CreateBackoff, subject: str = "its Machines") -> str:
+def describe_rejection(backoff: CreateBackoff, subject: str) -> str:
     problem = backoff.problem
     detail = problem.message or "no details given"
     return f"the API server rejected {subject} ({problem.kind}): {detail}"
@@ -80,7 +80,7 @@ def _verdict(provisioner: NodePool, backoff: CreateBackoff, moment: Moment) -> V
         method=Method.PROVISIONING,
         reason=Reason.CREATION_REJECTED,
         message=(
-            f"{message}; check unmoor's RBAC, admission webhooks and quotas; retrying one Machine "
+            f"{message}; check unmoor's RBAC, admission webhooks and quotas; retrying one {kind} "
             "with backoff"
         ),
         evidence={

@@ -319,7 +319,7 @@ def _format_failures(failures: tuple[FilterFailure, ...]) -> str:
                 targets.append(group[0].destination)
     parts = [_with_targets(message, targets) for message, targets in targets_by_message.items()]
     if others := format_names(tuple(group[0].destination for group in misconfigured[1:])):
-        parts.append(f"also misconfigured (see kubectl describe provisioner): {others}")
+        parts.append(f"also misconfigured (see their events): {others}")
     more = len(usable) - MAX_LISTED_TARGETS
     return "; ".join(parts) + (f"; and {pluralize(more, 'more provisioner')}" if more > 0 else "")
 

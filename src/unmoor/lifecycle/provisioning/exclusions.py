@@ -50,17 +50,18 @@ def _provisioner_holds(
     An exceeded limit or unready nodes stop all launches. After insufficient capacity, one machine
     at a time is tried, since the failed offerings are excluded anyway.
     """
-    holds = {}
+    holds, terms = {}, view.identity.api.terms
     for provisioner in view.sorted(NODE_POOLS):
         if shortage := offerings.get_recent_capacity_error(view, provisioner, moment):
             error = truncate_message(shortage.message)
             message = f"its last launch failed with insufficient capacity: {error}"
             holds[provisioner.name] = ProvisionerHold(
-                f"{message}; launching one machine at a time", allows_probe=True
+                f"{message}; launching one {terms.claim_noun} at a time", allows_probe=True
             )
     for name, backoff in backoffs.items():
         holds[name] = ProvisionerHold(
-            create_backoff.describe_rejection(backoff), allows_probe=moment.mono >= backoff.until
+            create_backoff.describe_rejection(backoff, f"its {terms.claim_kind}s"),
+            allows_probe=moment.mono >= backoff.until,
         )
     for provisioner in view.sorted(NODE_POOLS):
         if message := permission.check_launch(view, provisioner) or _describe_exceeded_limits(

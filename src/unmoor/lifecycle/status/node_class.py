@@ -270,7 +270,7 @@ def _describe_empty(node_class: NodeClass, empty: EmptySelector) -> str:
     value = spec.get(empty.path.removeprefix("spec."), node_class.ami_family)
     shown = msgspec.json.encode(value, order="sorted").decode()
     return (
-        f"{empty.path} matches nothing for {shown}; {empty.remedy}; until then no machine can be "
+        f"{empty.path} matches nothing for {shown}; {empty.remedy}; until then no node can be "
         "launched, and this selector causes no drift"
     )
 

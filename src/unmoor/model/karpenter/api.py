@@ -56,7 +56,9 @@ class PoolTerms(NamedTuple):
 
     kind: str = "Provisioner"
     noun: str = "provisioner"
+    claim_kind: str = "Machine"
     claim_noun: str = "machine"
+    class_noun: str = "node template"
     name_label: str = names.PROVISIONER_NAME
     pool_hash: str = names.PROVISIONER_HASH
     class_hash: str = names.NODE_TEMPLATE_HASH
@@ -84,7 +86,9 @@ _TERMS = {
     Origin.NODE_POOL: PoolTerms(
         kind="NodePool",
         noun="NodePool",
+        claim_kind="NodeClaim",
         claim_noun="NodeClaim",
+        class_noun="node class",
         name_label=names.NODE_POOL,
         pool_hash=names.NODE_POOL_HASH,
         class_hash=names.NODE_CLASS_HASH,

@@ -140,7 +140,7 @@ def _explain_unmanaged(view: View, node: Node, method: Method) -> Verdict:
     if not ownership.is_managed_node(view, node):
         message = ownership.explain_unmanaged_node(view, node)
         return _ineligible_verdict(node, machine, method, Reason.NOT_MANAGED, message)
-    message = f"node {node.name} has no machine, or more than one"
+    message = f"node {node.name} has no {view.identity.api.terms.claim_noun}, or more than one"
     return _ineligible_verdict(node, machine, method, Reason.NO_MACHINE, message)
 
 

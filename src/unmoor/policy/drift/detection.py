@@ -44,7 +44,7 @@ from unmoor.policy.drift.static import (
 CLOUD_REASONS = (DriftReason.IMAGE, DriftReason.SECURITY_GROUPS, DriftReason.SUBNET)
 TEMPLATE_REASONS = (*CLOUD_REASONS, DriftReason.NODE_TEMPLATE)
 """Drift reasons that depend on the node template, including those that need the cloud."""
-UNCONFIRMED = "the next refresh of the node template must confirm the difference"
+UNCONFIRMED = "the next refresh of the selectors must confirm the difference"
 
 
 class DriftDifference(msgspec.Struct, frozen=True):
@@ -86,10 +86,10 @@ def detect_drift(view: View, machine: NodeClaim, provisioner: NodePool) -> Drift
     diffs += _compare_requirements(machine, nodes[0] if len(nodes) == 1 else None, provisioner)
     name, template = (get_template_name(provisioner), get_node_template(view, provisioner))
     if template is None:
-        message = f"node template {name} does not exist"
+        message = f"{provisioner.terms.class_noun} {name} does not exist"
         return DriftResult(tuple(diffs), dict.fromkeys(TEMPLATE_REASONS, message) if name else {})
     if validate(template):
-        message = f"node template {template.name} is invalid"
+        message = f"{provisioner.terms.class_noun} {template.name} is invalid"
         return DriftResult(tuple(diffs), dict.fromkeys(TEMPLATE_REASONS, message))
     dynamic, unknown = _detect_cloud_drift(view, machine, template)
     diffs += dynamic
@@ -152,7 +152,8 @@ def _detect_cloud_drift(
     if instance is None:
         return [], dict.fromkeys(CLOUD_REASONS, "the instance has not been described yet")
     if resolved is None or resolved.result is None:
-        message = f"the selectors of node template {template.name} have not been resolved yet"
+        noun = machine.terms.class_noun
+        message = f"the selectors of {noun} {template.name} have not been resolved yet"
         return [], dict.fromkeys(CLOUD_REASONS, message)
     results = _compare(machine, instance, selectors, resolved.result)
     differing = [
@@ -206,7 +207,7 @@ def _compare_image(
     for image_id, requirements in newest.values():
         unmet = [term.key for term in requirements if not term.allows(labels.get(term.key))]
         if image_id == instance.image and unmet and not labels.keys() & unmet:
-            return f"the machine lacks the label {unmet[0]}, which its image requires"
+            return f"the node lacks the label {unmet[0]}, which its image requires"
     ids = []
     for image_id, requirements in newest.values():
         if requirements.allows(labels):

@@ -103,8 +103,9 @@ def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> Can
         drifted = sum(machine.has(CLAIM_DRIFTED) for machine in machines)
         if drifted > max_ratio * len(machines):
             blocked[name] = (
-                f"{drifted} of the {len(machines)} machines of {provisioner.display_name} have "
-                f"drifted, more than unmoor.maxDriftedRatio ({max_ratio:g}) allows"
+                f"{drifted} of the {len(machines)} {provisioner.terms.claim_noun}s of "
+                f"{provisioner.display_name} have drifted, more than unmoor.maxDriftedRatio "
+                f"({max_ratio:g}) allows"
             )
     return _reject_without_event(
         scan, lambda candidate: blocked.get(candidate.provisioner.name, ""), Reason.TOO_MANY_DRIFTED
@@ -188,7 +189,7 @@ def _check_replacement_drifted(
     message = (
         f"{candidate.machine.display_name}, which replaced "
         f"{', '.join(node.name for node in command.spec.nodes)} in {command.name}, has drifted in "
-        "the same way, so launched machines do not match their spec; retrying "
+        "the same way, so launched nodes do not match their spec; retrying "
         f"{round(backoff_s / 60)} minutes after its creation, or as soon as it is deleted (blocked "
         f"until {until})"
     )

@@ -172,7 +172,7 @@ def _check_fit(command: Disruption, outcome: SchedulingOutcome) -> str:
     is_started = command.phase not in _NOT_STARTED
     expected = () if is_started else command.spec.replacements
     if len(outcome.machines) != len(expected):
-        needed = pluralize(len(outcome.machines), "new machine")
+        needed = pluralize(len(outcome.machines), "new node")
         extra_note = f" in addition to its {len(command.spec.replacements)}" if is_started else ""
         planned_note = "" if is_started else f", not {len(expected)}"
         return f"its pods would need {needed}{extra_note}{planned_note}"
