@@ -17,7 +17,7 @@ from tests.support.e2e.sim_up import SimCluster, start_sim
 from unmoor.app.bundled import find_example
 
 SHOP = find_example("quickstart") / "3-shop.yaml"
-DUMPED = "nodes,machines,instances,provisioners,namespaces,deployments,replicasets,pods,pdb"
+DUMPED = "nodes,nodeclaims,instances,nodepools,ec2nodeclasses,ns,deploy,rs,pods,pdb"
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(240)]
 
@@ -41,7 +41,7 @@ def test_kubectl_walkthrough(tmp_path: Path) -> None:
     with start_sim(tmp_path / "one") as cluster:
         table = cluster.kubectl("get", "nodes")
         assert table.count(" Ready ") == 4
-        assert "general-c-1" in cluster.kubectl("get", "machines")
+        assert "general-c-1" in cluster.kubectl("get", "nodeclaims")
         cluster.kubectl("apply", f"--filename={SHOP}")
         cluster.kubectl("rollout", "status", "--namespace=shop", "deployment/cart")
 
@@ -60,8 +60,10 @@ def test_kubectl_walkthrough(tmp_path: Path) -> None:
         evicted = f"evicted from node {deleted}, which is being drained"
         eventually("event", lambda: evicted in cluster.kubectl(*events))
 
-        patch = '{"spec":{"ttlSecondsAfterEmpty":30}}'
-        cluster.kubectl("patch", "provisioner", "general", "--type=merge", f"--patch={patch}")
+        patch = (
+            '{"spec":{"disruption":{"consolidationPolicy":"WhenEmpty","consolidateAfter":"30s"}}}'
+        )
+        cluster.kubectl("patch", "nodepool", "general", "--type=merge", f"--patch={patch}")
         cluster.kubectl("wait", "--for=delete", f"node/{drained}", "--timeout=50s")
         assert drained in cluster.kubectl("get", "disruptions")
 

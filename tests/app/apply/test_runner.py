@@ -86,7 +86,7 @@ CHANGES: dict[str, Callable[[ApplyHarness], object]] = {
     "do-not-evict": ApplyHarness.protect_pod,
     "default/web": lambda harness: harness.put(pdb("web", 0)),
     "now runs pod default/new-0": lambda harness: harness.put(pod("new-0", "b", owner="CloneSet")),
-    "now need 1 new machine": lambda harness: harness.cordon("a"),
+    "now need 1 new node": lambda harness: harness.cordon("a"),
     "paused": lambda harness: harness.set_setting("unmoor.paused", "true"),
     "in observe mode": lambda harness: harness.set_setting("unmoor.observe", "consolidation"),
     "maxDisruptedNodes": lambda harness: harness.set_setting("unmoor.maxDisruptedNodes", "1"),

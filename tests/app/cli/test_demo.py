@@ -48,7 +48,7 @@ def test_timeline_is_printed_in_order() -> None:
         "Cluster startup",
         "kubectl apply: deployment/shop/cart",
         "is unschedulable",
-        "created machine general-",
+        "created NodeClaim general-",
         "(shop/cart-",
         "on-demand in us-east-1a, from",
         "USD/h (catalog us-east-1 ",
@@ -61,7 +61,7 @@ def test_timeline_is_printed_in_order() -> None:
         "blocked by a PDB; retrying",
         "terminating instance",
         "Empty nodes",
-        "is empty; ttlSecondsAfterEmpty starts now",
+        "is empty; consolidateAfter starts now",
         "is Succeeded",
         "Consolidation",
         "kubectl -n shop scale deployment/gallery --replicas=3",
@@ -69,21 +69,26 @@ def test_timeline_is_printed_in_order() -> None:
         "is Succeeded",
         "deleted 3 nodes, saves 0.459 USD/h",
         "cluster cost:",
-        "1 pod fits elsewhere with one cheaper machine, saves 0.0765 USD/h; replacement: c6a.large",
+        "1 pod fits elsewhere with one cheaper node, saves 0.0765 USD/h; replacement: c6a.large",
         "is Launching",
         "is initialized",
         "is Deleting",
         "is Succeeded",
         "cluster cost: 0.4887 USD/h",
         "Image drift",
-        "publish a new image: ami-al2-2; unmoor checks for images every 60 seconds",
-        *5 * ("has drifted, AMIDrift: image ami-al2 -> ami-al2-2",),
-        *5 * ("AMIDrift: image ami-al2 -> ami-al2-2", "is Launching", "is ready", "is Succeeded"),
-        *("Spot interruption", "interruption warning:", "created machine batch-", "is initialized"),
+        "publish a new image: ami-al2023-2; unmoor checks for images every 60 seconds",
+        *5 * ("has drifted, AMIDrift: image ami-al2023 -> ami-al2023-2",),
+        *3 * ("ami-al2023-2; launching 1 replacement", "is Launching", "is ready", "is Succeeded"),
+        *(
+            "Spot interruption",
+            "interruption warning:",
+            "created NodeClaim batch-",
+            "is initialized",
+        ),
         *("evicted shop/mailer-", "terminating instance"),
         "consolidation: 2 commands save 0.5355 USD/h and moved 1 pod",
         "drift: 5 commands removed 5 nodes and moved 12 pods",
-        "PASS  every machine runs the new image",
+        "PASS  every node runs the new image",
         *(
             "Graceful reboot",
             "is shutting down",
@@ -136,14 +141,14 @@ def test_blocking_pdb_is_reported_and_fails_demo(tmp_path: Path) -> None:
 def test_unmanaged_machines_are_not_launched(tmp_path: Path) -> None:
     """Without the managed-by annotation, the pods get new machines instead."""
     for file in QUICKSTART.iterdir():
-        text = file.read_text().replace("    unmoor.dev/managed-by: quickstart", "    a: b")
+        text = file.read_text().replace("unmoor.dev/managed-by: quickstart", "a: b")
         (tmp_path / file.name).write_text(text)
 
     result = run_demo("-v", str(tmp_path))
 
     assert result.exit_code == 1
     assert "launched general-a:" not in result.stdout
-    assert "every Machine is initialized" in result.stderr
+    assert "every NodeClaim is initialized" in result.stderr
 
 
 POD = "apiVersion: v1\nkind: Pod\nmetadata: {name: a"
@@ -254,6 +259,19 @@ def test_folder_without_pods_drains_nothing() -> None:
     assert "0 nodes removed\n" in result.stdout
 
 
+def test_v1alpha5_manifests_run_under_their_own_names(tmp_path: Path) -> None:
+    shutil.copytree(QUICKSTART.parent / "v1alpha5", tmp_path, dirs_exist_ok=True)
+    shop = (QUICKSTART / "3-shop.yaml").read_text()
+    (tmp_path / "3-shop.yaml").write_text(shop.replace("sh/nodepool", "sh/provisioner-name"))
+
+    result = run_demo("-v", str(tmp_path))
+
+    assert result.exit_code == 0, result.output
+    assert "PASS  every Machine is initialized" in result.stdout
+    assert "was drained, terminated and removed" in result.stdout
+    assert not re.search("nodepool|nodeclaim", result.stdout, re.IGNORECASE)
+
+
 def test_folder_may_contain_passive_kinds(tmp_path: Path) -> None:
     for file in (*QUICKSTART.iterdir(), DEPLOY / "rbac.yaml"):
         shutil.copy(file, tmp_path)
@@ -315,8 +333,8 @@ def test_folder_without_machines_or_provisioners_fails() -> None:
     result = run_demo(str(QUICKSTART / "3-shop.yaml"))
 
     assert result.exit_code == 1
-    assert "the manifests contain no Provisioner or Machine" in result.stderr
-    assert "examples/shop/1-provisioners.yaml" in result.stderr
+    assert "the manifests contain no NodePool or Provisioner" in result.stderr
+    assert "examples/shop/1-nodepools.yaml" in result.stderr
 
 
 def test_existing_machines_are_used_before_provisioning() -> None:
@@ -325,7 +343,7 @@ def test_existing_machines_are_used_before_provisioning() -> None:
     assert result.exit_code == 0, result.output
     assert "launched general-a: m5.large in us-east-1a" in result.stdout
     startup, _ = result.stdout.split("Node deletion")
-    assert "created machine" not in startup
+    assert "created NodeClaim" not in startup
 
 
 def test_unschedulable_pod_is_reported_and_fails_demo(tmp_path: Path) -> None:

@@ -215,8 +215,8 @@ async def test_missing_cloud_and_cluster_name_are_warned_about(cluster: Loopback
     async with run_controller(cluster, "--cluster-name=", "--cloud=none") as unmoor:
         messages = unmoor.messages()
 
-    assert "no cluster name is set, so no Machine is managed" in messages
-    assert "no cloud provider is set, so no Machine is managed" in messages
+    assert "no cluster name is set, so no node is managed" in messages
+    assert "no cloud provider is set, so no node is managed" in messages
 
 
 @pytest.mark.slow
@@ -224,7 +224,7 @@ async def test_cluster_name_mismatch_is_warned_about_once(cluster: LoopbackClust
     await cluster.create_machine("m1", cluster_name="shop")
     async with run_controller(cluster, "--cluster-name=shpo") as unmoor:
         await unmoor.wait_for_log(cluster, "leading")
-        warning = await unmoor.wait_for_log(cluster, "no Machine has this cluster name")
+        warning = await unmoor.wait_for_log(cluster, "no node is managed under this cluster name")
         messages = unmoor.messages()
     async with run_controller(cluster) as unmoor:
         await unmoor.wait_for_log(cluster, "launched machine")
@@ -236,8 +236,8 @@ async def test_cluster_name_mismatch_is_warned_about_once(cluster: LoopbackClust
         "shop"
     )
     assert warning["remedy"].startswith("check --cluster-name")
-    assert messages.count("no Machine has this cluster name") == 1
-    assert "no Machine has this cluster name" not in messages_with_correct_name
+    assert messages.count("no node is managed under this cluster name") == 1
+    assert "no node is managed under this cluster name" not in messages_with_correct_name
 
 
 async def test_cluster_name_placeholder_is_rejected(cluster: LoopbackCluster) -> None:

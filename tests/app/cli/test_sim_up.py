@@ -28,18 +28,22 @@ from unmoor.model.kinds import (
     KINDS,
     LEASES,
     MACHINES,
+    NODE_CLAIMS,
+    NODE_POOLS,
     NODES,
     PODS,
     Resource,
     for_api,
 )
-from unmoor.model.kinds import PROVISIONERS as OWNERS
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.apiserver.crd.controller import CRD_RESOURCE
 
 MAX_STOP_S = 2.0
 FAST = "--speed=20"
+WHEN_EMPTY = {
+    "spec": {"disruption": {"consolidationPolicy": "WhenEmpty", "consolidateAfter": "30s"}}
+}
 SHOP = find_example("quickstart") / "3-shop.yaml"
 CART = DEPLOYMENTS.ref("cart", "shop")
 
@@ -97,10 +101,14 @@ async def test_deleted_node_is_drained_and_reported(tmp_path: Path) -> None:
     assert last["usd_per_h_after"] < last["usd_per_h_before"]
 
 
+async def test_v1alpha5_starts_with_its_own_example(tmp_path: Path) -> None:
+    async with sim_up.start_sim(tmp_path / "kubeconfig", "--api=v1alpha5") as cluster:
+        assert len(await cluster.list_all(MACHINES)) == len(await cluster.list_all(NODES)) == 4
+
+
 async def test_empty_node_is_removed_after_ttl(tmp_path: Path) -> None:
     async with sim_up.start_sim(tmp_path / "kubeconfig", FAST) as cluster:
-        ttl: JSON = {"spec": {"ttlSecondsAfterEmpty": 30}}
-        await cluster.api.patch(OWNERS.ref("general"), ttl)
+        await cluster.api.patch(NODE_POOLS.ref("general"), WHEN_EMPTY)
 
         async def are_gone() -> bool:
             return not await cluster.list_all(NODES)
@@ -274,7 +282,7 @@ async def test_dump_of_one_cluster_seeds_another(tmp_path: Path) -> None:
             obj["metadata"]["uid"]: obj["spec"]["nodeName"] for obj in await cluster.list_all(PODS)
         }
         assert restored == placements
-        assert len(await cluster.list_all(MACHINES)) == 4
+        assert len(await cluster.list_all(NODE_CLAIMS)) == 4
         node = await busy_node(cluster)
         await cluster.api.delete(NODES.ref(node))
         await wait_until_node_gone(cluster, node)
@@ -340,26 +348,26 @@ async def test_dump_of_another_cloud_gets_simulated_instances(tmp_path: Path) ->
     async with sim_up.start_sim(tmp_path / "b", FAST, "--load=-", stdin=dump.encode()) as cluster:
         assert cluster.up_event["machines"] == 0
         adopt_patch: JSON = {"metadata": {"annotations": {names.MANAGED_BY: "sim"}}}
-        for machine in await cluster.list_all(MACHINES):
-            await cluster.api.patch(MACHINES.ref(machine["metadata"]["name"]), adopt_patch)
+        for machine in await cluster.list_all(NODE_CLAIMS):
+            await cluster.api.patch(NODE_CLAIMS.ref(machine["metadata"]["name"]), adopt_patch)
         node = await busy_node(cluster)
         assert node.endswith(".internal")
         await cluster.api.delete(NODES.ref(node))
         await wait_until_node_gone(cluster, node)
         await cluster.api.delete(CART)
-        ttl: JSON = {"spec": {"ttlSecondsAfterEmpty": 30}}
-        await cluster.api.patch(OWNERS.ref("general"), ttl)
+        await cluster.api.patch(NODE_POOLS.ref("general"), WHEN_EMPTY)
 
         async def are_gone() -> bool:
-            return not await cluster.list_all(NODES) and not await cluster.list_all(MACHINES)
+            return not await cluster.list_all(NODES) and not await cluster.list_all(NODE_CLAIMS)
 
         await wait_until("no nodes, no machines", are_gone)
         await cluster.stop()
 
-    assert "4 machines use simulated instances instead of aws\n" in cluster.stderr
-    adopt_command = f"kubectl annotate machines --all {names.MANAGED_BY}=sim"
+    assert "4 NodeClaims use simulated instances instead of aws\n" in cluster.stderr
+    adopt_command = f"kubectl annotate nodeclaims --all {names.MANAGED_BY}=sim"
     assert (
-        f"no Machine is managed by unmoor; to adopt them, run `{adopt_command}`\n" in cluster.stderr
+        f"no NodeClaim is managed by unmoor; to adopt them, run `{adopt_command}`\n"
+        in cluster.stderr
     )
     messages = cluster.messages_from("unmoor")
     assert sum(text.startswith("terminating instance ip-") for text in messages) == 4

@@ -15,8 +15,8 @@ HOUR = 3600.0
         (CostSum(), "0 USD/h", 0.0),
         (CostSum(0.25), "0.25 USD/h", 0.25),
         (CostSum(0.00156), "0.00156 USD/h", 0.00156),
-        (CostSum(0.25, 2), "at least 0.25 USD/h (2 machines without a price)", 0.25),
-        (CostSum(0.0, 1), "an unknown amount (1 machine without a price)", None),
+        (CostSum(0.25, 2), "at least 0.25 USD/h (2 nodes without a price)", 0.25),
+        (CostSum(0.0, 1), "an unknown amount (1 node without a price)", None),
     ],
 )
 def test_cost_sum_description(total: CostSum, expected: str, known_usd: float | None) -> None:
@@ -56,10 +56,10 @@ def test_unpriced_machines_are_counted_and_named() -> None:
     assert (cost.spent_usd, cost.unpriced_spent, cost.unpriced) == (0.5, 2, ("a", "c"))
     hourly, spent, names = cost.format_lines("at startup", "spent:")
     assert hourly == (
-        "cost now: at least 0.5 USD/h (1 machine without a price); "
-        "at startup: an unknown amount (1 machine without a price)"
+        "cost now: at least 0.5 USD/h (1 node without a price); "
+        "at startup: an unknown amount (1 node without a price)"
     )
-    assert spent == "spent: at least 0.5 USD (2 machines without a price) (prices: mine.json)"
+    assert spent == "spent: at least 0.5 USD (2 nodes without a price) (prices: mine.json)"
     assert names == "without a price: a, c"
 
 

@@ -85,7 +85,7 @@ def test_failure_names_amounts_and_provisioner() -> None:
 
     assert str(reason) == (
         "limits: memory: provisioner default is limited to 20Gi (spec.limits.resources), 10Gi in "
-        "use, this machine needs 16Gi"
+        "use, this node needs 16Gi"
     )
     assert reason.destination == "default"
 
@@ -98,7 +98,7 @@ def test_failure_explains_in_flight_accounting(used: str, message: str) -> None:
     with_in_flight = msgspec.structs.replace(remaining, has_in_flight=True)
     (reason,) = with_in_flight.check(resources.parse_resources(MACHINE))
 
-    note = "an unlaunched machine counts as its largest possible type"
+    note = "an unlaunched node counts as its largest possible type"
     assert f"{message} or in flight ({note})" in str(reason)
 
 

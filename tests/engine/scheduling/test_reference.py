@@ -308,7 +308,7 @@ def test_limits_count_largest_possible_type() -> None:
     assert len(plan.machines) == 1
     assert reasons(plan) == {Constraint.LIMITS}
     ((reason,),) = plan.unschedulable.values()
-    assert "in use or in flight (an unlaunched machine " in reason.message
+    assert "in use or in flight (an unlaunched node " in reason.message
 
 
 def test_limit_failure_reports_smallest_shortfall() -> None:

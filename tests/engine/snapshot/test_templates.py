@@ -191,7 +191,7 @@ def test_problem_explains_unavailability_and_retry_time() -> None:
     head = "provisioner/default: spec.requirements:"
     prefix = f"{head} insufficient capacity for m.small in the allowed zones and capacity types"
     assert results[0] == (
-        f"{head} matching offerings {name} are avoided because machines failed to start there; "
+        f"{head} matching offerings {name} are avoided because nodes failed to start there; "
         "the first is tried again at 12:15: investigate the failures, or relax the requirements"
     )
     assert results[1:] == [

@@ -31,7 +31,7 @@ def test_no_replacement_for_nodes_that_became_empty() -> None:
     env.drop(env.view.pods_on("a")[0])
     env.run(*RECONCILERS, for_s=60)
 
-    assert "need 0 new machines, not 1" in first_command(env).status.message
+    assert "need 0 new nodes, not 1" in first_command(env).status.message
     assert created_bodies(env, "Machine") == []
     assert deleted_nodes(env) == ["a"]
 

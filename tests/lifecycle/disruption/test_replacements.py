@@ -144,7 +144,7 @@ def test_late_pod_that_does_not_fit_cancels_command() -> None:
     env.run(*RECONCILERS, for_s=20)
 
     assert last_command(env).phase is DisruptionPhase.CANCELLED
-    assert "need 1 new machine in addition to its 1" in last_command(env).status.message
+    assert "need 1 new node in addition to its 1" in last_command(env).status.message
     assert is_uncordoned(env)
     assert deleted_nodes(env) == ["new"]
     assert Reason.REPLACEMENT_FAILED in verdict_reasons(env)
@@ -170,7 +170,7 @@ def test_no_machine_is_created_if_pods_now_fit_elsewhere() -> None:
     env.run(*RECONCILERS, for_s=VALIDATION_S + 1)
 
     assert created_bodies(env, "Machine") == []
-    assert "need 0 new machines, not 1" in " ".join(
+    assert "need 0 new nodes, not 1" in " ".join(
         disruption.status.message for disruption in env.view._objects["Disruption"].values()
     )
 

@@ -249,7 +249,7 @@ def test_only_first_misconfigured_provisioner_is_explained() -> None:
     (event,) = env.events("FailedScheduling")
     assert event.message.endswith(
         "(at general); provisioner/broken-0: spec.weight is '200': must be at most 100; use 1 to "
-        "100; also misconfigured (see kubectl describe provisioner): broken-1, broken-2, broken-3 "
+        "100; also misconfigured (see their events): broken-1, broken-2, broken-3 "
         "and 1 more"
     )
 
@@ -271,7 +271,7 @@ def test_insufficient_capacity_is_not_listed_as_misconfigured() -> None:
 
     assert ": provisioner/sound: spec.requirements: insufficient capacity for m.large" in message
     assert message.index("provisioner/sound") < message.index("provisioner/a-bad")
-    assert message.endswith("also misconfigured (see kubectl describe provisioner): b-bad")
+    assert message.endswith("also misconfigured (see their events): b-bad")
 
 
 def test_only_first_unsatisfiable_requirement_is_explained() -> None:

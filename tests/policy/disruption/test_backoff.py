@@ -64,7 +64,7 @@ def test_validation_backoff_doubles(
     if not is_disrupted:
         verdict = get_verdict(proposal, "a")
         assert (verdict.reason, verdict.event) == (Reason.VALIDATION_BACKOFF, "Unconsolidatable")
-        assert "its pods would need 1 new machine; trying again at" in verdict.message
+        assert "its pods would need 1 new node; trying again at" in verdict.message
 
 
 @pytest.mark.parametrize(

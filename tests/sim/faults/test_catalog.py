@@ -54,7 +54,7 @@ def run_with_faults(names: tuple[str, ...], seconds: float) -> tuple[dict[str, i
         env = Environment(1, cloud=SimulatedCloud, types=types)
         await seed.seed_cluster(
             env.server,
-            read_manifests(find_example("three-zones")),
+            read_manifests(find_example("v1alpha5")),
             cluster="sim",
         )
         injector = FaultInjector(names, env, Random(1), messages.append)

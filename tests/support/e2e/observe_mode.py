@@ -71,7 +71,7 @@ def real_cluster(directory: Path) -> Iterator[KubectlCluster]:
 @contextmanager
 def embedded_cluster(directory: Path) -> Iterator[KubectlCluster]:
     kubectl = binaries_or_skip() / "kubectl"
-    with start_sim(directory / "up", "--no-controller", "--empty") as cluster:
+    with start_sim(directory / "up", "--no-controller", "--empty", "--api=v1alpha5") as cluster:
         del cluster
         kubeconfig = directory / "up" / "kubeconfig"
         embedded = KubectlCluster(kubeconfig, kubeconfig, kubectl)

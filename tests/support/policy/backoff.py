@@ -22,5 +22,5 @@ def cancelled_command(
     )
     refs = tuple(DisruptedNode(name=letter, uid=f"uid-node-{letter}") for letter in nodes)
     spec = builders.replace_fields(base.spec, nodes=refs, **overrides)
-    status = builders.replace_fields(base.status, message="its pods would need 1 new machine")
+    status = builders.replace_fields(base.status, message="its pods would need 1 new node")
     return builders.replace_fields(base, spec=spec, status=status)

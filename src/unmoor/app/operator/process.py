@@ -300,7 +300,7 @@ async def _warn_on_unmanaged_claims(controller: Operator, options: RunOptions) -
         return
     if problem := check_cluster_name(controller.store):
         log.warning(
-            f"no {controller.store.identity.api.terms.claim_kind} has this cluster name",
+            "no node is managed under this cluster name",
             problem=problem,
             remedy="check --cluster-name, or aws.clusterName in the settings",
         )

@@ -33,6 +33,7 @@ from unmoor.engine.scheduling.nodes import (
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.formatting import MAX_LISTED_NAMES, format_names, join_limited, pluralize
+from unmoor.model.karpenter.api import PoolTerms
 from unmoor.model.karpenter.node_pool import INSTANCE_TYPE_KEYS
 from unmoor.model.requirement import IN, Requirement, Requirements, parse_int
 from unmoor.model.resources import PODS, Resources
@@ -90,9 +91,11 @@ def explain_requirements(
     return "no instance type satisfies all requirements"
 
 
-def check_provisioner_exists(info: PodInfo, provisioners: Collection[str]) -> FilterFailure | None:
+def check_provisioner_exists(
+    info: PodInfo, provisioners: Collection[str], terms: PoolTerms
+) -> FilterFailure | None:
     """Return a failure if the pod selects only provisioners that do not exist."""
-    requirements = [alt.get(names.PROVISIONER_NAME) for alt in info.alternatives]
+    requirements = [alt.get(terms.name_label) for alt in info.alternatives]
     requested = sorted({value for req in requirements for value in req.values})
     if (
         not requested
@@ -106,16 +109,19 @@ def check_provisioner_exists(info: PodInfo, provisioners: Collection[str]) -> Fi
         if suggestions
         else _format_options(provisioners)
     )
-    message = f"provisioner {format_names(tuple(requested))} not found; {hint}"
-    return FilterFailure(Constraint.REQUIREMENTS, names.PROVISIONER_NAME, message)
+    message = f"{terms.noun} {format_names(tuple(requested))} not found; {hint}"
+    return FilterFailure(Constraint.REQUIREMENTS, terms.name_label, message)
 
 
 def filter_selected_templates(
     info: PodInfo, templates: Sequence[MachineTemplate]
 ) -> Sequence[MachineTemplate]:
     """Return the templates that the pod does not exclude by name; all if it excludes all."""
-    requirements = [alt.get(names.PROVISIONER_NAME) for alt in info.alternatives]
-    selected = [t for t in templates if any(req.allows(t.provisioner) for req in requirements)]
+    selected = [
+        t
+        for t in templates
+        if any(alt.get(t.terms.name_label).allows(t.provisioner) for alt in info.alternatives)
+    ]
     return selected or templates
 
 

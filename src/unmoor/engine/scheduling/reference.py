@@ -433,11 +433,10 @@ class ReferenceScheduler:
     def _provisioner_failures(self, info: PodInfo, topo: Topology) -> list[FilterFailures]:
         """Return the failures of each provisioner that the pod does not exclude by name."""
         provisioners = [template.provisioner for template in self.state.templates]
-        if (
-            provisioners
-            and (unknown := diagnosis.check_provisioner_exists(info, provisioners)) is not None
-        ):
-            return [(unknown,)]
+        if provisioners:
+            terms = self.state.templates[0].terms
+            if unknown := diagnosis.check_provisioner_exists(info, provisioners, terms):
+                return [(unknown,)]
         return [
             with_destination(template.provisioner, self._template_failures(info, topo, template))
             for template in diagnosis.filter_selected_templates(info, self.state.templates)

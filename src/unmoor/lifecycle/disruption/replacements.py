@@ -119,7 +119,7 @@ def _failure_cause(
         return _create_blocker(view, command, replacement, moment)
     if machine is None or machine.is_deleting or uid not in {"", machine.uid}:
         hint = f"kubectl get events -A --field-selector involvedObject.name={replacement.name}"
-        return f"the {view.claim_ref(replacement.name).kind} was deleted; for the cause, run {hint}"
+        return f"the {kind} was deleted; for the cause, run {hint}"
     if any(node.is_deleting for node in view.nodes_by_provider_id(machine.provider_id)):
         return "its node is being deleted"
     if machine.replacement_for != command.name:
