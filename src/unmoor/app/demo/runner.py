@@ -303,10 +303,8 @@ class Demo:
         self._next_stage("Empty nodes")
         ttls = {p.name: p.ttl_after_empty_s for p in self._store.sorted(kinds.NODE_POOLS)}
         if not any(ttl is not None for ttl in ttls.values()):
-            terms = self._terms
-            self._timeline.highlight(
-                "unmoor", f"no {terms.kind} removes only empty nodes, after {terms.empty_ttl}"
-            )
+            text = f"no {self._terms.kind} is set to remove only empty nodes"
+            self._timeline.highlight("unmoor", text)
             return []
         is_done = await self._wait_until(self._is_emptiness_done, EMPTINESS_TIMEOUT_S)
         await self._wait_until_quiet()
