@@ -31,6 +31,7 @@ from unmoor.model.kinds import (
     NODE_CLAIMS,
     NODE_POOLS,
     NODES,
+    OPTIONAL_KINDS,
     PODS,
     Resource,
     for_api,
@@ -267,7 +268,8 @@ async def test_dump_of_one_cluster_seeds_another(tmp_path: Path) -> None:
                 "kind": f"{name}List",
                 "items": await first.list_all(kind),
             }
-            for name, kind in for_api(KarpenterApi.V1ALPHA5).items()
+            for name, kind in for_api(KarpenterApi.V1).items()
+            if name not in OPTIONAL_KINDS
         ]
         placements = {
             obj["metadata"]["uid"]: obj["spec"]["nodeName"] for obj in await first.list_all(PODS)
@@ -337,8 +339,8 @@ async def test_dump_of_another_cloud_gets_simulated_instances(tmp_path: Path) ->
                 "kind": f"{name}List",
                 "items": await first.list_all(kind),
             }
-            for name, kind in for_api(KarpenterApi.V1ALPHA5).items()
-            if name != "Instance"
+            for name, kind in for_api(KarpenterApi.V1).items()
+            if name not in OPTIONAL_KINDS and name != "Instance"
         ]
         await first.stop()
     dump = "\n---\n".join(map(json.dumps, lists)).replace("sim:///", "aws:///")

@@ -268,9 +268,7 @@ def _propose_removal(scan: CandidateScan, removal: Removal) -> Proposal:
     count, saving = len(removal.plan.placements), removal.saving_usd_per_h
     cause = f"{pluralize(count, 'pod')} {'fits' if count == 1 else 'fit'} elsewhere"
     if machines := len(removal.plan.machines):
-        cause += (
-            " with one cheaper node" if machines == 1 else f" with {machines} cheaper nodes"
-        )
+        cause += " with one cheaper node" if machines == 1 else f" with {machines} cheaper nodes"
     reason = f"{cause}, saves {format_usd_per_h(saving)}" if saving else cause
     return build_proposal(scan, removal.nodes, reason, removal.plan, saving, cause)
 
