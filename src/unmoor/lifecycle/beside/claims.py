@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.engine import node_classes
+from unmoor.engine.node_prices import NodePrices
 from unmoor.engine.results import NewMachine
 from unmoor.engine.scheduling.nodes import available_offerings, pick_label_value
 from unmoor.lifecycle.disruption import record
@@ -22,7 +23,7 @@ from unmoor.lifecycle.provisioning import machine_template
 from unmoor.lifecycle.provisioning.machine_template import MachinePurpose
 from unmoor.lifecycle.step import Step
 from unmoor.model import names, requirement, resources
-from unmoor.model.cloudprovider.types import InstanceType, price_for_labels
+from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_usd_per_h
@@ -211,11 +212,12 @@ def check_launch(view: View, command: Disruption, claim: NodeClaim, moment: Mome
 
 def _check_price(view: View, command: Disruption) -> str:
     nodes = [node for recorded in command.spec.nodes if (node := view.node(recorded.name))]
-    before, types = NodePricer(view).get_total_price(nodes), offerings.get_types_by_name(view)
+    before = NodePricer(view).get_total_price(nodes)
     if before is None or len(nodes) < len(command.spec.nodes):
         return ""
     claims = filter(None, (view.machine(spec.name) for spec in command.spec.replacements))
-    after = sum(price_for_labels(types, c.metadata.labels) or 0 for c in claims if c.is_launched)
+    prices = NodePrices(view, offerings.get_types_by_name(view))
+    after = sum(prices.get(c.metadata.labels) or 0 for c in claims if c.is_launched)
     if after < before:
         return ""
     return f"as launched it costs {format_usd_per_h(after)}, the nodes {format_usd_per_h(before)}"
