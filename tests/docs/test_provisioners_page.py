@@ -77,7 +77,8 @@ def test_invalid_example_is_rejected_and_reported() -> None:
     assert refused.value.message.partition(" is invalid: ")[2] in TEXT_BLOCKS
 
     wrong, view = load_example("wrong"), make_view(load_example("wrong"))
-    active = desired_status(view, wrong, validate(wrong), compute_usage(view, "wrong")).active
+    status = desired_status(view, wrong, validate(wrong), compute_usage(view, "wrong"))
+    [active] = [condition for condition in status.conditions if condition.type == "Active"]
     assert active.status == "False"
     assert active.message in [" ".join(block.split()) for block in TEXT_BLOCKS]
 

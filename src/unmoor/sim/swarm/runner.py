@@ -120,11 +120,8 @@ class SwarmRun:
         """Faults and user actions last for ``seconds``; nothing happens before ``run``."""
         self._scenario = scenario
         self._seconds = seconds
-        delays = (
-            SWARM_DELAYS
-            if scenario.provisioning.boot_s is None
-            else _with_boot_time(scenario.provisioning.boot_s)
-        )
+        boot_s = scenario.provisioning.boot_s
+        delays = SWARM_DELAYS if boot_s is None else _with_boot_time(boot_s)
         api = scenario.karpenter_api
         features = msgspec.structs.replace(self._server_features, karpenter_api=api)
         self._env = Environment(
