@@ -34,6 +34,8 @@ OwnerPodCounts: TypeAlias = Mapping[str, Mapping[int, int]]
 MAX_NODE_SCORE = 100.0
 SPREAD_WEIGHT = 2
 """The weight of the spread score; the resource scores have weight 1."""
+MAX_CACHED_COUNTS = 500_000
+"""Caps the owners times the nodes for which pod counts are kept in arrays."""
 DEFAULT_SKEWS = (2, 4)
 """``maxSkew - 1`` for kube-scheduler's default hostname and zone spread constraints."""
 
@@ -70,6 +72,7 @@ class ApproximateScorer:
         self._zone_count = len(zones)
         self._owner_counts = owner_counts
         self._placed_counts: dict[str, dict[int, int]] = {}
+        self._siblings: dict[str, tuple[Scores, Scores]] = {}
 
     def queue_key(self, pod: Pod, pod_info: PodInfo) -> tuple[object, ...]:
         """Sort largest first; among equals, StatefulSet pods last, as they are recreated later."""
@@ -88,6 +91,9 @@ class ApproximateScorer:
                 if owner is not None:
                     by_node = self._placed_counts.setdefault(owner.uid, {})
                     by_node[index] = by_node.get(index, 0) + 1
+                    if (siblings := self._siblings.get(owner.uid)) is not None:
+                        siblings[0][index] += 1
+                        siblings[1][self._zones.item(index)] += 1
                 return index
         return NO_NODE
 
@@ -115,21 +121,9 @@ class ApproximateScorer:
         owner = pod.metadata.controller
         if owner is None or pod.spec.topology_spread_constraints:
             return 0.0
-        siblings = [
-            (index, count)
-            for by_node in (
-                self._owner_counts.get(owner.uid, {}),
-                self._placed_counts.get(owner.uid, {}),
-            )
-            for index, count in by_node.items()
-            if index not in self._existing.removed
-        ]
-        if not siblings:
+        on_node, in_zone = self._count_siblings(owner.uid)
+        if not np.count_nonzero(in_zone):
             return MAX_NODE_SCORE
-        on_node, in_zone = np.zeros(self._existing.count), np.zeros(self._zone_count)
-        for index, count in siblings:
-            on_node[index] += count
-            in_zone[self._zones.item(index)] += count
         zones = self._zones[indices]
         zone_count = np.count_nonzero(np.bincount(zones, minlength=self._zone_count))
         raw = (
@@ -140,6 +134,20 @@ class ApproximateScorer:
         max_raw = raw.item(raw.argmax())
         scores: Scores = MAX_NODE_SCORE * (max_raw + raw.item(raw.argmin()) - raw) / max_raw
         return scores
+
+    def _count_siblings(self, owner_uid: str) -> tuple[Scores, Scores]:
+        """Return the number of the owner's pods on each node and in each zone."""
+        if owner_uid not in self._siblings:
+            if len(self._siblings) * self._existing.count > MAX_CACHED_COUNTS:
+                self._siblings.clear()
+            on_node, in_zone = np.zeros(self._existing.count), np.zeros(self._zone_count)
+            for counts in (self._owner_counts, self._placed_counts):
+                for index, count in counts.get(owner_uid, {}).items():
+                    if index not in self._existing.removed:
+                        on_node[index] += count
+                        in_zone[self._zones.item(index)] += count
+            self._siblings[owner_uid] = on_node, in_zone
+        return self._siblings[owner_uid]
 
 
 class BatchScorer(ApproximateScorer):
