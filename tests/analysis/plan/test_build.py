@@ -327,3 +327,22 @@ def test_a_rollout_is_planned_as_a_canary_a_bake_and_a_wave() -> None:
     assert (wave.stage, len(wave.nodes)) == ("wave", 2)
     assert wave.start_seconds >= canary.duration_seconds + 180
     assert plan_summary.describe_action(canary).startswith("drift canary: ")
+
+
+@pytest.mark.slow
+def test_blocker_estimate_in_a_large_cluster_is_a_minimum() -> None:
+    count = blockers.MAX_FULLY_ESTIMATED_NODES + 1
+    objects = [
+        obj
+        for name in map("n{}".format, range(count))
+        for obj in (node(name), pod(f"web-{name}", name, "1"))
+    ]
+    plan = make_plan(*objects, settings=Settings(paused="true"))
+    exact = make_plan(
+        *objects, settings=Settings(paused="true"), scope=PlanScope(price_all_blockers=True)
+    )
+    [blocker], [replanned] = plan.blockers, exact.blockers
+
+    assert (blocker.is_partial, replanned.is_partial) == (True, False)
+    assert 0 < blocker.saving_per_hour <= replanned.saving_per_hour
+    assert plan_summary.describe_blocker_saving(plan, blocker).startswith("at least ")

@@ -207,3 +207,20 @@ def test_every_moved_pod_is_rescheduled(tmp_path: Path, seed: int) -> None:
     assert trial.compare().is_equal
     assert {command.status.message for command in trial.commands.values()} == {""}
     assert not list(trial.env.ctx.store.pods_without_node())
+
+
+def test_large_cluster_keeps_only_the_node_whose_pod_would_not_start(tmp_path: Path) -> None:
+    down = protected_node("down", "m5.4xlarge")
+    down["spec"]["taints"] = [{"key": "node.kubernetes.io/unreachable", "effect": "NoSchedule"}]
+    down["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
+    snapshot = load_snapshot(
+        tmp_path,
+        down,
+        *(protected_node(f"n-{number}") for number in range(MAX_FULLY_SCORED_NODES)),
+        *(node(name) for name in ("a", "b", "old")),
+        pod("api-0", "a"),
+        pod("db-0", "b"),
+        pod("web-0", "old", tolerations=[{"operator": "Exists"}]),
+    )
+    proposal = consolidation_method.propose(DisruptionContext(snapshot.store, snapshot.moment))
+    assert sorted(ref.name for ref in proposal.command.nodes) == ["a", "b"]
