@@ -43,7 +43,6 @@ def test_bundled_demo_passes_and_reports_cost() -> None:
 
 def test_timeline_is_printed_in_order() -> None:
     output = run_demo("-v").stdout
-
     milestones = [
         "Cluster startup",
         "kubectl apply: deployment/shop/cart",
