@@ -27,15 +27,14 @@ from unmoor.lifecycle.status.provisioner import desired_status
 from unmoor.model import names
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements, validate
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.karpenter.v1alpha5 import read_pool
-from unmoor.model.kinds import PROVISIONERS
+from unmoor.model.kinds import KINDS, to_core
 from unmoor.model.requirement import OPERATORS, Requirement
 from unmoor.policy.provisioning.resource_usage import compute_usage
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import virtual_time
 from unmoor.sim.apiserver import ApiServer
 from unmoor.sim.apiserver.client import DirectApi
+from unmoor.sim.apiserver.options import ServerFeatures
 
 TEXT = (tree.ROOT / "docs/provisioners.md").read_text()
 BLOCKS = FENCE.findall(TEXT)
@@ -50,15 +49,17 @@ TOLERATES = [{"key": "dedicated", "operator": "Exists"}]
 
 
 def load_example(name: str) -> NodePool:
-    return read_pool(msgspec.convert(BODIES[name], Provisioner))
+    return to_core(msgspec.convert(BODIES[name], KINDS[BODIES[name]["kind"]].type))
 
 
 def create(name: str) -> None:
     """Create the example on a server that has unmoor's CRDs."""
 
     async def send() -> None:
-        api = DirectApi(ApiServer(clock=virtual_time.VirtualClock().wall))
-        await api.create(PROVISIONERS.ref(name), BODIES[name])
+        resource = KINDS[BODIES[name]["kind"]]
+        features = ServerFeatures(karpenter_api=resource.version)
+        api = DirectApi(ApiServer(clock=virtual_time.VirtualClock().wall, features=features))
+        await api.create(resource.ref(name), BODIES[name])
 
     asyncio.run(send())
 

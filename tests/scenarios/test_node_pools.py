@@ -3,8 +3,6 @@
 from contextlib import asynccontextmanager
 from functools import wraps
 
-import pytest
-
 from tests.support.model import v1_manifests
 from tests.support.scenarios import objects
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
@@ -281,7 +279,6 @@ async def hand_to_karpenter(cluster):
     await cluster.api.patch(ref(cluster.all(kinds.NODES)[0]), tainted)
 
 
-@pytest.mark.slow
 @scenario
 async def test_takeover_keeps_instances_and_drifts_only_what_had_drifted(cluster):
     await cluster.create_pool()
