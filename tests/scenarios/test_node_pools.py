@@ -23,7 +23,8 @@ NO_DISRUPTION = {"consolidateAfter": "Never", "budgets": [{"nodes": "0"}]}
 
 class Cluster:
     def __init__(self, env):
-        self.env, self.api, self.get, self.sleep = env, env.api, env.server.get, env.clock.sleep
+        self.env, self.api, self.get = env, env.api, env.server.get
+        self.advance = env.clock.sleep  # Virtual time.
         self.unmoor = ControllerProcess(env, OperatorOptions(cluster="demo", lease=None))
 
     def all(self, resource):
@@ -43,7 +44,7 @@ class Cluster:
         await self.api.create(
             *fixtures.workload(kinds.DEPLOYMENTS, "web", "default", pod, replicas=replicas)
         )
-        await self.sleep(30)
+        await self.advance(30)
 
     def bound_pods(self):
         return [pod for pod in self.all(kinds.PODS) if pod["spec"].get("nodeName")]
@@ -126,7 +127,7 @@ async def test_status_labels_and_taints_are_those_of_v1(cluster):
     assert not taint_keys(node)
 
     writes.clear()
-    await cluster.sleep(400)
+    await cluster.advance(400)
     assert not [obj for obj in writes if obj["kind"] in {"NodePool", "NodeClaim", "EC2NodeClass"}]
 
 
@@ -134,18 +135,18 @@ async def test_status_labels_and_taints_are_those_of_v1(cluster):
 async def test_consolidate_after_counts_from_the_last_pod_that_left(cluster):
     await cluster.create_pool(disruption={"consolidateAfter": "2m"})
     await cluster.deploy(1)
-    await cluster.sleep(120)
+    await cluster.advance(120)
     (claim,) = cluster.all(kinds.NODE_CLAIMS)
     assert statuses(claim)["Consolidatable"] == "True"
 
     await cluster.api.patch(WEB, {"spec": {"replicas": 0}})
-    await cluster.sleep(110)
+    await cluster.advance(110)
 
     kept = cluster.get(ref(claim))
     assert kept["status"]["lastPodEventTime"] > claim["status"]["lastPodEventTime"]
     assert "Consolidatable" not in statuses(kept)
     assert not cluster.all(kinds.DISRUPTIONS)
-    await cluster.sleep(90)
+    await cluster.advance(90)
     assert not cluster.all(kinds.NODE_CLAIMS)
 
 
@@ -157,7 +158,7 @@ async def test_provisioning_stops_at_the_node_limit(cluster):
     assert any("limits.nodes" in event["message"] for event in cluster.all(kinds.EVENTS))
 
     await cluster.api.patch(POOL, {"spec": {"limits": {"nodes": "3"}}})
-    await cluster.sleep(30)
+    await cluster.advance(30)
     assert len(cluster.bound_pods()) == 3
 
 
@@ -193,7 +194,7 @@ async def test_a_pool_launches_nothing_until_its_class_exists(cluster):
     assert "ec2nodeclass/late does not exist" in conditions(cluster.get(POOL))["Ready"]["message"]
 
     await cluster.api.create(kinds.NODE_CLASSES.ref("late"), v1_manifests.ec2_node_class("late"))
-    await cluster.sleep(40)
+    await cluster.advance(40)
     assert len(cluster.bound_pods()) == 1
 
 
@@ -204,11 +205,11 @@ async def test_a_deleted_node_keeps_a_protected_pod_until_its_grace_period_ends(
     (claim,), (node,), (pod,) = map(cluster.all, (kinds.NODE_CLAIMS, kinds.NODES, kinds.PODS))
 
     await cluster.api.delete(ref(claim), DeleteOptions())
-    await cluster.sleep(560)
+    await cluster.advance(560)
 
     assert names.KARPENTER_DISRUPTED in taint_keys(cluster.get(ref(node)))
     assert [p["metadata"] for p in cluster.all(kinds.PODS)] == [pod["metadata"]]
-    await cluster.sleep(100)
+    await cluster.advance(100)
     assert not cluster.env.server.has(ref(node))
 
 
@@ -218,7 +219,7 @@ async def test_editing_expire_after_drifts_nodes_until_the_edit_is_undone(cluste
     await cluster.deploy(1)
     for value, reason in (("1s", "NodePoolDrifted"), ("720h", None)):
         await cluster.api.patch(POOL, {"spec": {"template": {"spec": {"expireAfter": value}}}})
-        await cluster.sleep(10)
+        await cluster.advance(10)
 
         assert cluster.drift_reasons() == [reason]
         assert "Expired" not in conditions(cluster.all(kinds.NODE_CLAIMS)[0])
@@ -232,14 +233,14 @@ async def test_a_static_pool_keeps_its_size(cluster):
 
     await cluster.api.patch(WEB, {"spec": {"replicas": 0}})
     await cluster.api.delete(ref(cluster.all(kinds.NODES)[0]), DeleteOptions())
-    await cluster.sleep(60)
+    await cluster.advance(60)
     assert len(cluster.all(kinds.NODES)) == 3
 
     await cluster.api.patch(WEB, {"spec": {"replicas": 1}})
-    await cluster.sleep(10)
+    await cluster.advance(10)
     (pod,) = cluster.bound_pods()
     await cluster.api.patch(POOL, {"spec": {"replicas": 1}})
-    await cluster.sleep(60)
+    await cluster.advance(60)
     assert [node["metadata"]["name"] for node in cluster.all(kinds.NODES)] == [
         pod["spec"]["nodeName"]
     ]
@@ -251,7 +252,7 @@ async def test_a_drifted_static_pool_is_replaced_one_for_one(cluster):
     await cluster.deploy(1)
 
     await cluster.api.patch(POOL, {"spec": {"template": {"metadata": {"labels": {"a": "b"}}}}})
-    await cluster.sleep(300)
+    await cluster.advance(300)
 
     assert [n["metadata"]["labels"].get("a") for n in cluster.all(kinds.NODES)] == ["b", "b"]
     created = [e for e in cluster.all(kinds.DISRUPTIONS) if e["status"]["phase"] == "Succeeded"]
@@ -287,14 +288,14 @@ async def test_takeover_keeps_instances_and_drifts_only_what_had_drifted(cluster
     await hand_to_karpenter(cluster)
     before = cluster.all(kinds.NODE_CLAIMS)
     await cluster.unmoor.start()
-    await cluster.sleep(60)
+    await cluster.advance(60)
     assert cluster.all(kinds.NODE_CLAIMS) == before
 
     for claim in before:
         await cluster.api.patch(
             ref(claim), {"metadata": {"annotations": {names.MANAGED_BY: "demo"}}}
         )
-    await cluster.sleep(900)
+    await cluster.advance(900)
 
     assert cluster.drift_reasons() == [None, "AMIDrift", "NodePoolDrifted"]
     for old, new in zip(before, cluster.all(kinds.NODE_CLAIMS), strict=True):
@@ -303,7 +304,7 @@ async def test_takeover_keeps_instances_and_drifts_only_what_had_drifted(cluster
     assert not any(map(taint_keys, cluster.all(kinds.NODES)))
 
     await cluster.api.patch(POOL, {"spec": {"disruption": {"budgets": [{"nodes": "1"}]}}})
-    await cluster.sleep(600)
+    await cluster.advance(600)
     assert cluster.drift_reasons() == [None] * 3
     assert cluster.env.server.has(ref(before[0]))
     assert len(cluster.bound_pods()) == 3

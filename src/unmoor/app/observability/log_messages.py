@@ -171,7 +171,8 @@ def _format_patch(effect: Patch, view: View | None) -> LogLine:
     if "unschedulable" in spec:
         verb = "cordoned" if spec["unschedulable"] else "uncordoned"
         return "info", f"{verb} {kind}", fields
-    if "finalizers" in meta and names.TERMINATION_FINALIZER not in meta["finalizers"]:
+    own = (names.TERMINATION_FINALIZER, names.NODE_CLASS_FINALIZER)
+    if "finalizers" in meta and not any(name in meta["finalizers"] for name in own):
         return "info", f"removed finalizer from {kind}", fields
     summary = f"updated status of {kind}" if effect.subresource == "status" else f"patched {kind}"
     return "debug", summary, fields

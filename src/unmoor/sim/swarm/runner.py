@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 
 import msgspec
+from msgspec.structs import replace
 
 from unmoor.model import kinds
 from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest
@@ -90,7 +91,7 @@ def run_seed(
     api: KarpenterApi | None = None,
 ) -> SeedResult:
     """Run one seed. ``interceptor`` lets tests inject a bug. Without ``api``, the seed draws it."""
-    scenario = msgspec.structs.replace(
+    scenario = replace(
         generate_scenario(seed, sorted(types)), karpenter_api=api or versions.draw_api(seed)
     )
 
@@ -122,8 +123,7 @@ class SwarmRun:
         self._seconds = seconds
         boot_s = scenario.provisioning.boot_s
         delays = SWARM_DELAYS if boot_s is None else _with_boot_time(boot_s)
-        api = scenario.karpenter_api
-        features = msgspec.structs.replace(self._server_features, karpenter_api=api)
+        features = replace(self._server_features, karpenter_api=scenario.karpenter_api)
         self._env = Environment(
             scenario.seed, cloud=cloud, types=types, delays=delays, manners=features
         )
@@ -156,9 +156,7 @@ class SwarmRun:
             self._interruptions = interruptions.InterruptionInjector(
                 self._env, self._checker, scenario.seed
             )
-            self._scenario = msgspec.structs.replace(
-                scenario, settings=scenario.settings | interruptions.SETTINGS
-            )
+            self._scenario = replace(scenario, settings=scenario.settings | interruptions.SETTINGS)
             for replica in self._chaos.replicas:
                 replica.process.interruptions = self._interruptions
         self._has_checked_spread = False
@@ -166,7 +164,7 @@ class SwarmRun:
         if self._may_stall and stalls.has_stalls(scenario.seed):
             self._stalls = stalls.StallInjector(self._user, self._checker, scenario.seed)
             settings = self._scenario.settings | stalls.SETTINGS
-            self._scenario = msgspec.structs.replace(scenario, settings=settings)
+            self._scenario = replace(scenario, settings=settings)
 
     def _time_s(self) -> float:
         return asyncio.get_running_loop().time()
@@ -401,8 +399,8 @@ class SwarmRun:
 
 
 def _with_boot_time(boot_s: tuple[float, float]) -> SimDelays:
-    kubelet = msgspec.structs.replace(SWARM_DELAYS.kubelet, boot_s=boot_s)
-    return msgspec.structs.replace(SWARM_DELAYS, kubelet=kubelet)
+    kubelet = replace(SWARM_DELAYS.kubelet, boot_s=boot_s)
+    return replace(SWARM_DELAYS, kubelet=kubelet)
 
 
 def _watch_lag_s(scenario: SwarmScenario) -> float:
