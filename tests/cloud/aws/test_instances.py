@@ -51,6 +51,13 @@ async def test_failed_read_is_an_error_for_every_caller(aws, instances):
     assert [error.kind for error in await gather(instances.get, ids)] == ["failed", "failed"]
 
 
+@pytest.mark.parametrize("key", ["karpenter.sh/provisioner-name", "karpenter.sh/nodepool"])
+async def test_listed_instance_names_its_pool_for_garbage_collection(aws, instances, key):
+    run_instances(aws, instance_tags=tags.ownership("shop") | {key: "web", "team": "a"})
+
+    assert [instance.labels for instance in await instances.list("shop")] == [{key: "web"}]
+
+
 async def test_list_reads_all_pages(aws, instances):
     ids = run_instances(aws, 5)
     run_instances(aws, instance_tags={"kubernetes.io/cluster/shop": "owned"})

@@ -127,6 +127,15 @@ def test_t03_abandoned_launch_is_terminated_without_provisioner() -> None:
     assert env.cloud[abandoned.provider_id].state.is_terminating
 
 
+def test_node_of_the_other_api_version_is_kept_although_a_pool_has_the_same_name() -> None:
+    pool = provisioner()
+    kept = instance(token="uid-of-a-claim-1", labels={names.NODE_POOL: pool.name})
+    env = FakeEnvironment(pool, node(), instances=[kept])
+    env.run(GARBAGE_COLLECTION, for_s=120)
+
+    assert env.effects_by_type(Terminate) == env.effects_by_type(Delete) == []
+
+
 def test_t03_instance_with_registered_node_survives_deletion_of_all_crds() -> None:
     kept = instance(token="uid-of-a-machine-that-is-gone-1", labels=UNKNOWN)
     env = FakeEnvironment(node(), pod(), instances=[kept])

@@ -161,6 +161,7 @@ def _convert(item: JSON) -> CloudInstance:
         subnet=item.get("SubnetId", ""),
         security_groups=tuple(sorted(group["GroupId"] for group in item.get("SecurityGroups", ()))),
         launched_at=item.get("LaunchTime"),
+        labels={key: instance_tags[key] for key in tags.POOL if key in instance_tags},
     )
 
 

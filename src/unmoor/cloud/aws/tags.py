@@ -13,6 +13,8 @@ controller sets."""
 CLUSTER_PREFIX = "kubernetes.io/cluster/"
 MACHINE = "unmoor.dev/machine"
 LAUNCH_TOKEN = "unmoor.dev/launch-token"  # noqa: S105 - a tag key
+POOL = (names.PROVISIONER_NAME, names.NODE_POOL)
+"""Reported as labels, since garbage collection keeps the instances of a pool that it cannot see."""
 
 
 def ownership(cluster: str) -> dict[str, str]:

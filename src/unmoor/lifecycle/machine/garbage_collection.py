@@ -244,9 +244,11 @@ def _check_instance(
     view: View, instance: CloudInstance, listed: InstanceList, moment: Moment
 ) -> Step[Memory]:
     provisioner = names.get_pool_name(instance.labels)
-    is_known = not provisioner or view.provisioner(provisioner) is not None
-    if not is_known and not _is_abandoned_launch(view, instance):
-        return Step(verdicts=(_unknown_provisioner_verdict(view, instance, provisioner),))
+    if provisioner and not _is_abandoned_launch(view, instance):
+        if view.identity.api.terms.name_label not in instance.labels:
+            return Step(verdicts=(_other_api_verdict(view, instance),))
+        if view.provisioner(provisioner) is None:
+            return Step(verdicts=(_unknown_provisioner_verdict(view, instance, provisioner),))
     query = Observe(
         kind=QueryKind.INSTANCE,
         subject=instance.provider_id,
@@ -316,6 +318,15 @@ def _undecodable_verdict(view: View, name: str) -> Verdict:
         event="Invalid",
         is_warning=True,
     )
+
+
+def _other_api_verdict(view: View, instance: CloudInstance) -> Verdict:
+    """Claims of the other API version are not in the view, and pools of both may share a name."""
+    message = (
+        f"instance {instance.provider_id} is kept because it was not launched for a "
+        f"{view.identity.api.terms.kind}; check --api, or delete its node once it is not needed"
+    )
+    return _skipped_verdict(view, instance, Reason.NOT_MANAGED, message)
 
 
 def _unknown_provisioner_verdict(view: View, instance: CloudInstance, provisioner: str) -> Verdict:
