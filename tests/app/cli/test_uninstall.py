@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.app.loopback_cluster import UNMOOR
-from tests.support.model.v1_manifests import node_claim, node_pool
+from tests.support.model.v1_manifests import ec2_node_class, node_claim, node_pool
 from unmoor.app.cli import main
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
@@ -139,6 +139,28 @@ async def test_finalizers_stay_for_karpenter_or_on_request(cluster, has_karpente
     assert (await cluster.run("uninstall", "--yes", *flags))[0] == 0
 
     assert cluster.finalizers("a") == [FINALIZERS] * 2
+
+
+async def test_node_class_loses_its_finalizer_only_if_unmoor_managed_it(cluster):
+    for name, annotations in (("ours", {names.NODE_CLASS_HASH: "1"}), ("karpenters", {})):
+        body = ec2_node_class(name)
+        body["metadata"] |= {"annotations": annotations, "finalizers": [names.NODE_CLASS_FINALIZER]}
+        await cluster.api.create(Ref("EC2NodeClass", name), body)
+
+    assert (await cluster.run("uninstall", "--yes"))[0] == 0
+
+    assert not cluster.get("EC2NodeClass", "ours")["metadata"].get("finalizers")
+    assert cluster.get("EC2NodeClass", "karpenters")["metadata"]["finalizers"]
+
+
+async def test_unlaunched_replacement_is_reported_as_stopping_karpenter(cluster):
+    body = node_claim("new")
+    body["metadata"]["annotations"] = {names.REPLACEMENT_FOR: "c1"}
+    await cluster.api.create(Ref("NodeClaim", "new"), body)
+
+    _, out, _ = await cluster.run("uninstall", "--dry-run")
+
+    assert "stops Karpenter from launching nodes" in out
 
 
 async def test_deletions_stay_blocked_even_if_they_begin_during_the_run(cluster):

@@ -69,6 +69,8 @@ class Leftovers:
             case "NodePool":
                 patch = handover.release_patch(body)
                 return Finding(patch, ("hand disruption back to Karpenter",) if patch else ())
+            case "EC2NodeClass":
+                return self._examine_node_class(body)
             case _:
                 return self._examine_claim(body)
 
@@ -78,12 +80,12 @@ class Leftovers:
     def _get_claims(self, node: JSON) -> list[JSON]:
         return self._claims_by_id.get(_get_provider_id(node, "spec"), [])
 
-    def _is_going(self, node: JSON) -> bool:
+    def _is_being_removed(self, node: JSON) -> bool:
         return any(map(_is_deleting, (node, *self._get_claims(node))))
 
     def _examine_node(self, body: JSON) -> Finding:
         is_managed = all(map(_is_managed, self._get_claims(body) or [body]))
-        if self._is_going(body):
+        if self._is_being_removed(body):
             return Finding(stays=(FINISH_DELETION,) if is_managed else ())
         if (node := _decode(body, Node)) is None:
             return Finding(stays=("cannot be decoded, so it is not changed: see `unmoor check`",))
@@ -130,7 +132,7 @@ class Leftovers:
 
     def _examine_claim(self, body: JSON) -> Finding:
         nodes = self.get_nodes(body)
-        if _is_deleting(body) or any(map(self._is_going, nodes)):
+        if _is_deleting(body) or any(map(self._is_being_removed, nodes)):
             is_reported = _is_managed(body) and _is_deleting(body)
             return Finding(stays=(FINISH_DELETION,) if is_reported else ())
         meta: JSON = {}
@@ -142,20 +144,37 @@ class Leftovers:
         if command and any(node["metadata"]["name"] in self.used_nodes for node in nodes):
             meta["annotations"] = {names.REPLACEMENT_FOR: None}
             changes.append(f"remove annotation {names.REPLACEMENT_FOR}")
+        elif command and not (_is_managed(body) or _get_provider_id(body, "status")):
+            stays.append(
+                f"is a replacement for {command} that is not launched, which stops Karpenter from "
+                "launching nodes for pending pods: delete this NodeClaim"
+            )
         elif command:
             instance = _get_provider_id(body, "status") or "any instance launched for it"
             remedy = "terminate it yourself" if _is_managed(body) else "delete this NodeClaim"
             stays.append(f"is an unused replacement for {command}; {instance} is billed: {remedy}")
         return Finding({"metadata": meta} if changes else None, tuple(changes), tuple(stays))
 
+    def _examine_node_class(self, body: JSON) -> Finding:
+        """Only a standalone unmoor writes its hash annotation, after adding the finalizer."""
+        if self._keeps_finalizers or names.NODE_CLASS_HASH not in handover.get_annotations(body):
+            return Finding()
+        if _is_deleting(body):
+            finalizer = names.NODE_CLASS_FINALIZER
+            return Finding(stays=(f"is being deleted: remove the finalizer {finalizer} yourself",))
+        meta: JSON = {}
+        changes = _remove_finalizer(body, meta, names.NODE_CLASS_FINALIZER)
+        return Finding({"metadata": meta} if changes else None, tuple(changes))
+
     def _examine_command(self, body: JSON, now: datetime) -> Finding:
         command = _decode(body, Disruption)
         if command is None or not command.is_running:
             return Finding()
         nodes = (self._nodes.get(node.name) for node in command.spec.nodes)
-        if going := [node["metadata"]["name"] for node in nodes if node and self._is_going(node)]:
+        deleted = [n["metadata"]["name"] for n in nodes if n and self._is_being_removed(n)]
+        if deleted:
             # A controller that is started to finish the deletions needs the command.
-            return Finding(stays=(f"is not cancelled, as it is deleting {format_names(going)}",))
+            return Finding(stays=(f"is not cancelled, as it is deleting {format_names(deleted)}",))
         status = {
             "phase": DisruptionPhase.CANCELLED.value,
             "message": "cancelled by unmoor uninstall",
@@ -174,12 +193,14 @@ def _list_kept_marks(node: Node, *, is_cordoned: bool) -> Iterable[str]:
         yield f"is out of service: `unmoor rescue node/{node.name} --remove-taint` ends that"
 
 
-def _remove_finalizer(body: JSON, meta_patch: JSON) -> list[str]:
+def _remove_finalizer(
+    body: JSON, meta_patch: JSON, finalizer: str = names.TERMINATION_FINALIZER
+) -> list[str]:
     finalizers = body["metadata"].get("finalizers") or []
-    if names.TERMINATION_FINALIZER not in finalizers:
+    if finalizer not in finalizers:
         return []
-    meta_patch["finalizers"] = [name for name in finalizers if name != names.TERMINATION_FINALIZER]
-    return [f"remove finalizer {names.TERMINATION_FINALIZER}"]
+    meta_patch["finalizers"] = [name for name in finalizers if name != finalizer]
+    return [f"remove finalizer {finalizer}"]
 
 
 def _index(objects: Iterable[JSON], section: str) -> dict[str, list[JSON]]:

@@ -23,6 +23,7 @@ ORDER: tuple[Resource[Any], ...] = (
     kinds.NODES,
     kinds.MACHINES,
     kinds.NODE_CLAIMS,
+    kinds.NODE_CLASSES,
     kinds.DISRUPTIONS,
     kinds.NODE_POOLS,
 )
