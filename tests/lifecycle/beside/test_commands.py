@@ -280,6 +280,34 @@ async def test_karpenter_expires_the_node_meanwhile(cluster, phase):
 
 
 @in_virtual_time
+async def test_an_unlaunched_claim_is_withdrawn_while_karpenter_drains_the_node(cluster):
+    add_oversized(cluster)
+    await reach(cluster, "Launching")
+    cluster.server.patch(NODES.ref("old"), {"metadata": {"finalizers": ["example.com/drain"]}})
+
+    cluster.server.delete(OLD)
+
+    await cluster.until(lambda: cluster.phases() == ["Deleting"])
+    await cluster.until(lambda: cluster.get_all(NODE_CLAIMS) == [], 60)
+    assert "did not launch it within 45s" in cluster.events("DeprovisioningCancelled")
+
+
+@in_virtual_time
+async def test_a_replica_on_a_node_that_karpenter_removes_does_not_count_as_staying(cluster):
+    add_oversized(cluster, disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "2"}]})
+    cluster.add_node("karpenters")
+    cluster.deploy("pair", replicas=2, cpu="5")
+    await cluster.run_for(30)
+    taints = [{"key": names.KARPENTER_DISRUPTED, "effect": "NoSchedule"}]
+    cluster.server.patch(NODES.ref("karpenters"), {"spec": {"taints": taints}})
+    cluster.set_conditions(OLD, "Drifted")
+    await cluster.start(unmoor__lastReplicaWait="30s")
+
+    await cluster.until(lambda: not cluster.server.has(OLD))
+    assert "another replica of Deployment default/pair" in cluster.events("AwaitingReadyReplica")
+
+
+@in_virtual_time
 async def test_a_pod_that_tolerates_every_taint_does_not_keep_its_node(cluster):
     cluster.add_pool()
     cluster.add_node("old")

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Any
 
 from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.beside import claims
 from unmoor.lifecycle.effects import (
     AnyEffect,
     MetricSample,
@@ -65,7 +66,12 @@ def _clean_up_machine(view: View, machine: NodeClaim, moment: Moment) -> Step[An
         cause = f"{machine.replacement_for} does not exist"
         return _roll_back(view, machine, cause, moment) if read_step is None else read_step
     if command.is_running:
-        return Step()
+        # A command whose nodes someone else has deleted no longer waits for its replacements.
+        is_awaited = command.phase in {DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING}
+        if is_awaited or not _blocks_karpenter(view, machine):
+            return Step()
+        cause = claims.check_launch(view, command, machine, moment)
+        return _roll_back(view, machine, cause, moment) if cause else Step()
     if command.phase is DisruptionPhase.SUCCEEDED and not _blocks_karpenter(view, machine):
         return Step(effects=(_release(machine, f"{command.name} succeeded"),))
     return _roll_back(view, machine, describe_outcome(command), moment)
