@@ -106,7 +106,8 @@ VOLUNTARY_DISRUPTION = "karpenter.sh/voluntary-disruption"
 DISRUPTION_EXPIRED, DISRUPTION_DRIFTED = "expired", "drifted"
 KARPENTER_DISRUPTED = "karpenter.sh/disrupted"
 """The taint on the nodes that Karpenter removes. It takes the taint off all other nodes."""
-KARPENTER_POOL_HASHES = ("karpenter.sh/nodepool-hash", "karpenter.sh/nodepool-hash-version")
+KARPENTER_POOL_HASH = "karpenter.sh/nodepool-hash"
+KARPENTER_POOL_HASHES = (KARPENTER_POOL_HASH, f"{KARPENTER_POOL_HASH}-version")
 """The annotations that Karpenter compares between a NodePool and its NodeClaims."""
 KARPENTER_MANAGED_BY = "karpenter.sh/managed-by"
 EMPTINESS_TIMESTAMP = "karpenter.sh/emptiness-timestamp"
@@ -147,9 +148,8 @@ NODE_CLASS_HASH = "unmoor.dev/nodeclass-hash"
 
 Karpenter would take unmoor's value under one of its own keys for drift.
 """
-KARPENTER_POOL_HASH = "karpenter.sh/nodepool-hash"
 KARPENTER_CLASS_HASH = "karpenter.k8s.aws/ec2nodeclass-hash"
-"""Karpenter's own hashes, which unmoor only compares. Each has a key with the suffix "-version"."""
+"""Karpenter's own hash, which unmoor only compares. It has a key with the suffix "-version"."""
 INHERITED_DRIFT = "unmoor.dev/inherited-drift"
 """On a NodeClaim that had drifted before unmoor took it over: the reason. It stays drifted."""
 LAUNCH_ATTEMPT = "unmoor.dev/launch-attempt"

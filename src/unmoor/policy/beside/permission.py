@@ -49,7 +49,7 @@ def check_disruption(view: View, pool: NodePool) -> str:
     if not all(key in pool.metadata.annotations for key in names.KARPENTER_POOL_HASHES):
         ref = pool.node_class_ref
         return (
-            f"{pool.display_name} lacks the annotation {names.KARPENTER_POOL_HASHES[0]}: check "
+            f"{pool.display_name} lacks the annotation {names.KARPENTER_POOL_HASH}: check "
             f"that Karpenter supports the node class kind {ref.kind if ref else 'that it names'}"
         )
     return ""

@@ -31,8 +31,6 @@ from unmoor.policy.drift.static import get_node_template
 from unmoor.policy.verdict import Reason
 
 REVISION_CHARS = 16
-_KARPENTER_POOL_HASH = "karpenter.sh/nodepool-hash"
-_KARPENTER_CLASS_HASH = "karpenter.k8s.aws/ec2nodeclass-hash"
 
 
 class Stage(StrEnum):
@@ -86,12 +84,13 @@ def get_revision(view: View, pool: NodePool) -> str:
     """
     written = pool.as_written  # Beside Karpenter, the other template changes with the nodes.
     requirements = written.spec.template.spec.requirements
-    parts = [provisioner_hash(written), pool.metadata.annotations.get(_KARPENTER_POOL_HASH, "")]
+    annotations = pool.metadata.annotations
+    parts = [provisioner_hash(written), annotations.get(names.KARPENTER_POOL_HASH, "")]
     parts += sorted(f"{r.key} {r.operator} {sorted(r.values)}" for r in requirements)
     if (node_class := get_node_template(view, pool)) is not None:
         status = node_class.status
         parts += (node_class_hash(node_class), get_selectors(node_class).subject)
-        parts.append(node_class.metadata.annotations.get(_KARPENTER_CLASS_HASH, ""))
+        parts.append(node_class.metadata.annotations.get(names.KARPENTER_CLASS_HASH, ""))
         parts += sorted(image.id for image in status.amis or ())
         parts += sorted(subnet.id for subnet in status.subnets or ())
         parts += sorted(group.id for group in status.security_groups or ())
