@@ -29,7 +29,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import candidates, causes
-from unmoor.policy.disruption.concurrency import CommandClaims
+from unmoor.policy.disruption.concurrency import CommandLocks
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.savings import NodePricer
 from unmoor.policy.disruption.types import (
@@ -73,13 +73,13 @@ def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
     candidate = ctx.candidate_cache.candidates.get(node.name)
     if candidate is None:
         return _explain_ineligible(ctx, node, explanation)
-    # A running command only delays the node, so the methods are evaluated without its claims.
-    ctx.claims = CommandClaims(ctx.view, (), ctx.moment)
-    claim = CommandClaims(ctx.view, ctx.other_commands, ctx.moment).check(
+    # A running command only delays the node, so the methods are evaluated without its locks.
+    ctx.locks = CommandLocks(ctx.view, (), ctx.moment)
+    locked = CommandLocks(ctx.view, ctx.other_commands, ctx.moment).check(
         candidate, Method.LIFECYCLE
     )
-    if claim is not None and not cluster.failures:
-        gate = gates.build_gate(ctx, node, "concurrency", claim)
+    if locked is not None and not cluster.failures:
+        gate = gates.build_gate(ctx, node, "concurrency", locked)
         cluster = replace(cluster, gates=(gate, *cluster.gates[1:]))
     proposals = [(spec, spec.propose(ctx)) for spec in methods_registry.METHODS]
     sections = [_build_method_section(ctx, candidate, spec, p) for spec, p in proposals]

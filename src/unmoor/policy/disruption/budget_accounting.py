@@ -1,7 +1,7 @@
 """Applies disruption budgets and concurrency limits to candidates.
 
 It also filters candidates by observe mode: a disruption pass covers either the nodes that are
-really disrupted or those that are only observed, never both. Nodes that a running command claims
+really disrupted or those that are only observed, never both. Nodes that a running command locks
 are filtered too, as are nodes with pods while their pool's rollout waits or is halted.
 
 A provisioner's budgets are based on its initialized nodes. Nodes that are deleted, in a command or
@@ -99,9 +99,9 @@ def find_over_budget(
     get_reason: Callable[[Candidate], str],
 ) -> tuple[Verdict, ...]:
     """Return verdicts for the command's nodes that budgets or other commands no longer allow."""
-    claimed = tuple(filter(None, (ctx.claims.check(candidate, method) for candidate in nodes)))
-    if claimed or not _is_limited(ctx, nodes):
-        return claimed
+    locked = tuple(filter(None, (ctx.locks.check(candidate, method) for candidate in nodes)))
+    if locked or not _is_limited(ctx, nodes):
+        return locked
     tracker, blocked = _BudgetTracker(ctx, running=command.name), []
     for candidate in nodes:
         if verdict := tracker.check(candidate, method, get_reason(candidate)):
@@ -200,7 +200,7 @@ def _filter_available(
         if (
             verdict := _check_mode(ctx, scan, c)
             or _check_rollout(ctx, scan, c)
-            or ctx.claims.check(c, scan.method)
+            or ctx.locks.check(c, scan.method)
         )
     }
     eligible = tuple(candidate for candidate in ordered if candidate.node.uid not in excluded)

@@ -77,7 +77,7 @@ def find_start_blockers(view: View, waiting: Disruption | None = None) -> dict[s
         counted = _filter_serial(active) if not has_concurrent else []
     blockers = {c.name: f"disruption {c.name} is {c.phase} and must finish first" for c in counted}
     for command in active:
-        if command.name not in blockers and (cause := _describe_unsettled(view, command)):
+        if command.name not in blockers and (cause := _explain_unknown_usage(view, command)):
             blockers[command.name] = f"disruption {command.name} {cause}"
     return blockers | dict(_find_repeated_stalls(running))
 
@@ -86,7 +86,7 @@ def _filter_serial(commands: Iterable[Disruption]) -> list[Disruption]:
     return [command for command in commands if not command.spec.is_concurrent]
 
 
-def _describe_unsettled(view: View, command: Disruption) -> str:
+def _explain_unknown_usage(view: View, command: Disruption) -> str:
     """Say why the command's use of budgets, limits or capacity is not known yet, or return ""."""
     if command.phase is DisruptionPhase.PENDING:
         return "must pass validation first"
@@ -115,22 +115,22 @@ def _find_repeated_stalls(running: Sequence[Disruption]) -> Iterator[tuple[str, 
             )
 
 
-class CommandClaims:
+class CommandLocks:
     """The nodes, workloads, PDBs and finalizers that running commands keep others away from."""
 
     def __init__(self, view: View, commands: Sequence[Disruption], moment: Moment) -> None:
         self._view = view
-        self._claims: dict[tuple[str, str], Disruption] = {}
-        """The claiming command, by the kind of the object and its name or UID."""
+        self._locks: dict[tuple[str, str], Disruption] = {}
+        """The command that holds each lock, by the kind of the object and its name or UID."""
         for command in commands:
-            self._claims |= dict.fromkeys(_list_claims(view, command, moment), command)
+            self._locks |= dict.fromkeys(_list_locks(view, command, moment), command)
         is_default = view.settings.max_concurrent_commands is None
         serial = _filter_serial(c for c in commands if is_default and not c.stall)
         self._serial = serial[0] if serial else None
 
     def check(self, candidate: Candidate, method: Method) -> Verdict | None:
         """Return a blocking verdict if the node must wait for a running command."""
-        for command, cause in self._find_conflicts(candidate) if self._claims else ():
+        for command, cause in self._find_conflicts(candidate) if self._locks else ():
             state = "stalled" if command.stall else "running"
             message = f"it waits for the {state} disruption {command.name}, {cause}"
             return reject_candidate(
@@ -139,24 +139,24 @@ class CommandClaims:
         return None
 
     def _find_conflicts(self, candidate: Candidate) -> Iterator[tuple[Disruption, str]]:
-        node, claims = candidate.node, self._claims
+        node, locks = candidate.node, self._locks
         if self._serial and not allows_concurrency(self._view, candidate.provisioner):
             yield self._serial, f"since Provisioners run one command at a time ({SETTING})"
-        if command := claims.get(("Node", node.name)):
+        if command := locks.get(("Node", node.name)):
             yield command, "which removes it"
-        if command := claims.get(("Target", node.name)):
+        if command := locks.get(("Target", node.name)):
             yield command, "which moves pods to it"
         for finalizer in node.metadata.finalizers:
-            if command := claims.get(("Finalizer", finalizer)):
+            if command := locks.get(("Finalizer", finalizer)):
                 yield command, f"whose node has the same finalizer {finalizer}"
         for pod in candidate.pods:
-            for kind, name in _list_pod_claims(self._view, pod):
-                if command := claims.get((kind, name)):
+            for kind, name in _list_pod_locks(self._view, pod):
+                if command := locks.get((kind, name)):
                     shared = f"PDB {name}" if kind == "PDB" else "the owner"
                     yield command, f"whose pods share {shared} with pod {'/'.join(pod.key)}"
 
 
-def _list_claims(view: View, command: Disruption, moment: Moment) -> Iterator[tuple[str, str]]:
+def _list_locks(view: View, command: Disruption, moment: Moment) -> Iterator[tuple[str, str]]:
     yield from (("Node", node.name) for node in command.nodes)
     if any(health.is_failure for health in command.status.health.values()):
         return  # Its workloads recover only if another command replaces its new nodes.
@@ -173,10 +173,10 @@ def _list_claims(view: View, command: Disruption, moment: Moment) -> Iterator[tu
         pods += [pod for node in view.nodes_in(command.name) for pod in view.pods_on(node.name)]
     for pod in pods:
         if not (pod.is_daemon_or_static or pod.is_terminal):
-            yield from _list_pod_claims(view, pod)
+            yield from _list_pod_locks(view, pod)
 
 
-def _list_pod_claims(view: View, pod: Pod) -> Iterator[tuple[str, str]]:
+def _list_pod_locks(view: View, pod: Pod) -> Iterator[tuple[str, str]]:
     yield from (("PDB", "/".join(pdb.key)) for pdb in drain.get_pdbs(view, pod))
     if (owner := pod.metadata.controller) is not None:
         yield "Owner", owner.uid

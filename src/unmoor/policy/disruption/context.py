@@ -92,8 +92,8 @@ class DisruptionContext:
         return concurrency.list_running(self.view, before=self._command)
 
     @cached_property
-    def claims(self) -> concurrency.CommandClaims:
-        return concurrency.CommandClaims(self.view, self.other_commands, self.moment)
+    def locks(self) -> concurrency.CommandLocks:
+        return concurrency.CommandLocks(self.view, self.other_commands, self.moment)
 
     @cached_property
     def rollouts(self) -> dict[str, rollout.Rollout]:

@@ -60,9 +60,9 @@ HEADROOM = 0.01
 
 
 def find_repack(
-    ctx: DisruptionContext, scan: CandidateScan, rival: Removal | None, restrict: Restrict
+    ctx: DisruptionContext, scan: CandidateScan, alternative: Removal | None, restrict: Restrict
 ) -> Removal | None:
-    """Return a repack of some candidates that is worth more than ``rival``, if one is found."""
+    """Return a repack of some candidates that is worth more than ``alternative``, or None."""
     nodes = [
         candidate
         for candidate in cooldown.filter_replaceable(ctx, scan.candidates)
@@ -71,7 +71,7 @@ def find_repack(
     ]
     if not nodes or ctx.assumed_removed or ctx.simulation is None:
         return None
-    search = _RepackSearch(ctx, ctx.simulation, rival)
+    search = _RepackSearch(ctx, ctx.simulation, alternative)
     # Spot nodes have stricter rules for their replacements, so they are repacked separately (R9).
     for is_spot in (False, True):
         group = [candidate for candidate in nodes if cooldown.is_spot(candidate) is is_spot]
@@ -79,7 +79,7 @@ def find_repack(
         if removal := search.run(wave, restrict):
             ctx.throttle_search(0)
             return removal
-    if rival is None and search.placements:
+    if alternative is None and search.placements:
         ctx.throttle_search(search.placements)
     return None
 
@@ -107,13 +107,13 @@ class _RepackSearch:
     """One pass's search. A removal is worth its saving, less the minimum for each moved pod."""
 
     def __init__(
-        self, ctx: DisruptionContext, simulation: SchedulingSimulation, rival: Removal | None
+        self, ctx: DisruptionContext, simulation: SchedulingSimulation, alternative: Removal | None
     ) -> None:
         self._ctx, self._simulation = ctx, simulation
         self.min_saving_per_pod = estimate.get_min_saving_per_pod(simulation)
         self._min_worth = 0.0
-        if rival is not None:
-            worth = (rival.saving_usd_per_h or 0.0) - self._get_move_cost(rival.nodes)
+        if alternative is not None:
+            worth = (alternative.saving_usd_per_h or 0.0) - self._get_move_cost(alternative.nodes)
             self._min_worth = max(worth, 0.0)
         self._work = 0
         self.placements = 0
