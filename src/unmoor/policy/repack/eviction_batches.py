@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from math import inf, log
 
-from unmoor.engine.pods.size_class import size_class
+from unmoor.engine.pods.size_class import MAX_SMALL_MILLICORES, size_class
 from unmoor.model.disruption import EvictionPriority
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
@@ -24,6 +24,9 @@ MIN_REPLACEMENTS = 2
 PRICE_STEP = 1.15
 """Pods whose cheapest capacity differs by about this factor are evicted separately."""
 MAX_PRICE_STEPS = 4
+SMALL_SIZE_CLASS = 2 * MAX_SMALL_MILLICORES.bit_length()
+CONSTRAINED_LEAD = 3
+"""A pod that may need room in one particular zone goes before other pods of twice its size."""
 MAX_OWNERS = 1_000
 """Caps the list, which is stored in the Disruption. The other pods follow, largest first."""
 
@@ -57,9 +60,9 @@ def order_workloads(
     keys = {}
     for (uid, (_, pod)), price in zip(pods.items(), prices, strict=True):
         steps = log(price / lowest, PRICE_STEP) if price < inf else inf
-        # A small pod with a topology constraint may need room in one particular domain.
-        is_constrained = bool(pod.spec.topology_spread_constraints or pod.spec.affinity)
-        size = size_class(pod, simulation.get_requests(pod)) or int(is_constrained)
+        size = size_class(pod, simulation.get_requests(pod))
+        if pod.spec.topology_spread_constraints or pod.spec.affinity:
+            size = max(size, SMALL_SIZE_CLASS) + CONSTRAINED_LEAD
         key = (round(min(steps, MAX_PRICE_STEPS)), size)
         if key != (0, 0):
             keys[uid] = key

@@ -137,9 +137,12 @@ class _RepackSearch:
             verified.sort(key=lambda removal: self._get_worth(removal.nodes, removal.plan.machines))
             if (omitted := restrict(best := verified.pop())) is None:
                 return best
-            rest = [candidate for candidate in best.nodes if candidate.node.name not in omitted]
-            if omitted and (smaller := self._draft(rest)):
-                drafts.append(smaller)
+            verified = [r for r in verified if len(_exclude(r.nodes, omitted)) == len(r.nodes)]
+            if omitted and (smaller := self._draft(_exclude(best.nodes, omitted))):
+                drafts = [
+                    *(d for d in drafts if len(_exclude(d[0], omitted)) == len(d[0])),
+                    smaller,
+                ]
         return None
 
     def _has_work_left(self, *, is_optional: bool) -> bool:
@@ -285,6 +288,10 @@ class _RepackSearch:
         saving = price - (plan.price_usd_per_h or inf)
         removal = check_limits_and_balance(self._ctx, Removal(tuple(nodes), plan, price, saving))
         return removal if isinstance(removal, Removal) else None
+
+
+def _exclude(nodes: Iterable[Candidate], omitted: Collection[str]) -> list[Candidate]:
+    return [candidate for candidate in nodes if candidate.node.name not in omitted]
 
 
 def _is_complete(plan: SchedulingResult) -> bool:

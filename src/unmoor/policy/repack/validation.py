@@ -15,14 +15,23 @@ from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSim
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.repack import estimate, replacements
 from unmoor.policy.repack.eviction_batches import order_workloads
+from unmoor.policy.repack.search import EVICTION_ORDERS
 from unmoor.policy.rescheduling.prediction import build_expected_node
 
 
 def simulate_drain(
     simulation: SchedulingSimulation, node_names: Sequence[str]
 ) -> SchedulingOutcome:
-    """Spread the pods of these nodes over the others, in the order in which a repack evicts."""
-    return simulation.simulate_ordered_removal(node_names, order_workloads(simulation, node_names))
+    """Spread the pods of these nodes over the others, in the order in which a repack evicts.
+
+    Equal pods are evicted in no fixed order, so one that fails by chance is not held against them.
+    """
+    first = order_workloads(simulation, node_names)
+    for seed in range(1, EVICTION_ORDERS):
+        outcome = simulation.simulate_ordered_removal(node_names, first, seed)
+        if outcome.is_feasible and not outcome.machines:
+            return outcome
+    return simulation.simulate_ordered_removal(node_names, first)
 
 
 def check_before_launch(
