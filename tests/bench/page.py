@@ -55,6 +55,8 @@ _SHARED_CORES = "wall time on shared cores"
 _BOUND = "`unmoor.workloadMoveCooldown` delays replacements by 30 minutes; the bound does not wait"
 _MOVES = "the last savings take the most moves; Karpenter had reached {} % of its possible saving"
 _GIL = "provisioning shares the interpreter with the consolidation pass"
+_REPACK_BOUND = "the bound ignores constraints between pods, and a repack leaves spot nodes alone"
+_REPACK_MOVES = "later commands remove nodes that the first repack left out and filled"
 MISS_REASONS = {
     ("watch", "event rate"): "one core is saturated",
     ("watch", "longest event loop pause"): "one core is saturated",
@@ -85,14 +87,10 @@ MISS_REASONS = {
     ("end-to-end", "1,000 nodes, unmoor: price / bound at minute 10"): _BOUND,
     ("end-to-end", "300 nodes, unmoor: moves per USD/h saved"): _MOVES.format(67),
     ("end-to-end", "1,000 nodes, unmoor: moves per USD/h saved"): _MOVES.format(57),
-    (
-        "end-to-end",
-        "recorded cluster, unmoor: price after 20 minutes",
-    ): "the cooldown delays the remaining replacements",
-    (
-        "end-to-end",
-        "recorded cluster, unmoor: unplanned machines",
-    ): "not traced; the plan fills 99 % of the remaining CPU",
+    ("repack", "300 nodes: price / bound"): _REPACK_BOUND,
+    ("repack", "1,000 nodes: price / bound"): _REPACK_BOUND,
+    ("repack", "300 nodes: moves per moved pod"): _REPACK_MOVES,
+    ("repack", "1,000 nodes: moves per moved pod"): _REPACK_MOVES,
     (
         "rollout",
         "moves per moved pod",

@@ -114,6 +114,31 @@ def _draw_repack_settings(seed: int) -> dict[str, str]:
     return {} if rng.randrange(2) else settings
 
 
+def _draw_repack_pool(seed: int) -> tuple[list[Manifest], list[tuple[str, str]], list[Manifest]]:
+    """Return a Provisioner, its machines and a workload for a third of the scenarios that repack.
+
+    Each pod needs a node of its own, so only several replacements save money on all of them.
+    """
+    rng, name = Random(f"swarm/repack pool/{seed}"), "repack"
+    if not _draw_repack_settings(seed) or rng.randrange(3):
+        return [], [], []
+    count = rng.randint(3, 5)
+    apart = {"labelSelector": {"matchLabels": {"app": name}}, "topologyKey": names.HOSTNAME}
+    pod = fixtures.pod_template(
+        name,
+        {},
+        nodeSelector={names.PROVISIONER_NAME: name},
+        affinity={"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}},
+    )
+    limits = {"resources": {"cpu": "1000"}}
+    pool = fixtures.provisioner(name, consolidation={"enabled": True}, limits=limits)
+    return (
+        [*_with_budgets(seed, [pool])],
+        [(f"{name}{index}", name) for index in range(count)],
+        [fixtures.workload(kinds.DEPLOYMENTS, name, APPS_NAMESPACE, pod, replicas=count)],
+    )
+
+
 def _with_expiration(seed: int, provisioners: Iterable[Manifest]) -> Iterator[Manifest]:
     rng = Random(f"swarm/expiration/{seed}")
     for ref, body in provisioners:
@@ -274,13 +299,14 @@ def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
     cloud: dict[str, Any]
     cloud = {name: _draw_rate(rng, name) for name in CLOUD_FAULTS if f"cloud {name}" in faults}
     consistency = _draw_consistency(seed)
+    repack_pools, repack_machines, repack_apps = _draw_repack_pool(seed)
     return SwarmScenario(
         seed=seed,
         types=types,
-        provisioners=(*provisioners, *provisioning.provisioners),
-        machines=machines,
+        provisioners=(*provisioners, *provisioning.provisioners, *repack_pools),
+        machines=(*machines, *repack_machines),
         foreign_nodes=rng.randint(1, 2),
-        apps=provisioning.apply(apps),
+        apps=(*provisioning.apply(apps), *repack_apps),
         pdbs=pdbs,
         settings=_draw_settings(rng)
         | draw_cooldown_setting(seed)
