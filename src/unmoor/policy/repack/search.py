@@ -120,9 +120,7 @@ class _RepackSearch:
         """The number of pod placements simulated so far."""
 
     def run(self, ranked: Sequence[Candidate], restrict: Restrict) -> Removal | None:
-        sizes = sorted({ceil(share * len(ranked)) for share in PREFIX_SHARES} - {0})
-        drafts = [draft for size in sizes if (draft := self._draft(ranked[:size]))]
-        drafts.sort(key=lambda draft: self._get_worth(*draft))
+        drafts = self._draft_prefixes(ranked)
         verified: list[Removal] = []
         for _ in range(MAX_ATTEMPTS):
             # Spreading costs some drafts more than others, so the best ones are compared.
@@ -137,13 +135,18 @@ class _RepackSearch:
             verified.sort(key=lambda removal: self._get_worth(removal.nodes, removal.plan.machines))
             if (omitted := restrict(best := verified.pop())) is None:
                 return best
-            verified = [r for r in verified if len(_exclude(r.nodes, omitted)) == len(r.nodes)]
-            if omitted and (smaller := self._draft(_exclude(best.nodes, omitted))):
-                drafts = [
-                    *(d for d in drafts if len(_exclude(d[0], omitted)) == len(d[0])),
-                    smaller,
-                ]
+            if omitted:
+                ranked = [candidate for candidate in ranked if candidate.node.name not in omitted]
+                drafts, verified = self._draft_prefixes(ranked), []
         return None
+
+    def _draft_prefixes(
+        self, ranked: Sequence[Candidate]
+    ) -> list[tuple[Sequence[Candidate], list[NewMachine]]]:
+        """Return the affordable drafts, the best one last."""
+        sizes = sorted({ceil(share * len(ranked)) for share in PREFIX_SHARES} - {0})
+        drafts = [draft for size in sizes if (draft := self._draft(ranked[:size]))]
+        return sorted(drafts, key=lambda draft: self._get_worth(*draft))
 
     def _has_work_left(self, *, is_optional: bool) -> bool:
         """Return whether to go on. Work that only improves a result gets half of the limit."""
@@ -288,10 +291,6 @@ class _RepackSearch:
         saving = price - (plan.price_usd_per_h or inf)
         removal = check_limits_and_balance(self._ctx, Removal(tuple(nodes), plan, price, saving))
         return removal if isinstance(removal, Removal) else None
-
-
-def _exclude(nodes: Iterable[Candidate], omitted: Collection[str]) -> list[Candidate]:
-    return [candidate for candidate in nodes if candidate.node.name not in omitted]
 
 
 def _is_complete(plan: SchedulingResult) -> bool:
