@@ -293,3 +293,16 @@ def test_what_if_effect_discloses_caveats(
     assert effect_row(
         random_dumps.run_plan(node_group_dumps.write_dump(tmp_path, *objects), *options)
     ).endswith(expected)
+
+
+def test_set_takes_v1_fields_in_a_cluster_that_unmoor_manages() -> None:
+    source = ["--from", str(ROOT / "examples/three-zones")]
+    edit = "nodepool/general.spec.disruption.consolidateAfter="
+
+    accepted, refused = (
+        CliRunner().invoke(main, ["plan", *source, "--set", edit + value]) for value in ("0s", "x")
+    )
+
+    assert accepted.exit_code == 0, accepted.output
+    assert refused.exit_code == 2
+    assert "spec.disruption.consolidateAfter" in refused.output

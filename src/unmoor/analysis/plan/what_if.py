@@ -27,9 +27,11 @@ from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.karpenter import node_class, node_pool, v1alpha5
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.karpenter.provisioner import ProvisionerSpec
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339, to_utc
 from unmoor.policy.disruption import rollout
@@ -49,6 +51,9 @@ MAX_AHEAD_S = 10 * 366 * 86_400
 EDIT_PATTERN = re.compile(
     r"(?P<object>[^=]+?)\.(?P<path>(?:spec|metadata)\.[^=]+)=(?P<value>.*)", re.DOTALL
 )
+_V1ALPHA5_ONLY = {*ProvisionerSpec.__struct_encode_fields__} - {"limits", "weight"}
+NOT_V1 = re.compile(rf"metadata\.|spec\.(limits\.resources|{'|'.join(sorted(_V1ALPHA5_ONLY))})\b")
+_AFTER = re.compile(r"([0-9]+[smh])+|Never|null")
 _PERCENT = re.compile(r"(100|[0-9]{1,2})%")
 _EDITABLE = ("spec.", "metadata.labels.", "metadata.annotations.")
 
@@ -115,7 +120,7 @@ def set_fields(projection: Projection, texts: Collection[str]) -> None:
                 "(or annotations), or settings.KEY=VALUE"
             )
         old = _find_object(projection, match["object"], KINDS)
-        edit = _with_provisioner_field if isinstance(old, NodePool) else _with_wire_field
+        edit = _with_pool_field if isinstance(old, NodePool) else _with_wire_field
         edited[kinds.object_ref(old)] = new = edit(
             old, match["path"], match["value"], match["object"]
         )
@@ -180,6 +185,13 @@ def _validate(obj: Any) -> None:
 
 def _with_wire_field(old: Any, path: str, text: str, subject: str) -> Any:
     return kinds.to_core(with_field(kinds.to_wire(old), path, text, subject))
+
+
+def _with_pool_field(pool: NodePool, path: str, value: str, subject: str) -> Any:
+    is_v1 = pool.origin is Origin.NODE_POOL and not NOT_V1.match(path)
+    if is_v1 and path.endswith(("consolidateAfter", "expireAfter")) and not _AFTER.fullmatch(value):
+        raise WhatIfError(f'{subject}: {path} is "{value}"; use a duration such as 1h30m, or Never')
+    return (with_field if is_v1 else _with_provisioner_field)(pool, path, value, subject)
 
 
 def _with_provisioner_field(pool: NodePool, path: str, text: str, subject: str) -> Any:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable
 from copy import copy
 
@@ -17,11 +16,8 @@ from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.lifecycle.machine import disruption_conditions
 from unmoor.model import kinds
 from unmoor.model.core.meta import with_meta
-from unmoor.model.karpenter import node_pool, provisioner
+from unmoor.model.karpenter import node_pool
 from unmoor.model.karpenter.node_pool import NodePool
-
-_V1ALPHA5_ONLY = {*provisioner.ProvisionerSpec.__struct_encode_fields__} - {"limits", "weight"}
-_NOT_V1 = re.compile(rf"metadata\.|spec\.(limits\.resources|{'|'.join(sorted(_V1ALPHA5_ONLY))})\b")
 
 
 def set_fields(projection: Projection, snapshot: ClusterSnapshot, edits: Iterable[str]) -> None:
@@ -33,7 +29,8 @@ def set_fields(projection: Projection, snapshot: ClusterSnapshot, edits: Iterabl
     pools, others = {pool.name: pool for pool in originals}, []
     for edit in edits:
         match = what_if.EDIT_PATTERN.fullmatch(edit)
-        if match and edit.lower().startswith("nodepool/") and not _NOT_V1.match(match["path"]):
+        is_converted = bool(originals) and edit.lower().startswith("nodepool/")
+        if match and is_converted and not what_if.NOT_V1.match(match["path"]):
             pool_arg = match["object"].partition("/")[2].removesuffix(".nodepool")
             name = what_if.require_choice("nodepool", pool_arg, pools)
             pools[name] = what_if.with_field(
