@@ -102,8 +102,8 @@ async def test_deleted_node_is_drained_and_reported(tmp_path: Path) -> None:
     assert last["usd_per_h_after"] < last["usd_per_h_before"]
 
 
-async def test_v1alpha5_starts_with_its_own_example(tmp_path: Path) -> None:
-    async with sim_up.start_sim(tmp_path / "kubeconfig", "--api=v1alpha5") as cluster:
+async def test_without_api_flag_serves_v1alpha5_as_released(tmp_path: Path) -> None:
+    async with sim_up.start_sim(tmp_path / "kubeconfig", api_version=None) as cluster:
         assert len(await cluster.list_all(MACHINES)) == len(await cluster.list_all(NODES)) == 4
 
 

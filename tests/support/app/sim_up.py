@@ -78,9 +78,11 @@ async def run_expecting_failure(*args: str) -> str:
 
 @asynccontextmanager
 async def start_sim(
-    kubeconfig: Path, *args: str, stdin: bytes | None = None
+    kubeconfig: Path, *args: str, stdin: bytes | None = None, api_version: str | None = "v1"
 ) -> AsyncIterator[SimProcess]:
     """Start on a free port; kill the process at the end if it is still running."""
+    if api_version and not any(arg.startswith("--load") for arg in args):
+        args = (f"--api={api_version}", *args)
     process = await launch("--port=0", f"--kubeconfig={kubeconfig}", *args, stdin=stdin)
     try:
         assert process.stdout is not None

@@ -62,7 +62,9 @@ class SimCluster:
 
 @contextmanager
 def start_sim(directory: Path, *args: str, stdin: str = "") -> Iterator[SimCluster]:
-    """Start a cluster at speed 10 on a free port."""
+    """Start a cluster at speed 10 on a free port, on v1 unless ``args`` choose the version."""
+    if not any(arg.startswith(("--api", "--load")) for arg in args):
+        args = ("--api=v1", *args)
     directory.mkdir()
     kubeconfig = directory / "kubeconfig"
     with (directory / "log").open("w") as log:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 def sim() -> None:
     """Simulate clusters, nodes and instances.
 
-    Example: unmoor sim up
+    Example: unmoor sim up --api v1
     """
 
 

@@ -45,7 +45,7 @@ MIN_HINT_CHARS = 3
 anything.
 """
 EXAMPLES = (
-    "unmoor sim up",
+    "unmoor sim up --api v1",
     "unmoor sim up --port 0 --kubeconfig /tmp/a.kubeconfig --speed 10",
     "unmoor sim up --load ./manifests --faults api,node-dies",
     (
@@ -98,7 +98,7 @@ EXAMPLES = (
     type=click.Choice(("v1", "v1alpha5")),
     help=(
         "Serve NodePools (v1) or Provisioners (v1alpha5). Defaults to the version of the loaded "
-        "objects, or else v1."
+        "objects, or else v1alpha5."
     ),
 )
 @click.option(
@@ -219,7 +219,8 @@ def _read_objects(
     if load and is_empty:
         raise click.UsageError("--empty and --load are mutually exclusive")
     if not load:
-        return [] if is_empty else read_manifests(find_example(DEFAULT_EXAMPLES[api or "v1"]))
+        example = DEFAULT_EXAMPLES[api or "v1alpha5"]
+        return [] if is_empty else read_manifests(find_example(example))
     objects = read_manifests(*load, report=manifest_report)
     _warn(manifest_report.warning)
     return objects
@@ -229,8 +230,7 @@ def _choose_api(objects: ManifestList, requested: str | None) -> KarpenterApi:
     from unmoor.app.manifests.reader import infer_api  # noqa: PLC0415
     from unmoor.model import kinds  # noqa: PLC0415
 
-    inferred = infer_api(objects) if objects else KarpenterApi.V1
-    api = KarpenterApi(requested) if requested else inferred
+    api = KarpenterApi(requested) if requested else infer_api(objects)
     for ref, _ in objects:
         if ref.kind in kinds.KINDS and kinds.served_as(ref.kind, api).kind != ref.kind:
             raise click.UsageError(
