@@ -85,16 +85,16 @@ def _build_bars(plan: SchedulingResult) -> Iterator[Bar]:
         "existing node in zone 1",
     )
     types = {instance_type.name: instance_type for instance_type in TYPES}
-    for machine in plan.machines:
-        zone = (machine.requirements.get(names.ZONE).only_value or "").removeprefix("test-")
-        cheapest = types[machine.instance_types[0]]
+    for node_claim in plan.node_claims:
+        zone = (node_claim.requirements.get(names.ZONE).only_value or "").removeprefix("test-")
+        cheapest = types[node_claim.instance_types[0]]
         allocatable = _cpu(cheapest.allocatable)
         caption = (
             f"new machine in {zone.replace('-', ' ')}: {cheapest.name}, "
             f"{allocatable:g} of {_cpu(cheapest.capacity):g} cpu for pods, "
-            f"{format_usd_per_h(machine.price_usd_per_h)}"
+            f"{format_usd_per_h(node_claim.price_usd_per_h)}"
         )
-        yield Bar(machine.name, "machine", allocatable, blocks_on(machine.name), caption)
+        yield Bar(node_claim.name, "machine", allocatable, blocks_on(node_claim.name), caption)
     for key, (failure, *_) in plan.unschedulable.items():
         block = Block(pod_names[key], cpu_requests[key], "refused")
         yield Bar("unschedulable", "", 0, [block], str(failure))

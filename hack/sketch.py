@@ -248,7 +248,7 @@ def _claim(node: Node, body: JSON, pool: JSON, annotations: dict[str, str]) -> J
     node_only_labels = {names.HOSTNAME, names.REGISTERED, names.INITIALIZED}
     claim = make_object(
         kinds.NODE_CLAIMS if is_v1 else kinds.MACHINES,
-        machine_name(node.pool, meta["name"]),
+        node_claim_name(node.pool, meta["name"]),
         spec,
         creationTimestamp=created_at,
         labels={key: value for key, value in meta["labels"].items() if key not in node_only_labels},
@@ -261,7 +261,7 @@ def _claim(node: Node, body: JSON, pool: JSON, annotations: dict[str, str]) -> J
     return claim | {"status": status}
 
 
-def machine_name(pool: str, node: str) -> str:
+def node_claim_name(pool: str, node: str) -> str:
     return f"{pool}-{suffix(node, 5)}"
 
 

@@ -34,7 +34,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LoopbackCluster]:
 
 @pytest.mark.slow
 async def test_node_lifecycle_requests_are_allowed(cluster: LoopbackCluster) -> None:
-    await cluster.create_machine("m1", cluster_name="shop")
+    await cluster.create_node_claim("m1", cluster_name="shop")
     await cluster.create_deployment("web", 1, available=1)
     async with run_controller(cluster) as unmoor:
         await unmoor.wait_for_log(cluster, "machine initialized")

@@ -89,10 +89,10 @@ async def measure_subprocess(machine: AgentHost, size: BenchSize) -> dict[str, f
 async def run_round(size: BenchSize) -> dict[str, float]:
     figures: dict[str, float] = {}
     for measure in (measure_in_process, measure_subprocess):
-        async with embedded_agent_host() as machine:
+        async with embedded_agent_host() as node_claim:
             for number in range(COUNT):
-                await machine.add_pod(f"web-{number}")
-            figures |= await measure(machine, size)
+                await node_claim.add_pod(f"web-{number}")
+            figures |= await measure(node_claim, size)
     return figures
 
 

@@ -25,7 +25,7 @@ from unmoor.sim.apiserver.client import DirectApi
 
 CLUSTER = "bench"
 ZONE = "us-east-1a"
-MAX_MACHINES = 500
+MAX_NODE_CLAIMS = 500
 POLL_S = 0.2
 
 
@@ -59,7 +59,7 @@ async def terminate_all(instance_ids):
 
 
 def run(size):
-    count = min(size.nodes, MAX_MACHINES)
+    count = min(size.nodes, MAX_NODE_CLAIMS)
     with fake.serving() as aws:
         ec2 = aws.boto("ec2")
         started = ec2.run_instances(

@@ -115,11 +115,11 @@ def build_pods(mix: str, count: int) -> list[Pod]:
 def measure(mix: str, count: int, total: int) -> dict[str, Any]:
     """Warm up, then time scheduling. Small batches repeat up to ``total`` pods."""
     _, body = karpenter_benchmark.provisioner()
-    provisioner = to_core(msgspec.convert(body, PROVISIONERS.type, strict=False))
-    assert isinstance(provisioner, NodePool)
+    node_pool = to_core(msgspec.convert(body, PROVISIONERS.type, strict=False))
+    assert isinstance(node_pool, NodePool)
     types = backlog_types() if mix == "backlog" else karpenter_benchmark.instance_types()
     pods = build_pods(mix, count)
-    state = build_cluster_state(View.from_objects(provisioner, *pods), types)
+    state = build_cluster_state(View.from_objects(node_pool, *pods), types)
     solver.solve(state, pods[:WARM_PODS])
     rounds = max(total // len(pods), 1)
     watch = Stopwatch()
@@ -128,7 +128,7 @@ def measure(mix: str, count: int, total: int) -> dict[str, Any]:
         "wall_s": watch.wall_s / rounds,
         "cpu_s": watch.cpu_s / rounds,
         "pods": len(pods),
-        "machines": len(plan.machines),
+        "machines": len(plan.node_claims),
         "refused": len(plan.unschedulable),
         "usd_per_h": plan.price_usd_per_h,
         "peak_mb": memory_mb(),

@@ -121,10 +121,10 @@ class BenchCluster:
             return (self.pod(pod) for pod in self.pods)
         generators = {
             NODES: self._nodes,
-            MACHINES: self._machines,
+            MACHINES: self._node_claims,
             INSTANCES: self._instances,
             LEASES: self._leases,
-            PROVISIONERS: self._provisioners,
+            PROVISIONERS: self._node_pools,
         }
         if resource in generators:
             return map(msgspec.json.encode, generators[resource]())
@@ -165,7 +165,7 @@ class BenchCluster:
             )
             yield _add_unused_node_fields(msgspec.to_builtins(node), number)
 
-    def _machines(self) -> Iterator[Any]:
+    def _node_claims(self) -> Iterator[Any]:
         for number in range(self.nodes):
             name = self.node_name(number)
             yield builders.machine(
@@ -182,7 +182,7 @@ class BenchCluster:
             name = self.node_name(number)
             yield Instance(
                 metadata=ObjectMeta(name=name, uid=f"uid-{name}", resource_version="1"),
-                spec=InstanceSpec(cluster=builders.CLUSTER, machine=f"m-{name}", zone=ZONE),
+                spec=InstanceSpec(cluster=builders.CLUSTER, node_claim=f"m-{name}", zone=ZONE),
                 status=InstanceStatus(phase="Running", node_name=name, launched_at=NEW_YEAR),
             )
 
@@ -199,7 +199,7 @@ class BenchCluster:
             )
             yield Lease(metadata=meta, spec=LeaseSpec(holder_identity=name, renew_time=NEW_YEAR))
 
-    def _provisioners(self) -> Iterator[Any]:
+    def _node_pools(self) -> Iterator[Any]:
         yield builders.provisioner(ttl_after_empty_s=30)
 
     def _workloads(self, resource: Resource[Any]) -> Iterator[JSON]:

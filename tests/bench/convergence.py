@@ -43,7 +43,7 @@ BLOCKING_KINDS = frozenset(
         ClusterFeature.EPHEMERAL_TAINT,
         ClusterFeature.CORDON,
         ClusterFeature.UNMANAGED,
-        ClusterFeature.NO_MACHINE,
+        ClusterFeature.NO_NODE_CLAIM,
         ClusterFeature.IN_FLIGHT,
     )
 )

@@ -79,8 +79,8 @@ class StepObserver:
     def __init__(self) -> None:
         self.evicted: dict[str, None] = {}
         self.commands = 0
-        self.planned_machines = 0
-        self.unplanned_machines = 0
+        self.planned_node_claims = 0
+        self.unplanned_node_claims = 0
         self.taints = 0
         self.placements: dict[str, float] = {}
         self.crashes: list[str] = []
@@ -104,9 +104,9 @@ class StepObserver:
                 self.steps.append(f"{record.moment.mono:.0f} s: {effect.cause}")
             case Create() if effect.ref.kind in {kinds.MACHINES.kind, kinds.NODE_CLAIMS.kind}:
                 if record.reconciler == "deprovisioning":
-                    self.planned_machines += 1
+                    self.planned_node_claims += 1
                 else:
-                    self.unplanned_machines += 1
+                    self.unplanned_node_claims += 1
             case _ if record.reconciler == "steering":
                 self.taints += 1
 
@@ -131,7 +131,9 @@ async def build_environment(
     )
     objects = [*generator.generate(mix, offers)]
     objects += [
-        build_instance(body, mix.cluster) for ref, body in objects if _get_machine_name(ref, body)
+        build_instance(body, mix.cluster)
+        for ref, body in objects
+        if _get_node_claim_name(ref, body)
     ]
     data = overrides | {"aws.clusterName": mix.cluster}
     objects.append(settings_config_map(CONFIG_MAP_NAME, NAMESPACE, data))
@@ -200,22 +202,22 @@ class ClusterRun:
         self.pending_pod_s += waiting
 
 
-def _get_machine_name(ref: Ref, body: JSON) -> str:
+def _get_node_claim_name(ref: Ref, body: JSON) -> str:
     """Return the name of a Node's Machine, or "" for other objects or if it has none."""
     owners = body["metadata"].get("ownerReferences", ())
-    machines = (owner["name"] for owner in owners if owner["kind"] == kinds.MACHINES.kind)
-    return next(machines, "") if ref.kind == kinds.NODES.kind else ""
+    node_claims = (owner["name"] for owner in owners if owner["kind"] == kinds.MACHINES.kind)
+    return next(node_claims, "") if ref.kind == kinds.NODES.kind else ""
 
 
 def build_instance(node: JSON, cluster: str) -> tuple[Ref, JSON]:
     """Return the cloud Instance for a node."""
     meta = node["metadata"]
     labels = meta["labels"]
-    machine = _get_machine_name(kinds.NODES.ref(meta["name"]), node)
+    node_claim = _get_node_claim_name(kinds.NODES.ref(meta["name"]), node)
     spec = InstanceSpec(
         cluster=cluster,
-        token=machine,
-        machine=machine,
+        token=node_claim,
+        node_claim=node_claim,
         instance_type=labels[names.INSTANCE_TYPE],
         zone=labels[names.ZONE],
         capacity_type=labels[names.CAPACITY_TYPE],
@@ -277,8 +279,8 @@ def _run_and_collect(cluster_run: ClusterRun, strategy: str, minutes: int) -> di
         "moved_pods": sum(uid in cluster_run.initial_pods for uid in observer.evicted),
         "commands": observer.commands,
         "steps": observer.steps,
-        "planned_machines": observer.planned_machines,
-        "unplanned_machines": observer.unplanned_machines,
+        "planned_machines": observer.planned_node_claims,
+        "unplanned_machines": observer.unplanned_node_claims,
         "taints": observer.taints,
         "landed": observer.placements,
         "pending_most": cluster_run.max_pending,

@@ -49,7 +49,7 @@ class TimedCloud(SimulatedCloud):
         self.launches = asyncio.Queue()
 
     async def create(self, request):
-        if request.machine.startswith(SPARE):
+        if request.node_claim.startswith(SPARE):
             self.launches.put_nowait(request)
         return await super().create(request)
 
@@ -174,9 +174,9 @@ async def measure(scenario, queue, url, endpoint):
     }
 
 
-def _has_started(observed, machines):
+def _has_started(observed, node_claims):
     reconcilers = ("machine", "disruption-conditions", "consistency")
-    return all(observed.steps[reconciler] >= machines for reconciler in reconcilers)
+    return all(observed.steps[reconciler] >= node_claims for reconciler in reconcilers)
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ import msgspec
 from tests.bench.removal_pass import RESOURCES_BY_KIND
 from tests.support import builders
 from unmoor.cloud.catalog.instance_types import ec2_types
-from unmoor.engine.results import NewMachine
+from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.nodes import available_offerings
 from unmoor.kube.interning import ObjectInterner
 from unmoor.model import kinds, names
@@ -91,7 +91,7 @@ class ProjectedCluster:
 
     def execute(self, command: Command) -> int:
         """Apply a command, and return the number of pods moved."""
-        hosts = {machine.name: self._launch(machine) for machine in command.replacements}
+        hosts = {node_claim.name: self._launch(node_claim) for node_claim in command.replacements}
         before = sum(self.moves.values())
         for ref in command.nodes:
             for pod in self.store.pods_on(ref.name):
@@ -101,7 +101,7 @@ class ProjectedCluster:
                 else:
                     self._move(pod, hosts.get(target, target))
             self.store.forget("Node", ("", ref.name), ref.uid)
-            self.store.forget("Machine", ("", ref.machine), ref.machine_uid)
+            self.store.forget("Machine", ("", ref.node_claim), ref.node_claim_uid)
         return sum(self.moves.values()) - before
 
     def _move(self, pod: Pod, node: str) -> None:
@@ -116,11 +116,11 @@ class ProjectedCluster:
             ),
         )
 
-    def _launch(self, machine: NewMachine) -> str:
+    def _launch(self, machine: NewNodeClaim) -> str:
         self._launched += 1
         name = f"come-{self._launched}"
-        provisioner = self.store.provisioner(machine.provisioner)
-        assert provisioner is not None
+        node_pool = self.store.node_pool(machine.node_pool)
+        assert node_pool is not None
         labels = {**_build_labels(self.types, machine), names.HOSTNAME: name}
         allocatable = self.types[labels[names.INSTANCE_TYPE]].allocatable
         quantities: dict[str, str | int | float] = {
@@ -136,21 +136,21 @@ class ProjectedCluster:
                 labels=labels,
                 allocatable=quantities,
                 capacity=quantities,
-                taints=tuple(provisioner.spec.template.spec.taints),
+                taints=tuple(node_pool.spec.template.spec.taints),
             ),
         )
-        node_machine = builders.machine(
+        node_node_claim = builders.machine(
             f"m-{name}",
             node_name=name,
             provider_id=provider_id,
             labels=labels,
             annotations={names.MANAGED_BY: self.store.identity.cluster},
         )
-        self.store.put(kinds.MACHINES, node_machine)
+        self.store.put(kinds.MACHINES, node_node_claim)
         return name
 
 
-def _build_labels(types: dict[str, InstanceType], machine: NewMachine) -> dict[str, str]:
+def _build_labels(types: dict[str, InstanceType], machine: NewNodeClaim) -> dict[str, str]:
     """Return the node labels of the cheapest offering."""
     offered = [
         (option.price_usd_per_h, name, option)
@@ -170,7 +170,7 @@ def _build_labels(types: dict[str, InstanceType], machine: NewMachine) -> dict[s
         names.ZONE: offering.zone,
         names.CAPACITY_TYPE: offering.capacity_type,
         names.INSTANCE_TYPE: name,
-        names.PROVISIONER_NAME: machine.provisioner,
+        names.PROVISIONER_NAME: machine.node_pool,
         names.INITIALIZED: names.TRUE,
         names.REGISTERED: names.TRUE,
     }

@@ -88,7 +88,7 @@ def measure_pass(what_if: RemovalSimulator, sample: int = 0) -> dict[str, Any]:
         watch = Stopwatch()
         plan = what_if.simulate_removal((name,))
         durations.append(watch.cpu_s)
-        outcome = "refused" if plan.unschedulable else "replaced" if plan.machines else "deleted"
+        outcome = "refused" if plan.unschedulable else "replaced" if plan.node_claims else "deleted"
         counts[outcome] += 1
     figures = {
         "compile_s": compiled_s,

@@ -44,7 +44,7 @@ async def measure(dump: Path, prices: str) -> dict[str, Any]:
         await unmoor.start()
         await env.clock.sleep(WARMUP_S)
         store = unmoor.controller.store
-        old = [node.name for node in store.sorted(kinds.NODES) if node.provisioner_name]
+        old = [node.name for node in store.sorted(kinds.NODES) if node.node_pool_name]
         for pool in store.sorted(kinds.NODE_POOLS):
             await env.api.patch(kinds.NODE_POOLS.ref(pool.name), EDIT)
         while (elapsed_s := env.clock.now().mono - WARMUP_S) < LIMIT_S and (

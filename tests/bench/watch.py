@@ -123,8 +123,8 @@ async def measure(url: str, rate: int, seconds: float) -> dict[str, Any]:
                 work = tasks.create_task(controller.run(RECONCILERS))
                 await pause_gc_until_synced(controller.informer)
                 synced_s = starting.cpu_s
-                machines = len(controller.store.all(MACHINES))
-                while stats.steps["disruption-conditions"] < machines:  # noqa: ASYNC110
+                node_claims = len(controller.store.all(MACHINES))
+                while stats.steps["disruption-conditions"] < node_claims:  # noqa: ASYNC110
                     await asyncio.sleep(POLL_S)
             figures: dict[str, Any] = {
                 "start_wall_s": starting.wall_s,

@@ -101,11 +101,11 @@ async def test_new_deployment_gets_defaults_and_empty_status(env: ApiEnv) -> Non
 
 
 async def test_new_custom_resource_drops_status(env: ApiEnv) -> None:
-    ref = await env.machine(status={"providerID": "x"}, metadata={"generation": 9})
-    machine = await env.api.get(ref)
+    ref = await env.node_claim(status={"providerID": "x"}, metadata={"generation": 9})
+    node_claim = await env.api.get(ref)
 
-    assert "status" not in machine
-    assert machine["metadata"]["generation"] == 1
+    assert "status" not in node_claim
+    assert node_claim["metadata"]["generation"] == 1
 
 
 # Validation
@@ -153,14 +153,14 @@ async def test_builtin_kind_finalizer_must_be_qualified(env: ApiEnv) -> None:
 
 
 async def test_custom_field_with_wrong_type_is_rejected(env: ApiEnv) -> None:
-    error = await expect_api_error(env.machine(spec={"taints": "none"}))
+    error = await expect_api_error(env.node_claim(spec={"taints": "none"}))
 
     assert (error.code, error.reason) == (422, "Invalid")
     assert causes(error) == [("FieldValueTypeInvalid", "spec.taints")]
 
 
 async def test_unknown_custom_field_is_pruned(env: ApiEnv) -> None:
-    ref = await env.machine(spec={"color": "red", "taints": []})
+    ref = await env.node_claim(spec={"color": "red", "taints": []})
 
     assert (await env.api.get(ref))["spec"] == {"taints": []}
 

@@ -86,7 +86,7 @@ async def test_uid_mismatch_conflicts(env: ApiEnv) -> None:
 
 
 async def test_resource_version_mismatch_conflicts(env: ApiEnv) -> None:
-    ref = await env.machine()
+    ref = await env.node_claim()
     error = await expect_api_error(env.delete(ref, resource_version="1"))
 
     assert (error.code, error.reason) == (409, "Conflict")
@@ -94,7 +94,7 @@ async def test_resource_version_mismatch_conflicts(env: ApiEnv) -> None:
 
 
 async def test_matching_preconditions_allow_deletion(env: ApiEnv) -> None:
-    ref = await env.machine()
+    ref = await env.node_claim()
     meta = (await env.api.get(ref))["metadata"]
     await env.delete(ref, uid=meta["uid"], resource_version=meta["resourceVersion"])
 
@@ -130,7 +130,7 @@ async def test_deletion_does_not_add_generation(env: ApiEnv) -> None:
 
 
 async def test_removing_last_finalizer_deletes_object(env: ApiEnv) -> None:
-    ref = await env.machine(metadata={"finalizers": ["a.b/c", "a.b/d"]})
+    ref = await env.node_claim(metadata={"finalizers": ["a.b/c", "a.b/d"]})
     terminating = await env.delete(ref)
     one_left = await env.api.patch(ref, {"metadata": {"finalizers": ["a.b/d"]}})
     last = await env.api.patch(ref, {"metadata": {"finalizers": None}})
@@ -159,7 +159,7 @@ async def test_terminating_object_can_be_updated(env: ApiEnv) -> None:
 
 
 async def test_deletion_timestamp_cannot_be_cleared(env: ApiEnv) -> None:
-    ref = await env.machine(metadata={"finalizers": ["a.b/c"]})
+    ref = await env.node_claim(metadata={"finalizers": ["a.b/c"]})
     terminating = await env.delete(ref)
     cleared: JSON = {"deletionTimestamp": None, "deletionGracePeriodSeconds": None}
     after = await env.api.patch(ref, {"metadata": cleared})
@@ -305,7 +305,7 @@ async def test_dry_run_pod_deletion_changes_nothing(env: ApiEnv) -> None:
     ("policy", "finalizer"), [("Foreground", "foregroundDeletion"), ("Orphan", "orphan")]
 )
 async def test_propagation_policy_adds_finalizer(env: ApiEnv, policy: Any, finalizer: str) -> None:
-    ref = await env.machine()
+    ref = await env.node_claim()
     terminating = await env.delete(ref, propagation=policy)
 
     assert terminating["metadata"]["finalizers"] == [finalizer]
@@ -336,7 +336,7 @@ async def test_foreground_deletion_of_unbound_pod(env: ApiEnv) -> None:
 
 
 async def test_second_propagation_policy_replaces_first(env: ApiEnv) -> None:
-    ref = await env.machine()
+    ref = await env.node_claim()
     await env.delete(ref, propagation="Foreground")
     again = await env.delete(ref, propagation="Orphan")
 

@@ -53,23 +53,23 @@ async def test_namespaced_object_can_be_owned_by_node(gc_env: ApiEnv) -> None:
     await wait_until_deleted(gc_env.api, gc_env.ref(LEASES, "lease"))
 
 
-async def test_node_is_deleted_with_its_machine(gc_env: ApiEnv) -> None:
-    machine = await gc_env.machine()
-    owners = await build_owner_references(gc_env, machine, blocks=True)
+async def test_node_is_deleted_with_its_node_claim(gc_env: ApiEnv) -> None:
+    node_claim = await gc_env.node_claim()
+    owners = await build_owner_references(gc_env, node_claim, blocks=True)
     node = await gc_env.node(metadata={"ownerReferences": owners})
-    await gc_env.delete(machine)
+    await gc_env.delete(node_claim)
 
     await wait_until_deleted(gc_env.api, node)
 
 
 async def test_finalizer_blocks_dependent_deletion(gc_env: ApiEnv) -> None:
-    machine = await gc_env.machine()
+    node_claim = await gc_env.node_claim()
     meta = {
-        "ownerReferences": await build_owner_references(gc_env, machine),
+        "ownerReferences": await build_owner_references(gc_env, node_claim),
         "finalizers": ["a.b/c"],
     }
     node = await gc_env.node(metadata=meta)
-    await gc_env.delete(machine)
+    await gc_env.delete(node_claim)
 
     await wait_for_object(gc_env.api, node, lambda obj: "deletionTimestamp" in obj["metadata"])
     await gc_env.api.patch(node, {"metadata": {"finalizers": None}})
@@ -136,7 +136,7 @@ async def test_foreground_does_not_wait_for_non_blocking_dependents(gc_env: ApiE
 
 
 async def test_foreground_without_dependents_completes(gc_env: ApiEnv) -> None:
-    owner = await gc_env.machine()
+    owner = await gc_env.node_claim()
     await gc_env.delete(owner, propagation="Foreground")
 
     await wait_until_deleted(gc_env.api, owner)
@@ -206,7 +206,7 @@ async def test_garbage_collected_pod_gets_grace_period(gc_env: ApiEnv) -> None:
     "resource", [CONFIG_MAPS, PODS, NODES], ids=lambda resource: str(resource.kind)
 )
 async def test_owner_reference_added_later_is_honoured(gc_env: ApiEnv, resource: Any) -> None:
-    owner = await gc_env.machine()
+    owner = await gc_env.node_claim()
     if resource is CONFIG_MAPS:
         ref = await gc_env.config_map("late")
     elif resource is PODS:

@@ -173,7 +173,7 @@ async def test_strategic_patch_without_merge_key_fails(env: ApiEnv) -> None:
 
 
 async def test_custom_kinds_reject_strategic_patch(env: ApiEnv) -> None:
-    ref = await env.machine()
+    ref = await env.node_claim()
     error = await expect_api_error(env.api.patch(ref, {"spec": {}}, patch_type="strategic"))
 
     assert (error.code, error.reason) == (415, "UnsupportedMediaType")

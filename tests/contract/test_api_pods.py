@@ -131,8 +131,8 @@ async def test_scale(env: ApiEnv) -> None:
     assert (deployment["spec"]["replicas"], deployment["metadata"]["generation"]) == (4, 2)
 
 
-async def test_machines_have_no_scale_subresource(env: ApiEnv) -> None:
-    ref = await env.machine()
+async def test_node_claims_have_no_scale_subresource(env: ApiEnv) -> None:
+    ref = await env.node_claim()
     error = await expect_api_error(
         env.api.patch(ref, {"spec": {"replicas": 4}}, subresource="scale")
     )

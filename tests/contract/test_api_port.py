@@ -129,13 +129,13 @@ async def test_field_selector_of_cordoned_nodes(env: ApiEnv, value: str, stem: s
 
 
 async def test_field_selector_of_a_custom_kind(env: ApiEnv) -> None:
-    await env.machine("a")
-    await env.machine("b")
+    await env.node_claim("a")
+    await env.node_claim("b")
 
     query = Query(labels=env.query.labels, fields=f"metadata.name={env.name('b')}")
     page = await env.api.list(MACHINES, query)
 
-    assert [machine.name for machine in page.items] == [env.name("b")]
+    assert [node_claim.name for node_claim in page.items] == [env.name("b")]
 
 
 @pytest.mark.parametrize(

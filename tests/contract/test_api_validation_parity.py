@@ -41,8 +41,8 @@ VALIDATED_KINDS = [
     ValidatedKind(
         PROVISIONERS,
         validation_cases.PROVISIONER,
-        [*validation_cases.VALID_PROVISIONERS, *validation_cases.T370_VALID],
-        [*validation_cases.INVALID_PROVISIONERS, *validation_cases.T370_INVALID],
+        [*validation_cases.VALID_NODE_POOLS, *validation_cases.T370_VALID],
+        [*validation_cases.INVALID_NODE_POOLS, *validation_cases.T370_INVALID],
         node_pool.validate,
         definitions.provisioner_crd(),
     ),

@@ -193,8 +193,8 @@ async def test_entering_and_leaving_field_selector(env: ApiEnv) -> None:
 
 async def test_watch_by_name(env: ApiEnv) -> None:
     since = await get_list_version(env, MACHINES)
-    await env.machine("a")
-    await env.machine("b")
+    await env.node_claim("a")
+    await env.node_claim("b")
 
     query = Query(fields=f"metadata.name={env.name('b')}")
 
@@ -239,7 +239,7 @@ async def test_deleted_event_has_version_of_deletion(env: ApiEnv) -> None:
 
 
 async def test_deleted_event_after_last_finalizer_has_previous_state(env: ApiEnv) -> None:
-    ref = await env.machine("a", metadata={"finalizers": ["a.b/c"]})
+    ref = await env.node_claim("a", metadata={"finalizers": ["a.b/c"]})
     since = await get_list_version(env, MACHINES)
     await env.delete(ref)
     await env.api.patch(ref, {"metadata": {"finalizers": None, "labels": {"late": "x"}}})

@@ -107,7 +107,7 @@ async def test_stale_version_conflicts(env: ApiEnv) -> None:
 
 
 async def test_current_version_and_uid_are_accepted(env: ApiEnv) -> None:
-    ref = await env.machine()
+    ref = await env.node_claim()
     meta = (await env.api.get(ref))["metadata"]
     body = {"uid": meta["uid"], "resourceVersion": meta["resourceVersion"], "labels": {"a": "b"}}
     patched = await env.api.patch(ref, {"metadata": body})
@@ -157,7 +157,7 @@ async def test_name_is_immutable(env: ApiEnv) -> None:
     "change", [{"creationTimestamp": "2020-01-01T00:00:00Z"}, {"generation": 99}, {"uid": None}]
 )
 async def test_server_owned_metadata_is_kept(env: ApiEnv, change: JSON) -> None:
-    ref = await env.machine()
+    ref = await env.node_claim()
     before = await env.api.get(ref)
 
     assert await env.api.patch(ref, {"metadata": change}) == before
@@ -187,7 +187,7 @@ async def test_generation_increments_on_spec_change(env: ApiEnv) -> None:
 
 
 async def test_generation_of_custom_resource(env: ApiEnv) -> None:
-    ref = await env.machine(spec={"taints": []})
+    ref = await env.node_claim(spec={"taints": []})
     labelled = await env.api.patch(ref, {"metadata": {"labels": {"a": "b"}}})
     changed = await env.api.patch(ref, {"spec": {"taints": [{"key": "a"}]}})
     reported = await env.set_status(ref, {"nodeName": "n"})
@@ -200,7 +200,7 @@ async def test_generation_of_custom_resource(env: ApiEnv) -> None:
 
 
 async def test_spec_and_status_writes_are_independent(env: ApiEnv) -> None:
-    ref = await env.machine(spec={"taints": []})
+    ref = await env.node_claim(spec={"taints": []})
     body = {"spec": {"taints": [{"key": "a"}]}, "status": {"nodeName": "n"}}
     main = await env.api.patch(ref, body)
     body = {"spec": {"taints": [{"key": "b"}]}, "status": {"nodeName": "m"}}
@@ -219,7 +219,7 @@ async def test_status_change_on_main_resource_is_a_no_op(env: ApiEnv) -> None:
 
 
 async def test_custom_resource_status_write_keeps_metadata(env: ApiEnv) -> None:
-    ref = await env.machine()
+    ref = await env.node_claim()
     before = await env.api.get(ref)
     body = {"metadata": {"labels": {"a": "b"}, "finalizers": ["x.y/z"]}, "status": {}}
     after = await env.api.patch(ref, body, subresource="status")
@@ -257,7 +257,7 @@ async def test_deployment_status_write_keeps_labels(env: ApiEnv) -> None:
 
 
 async def test_stale_status_write_conflicts(env: ApiEnv) -> None:
-    ref = await env.machine()
+    ref = await env.node_claim()
     body = {"metadata": {"resourceVersion": "1"}, "status": {"nodeName": "n"}}
     error = await expect_api_error(env.api.patch(ref, body, subresource="status"))
 
@@ -319,7 +319,7 @@ async def test_put_creates_lease(env: ApiEnv) -> None:
 
 
 async def test_custom_resource_put_requires_version(env: ApiEnv) -> None:
-    ref = await env.machine()
+    ref = await env.node_claim()
     body = await env.api.get(ref)
     meta = {"name": ref.name, "labels": env.labels}
     error = await expect_api_error(env.api.replace(ref, {**body, "metadata": meta, "spec": {}}))
@@ -329,7 +329,7 @@ async def test_custom_resource_put_requires_version(env: ApiEnv) -> None:
 
 
 async def test_put_to_status_subresource(env: ApiEnv) -> None:
-    ref = await env.machine()
+    ref = await env.node_claim()
     body = await env.api.get(ref)
     status = {"nodeName": "n"}
     replaced = await env.api.replace(ref, {**body, "status": status}, subresource="status")

@@ -28,7 +28,7 @@ async def elapse(env, seconds):
 
 
 async def launch(env, token):
-    instance = await env.cloud.create(LaunchRequest(token=token, cluster="c", machine=token))
+    instance = await env.cloud.create(LaunchRequest(token=token, cluster="c", node_claim=token))
     await elapse(env, 20)
     return instance.provider_id
 

@@ -97,7 +97,7 @@ def test_every_search_has_an_example() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(PROVISIONERS))
-def test_example_provisioner_is_valid(name: str) -> None:
+def test_example_node_pool_is_valid(name: str) -> None:
     assert validate(PROVISIONERS[name]) == ()
 
 
@@ -150,6 +150,6 @@ def test_method_table_is_in_priority_order() -> None:
     assert rows == [str(row.method) for row in methods_registry.METHODS]
 
 
-def test_example_provisioner_enables_consolidation_but_not_emptiness() -> None:
+def test_example_node_pool_enables_consolidation_but_not_emptiness() -> None:
     assert PROVISIONERS["general"].is_consolidation_enabled
     assert not PROVISIONERS["general"].ttl_after_empty_s

@@ -12,8 +12,8 @@ from tests.support.docs.docs import FENCE
 from tests.support.engine.objects import make_view
 from tests.support.lifecycle.pending_pods import (
     ANTI_AFFINITY,
-    list_machines,
-    only_machine,
+    list_node_claims,
+    only_node_claim,
     pending_pod,
     provisioned_env,
     requirements_by_key,
@@ -23,7 +23,7 @@ from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.engine import solver
 from unmoor.engine.cluster_state import ClusterState
 from unmoor.engine.snapshot.builder import build_cluster_state
-from unmoor.lifecycle.status.provisioner import desired_status
+from unmoor.lifecycle.status.node_pool import desired_status
 from unmoor.model import names
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements, validate
@@ -129,32 +129,36 @@ def test_operator_table_matches_behaviour(operator: str) -> None:
     assert [requirement.allows(value) for value in rejected] == [False] * len(rejected)
 
 
-def test_batch_machine_matches_page() -> None:
+def test_batch_node_claim_matches_page() -> None:
     pod = pending_pod(spec={"tolerations": TOLERATES})
-    machine = only_machine(
+    node_claim = only_node_claim(
         provisioned_env(load_example("batch"), load_example("general"), pod, types=ec2_types())
     )
 
-    assert machine.provisioner_name == "batch", "it has the higher weight, and the pod tolerates it"
-    assert (machine.metadata.labels["team"], machine.metadata.labels["example.com/rack"]) == (
+    assert node_claim.node_pool_name == "batch", (
+        "it has the higher weight, and the pod tolerates it"
+    )
+    assert (node_claim.metadata.labels["team"], node_claim.metadata.labels["example.com/rack"]) == (
         "data",
         "a",
     )
-    assert [taint.key for taint in machine.spec.startup_taints] == ["example.com/agent"]
+    assert [taint.key for taint in node_claim.spec.startup_taints] == ["example.com/agent"]
     types = {instance_type.name: instance_type for instance_type in ec2_types()}
-    chosen = [types[name] for name in requirements_by_key(machine)[names.INSTANCE_TYPE].values]
+    chosen = [types[name] for name in requirements_by_key(node_claim)[names.INSTANCE_TYPE].values]
     assert 0 < len(chosen) <= 60
     assert {instance_type.labels[names.INSTANCE_CATEGORY] for instance_type in chosen} <= {"c", "m"}
     assert all(4 <= int(instance_type.labels[names.INSTANCE_CPU]) <= 32 for instance_type in chosen)
-    other = only_machine(
+    other = only_node_claim(
         provisioned_env(
             load_example("batch"), load_example("general"), pending_pod(), types=ec2_types()
         )
     )
-    assert other.provisioner_name == "general", "without a toleration"
+    assert other.node_pool_name == "general", "without a toleration"
     racked = pending_pod(spec={"tolerations": TOLERATES, "nodeSelector": {"example.com/rack": "b"}})
-    racked_machine = only_machine(provisioned_env(load_example("batch"), racked, types=ec2_types()))
-    assert racked_machine.metadata.labels["example.com/rack"] == "b"
+    racked_node_claim = only_node_claim(
+        provisioned_env(load_example("batch"), racked, types=ec2_types())
+    )
+    assert racked_node_claim.metadata.labels["example.com/rack"] == "b"
 
 
 def test_labels_are_requirements() -> None:
@@ -163,21 +167,21 @@ def test_labels_are_requirements() -> None:
     )
 
 
-def capped_state(*machines: NodeClaim) -> ClusterState:
-    return build_cluster_state(make_view(load_example("capped"), *machines), ec2_types())
+def capped_state(*node_claims: NodeClaim) -> ClusterState:
+    return build_cluster_state(make_view(load_example("capped"), *node_claims), ec2_types())
 
 
-def test_in_flight_machine_counts_as_largest_type() -> None:
+def test_in_flight_node_claim_counts_as_largest_type() -> None:
     pods = [pending_pod(f"web-{number}", spec={"affinity": ANTI_AFFINITY}) for number in range(2)]
 
     plan = solver.solve(capped_state(), pods)
     ((failure,),) = plan.unschedulable.values()
-    assert [sorted(machine.instance_types) for machine in plan.machines] == [
+    assert [sorted(node_claim.instance_types) for node_claim in plan.node_claims] == [
         ["m5.large", "m5.xlarge"]
     ]
     assert str(failure) in [" ".join(block.split()) for block in TEXT_BLOCKS]
 
-    (first,) = list_machines(provisioned_env(load_example("capped"), pods[0], types=ec2_types()))
+    (first,) = list_node_claims(provisioned_env(load_example("capped"), pods[0], types=ec2_types()))
     first = msgspec.structs.replace(
         first,
         status=msgspec.convert(
@@ -191,7 +195,7 @@ def test_in_flight_machine_counts_as_largest_type() -> None:
     )
     again = solver.solve(capped_state(first), pods)
     assert not again.unschedulable
-    assert [machine.instance_types for machine in again.machines] == [("m5.large",)]
+    assert [node_claim.instance_types for node_claim in again.node_claims] == [("m5.large",)]
 
 
 def test_catalog_description_matches_page() -> None:

@@ -252,35 +252,35 @@ async def test_bundled_rbac_suffices_and_is_limited_to_own_node(tmp_path: Path) 
             entry["user"] |= {"as": "unmoor:agent:a", "as-groups": ["unmoor:agents"]}
         async with (
             connect(str(plane.kubeconfig), "", SystemClock()) as api,
-            agent_host(api, config) as machine,
+            agent_host(api, config) as node_claim,
         ):
-            await populate(machine)
-            await machine.add_node("b")
-            await machine.add_pod("other", nodeName="b")
+            await populate(node_claim)
+            await node_claim.add_node("b")
+            await node_claim.add_pod("other", nodeName="b")
             await until(lambda: is_denied("cordon b"))
             assert is_denied("delete pod other")
             assert is_denied("label node a team=x")
-            code, output = await machine.run("--check-config", "--node-name=b")
+            code, output = await node_claim.run("--check-config", "--node-name=b")
             assert (code, "deploy/agent/rbac.yaml" in output) == (1, True)
-            assert (await machine.run("--check-config"))[0] == 0
-            assert await machine.is_unmarked()
-            agent = await machine.start()
-            assert (await until(machine.settings)).limit_s == 300
-            await machine.rig.request_reboot()
-            await until(machine.terminating)
+            assert (await node_claim.run("--check-config"))[0] == 0
+            assert await node_claim.is_unmarked()
+            agent = await node_claim.start()
+            assert (await until(node_claim.settings)).limit_s == 300
+            await node_claim.rig.request_reboot()
+            await until(node_claim.terminating)
             web = plane.get("pod", "web")
             assert 150 < web["metadata"]["deletionGracePeriodSeconds"] <= 200
             assert web["status"]["reason"] == "Terminated"
             assert "DisruptionTarget" in [item["type"] for item in web["status"]["conditions"]]
-            await assert_phases_delay_reboot(machine)
-            assert await machine.is_marked()
+            await assert_phases_delay_reboot(node_claim)
+            assert await node_claim.is_marked()
             assert "Shutdown" in [item.reason for item in (await api.list(EVENTS)).items]
             agent.terminate()
-            assert [await agent.wait(), (await machine.run("--uninstall"))[0]] == [0, 0]
-            assert await machine.is_unmarked()
-            assert (await machine.node()).metadata.annotations == {}
-            assert (list(machine.rig.drop_ins.iterdir()), len(machine.rig.reloads)) == ([], 2)
-            assert "Forbidden" not in machine.log.read_text()
+            assert [await agent.wait(), (await node_claim.run("--uninstall"))[0]] == [0, 0]
+            assert await node_claim.is_unmarked()
+            assert (await node_claim.node()).metadata.annotations == {}
+            assert (list(node_claim.rig.drop_ins.iterdir()), len(node_claim.rig.reloads)) == ([], 2)
+            assert "Forbidden" not in node_claim.log.read_text()
             await assert_user_cordon_is_kept(plane, api)
 
 

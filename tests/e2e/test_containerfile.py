@@ -75,7 +75,7 @@ async def test_installed_controller_launches_a_node_without_root(image):
     assert user != 0
     async with serve_cluster(root) as cluster:
         cluster.kubeconfig.chmod(0o644)
-        await cluster.create_machine("m1", cluster_name="shop")
+        await cluster.create_node_claim("m1", cluster_name="shop")
         process = await asyncio.create_subprocess_exec(
             *json.loads(stage["ENTRYPOINT"]),
             *("run", f"--kubeconfig={cluster.kubeconfig}", "--namespace=default"),

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from tests.support.e2e import existing_node_trials, injected_engine_bugs, new_machine_trials
+from tests.support.e2e import existing_node_trials, injected_engine_bugs, new_node_claim_trials
 from tests.support.e2e.existing_node_trials import Objects
 from tests.support.e2e.scheduler_harness import SchedulerHarness
 from unmoor.cloud.catalog.instance_types import ec2_types
@@ -18,7 +18,7 @@ from unmoor.sim.clusters.profile import ClusterFeature, hard_profile
 pytestmark = [pytest.mark.e2e, pytest.mark.asyncio(loop_scope="module")]
 
 SEEDS = range(1, 181)
-MACHINE_SEEDS = range(1, 61)
+NODE_CLAIM_SEEDS = range(1, 61)
 JOINING_EVERY = 3
 """In every third cluster the DaemonSet pods are missing, as if the nodes had just joined."""
 BUGS = (
@@ -52,11 +52,11 @@ async def test_kube_scheduler_agrees_on_existing_nodes(
     assert list(existing_node_trials.find_differences(checks, outcomes)) == []
 
 
-@pytest.mark.parametrize("seed", MACHINE_SEEDS)
-async def test_kube_scheduler_agrees_with_removed_nodes_and_new_machines(
+@pytest.mark.parametrize("seed", NODE_CLAIM_SEEDS)
+async def test_kube_scheduler_agrees_with_removed_nodes_and_new_node_claims(
     scheduler_harness: SchedulerHarness, seed: int
 ) -> None:
-    trial, plan = new_machine_trials.build_trial(cluster(seed), ec2_types(), Random(seed))
+    trial, plan = new_node_claim_trials.build_trial(cluster(seed), ec2_types(), Random(seed))
 
     outcomes = await scheduler_harness.verify(trial)
 

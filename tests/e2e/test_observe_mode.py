@@ -20,7 +20,7 @@ from tests.support.e2e.observe_mode import (
     CLUSTERS,
     RUN,
     KubectlCluster,
-    for_provisioner,
+    for_node_pool,
     set_up_idle_and_oversized_nodes,
     settings,
 )
@@ -40,8 +40,8 @@ OBSERVE_SCOPES = ("process", "methods", "provisioners")
 def enable_observed_disruption(cluster: KubectlCluster, scope: str) -> tuple[str, ...]:
     """Make both nodes candidates in observe mode; return the extra flags for ``run``."""
     annotations = {names.OBSERVE: "true"} if scope == "provisioners" else {}
-    idle = for_provisioner("idle", provisioner(ttlSecondsAfterEmpty=1))
-    oversized = for_provisioner("dear", provisioner(consolidation={"enabled": True}))
+    idle = for_node_pool("idle", provisioner(ttlSecondsAfterEmpty=1))
+    oversized = for_node_pool("dear", provisioner(consolidation={"enabled": True}))
     for obj in (idle, oversized):
         obj["metadata"]["annotations"] = annotations
     observed = {"unmoor.observe": "emptiness,consolidation"} if scope == "methods" else {}
@@ -85,7 +85,7 @@ def observed_metrics(port: int) -> dict[str, float]:
 
 @pytest.mark.parametrize("scope", OBSERVE_SCOPES)
 @pytest.mark.parametrize("cluster_kind", sorted(CLUSTERS))
-def test_observe_mode_does_not_write_to_nodes_pods_or_machines(
+def test_observe_mode_does_not_write_to_nodes_pods_or_node_claims(
     cluster_kind: str, scope: str, tmp_path: Path
 ) -> None:
     """Exactly two commands are recorded."""

@@ -84,7 +84,7 @@ async def recover_manually(stage: ScenarioCluster, kubeconfig: str) -> None:
 
 
 @pytest.mark.timeout(300)
-async def test_stateful_pod_moves_off_stopped_machine(plane: controlplane.ControlPlane) -> None:
+async def test_stateful_pod_moves_off_stopped_node_claim(plane: controlplane.ControlPlane) -> None:
     async with real_scenario_env(plane) as stage, asyncio.TaskGroup() as tasks:
         context = ControllerContext(stage.api, stage.clock, Random(2))
         delays = AttacherDelays(attach_s=(0.1, 0.1), detach_s=(0.1, 0.1))

@@ -24,8 +24,8 @@ plane = scenarios.plane
 
 async def test_the_first_command_is_the_planned_one(plane: ControlPlane) -> None:
     async with scenarios.real_scenario_env(plane) as stage:
-        provisioner_spec = single_zone_spec("planned", "m5.large", "m5.xlarge", "m5.4xlarge")
-        namespace = await stage.create_pool("planned", **provisioner_spec)
+        node_pool_spec = single_zone_spec("planned", "m5.large", "m5.xlarge", "m5.4xlarge")
+        namespace = await stage.create_pool("planned", **node_pool_spec)
         await stage.create_nodes(namespace, "large-1", "large-2", "large-3", types=("m5.4xlarge",))
         await stage.apply(objects.deployment("web", namespace=namespace, replicas=5))
         await stage.wait_for_pods(namespace, "web", 5)

@@ -22,7 +22,7 @@ from tests.support.e2e.observe_mode import (
     CLUSTERS,
     RUN,
     KubectlCluster,
-    for_provisioner,
+    for_node_pool,
     ready_pods,
     set_up_idle_and_oversized_nodes,
     settings,
@@ -90,7 +90,7 @@ def cluster(
         set_up_idle_and_oversized_nodes(started)
         started.kubectl("delete", "lease/unmoor", "--namespace=karpenter")
         pools = (
-            for_provisioner(name, provisioner(consolidation={"enabled": True}))
+            for_node_pool(name, provisioner(consolidation={"enabled": True}))
             for name in ("idle", "dear")
         )
         started.apply(settings(**APPLY_ONLY_SETTINGS), *pools)

@@ -123,7 +123,7 @@ async def test_cases_are_isolated(scheduler_harness: SchedulerHarness) -> None:
 async def test_pods_waiting_for_volumes_count_as_bound(scheduler_harness: SchedulerHarness) -> None:
     """The second pod shares the first one's PVC; the third binds a free volume."""
     cluster = [node("a", zone="1"), node("b", zone="2"), storage_class("fast")]
-    cluster += [storage_class("local", provisioner="kubernetes.io/no-provisioner")]
+    cluster += [storage_class("local", node_pool="kubernetes.io/no-provisioner")]
     cluster += [claim("data", storage_class="fast"), claim("disk", storage_class="local")]
     cluster += [volume("v", zone="1", storage_class="local")]
     predictions = [

@@ -16,7 +16,7 @@ from tests.support.controlplane import eventually
 from tests.support.e2e.observe_mode import (
     RUN,
     KubectlCluster,
-    for_provisioner,
+    for_node_pool,
     ready_pods,
     real_cluster,
     settings,
@@ -31,13 +31,13 @@ LARGE_CPU_REQUEST = "1500m"
 """Two such pods do not fit on the two cores of an m5.large."""
 
 
-def cheapest_provisioner(name: str) -> dict[str, Any]:
+def cheapest_node_pool(name: str) -> dict[str, Any]:
     """Build a Provisioner that allows no cheaper type than the current one."""
     keys = {names.INSTANCE_TYPE: "m5.large", names.CAPACITY_TYPE: names.ON_DEMAND}
     requirements = [
         {"key": key, "operator": "In", "values": [value]} for key, value in keys.items()
     ]
-    return for_provisioner(
+    return for_node_pool(
         name, provisioner(consolidation={"enabled": True}, requirements=requirements)
     )
 
@@ -80,12 +80,12 @@ def test_describe_node_shows_pdb_and_no_cheaper_node_events(tmp_path: Path) -> N
     with real_cluster(tmp_path) as cluster:
         cluster.apply(
             settings(),
-            cheapest_provisioner("inflate"),
-            cheapest_provisioner("plain"),
+            cheapest_node_pool("inflate"),
+            cheapest_node_pool("plain"),
             pdb("inflate"),
         )
         for name in ("inflate", "plain"):
-            single = for_provisioner(name, machine(f"{name}-1"))
+            single = for_node_pool(name, machine(f"{name}-1"))
             on_demand = {"key": names.CAPACITY_TYPE, "operator": "In", "values": ["on-demand"]}
             single["spec"]["requirements"].append(on_demand)
             cluster.apply(single, workload(name))

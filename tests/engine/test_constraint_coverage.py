@@ -34,7 +34,7 @@ from unmoor.model.core.pod import Pod
 STATE_COUNT = 400
 MIN_OCCURRENCES = 4
 """Enough that `make thorough` sees each kind many times."""
-MACHINE_ONLY = {
+NODE_CLAIM_ONLY = {
     Constraint.REQUIREMENTS,
     Constraint.INSTANCE_TYPE,
     Constraint.LIMITS,
@@ -118,7 +118,7 @@ def _has_conflict(
 def test_conformance_cases_cover_every_constraint() -> None:
     result = {failure.constraint for name in CASES for failure in _case_failures(name)}
 
-    assert result == set(Constraint) - MACHINE_ONLY - ENGINE_ONLY
+    assert result == set(Constraint) - NODE_CLAIM_ONLY - ENGINE_ONLY
 
 
 def test_scheduler_messages_match_conformance_cases() -> None:
@@ -129,7 +129,7 @@ def test_scheduler_messages_match_conformance_cases() -> None:
         if (expected_message := CASES[name]().message)
         and expected_message in failure.constraint.scheduler_message
     }
-    by_nodes = set(Constraint) - MACHINE_ONLY - ENGINE_ONLY - POD_ONLY
+    by_nodes = set(Constraint) - NODE_CLAIM_ONLY - ENGINE_ONLY - POD_ONLY
 
     assert matched == by_nodes - {Constraint.RESOURCES}
 

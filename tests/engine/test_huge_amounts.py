@@ -43,7 +43,7 @@ def solve_with_both(state: ClusterState, pods: list[Pod]) -> SchedulingResult:
     plan, fast = reference.solve(state, pods), solver.solve(state, pods)
     assert fast.placements == plan.placements
     assert dict(fast.unschedulable) == dict(plan.unschedulable)
-    assert fast.machines == plan.machines
+    assert fast.node_claims == plan.node_claims
     return fast
 
 
@@ -94,7 +94,7 @@ def test_negative_allocatable_fits_no_pod(resource: str, amount: str) -> None:
     )
     is_enough = amount == "-0" and resource in {"memory", GPU}
 
-    assert bool(plan.machines) is not is_enough
+    assert bool(plan.node_claims) is not is_enough
 
 
 @pytest.mark.parametrize("amount", [2**62 - 1, 2**62, 2**63, 10**30])

@@ -20,7 +20,7 @@ from tests.support.engine.states import (
     template,
     term,
 )
-from unmoor.engine.cluster_state import ClusterState, InFlightMachine, StateNode
+from unmoor.engine.cluster_state import ClusterState, InFlightNodeClaim, StateNode
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.engine.solver import Solver, solve
@@ -44,8 +44,8 @@ FULL = make_state_node(
     "full", ZONES[0], pod("there", labels={"team": "blue"}, namespace="shop", node="full")
 )
 BASE = template()
-IN_FLIGHT = InFlightMachine(
-    name="new", provisioner="default", requirements=BASE.requirements, types=TYPES
+IN_FLIGHT = InFlightNodeClaim(
+    name="new", node_pool="default", requirements=BASE.requirements, types=TYPES
 )
 
 
@@ -75,7 +75,7 @@ class SolverFixture:
         plan = self.solver.solve(state, self.pods)
         fresh = solve(state, self.pods)
         assert list(plan.placements.items()) == list(fresh.placements.items())
-        assert (plan.machines, plan.relaxed) == (fresh.machines, fresh.relaxed)
+        assert (plan.node_claims, plan.relaxed) == (fresh.node_claims, fresh.relaxed)
         assert dict(plan.unschedulable) == dict(fresh.unschedulable)
         return plan
 

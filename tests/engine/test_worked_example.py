@@ -26,12 +26,13 @@ def render_lines(plan: SchedulingResult) -> list[str]:
     for (_, name), (failure, *_) in plan.unschedulable.items():
         lines[name] = f"{failure.destination}: {failure}"
     pods = [f"{name:<8}{line}" for name, line in lines.items()]
-    machines = [
-        f"{machine.name}  {machine.requirements.get(names.ZONE).only_value}  "
-        f"{', '.join(machine.instance_types)}  from {format_usd_per_h(machine.price_usd_per_h)}"
-        for machine in plan.machines
+    node_claims = [
+        f"{node_claim.name}  {node_claim.requirements.get(names.ZONE).only_value}  "
+        f"{', '.join(node_claim.instance_types)}  from "
+        f"{format_usd_per_h(node_claim.price_usd_per_h)}"
+        for node_claim in plan.node_claims
     ]
-    return pods + machines
+    return pods + node_claims
 
 
 def test_page_matches_placements() -> None:
@@ -41,13 +42,13 @@ def test_page_matches_placements() -> None:
     assert "\n".join(render_lines(plan)) in PAGE.read_text()
 
 
-def test_page_matches_new_machines() -> None:
+def test_page_matches_new_node_claims() -> None:
     plan = solver.solve(PROVISIONING_STATE, PROVISIONING_PODS)
     lines = [f"{name:<7}{target}" for (_, name), target in plan.placements.items()]
     lines += [
-        f"{machine.name}  {machine.provisioner:<9}{', '.join(machine.instance_types):<14}"
-        f"from {format_usd_per_h(machine.price_usd_per_h)}"
-        for machine in plan.machines
+        f"{node_claim.name}  {node_claim.node_pool:<9}{', '.join(node_claim.instance_types):<14}"
+        f"from {format_usd_per_h(node_claim.price_usd_per_h)}"
+        for node_claim in plan.node_claims
     ]
 
     assert plan == solve(PROVISIONING_STATE, list(PROVISIONING_PODS))

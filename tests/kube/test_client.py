@@ -311,12 +311,12 @@ async def test_client_is_usable_after_close() -> None:
 async def test_invalid_name_is_not_found_without_request(name: str) -> None:
     """Names come from annotations and provider IDs, so they are untrusted."""
     async with FakeServer() as server, server.api() as api:
-        machine, pod = MACHINES.ref(name), PODS.ref(name, "shop")
+        node_claim, pod = MACHINES.ref(name), PODS.ref(name, "shop")
         for ref, call in (
-            (machine, api.get(machine)),
-            (machine, api.delete(machine)),
-            (machine, api.patch(machine, {})),
-            (machine, api.replace(machine, {})),
+            (node_claim, api.get(node_claim)),
+            (node_claim, api.delete(node_claim)),
+            (node_claim, api.patch(node_claim, {})),
+            (node_claim, api.replace(node_claim, {})),
             (pod, api.create(pod, {}, subresource="eviction")),
         ):
             with pytest.raises(ApiError, match="404 NotFound") as caught:

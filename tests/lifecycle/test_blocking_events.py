@@ -17,7 +17,7 @@ from tests.support.lifecycle.workload_recovery import recovering_env
 from unmoor import lifecycle
 from unmoor.lifecycle.disruption import cleanup
 from unmoor.lifecycle.effects import Observe, Terminate
-from unmoor.lifecycle.machine import garbage_collection
+from unmoor.lifecycle.node_claim import garbage_collection
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Object
@@ -56,7 +56,7 @@ def node_termination_error() -> tuple[FakeEnvironment, FakeReconciler]:
     return env, TERMINATION
 
 
-def machine_termination_error() -> tuple[FakeEnvironment, FakeReconciler]:
+def node_claim_termination_error() -> tuple[FakeEnvironment, FakeReconciler]:
     env = FakeEnvironment(machine(deleted_at=builders.NOW, node_name=""), instances=[instance()])
     env.termination_problem = Problem(ProblemKind.FORBIDDEN, "no")
     return env, MACHINE
@@ -72,15 +72,15 @@ def unmanaged_node() -> tuple[FakeEnvironment, FakeReconciler]:
     return deleted_node_env(machine(is_ours=False), base=node(is_ours=False)), TERMINATION
 
 
-def machine_unknown() -> tuple[FakeEnvironment, FakeReconciler]:
+def node_claim_unknown() -> tuple[FakeEnvironment, FakeReconciler]:
     return deleted_node_env(base=node(provider_id="aws:///z/i-1")), TERMINATION
 
 
-def unmanaged_machine() -> tuple[FakeEnvironment, FakeReconciler]:
+def unmanaged_node_claim() -> tuple[FakeEnvironment, FakeReconciler]:
     return FakeEnvironment(machine(is_ours=False, deleted_at=builders.NOW)), MACHINE
 
 
-def machine_in_other_cloud() -> tuple[FakeEnvironment, FakeReconciler]:
+def node_claim_in_other_cloud() -> tuple[FakeEnvironment, FakeReconciler]:
     return FakeEnvironment(machine(provider_id="aws:///z/i-1")), MACHINE
 
 
@@ -128,7 +128,7 @@ def orphan_read_error() -> tuple[FakeEnvironment, FakeReconciler]:
     return env, GARBAGE_COLLECTION
 
 
-def machine_read_error() -> tuple[FakeEnvironment, FakeReconciler]:
+def node_claim_read_error() -> tuple[FakeEnvironment, FakeReconciler]:
     env = FakeEnvironment(node(), instances=[instance()])
     env.fails = lambda effect: isinstance(effect, Observe) and effect.kind is QueryKind.OBJECT
     return env, GARBAGE_COLLECTION
@@ -138,9 +138,9 @@ def orphan_with_unmanaged_node() -> tuple[FakeEnvironment, FakeReconciler]:
     return FakeEnvironment(node(is_ours=False), instances=[instance()]), GARBAGE_COLLECTION
 
 
-def orphan_without_provisioner() -> tuple[FakeEnvironment, FakeReconciler]:
+def orphan_without_node_pool() -> tuple[FakeEnvironment, FakeReconciler]:
     return FakeEnvironment(
-        instances=[instance(labels=ELSEWHERE, machine_name="m-b")]
+        instances=[instance(labels=ELSEWHERE, node_claim_name="m-b")]
     ), GARBAGE_COLLECTION
 
 
@@ -149,12 +149,12 @@ SCENARIOS: tuple[tuple[Scenario, str, str], ...] = (
     (recent_cordon, "AwaitingScheduler", "a"),
     (volumes, "AwaitingVolumeDetachment", "a"),
     (node_termination_error, "TerminationRefused", "a"),
-    (machine_termination_error, "TerminationRefused", "m-a"),
+    (node_claim_termination_error, "TerminationRefused", "m-a"),
     (orphan_termination_error, "TerminationRefused", "m-a"),
     (unmanaged_node, "NotOurs", "a"),
-    (machine_unknown, "MachineUnknown", "a"),
-    (unmanaged_machine, "NotOurs", "m-a"),
-    (machine_in_other_cloud, "MachineUnknown", "m-a"),
+    (node_claim_unknown, "MachineUnknown", "a"),
+    (unmanaged_node_claim, "NotOurs", "m-a"),
+    (node_claim_in_other_cloud, "MachineUnknown", "m-a"),
     (nodes_left, "AwaitingNodes", "m-a"),
     (awaiting_recovery, "DeprovisioningWaiting", "emptiness-1"),
     (awaiting_node_deletion, "DeprovisioningWaiting", "emptiness-1"),
@@ -163,9 +163,9 @@ SCENARIOS: tuple[tuple[Scenario, str, str], ...] = (
     (pod_list_error, "NotConfirmed", "a"),
     (instance_read_error, "NotConfirmed", "m-a"),
     (orphan_read_error, "NotConfirmed", "m-a"),
-    (machine_read_error, "NotConfirmed", "a"),
+    (node_claim_read_error, "NotConfirmed", "a"),
     (orphan_with_unmanaged_node, "InstanceLeftAlone", "a"),
-    (orphan_without_provisioner, "InstanceLeftAlone", "m-b"),
+    (orphan_without_node_pool, "InstanceLeftAlone", "m-b"),
 )
 
 
@@ -193,7 +193,7 @@ def test_waiting_node_publishes_each_event_once_in_two_minutes(scenario: Scenari
     assert len({(event.reason, event.message) for event in events}) == len(events)
 
 
-def test_unmanaged_machines_get_no_events() -> None:
+def test_unmanaged_node_claims_get_no_events() -> None:
     env = FakeEnvironment(machine(is_ours=False), node(is_ours=False))
     env.run(MACHINE, TERMINATION, for_s=100)
 
@@ -202,7 +202,7 @@ def test_unmanaged_machines_get_no_events() -> None:
 
 def test_instance_without_related_object_is_only_logged() -> None:
     """No object would show the event."""
-    orphan = builders.replace_fields(instance(), machine="")
+    orphan = builders.replace_fields(instance(), node_claim="")
     env = FakeEnvironment(instances=[orphan])
     env.termination_problem = Problem(ProblemKind.FORBIDDEN, "no")
     env.settle(GARBAGE_COLLECTION)

@@ -7,7 +7,7 @@ import pytest
 from tests.support.builders import at, machine, node, pdb, pod, replace_fields
 from tests.support.lifecycle.consolidation import candidate_names, small_nodes_env
 from tests.support.lifecycle.drain import volume_attachment, volume_claim
-from tests.support.lifecycle.pending_pods import list_machines, pending_pod, provisioned_env
+from tests.support.lifecycle.pending_pods import list_node_claims, pending_pod, provisioned_env
 from tests.support.lifecycle.reconcilers import DISRUPTION, MACHINE, TERMINATION
 from tests.support.lifecycle.replacements import (
     RECONCILERS,
@@ -17,8 +17,8 @@ from tests.support.lifecycle.replacements import (
 )
 from tests.support.lifecycle.scenarios import (
     deleted_node_env,
-    get_machine,
     get_node,
+    get_node_claim,
     registered_env,
 )
 from tests.support.lifecycle.termination_controller import evicted
@@ -99,14 +99,14 @@ def test_e16_recreated_claim_with_same_name_is_not_awaited() -> None:
 
 def test_n03_node_uninitialized_by_cloud_is_not_a_candidate() -> None:
     env = registered_env(node(taints=(CLOUD,), labels={names.INITIALIZED: ""}))
-    assert not get_machine(env).is_initialized
+    assert not get_node_claim(env).is_initialized
     reasons = {verdict.reason for verdict in env.step(DISRUPTION, "all").verdicts}
     assert reasons == {Reason.NOT_INITIALIZED}
 
     env.change(get_node(env), spec__taints=())
     env.settle(MACHINE)
 
-    assert get_machine(env).is_initialized
+    assert get_node_claim(env).is_initialized
     assert Reason.NOT_INITIALIZED not in {
         verdict.reason for verdict in env.step(DISRUPTION, "all").verdicts
     }
@@ -119,8 +119,8 @@ def test_n16_pods_of_deleting_node_may_use_an_uninitialized_node() -> None:
     alone = provisioned_env(deleting, machine(), pending_pod("web-1", on="a"))
     both = provisioned_env(deleting, machine(), pending_pod("web-1", on="a"), *uninitialized)
 
-    assert len(list_machines(alone)) == 2
-    assert len(list_machines(both)) == 2  # Only m-a and m-b.
+    assert len(list_node_claims(alone)) == 2
+    assert len(list_node_claims(both)) == 2  # Only m-a and m-b.
 
 
 def test_n21_pods_of_missing_node_do_not_count_for_topology_spread() -> None:
@@ -141,6 +141,6 @@ def test_n21_pods_of_missing_node_do_not_count_for_topology_spread() -> None:
         *nodes, pending_pod("web-8", on="a"), pending_pod("web-9", spec=spread), *orphans
     )
 
-    assert len(list_machines(env)) == 2
+    assert len(list_node_claims(env)) == 2
     [target] = env.effects_by_type(Nominate)[-1].nominations
     assert target == "node/b"

@@ -8,7 +8,7 @@ from tests.support import builders
 from tests.support.builders import condition, machine, node
 from unmoor.lifecycle import effects
 from unmoor.lifecycle.effects import AnyEffect, Delete, Patch
-from unmoor.lifecycle.machine import launch, registration
+from unmoor.lifecycle.node_claim import launch, registration
 from unmoor.model.core.meta import Object
 from unmoor.model.kinds import object_ref
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -16,14 +16,14 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 NODE, MACHINE = node(), machine()
 
 
-def _failed_machine_delete() -> Delete:
+def _failed_node_claim_delete() -> Delete:
     verdict = Verdict(
         subject=object_ref(MACHINE),
         method=Method.LIFECYCLE,
         reason=Reason.NEVER_REGISTERED,
         message="",
     )
-    [effect] = launch.delete_failed_machine(
+    [effect] = launch.delete_failed_node_claim(
         MACHINE, verdict, cause="", metric_reason="liveness"
     ).effects
     assert isinstance(effect, Delete)
@@ -41,7 +41,7 @@ CONDITIONAL_WRITES: dict[str, AnyEffect] = {
     "retire": effects.delete_node(NODE, "harbour"),
     "adopt": effects.delete_node(builders.replace_fields(NODE, metadata__finalizers=()), "harbour"),
     "delete if unchanged": effects.delete_if_unchanged(MACHINE),
-    "delete failed machine": _failed_machine_delete(),
+    "delete failed machine": _failed_node_claim_delete(),
     "patch metadata": effects.patch_metadata(MACHINE, labels={"a": "1"}, annotations={"b": "2"}),
 }
 """Effects that could overwrite another writer, or that depend on what was read."""

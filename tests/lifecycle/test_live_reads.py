@@ -10,7 +10,7 @@ from tests.support import builders
 from tests.support.builders import instance, machine, node, pdb, pod, provisioner
 from tests.support.lifecycle.disruption_controller import (
     WITH_CONDITIONS,
-    empty_machine,
+    empty_node_claim,
     empty_nodes_env,
     only_command,
 )
@@ -227,7 +227,7 @@ def test_list_stays_valid_until_all_candidates_are_listed() -> None:
 # Machine deletion
 
 
-def deleted_machine_env(*missed: Any, **fields: Any) -> FakeEnvironment:
+def deleted_node_claim_env(*missed: Any, **fields: Any) -> FakeEnvironment:
     """A machine was deleted, and no node of it is in the view."""
     env = FakeEnvironment(
         machine(deleted_at=builders.NOW, **fields), provisioner(), instances=[instance()]
@@ -237,7 +237,7 @@ def deleted_machine_env(*missed: Any, **fields: Any) -> FakeEnvironment:
 
 
 def test_instance_is_not_terminated_under_node_missed_by_watch() -> None:
-    env = deleted_machine_env(node(), pod(grace_s=20))
+    env = deleted_node_claim_env(node(), pod(grace_s=20))
     env.run(MACHINE, TERMINATION, for_s=20)
     assert evicted(env) == ["web-1"]
     assert env.effects_by_type(Terminate) == []
@@ -251,15 +251,15 @@ def test_instance_is_not_terminated_under_node_missed_by_watch() -> None:
     "missed", [(), (node(provider_id="sim:///b"),)], ids=["no node", "recreated node"]
 )
 def test_instance_without_node_is_terminated(missed: tuple[Any, ...]) -> None:
-    env = deleted_machine_env(*missed)
+    env = deleted_node_claim_env(*missed)
     env.run(MACHINE, for_s=2)
 
     assert [effect.kind for effect in env.effects_by_type(Observe)] == [QueryKind.OBJECT]
     assert len(env.effects_by_type(Terminate)) == 1
 
 
-def test_all_nodes_are_listed_for_machine_that_never_had_one() -> None:
-    env = deleted_machine_env(node_name="")
+def test_all_nodes_are_listed_for_node_claim_that_never_had_one() -> None:
+    env = deleted_node_claim_env(node_name="")
     env.run(MACHINE, for_s=2)
 
     assert [effect.kind for effect in env.effects_by_type(Observe)] == [QueryKind.NODES]
@@ -268,7 +268,7 @@ def test_all_nodes_are_listed_for_machine_that_never_had_one() -> None:
 
 def test_pods_are_listed_once_by_command_and_once_by_drain() -> None:
     env = FakeEnvironment(
-        provisioner(ttl_after_empty_s=30), node(), empty_machine(), instances=[instance()]
+        provisioner(ttl_after_empty_s=30), node(), empty_node_claim(), instances=[instance()]
     )
     env.run(*WITH_CONDITIONS, for_s=30)
 

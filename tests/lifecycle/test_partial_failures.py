@@ -31,7 +31,7 @@ from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
-from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem
@@ -172,15 +172,17 @@ def _renewing(**spec: Any) -> FakeEnvironment:
     before: Any = priced_cluster.consolidating_pool(consolidation=None)
     owner: Any = priced_cluster.consolidating_pool(consolidation=None, **spec)
     hashes = build_hash_annotations(View(), before)
-    old_node, old_machine = priced_cluster.node("a")
+    old_node, old_node_claim = priced_cluster.node("a")
     created_at = builders.at(-OLD_S)
-    annotations = {**old_machine.metadata.annotations, names.LAUNCH_ATTEMPT: "1", **hashes}
-    hashed = {names.PROVISIONER_HASH: provisioner_hash(owner)}
+    annotations = {**old_node_claim.metadata.annotations, names.LAUNCH_ATTEMPT: "1", **hashes}
+    hashed = {names.PROVISIONER_HASH: node_pool_hash(owner)}
     env = AutoRegisteringEnvironment(
         builders.replace_fields(owner, metadata__annotations=hashed),
         old_node,
         builders.replace_fields(
-            old_machine, metadata__annotations=annotations, metadata__creation_timestamp=created_at
+            old_node_claim,
+            metadata__annotations=annotations,
+            metadata__creation_timestamp=created_at,
         ),
         priced_cluster.pod("web-1", "a"),
         instances=[instance("a")],
@@ -283,7 +285,7 @@ def test_any_subset_of_any_step_may_fail(
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["lives-on", "restarts"])
 @pytest.mark.parametrize("is_done", [False, True], ids=["request", "answer"])
-def test_no_failure_launches_duplicate_machines(*, is_done: bool, restarts: bool) -> None:
+def test_no_failure_launches_duplicate_node_claims(*, is_done: bool, restarts: bool) -> None:
     """The third pod's placement may vary, but not the number of machines."""
     _, sizes = run(scaling_up, base=PROVISIONING_RECONCILERS, for_s=20)
 

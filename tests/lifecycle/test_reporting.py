@@ -6,12 +6,12 @@ import pytest
 
 from tests.support import builders
 from tests.support.builders import moment, node, provisioner
-from tests.support.lifecycle.disruption_controller import empty_machine
+from tests.support.lifecycle.disruption_controller import empty_node_claim
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import DISRUPTION
 from unmoor.lifecycle.disruption.events import describe_no_candidates
 from unmoor.lifecycle.effects import Publish, publish
-from unmoor.lifecycle.machine import lease_gc
+from unmoor.lifecycle.node_claim import lease_gc
 from unmoor.lifecycle.status import settings
 from unmoor.lifecycle.step import MAX_EFFECTS, Step, join
 from unmoor.model.cluster import ConfigMap, Lease
@@ -96,7 +96,7 @@ def test_command_without_candidates_is_explained_by_its_first_node() -> None:
 
 
 def test_cordon_event_names_the_command() -> None:
-    env = FakeEnvironment(provisioner(ttl_after_empty_s=30), node("a"), empty_machine("a"))
+    env = FakeEnvironment(provisioner(ttl_after_empty_s=30), node("a"), empty_node_claim("a"))
     env.settle(DISRUPTION)
 
     [event] = env.events("DeprovisioningCordoned")

@@ -38,7 +38,7 @@ def marked_nodes() -> list[Node]:
     return [node(f"n-{number:04}", disruption="gone") for number in range(MANY)]
 
 
-def test_machines_without_instance_are_deleted_in_batches() -> None:
+def test_node_claims_without_instance_are_deleted_in_batches() -> None:
     env = FakeEnvironment(
         *(machine(f"m-{number:04}", conditions=LAUNCHED) for number in range(MANY))
     )
@@ -49,7 +49,7 @@ def test_machines_without_instance_are_deleted_in_batches() -> None:
     assert [effect.kind for effect in env.effects_by_type(Observe)].count(QueryKind.INSTANCES) == 1
 
 
-def test_instances_without_machine_are_terminated_in_batches() -> None:
+def test_instances_without_node_claim_are_terminated_in_batches() -> None:
     instances = [instance(f"i-{number:04}", token=f"gone-{number}") for number in range(MANY)]
     env = FakeEnvironment(provisioner(), instances=instances)
     reconcile_until_idle(env, GARBAGE_COLLECTION)
@@ -58,7 +58,7 @@ def test_instances_without_machine_are_terminated_in_batches() -> None:
     assert len(terminated) == len(set(terminated)) == MANY
 
 
-def test_undeletable_machines_do_not_block_instance_gc() -> None:
+def test_undeletable_node_claims_do_not_block_instance_gc() -> None:
     instances = [instance(f"i-{number:04}", token=f"gone-{number}") for number in range(MANY)]
     stuck = [machine(f"m-{number:04}", conditions=LAUNCHED) for number in range(MANY)]
     env = FakeEnvironment(provisioner(), *stuck, instances=instances)

@@ -5,8 +5,8 @@ import pytest
 from tests.support.builders import NOW, instance, machine, node, provisioner, replace_fields
 from tests.support.lifecycle import drift_condition, replacements
 from tests.support.lifecycle.environment import FakeEnvironment
-from tests.support.lifecycle.node_template import template
-from tests.support.lifecycle.pending_pods import provisioner as provisioner_with
+from tests.support.lifecycle.node_class import template
+from tests.support.lifecycle.pending_pods import provisioner as node_pool_with
 from tests.support.lifecycle.reconcilers import ALL, NODE_TEMPLATE
 from tests.support.model.drift_fields import OTHER
 from tests.support.policy import priced_cluster
@@ -60,7 +60,7 @@ def edit_template(env, **spec):
         "amiFamily",
     ],
 )
-def test_t441_a_static_field_of_the_node_template_is_drift(field):
+def test_t441_a_static_field_of_the_node_class_is_drift(field):
     env = drift_condition.make_env()
     assert drift_condition.drift_condition(env) is None
 
@@ -83,7 +83,7 @@ def test_t441_a_static_field_of_the_node_template_is_drift(field):
 def test_a_replacement_that_never_initializes_leaves_the_original_node(method, registers):
     spec = {"ttlSecondsUntilExpired": 60} if method is Method.EXPIRATION else {}
     objects = (
-        provisioner_with("default", **spec),
+        node_pool_with("default", **spec),
         *due_node("a", method),
         priced_cluster.pod("web-1", "a"),
     )

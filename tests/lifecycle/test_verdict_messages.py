@@ -44,7 +44,7 @@ def deleted_node_env(*others: Object) -> FakeEnvironment:
     )
 
 
-def machine_gone() -> tuple[FakeEnvironment, FakeReconciler, str]:
+def node_claim_gone() -> tuple[FakeEnvironment, FakeReconciler, str]:
     env = deleted_node_env(pod(), pdb())
     env.cloud.clear()
     return env, TERMINATION, "a"
@@ -80,7 +80,7 @@ def nodes_left() -> tuple[FakeEnvironment, FakeReconciler, str]:
     return FakeEnvironment(machine(deleted_at=builders.NOW), node()), MACHINE, "m-a"
 
 
-def no_machine() -> tuple[FakeEnvironment, FakeReconciler, str]:
+def no_node_claim() -> tuple[FakeEnvironment, FakeReconciler, str]:
     return FakeEnvironment(instances=[instance()]), GARBAGE_COLLECTION, "all"
 
 
@@ -102,7 +102,7 @@ def recovery_abandoned() -> tuple[FakeEnvironment, FakeReconciler, str]:
 @pytest.mark.parametrize(
     ("make", "reason", "expected_text"),
     [
-        (machine_gone, Reason.MACHINE_GONE, "sim:///a of node a no longer exists"),
+        (node_claim_gone, Reason.NODE_CLAIM_GONE, "sim:///a of node a no longer exists"),
         (termination_refused, Reason.TERMINATION_FAILED, "sim:///a (unknown): timeout"),
         (
             insufficient_capacity,
@@ -113,7 +113,7 @@ def recovery_abandoned() -> tuple[FakeEnvironment, FakeReconciler, str]:
         (never_registered, Reason.NEVER_REGISTERED, "machine m-a: no node registered within 15m"),
         (instance_missing, Reason.INSTANCE_MISSING, "sim:///a of machine m-a no longer exists"),
         (nodes_left, Reason.NODES_REMAINING, "waiting for its nodes to drain: a"),
-        (no_machine, Reason.NO_MACHINE, "instance sim:///a has no machine"),
+        (no_node_claim, Reason.NO_NODE_CLAIM, "instance sim:///a has no machine"),
         (inconsistent, Reason.INCONSISTENT, "6.2% of the cpu"),
         (recovery_abandoned, Reason.RECOVERY_ABANDONED, "pod shop/web-2 is unschedulable"),
     ],

@@ -91,8 +91,8 @@ def test_pods_of_assumed_removed_nodes_consume_capacity() -> None:
         simulation.with_removed(["b"]).simulate_removal(["a"]),
     )
 
-    assert (alone.is_feasible, alone.machines) == (True, ())
-    assert [replacement.pods for replacement in after.machines] != []
+    assert (alone.is_feasible, alone.node_claims) == (True, ())
+    assert [replacement.pods for replacement in after.node_claims] != []
     assert set(after.plan.placements) == {("shop", "web-1")}
 
 
@@ -100,10 +100,10 @@ def test_pass_covers_either_observed_or_acted_on_nodes() -> None:
     annotated = consolidating_pool("watched")
     annotated.metadata.annotations["unmoor.dev/observe"] = "true"
     acting = make_context(
-        annotated, consolidating_pool(), node("a", SMALL), node("b", SMALL, provisioner="watched")
+        annotated, consolidating_pool(), node("a", SMALL), node("b", SMALL, node_pool="watched")
     )
     watching = make_context(
-        annotated, consolidating_pool(), node("a", SMALL), node("b", SMALL, provisioner="watched")
+        annotated, consolidating_pool(), node("a", SMALL), node("b", SMALL, node_pool="watched")
     )
     watching.is_observing = True
 

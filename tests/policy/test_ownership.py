@@ -84,16 +84,16 @@ NO_CLOUD = OperatorIdentity(cluster=IDENTITY.cluster)
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_unmanaged_machine_message(
+def test_unmanaged_node_claim_message(
     subject: NodeClaim, identity: OperatorIdentity, expected: str
 ) -> None:
-    assert not ownership.is_managed_machine(subject, identity)
-    assert expected in ownership.explain_unmanaged_machine(subject, identity)
+    assert not ownership.is_managed_node_claim(subject, identity)
+    assert expected in ownership.explain_unmanaged_node_claim(subject, identity)
 
 
 @pytest.mark.parametrize("provider_id", ["", "sim:///a"])
-def test_annotated_machine_in_configured_cloud_is_managed(provider_id: str) -> None:
-    assert ownership.is_managed_machine(machine(provider_id=provider_id), IDENTITY)
+def test_annotated_node_claim_in_configured_cloud_is_managed(provider_id: str) -> None:
+    assert ownership.is_managed_node_claim(machine(provider_id=provider_id), IDENTITY)
 
 
 @pytest.mark.parametrize("provider_id", ["sim:///a", "i-1"])
@@ -122,44 +122,44 @@ def test_foreign_cloud_is_reported() -> None:
     assert "its instance state is unknown" in ownership.explain_unmanaged_node(view, stored)
 
 
-def _machines_managed_by(cluster: str, *machine_names: str) -> list[NodeClaim]:
+def _node_claims_managed_by(cluster: str, *node_claim_names: str) -> list[NodeClaim]:
     return [
         NodeClaim(metadata=ObjectMeta(name=name, annotations={names.MANAGED_BY: cluster}))
-        for name in machine_names
+        for name in node_claim_names
     ]
 
 
 @pytest.mark.parametrize(
-    ("machines", "expected"),
+    ("node_claims", "expected"),
     [
         ([], ""),
         ([machine("m-a", is_ours=False)], ""),
-        ([machine("m-a"), *_machines_managed_by("shop", "b")], ""),
+        ([machine("m-a"), *_node_claims_managed_by("shop", "b")], ""),
         (
-            [*_machines_managed_by("shop", "b", "c"), machine("m-a", is_ours=False)],
+            [*_node_claims_managed_by("shop", "b", "c"), machine("m-a", is_ours=False)],
             "2 for shop",
         ),
         (
             [
-                *_machines_managed_by("d", "d"),
-                *_machines_managed_by("c", "c"),
-                *_machines_managed_by("b", "b"),
-                *_machines_managed_by("shop", "x", "y"),
+                *_node_claims_managed_by("d", "d"),
+                *_node_claims_managed_by("c", "c"),
+                *_node_claims_managed_by("b", "b"),
+                *_node_claims_managed_by("shop", "x", "y"),
             ],
             "2 for shop, 1 for b, 1 for c and 1 more cluster",
         ),
     ],
 )
-def test_warns_when_machines_name_only_other_clusters(
-    machines: list[NodeClaim], expected: str
+def test_warns_when_node_claims_name_only_other_clusters(
+    node_claims: list[NodeClaim], expected: str
 ) -> None:
-    message = ownership.check_cluster_name(View.from_objects(*machines, identity=IDENTITY))
+    message = ownership.check_cluster_name(View.from_objects(*node_claims, identity=IDENTITY))
 
     prefix = (
         "no Machine is annotated unmoor.dev/managed-by: harbour; annotated for other clusters: "
     )
     assert message == (f"{prefix}{expected}" if expected else "")
     assert (
-        ownership.check_cluster_name(View.from_objects(*machines, identity=OperatorIdentity()))
+        ownership.check_cluster_name(View.from_objects(*node_claims, identity=OperatorIdentity()))
         == ""
     )

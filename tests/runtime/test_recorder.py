@@ -121,7 +121,7 @@ async def test_event_is_created_in_its_objects_namespace(env: RecorderHarness) -
     recorder.publish(make_event(on=MACHINES.ref("m-1")), START)
     await recorder.flush()
 
-    pod, machine = env.store.events.values()
+    pod, node_claim = env.store.events.values()
     assert pod["metadata"]["namespace"] == "shop"
     assert pod["involvedObject"] == {
         "kind": "Pod",
@@ -129,8 +129,8 @@ async def test_event_is_created_in_its_objects_namespace(env: RecorderHarness) -
         "namespace": "shop",
         "name": "cart-0",
     }
-    assert machine["metadata"]["namespace"] == "default"
-    assert machine["involvedObject"]["apiVersion"] == "karpenter.sh/v1alpha5"
+    assert node_claim["metadata"]["namespace"] == "default"
+    assert node_claim["involvedObject"]["apiVersion"] == "karpenter.sh/v1alpha5"
 
 
 async def test_repeated_event_increments_count(env: RecorderHarness) -> None:

@@ -142,7 +142,10 @@ EFFECTS: list[tuple[AnyEffect, str]] = [
     (Delete(ref=POD), "delete pod/shop/web-1"),
     (Evict(ref=POD), "evict pod/shop/web-1"),
     (
-        Launch(machine=MACHINE, request=LaunchRequest(token="u-1", cluster="harbour", machine="m")),
+        Launch(
+            node_claim=MACHINE,
+            request=LaunchRequest(token="u-1", cluster="harbour", node_claim="m"),
+        ),
         "launch u-1 for machine/m",
     ),
     (Terminate(provider_id="sim:///a"), "terminate sim:///a"),

@@ -6,7 +6,7 @@ from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.disruption import (
     enable_consolidation,
-    list_machines,
+    list_node_claims,
     single_zone_spec,
     wait_for_any_command,
     wait_for_commands,
@@ -32,7 +32,7 @@ async def consolidation(cluster: ScenarioCluster) -> None:
     assert command.spec.replacements == ()
     assert command.phase is DisruptionPhase.SUCCEEDED
     pods = await cluster.wait_for_pods(pool, "web", 4)
-    [remaining] = await list_machines(cluster, pool)
+    [remaining] = await list_node_claims(cluster, pool)
     assert {pod.node_name for pod in pods} == {remaining.node_name}
 
 
@@ -47,25 +47,25 @@ async def empty_nodes_are_deleted_together(cluster: ScenarioCluster) -> None:
     assert (command.spec.method, command.spec.action) == ("consolidation", "delete")
     assert command.spec.reason == "empty"
     assert command.phase is DisruptionPhase.SUCCEEDED
-    assert await list_machines(cluster, pool) == []
+    assert await list_node_claims(cluster, pool) == []
 
 
 async def multi_node_consolidation(cluster: ScenarioCluster) -> None:
     """Each node has a pod, and one node has room for all of them."""
     pool = await cluster.create_pool("sparse", **single_zone_spec("sparse", *INSTANCE_TYPES))
-    machine_names = ("sparse-1", "sparse-2", "sparse-3")
-    await cluster.create_nodes(pool, *machine_names)
+    node_claim_names = ("sparse-1", "sparse-2", "sparse-3")
+    await cluster.create_nodes(pool, *node_claim_names)
     await cluster.apply(objects.deployment("web", namespace=pool, replicas=3))
     pods = await cluster.wait_for_pods(pool, "web", 3)
     assert len({pod.node_name for pod in pods}) == 3
 
     await enable_consolidation(cluster, pool)
-    [command] = await wait_for_any_command(cluster, *machine_names)
+    [command] = await wait_for_any_command(cluster, *node_claim_names)
 
     assert command.spec.action == "delete"
     assert len(command.spec.nodes) == 2
     assert command.phase is DisruptionPhase.SUCCEEDED
-    [remaining] = await list_machines(cluster, pool)
+    [remaining] = await list_node_claims(cluster, pool)
     assert {pod.node_name for pod in await cluster.wait_for_pods(pool, "web", 3)} == {
         remaining.node_name
     }
@@ -86,7 +86,7 @@ async def oversized_node_is_replaced(cluster: ScenarioCluster) -> None:
         ("m5.large",)
     ]
     assert float(command.spec.saving_per_hour) > 0
-    [small] = await list_machines(cluster, pool)
+    [small] = await list_node_claims(cluster, pool)
     assert small.metadata.labels[names.INSTANCE_TYPE] == "m5.large"
     assert {pod.node_name for pod in await cluster.wait_for_pods(pool, "web", 2)} == {
         small.node_name

@@ -51,22 +51,22 @@ async def cascade_in_foreground(cluster: ScenarioCluster) -> None:
 
 async def _cascade(cluster: ScenarioCluster, pool: str, propagation: str) -> None:
     await cluster.create_pool(pool)
-    machines = (f"{pool}-1", f"{pool}-2")
-    nodes = await cluster.create_nodes(pool, *machines)
+    node_claims = (f"{pool}-1", f"{pool}-2")
+    nodes = await cluster.create_nodes(pool, *node_claims)
     await cluster.apply(objects.pod("naked", namespace=pool))
     await cluster.wait_for_pods(pool, "naked", 1)
 
     await cluster.delete(kinds.PROVISIONERS.ref(pool), propagation=propagation)
 
     await cluster.wait_until_gone(*(kinds.NODES.ref(name) for name in nodes))
-    await cluster.wait_until_gone(*(kinds.MACHINES.ref(name) for name in machines))
+    await cluster.wait_until_gone(*(kinds.MACHINES.ref(name) for name in node_claims))
     await cluster.wait_until_gone(kinds.PROVISIONERS.ref(pool))
     await cluster.eventually(
-        "all instances are terminated", lambda: cluster.has_no_instance(*machines)
+        "all instances are terminated", lambda: cluster.has_no_instance(*node_claims)
     )
 
 
-async def delete_machine(cluster: ScenarioCluster) -> None:
+async def delete_node_claim(cluster: ScenarioCluster) -> None:
     """``kubectl delete machine`` removes the node first, then the instance (T081)."""
     pool = await cluster.create_pool("delete-machine")
     (node_name,) = await cluster.create_nodes(pool, "dm-1")
@@ -79,17 +79,17 @@ async def delete_machine(cluster: ScenarioCluster) -> None:
     )
 
 
-async def delete_one_of_two_machines(cluster: ScenarioCluster) -> None:
+async def delete_one_of_two_node_claims(cluster: ScenarioCluster) -> None:
     """An instance shared by two Machines is terminated only with the last of them."""
     pool = await cluster.create_pool("twice")
     (node_name,) = await cluster.create_nodes(pool, "twice-1")
     (provider_id,) = await cluster.instances("twice-1")
     linked = {names.LINKED: provider_id}
-    await cluster.apply(objects.machine("twice-2", provisioner=pool, annotations=linked))
+    await cluster.apply(objects.machine("twice-2", node_pool=pool, annotations=linked))
 
     async def is_initialized() -> bool:
-        machine = await cluster.machine("twice-2")
-        return machine is not None and machine.is_initialized
+        node_claim = await cluster.node_claim("twice-2")
+        return node_claim is not None and node_claim.is_initialized
 
     async def is_kept() -> bool:
         node = await cluster.node(node_name)

@@ -6,7 +6,7 @@ from typing import Any
 
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
-from tests.support.scenarios.disruption import list_machines, single_zone_spec, wait_for_commands
+from tests.support.scenarios.disruption import list_node_claims, single_zone_spec, wait_for_commands
 from unmoor.model import kinds, names
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG
 from unmoor.model.core.meta import JSON
@@ -33,7 +33,7 @@ async def drift(cluster: ScenarioCluster) -> None:
     assert 'annotations: unset -> {"edition":"2"}' in command.spec.reason
     assert command.phase is DisruptionPhase.SUCCEEDED
     assert await cluster.find(kinds.NODES.ref(old)) is None
-    [new] = await list_machines(cluster, pool)
+    [new] = await list_node_claims(cluster, pool)
     assert new.metadata.annotations["edition"] == "2"
     assert {pod.node_name for pod in await cluster.wait_for_pods(pool, "web", 2)} == {new.node_name}
 
@@ -41,7 +41,7 @@ async def drift(cluster: ScenarioCluster) -> None:
 async def new_image_drifts_all_nodes(cluster: ScenarioCluster) -> None:
     """A newer image appears with no object changed; the empty nodes are deleted."""
     await _set_images(cluster, "ami-1 image=rolled")
-    template = await _create_node_template(cluster, "rolling", amiSelector=AMI_SELECTOR)
+    template = await _create_node_class(cluster, "rolling", amiSelector=AMI_SELECTOR)
     pool = await cluster.create_pool("rolling", **single_zone_spec("rolling"), providerRef=template)
     await cluster.create_nodes(pool, "rolling-1", "rolling-2")
 
@@ -58,13 +58,13 @@ async def new_image_drifts_all_nodes(cluster: ScenarioCluster) -> None:
     commands = await wait_for_commands(cluster, "rolling-1", "rolling-2")
 
     assert {command.spec.method for command in commands} == {"drift"}
-    assert await list_machines(cluster, pool) == []
+    assert await list_node_claims(cluster, pool) == []
 
 
-async def edited_node_template_drifts_node(cluster: ScenarioCluster) -> None:
+async def edited_node_class_drifts_node(cluster: ScenarioCluster) -> None:
     """The Provisioner is unchanged, but a tag in its node template changes."""
     await _set_images(cluster, OLD_AND_NEW_IMAGES)
-    template = await _create_node_template(
+    template = await _create_node_class(
         cluster, "edited", amiSelector=AMI_SELECTOR, tags={"edition": "1"}
     )
     pool = await cluster.create_pool("edited", **single_zone_spec("edited"), providerRef=template)
@@ -76,7 +76,7 @@ async def edited_node_template_drifts_node(cluster: ScenarioCluster) -> None:
 
     assert (command.spec.method, command.spec.action) == ("drift", "delete")
     assert command.phase is DisruptionPhase.SUCCEEDED
-    assert await list_machines(cluster, pool) == []
+    assert await list_node_claims(cluster, pool) == []
 
 
 async def foreign_disruption_annotation_is_respected(cluster: ScenarioCluster) -> None:
@@ -96,7 +96,7 @@ async def foreign_disruption_annotation_is_respected(cluster: ScenarioCluster) -
     assert await cluster.find(kinds.NODES.ref(node)) is not None
 
 
-async def _create_node_template(cluster: ScenarioCluster, name: str, **spec: Any) -> JSON:
+async def _create_node_class(cluster: ScenarioCluster, name: str, **spec: Any) -> JSON:
     """Create a node template and return its providerRef."""
     reference = {"name": name}
     body: JSON = {

@@ -15,7 +15,7 @@ async def emptiness(cluster: ScenarioCluster) -> None:
     await cluster.apply(objects.deployment("web", namespace=pool, replicas=1))
     (pod,) = await cluster.wait_for_pods(pool, "web", 1)
     await cluster.apply(
-        objects.machine("empty-1", provisioner=pool, pool=f"{pool}-none"),
+        objects.machine("empty-1", node_pool=pool, pool=f"{pool}-none"),
     )
     empty = await cluster.wait_for_node("empty-1")
 

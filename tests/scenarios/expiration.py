@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
-from tests.support.scenarios.disruption import list_machines, single_zone_spec, wait_for_commands
+from tests.support.scenarios.disruption import list_node_claims, single_zone_spec, wait_for_commands
 from unmoor.model import kinds
 from unmoor.model.disruption import DisruptionPhase
 
@@ -26,5 +26,5 @@ async def expiration(cluster: ScenarioCluster) -> None:
     assert command.spec.action == "replace"
     assert command.phase is DisruptionPhase.SUCCEEDED
     assert await cluster.find(kinds.NODES.ref(old)) is None
-    assert await list_machines(cluster, pool)
+    assert await list_node_claims(cluster, pool)
     await cluster.wait_for_pods(pool, "web", 2)

@@ -12,7 +12,7 @@ async def observed_command_is_recorded_but_not_executed(cluster: ScenarioCluster
     """The command is executed once the observe annotation is removed."""
     observe = {names.OBSERVE: "true"}
     pool = await cluster.create_pool("watching", annotations=observe, ttlSecondsAfterEmpty=1)
-    await cluster.apply(objects.machine("watched-1", provisioner=pool, pool=f"{pool}-none"))
+    await cluster.apply(objects.machine("watched-1", node_pool=pool, pool=f"{pool}-none"))
     node = await cluster.wait_for_node("watched-1")
 
     async def phases() -> list[tuple[DisruptionPhase, bool]]:

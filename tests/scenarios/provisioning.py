@@ -4,25 +4,25 @@ from __future__ import annotations
 
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
-from tests.support.scenarios.disruption import list_machines
+from tests.support.scenarios.disruption import list_node_claims
 from unmoor.model import kinds, names
 
 
-async def pending_pods_get_a_machine(cluster: ScenarioCluster) -> None:
+async def pending_pods_get_a_node_claim(cluster: ScenarioCluster) -> None:
     """Pending pods share one new Machine and run on its node."""
     pool = await cluster.create_pool("pending", labels={objects.POOL_LABEL: "pending"})
     await cluster.apply(objects.deployment("web", namespace=pool, replicas=3))
     pods = await cluster.wait_for_pods(pool, "web", 3)
 
     (node,) = {pod.node_name for pod in pods}
-    (machine,) = await list_machines(cluster, pool)
-    assert machine.node_name == node
-    assert machine.metadata.annotations[names.MANAGED_BY] == objects.CLUSTER
-    assert [owner.name for owner in machine.metadata.owner_references] == [pool]
+    (node_claim,) = await list_node_claims(cluster, pool)
+    assert node_claim.node_name == node
+    assert node_claim.metadata.annotations[names.MANAGED_BY] == objects.CLUSTER
+    assert [owner.name for owner in node_claim.metadata.owner_references] == [pool]
     node_object = await cluster.node(node)
     assert node_object is not None
     assert node_object.metadata.labels[objects.POOL_LABEL] == pool
-    assert len(await cluster.instances(machine.name)) == 1
+    assert len(await cluster.instances(node_claim.name)) == 1
     assert await cluster.events("Nominated", pods[0].name) != []
 
 
@@ -30,12 +30,12 @@ async def deleted_node_is_replaced(cluster: ScenarioCluster) -> None:
     """A deleted node is replaced before its last pod has gone (T216)."""
     pool = await cluster.create_pool("moving", labels={objects.POOL_LABEL: "moving"})
     await cluster.deploy_with_pdb(pool, 2, maxUnavailable=1)
-    (old,) = await list_machines(cluster, pool)
+    (old,) = await list_node_claims(cluster, pool)
     await cluster.delete(kinds.NODES.ref(old.node_name))
 
     await cluster.wait_until_gone(kinds.NODES.ref(old.node_name), kinds.MACHINES.ref(old.name))
     pods = await cluster.wait_for_pods(pool, "web", 2)
-    (new,) = await list_machines(cluster, pool)
+    (new,) = await list_node_claims(cluster, pool)
     assert {pod.node_name for pod in pods} == {new.node_name}
     await cluster.eventually(
         "all instances are terminated", lambda: cluster.has_no_instance(old.name)
@@ -58,4 +58,4 @@ async def unschedulable_pod_gets_an_event(cluster: ScenarioCluster) -> None:
 
     (message,) = await cluster.eventually("the event is published", matching_events)
     assert "cpu" in message
-    assert await list_machines(cluster, pool) == []
+    assert await list_node_claims(cluster, pool) == []

@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
-from tests.support.scenarios.disruption import enable_consolidation, list_machines
+from tests.support.scenarios.disruption import enable_consolidation, list_node_claims
 from unmoor.model import kinds, names
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG, UNAVAILABLE
 from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason
@@ -44,7 +44,7 @@ async def uncordon_cancels_replacement(cluster: ScenarioCluster) -> None:
         cluster, "wanted", "wanted-1", (CANCEL_SMALL, CANCEL_LARGE), startup=True
     )
     await enable_consolidation(cluster, pool)
-    [machine] = await cluster.eventually(
+    [node_claim] = await cluster.eventually(
         "the replacement is launched", lambda: _launched_replacements(cluster, pool)
     )
     node = await cluster.wait_for_node("wanted-1")
@@ -53,7 +53,7 @@ async def uncordon_cancels_replacement(cluster: ScenarioCluster) -> None:
     command = await _wait_for_command(cluster, "wanted-1")
     assert command.phase is DisruptionPhase.CANCELLED
     assert "uncordoned" in command.status.message
-    await cluster.wait_until_gone(kinds.MACHINES.ref(machine.name))
+    await cluster.wait_until_gone(kinds.MACHINES.ref(node_claim.name))
     await cluster.eventually("the command is rolled back", lambda: _is_rolled_back(cluster, pool))
 
 
@@ -63,7 +63,7 @@ async def restart_during_replacement(cluster: ScenarioCluster) -> None:
         cluster, "resumed", "resumed-1", (RESTART_SMALL, RESTART_LARGE)
     )
     await enable_consolidation(cluster, pool)
-    [machine] = await cluster.eventually(
+    [node_claim] = await cluster.eventually(
         "the replacement is launched", lambda: _launched_replacements(cluster, pool)
     )
     await cluster.unmoor.kill()
@@ -71,13 +71,13 @@ async def restart_during_replacement(cluster: ScenarioCluster) -> None:
 
     command = await _wait_for_command(cluster, "resumed-1")
     assert command.phase is DisruptionPhase.SUCCEEDED
-    [remaining] = await list_machines(cluster, pool)
-    assert remaining.name == machine.name
+    [remaining] = await list_node_claims(cluster, pool)
+    assert remaining.name == node_claim.name
     assert {pod.node_name for pod in await cluster.wait_for_pods(pool, "web", 2)} == {
         remaining.node_name
     }
-    assert await cluster.instances(machine.name, "resumed-1") == await cluster.instances(
-        machine.name
+    assert await cluster.instances(node_claim.name, "resumed-1") == await cluster.instances(
+        node_claim.name
     )
 
 
@@ -127,7 +127,7 @@ async def _wait_for_command(cluster: ScenarioCluster, machine: str) -> Disruptio
             command
             for command in await cluster.list_objects(kinds.DISRUPTIONS)
             if command.phase.is_final
-            and any(node.machine == machine for node in command.spec.nodes)
+            and any(node.node_claim == machine for node in command.spec.nodes)
         ]
 
     commands = await cluster.eventually(f"a command for {machine} has finished", final_commands)
@@ -136,13 +136,15 @@ async def _wait_for_command(cluster: ScenarioCluster, machine: str) -> Disruptio
 
 async def _launched_replacements(cluster: ScenarioCluster, pool: str) -> list[NodeClaim]:
     replacements = [
-        machine for machine in await list_machines(cluster, pool) if machine.replacement_for
+        node_claim
+        for node_claim in await list_node_claims(cluster, pool)
+        if node_claim.replacement_for
     ]
-    return [machine for machine in replacements if machine.provider_id]
+    return [node_claim for node_claim in replacements if node_claim.provider_id]
 
 
 async def _is_rolled_back(cluster: ScenarioCluster, pool: str) -> bool:
-    machines = await list_machines(cluster, pool)
-    nodes = [await cluster.node(machine.node_name) for machine in machines]
+    node_claims = await list_node_claims(cluster, pool)
+    nodes = [await cluster.node(node_claim.node_name) for node_claim in node_claims]
     is_released = all(node and not (node.is_cordoned or node.disruption) for node in nodes)
-    return len(machines) == 1 and is_released
+    return len(node_claims) == 1 and is_released

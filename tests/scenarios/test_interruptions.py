@@ -137,9 +137,9 @@ class InterruptionCluster(ScenarioCluster):
 
         return await self.eventually("web is ready", node, 400)
 
-    async def remaining_machines(self):
-        machines = await self.list_objects(kinds.MACHINES)
-        return [machine.name for machine in machines if not machine.is_deleting]
+    async def remaining_node_claims(self):
+        node_claims = await self.list_objects(kinds.MACHINES)
+        return [node_claim.name for node_claim in node_claims if not node_claim.is_deleting]
 
     def effect_times(self, effect_type, since_s):
         """Return when effects of a type succeeded, in seconds after ``since_s``."""
@@ -164,9 +164,7 @@ def _default_logging():
 
 
 @asynccontextmanager
-async def interruption_cluster(
-    *, boot_s=1.0, queue="interruptions", simulated=False, **provisioner
-):
+async def interruption_cluster(*, boot_s=1.0, queue="interruptions", simulated=False, **node_pool):
     kubelet = msgspec.structs.replace(FAST_DELAYS.kubelet, boot_s=(boot_s, boot_s))
     delays = msgspec.structs.replace(FAST_DELAYS, kubelet=kubelet)
     async with Environment(
@@ -177,7 +175,7 @@ async def interruption_cluster(
             cluster.unmoor.interruptions = env.cloud.interruptions(env.clock)
         settings = objects.settings(NAMESPACE, aws__interruptionQueueName=queue)
         await cluster.apply(objects.namespace(NAMESPACE), settings)
-        await cluster.create_pool("shop", labels={objects.POOL_LABEL: "shop"}, **provisioner)
+        await cluster.create_pool("shop", labels={objects.POOL_LABEL: "shop"}, **node_pool)
         await cluster.unmoor.start()
         yield cluster
         await cluster.unmoor.stop()
@@ -195,13 +193,15 @@ async def interruption_cluster(
     ],
 )
 @in_virtual_time
-async def test_t384_t385_a_notice_terminates_the_machine(body, event, message_type):
+async def test_t384_t385_a_notice_terminates_the_node_claim(body, event, message_type):
     async with interruption_cluster() as cluster:
         node, _ = await cluster.create_nodes("shop", "a", "b")
         cluster.queue.send(body(node, time=cluster.now))
         await cluster.elapse(10)
 
-        assert [machine.name for machine in await cluster.list_objects(kinds.MACHINES)] == ["b"]
+        assert [node_claim.name for node_claim in await cluster.list_objects(kinds.MACHINES)] == [
+            "b"
+        ]
         assert await cluster.node(node) is None
         assert await cluster.has_no_instance("a")
         assert not cluster.queue.messages
@@ -222,7 +222,7 @@ async def test_t384_t385_a_notice_terminates_the_machine(body, event, message_ty
 
 
 @in_virtual_time
-async def test_t386_t389_only_stopping_and_terminating_states_delete_machines():
+async def test_t386_t389_only_stopping_and_terminating_states_delete_node_claims():
     states = ("stopping", "stopped", "shutting-down", "terminated", "creating", "running")  # T389
     async with interruption_cluster() as cluster:
         nodes = await cluster.create_nodes("shop", *states)
@@ -231,17 +231,17 @@ async def test_t386_t389_only_stopping_and_terminating_states_delete_machines():
         cluster.queue.send(*map(events.state_change, nodes, states))
         await cluster.elapse(10)
 
-        assert await cluster.remaining_machines() == ["creating", "running"]
+        assert await cluster.remaining_node_claims() == ["creating", "running"]
         assert not cluster.queue.messages
         assert await cluster.events("Stopping", "stopped")
         assert await cluster.events("Terminating", "shutting-down")
 
 
 @in_virtual_time
-async def test_t387_a_hundred_warnings_delete_a_hundred_machines():
+async def test_t387_a_hundred_warnings_delete_a_hundred_node_claims():
     async with interruption_cluster(boot_s=600) as cluster:
         await cluster.apply(
-            *(objects.machine(f"m{index}", provisioner="shop") for index in range(100))
+            *(objects.machine(f"m{index}", node_pool="shop") for index in range(100))
         )
         await cluster.elapse(3)
         launched = [
@@ -251,7 +251,7 @@ async def test_t387_a_hundred_warnings_delete_a_hundred_machines():
         cluster.queue.send(*(events.spot_warning(name, cluster.now) for name in launched))
         await cluster.elapse(2)
 
-        assert (await cluster.remaining_machines(), cluster.queue.messages) == ([], {})
+        assert (await cluster.remaining_node_claims(), cluster.queue.messages) == ([], {})
         assert cluster.metric("karpenter_interruption_actions_performed") == 100
 
 
@@ -267,7 +267,7 @@ async def test_other_work_is_delayed_only_briefly_by_a_notice_flood(
                 await cluster.elapse(latency_s)
 
         await cluster.apply(
-            *(objects.machine(f"m{index}", provisioner="shop") for index in range(30))
+            *(objects.machine(f"m{index}", node_pool="shop") for index in range(30))
         )
         await cluster.elapse(3)
         cluster.intercepted.before, flooded_s = delay, cluster.clock.now().mono
@@ -277,7 +277,7 @@ async def test_other_work_is_delayed_only_briefly_by_a_notice_flood(
         ]
         cluster.queue.send(*(events.spot_warning(name, cluster.now) for name in launched))
         await cluster.elapse(1)
-        await cluster.apply(objects.machine("other", provisioner="shop"))
+        await cluster.apply(objects.machine("other", node_pool="shop"))
         await cluster.elapse(30)
 
         (launched_s,) = cluster.effect_times(Launch, flooded_s)
@@ -300,7 +300,7 @@ async def test_interruption_has_priority_over_queued_requests():
         cluster.queue.send(events.health_event(warned))
         await cluster.elapse(12)
 
-        assert await cluster.remaining_machines() == []
+        assert await cluster.remaining_node_claims() == []
 
 
 @in_virtual_time
@@ -310,7 +310,7 @@ async def test_a_rebalance_recommendation_only_publishes_an_event():
         cluster.queue.send(events.rebalance(node, cluster.now))
         await cluster.elapse(10)
 
-        assert (await cluster.remaining_machines(), cluster.queue.messages) == (["a"], {})
+        assert (await cluster.remaining_node_claims(), cluster.queue.messages) == (["a"], {})
         assert not (await cluster.node(node)).is_cordoned
         assert await cluster.events("SpotRebalanceRecommendation", node)
         assert (
@@ -334,12 +334,12 @@ async def test_t388_t393_foreign_and_unknown_messages_are_deleted_quietly():
         )
         await cluster.elapse(2)
 
-        assert (await cluster.remaining_machines(), cluster.queue.messages, cluster.log) == (
+        assert (await cluster.remaining_node_claims(), cluster.queue.messages, cluster.log) == (
             ["theirs"],
             {},
             [],
         )
-        assert (await cluster.machine("theirs")).reclaim_at is None
+        assert (await cluster.node_claim("theirs")).reclaim_at is None
 
 
 @in_virtual_time
@@ -351,7 +351,7 @@ async def test_i01_malformed_messages_are_logged_once_and_block_nothing():
         )
         await cluster.elapse(2)
 
-        assert (await cluster.remaining_machines(), cluster.queue.messages) == ([], {})
+        assert (await cluster.remaining_node_claims(), cluster.queue.messages) == ([], {})
         (line,) = cluster.log
         assert "queue interruptions holds malformed messages" in line["because"]
         assert cluster.metric("karpenter_interruption_received_messages") == 1
@@ -359,7 +359,7 @@ async def test_i01_malformed_messages_are_logged_once_and_block_nothing():
 
 
 @in_virtual_time
-async def test_i03_a_message_stays_until_its_own_machine_is_deleted():
+async def test_i03_a_message_stays_until_its_own_node_claim_is_deleted():
     async def refuse(call):
         if (call.verb, call.ref.name) == ("delete", "b"):
             raise ApiError(403, "Forbidden", "denied by a webhook")
@@ -369,17 +369,20 @@ async def test_i03_a_message_stays_until_its_own_machine_is_deleted():
         cluster.intercepted.before = refuse
         cluster.queue.send(*(events.spot_warning(node, cluster.now) for node in nodes))
         await cluster.elapse(30)
-        assert (await cluster.remaining_machines(), list(cluster.queue.messages)) == (["b"], ["1"])
+        assert (await cluster.remaining_node_claims(), list(cluster.queue.messages)) == (
+            ["b"],
+            ["1"],
+        )
 
         await cluster.unmoor.kill()
         cluster.intercepted.before = None
         await cluster.unmoor.start()
         await cluster.elapse(21)
-        assert (await cluster.remaining_machines(), cluster.queue.messages) == ([], {})
+        assert (await cluster.remaining_node_claims(), cluster.queue.messages) == ([], {})
 
 
 @in_virtual_time
-async def test_i05_a_machine_that_vanishes_before_the_delete_counts_as_handled():
+async def test_i05_a_node_claim_that_vanishes_before_the_delete_counts_as_handled():
     async with interruption_cluster() as cluster:
 
         async def remove_first(call):
@@ -392,7 +395,7 @@ async def test_i05_a_machine_that_vanishes_before_the_delete_counts_as_handled()
         cluster.queue.send(events.health_event(node))
         await cluster.elapse(2)
 
-        assert (await cluster.remaining_machines(), cluster.queue.messages, cluster.log) == (
+        assert (await cluster.remaining_node_claims(), cluster.queue.messages, cluster.log) == (
             [],
             {},
             [],
@@ -405,10 +408,10 @@ async def test_duplicate_notices_and_own_terminations_are_ignored():
         node = await cluster.deploy_web()
         await cluster.apply(objects.pdb("web", namespace="shop", app="web", minAvailable=1))
         await cluster.wait_for_pdb("shop", "web")
-        (name,) = await cluster.remaining_machines()
+        (name,) = await cluster.remaining_node_claims()
         cluster.queue.send(events.spot_warning(node, cluster.now))
         await cluster.elapse(5)
-        deadline = (await cluster.machine(name)).reclaim_at
+        deadline = (await cluster.node_claim(name)).reclaim_at
 
         cluster.queue.send(
             events.spot_warning(node, cluster.now), events.state_change(node, "shutting-down")
@@ -416,20 +419,20 @@ async def test_duplicate_notices_and_own_terminations_are_ignored():
         await cluster.elapse(5)
 
         assert not cluster.queue.messages
-        assert (await cluster.machine(name)).reclaim_at == deadline
+        assert (await cluster.node_claim(name)).reclaim_at == deadline
         assert not await cluster.events("Terminating", name)
         assert cluster.metric("karpenter_interruption_actions_performed") == 1
 
 
 @in_virtual_time
-async def test_a_warning_waits_for_the_provider_id_of_a_launching_machine():
+async def test_a_warning_waits_for_the_provider_id_of_a_launching_node_claim():
     async def refuse(call):
         if call.ref.name == "a" and "providerID" in str(call.body):
             raise ApiError(500, "InternalError", "try later")
 
     async with interruption_cluster(boot_s=600) as cluster:
         cluster.intercepted.before = refuse
-        await cluster.apply(objects.machine("a", provisioner="shop"))
+        await cluster.apply(objects.machine("a", node_pool="shop"))
         await cluster.elapse(3)
         (provider_id,) = await cluster.instances("a")
         cluster.queue.send(events.spot_warning(instance_id(provider_id), cluster.now))
@@ -438,7 +441,7 @@ async def test_a_warning_waits_for_the_provider_id_of_a_launching_machine():
 
         cluster.intercepted.before = None
         await cluster.elapse(15)
-        assert (await cluster.remaining_machines(), cluster.queue.messages) == ([], {})
+        assert (await cluster.remaining_node_claims(), cluster.queue.messages) == ([], {})
 
 
 @in_virtual_time
@@ -449,11 +452,11 @@ async def test_a_launch_that_hangs_keeps_foreign_messages_for_two_minutes_only()
 
     async with interruption_cluster() as cluster:
         cluster.intercepted.before = refuse
-        await cluster.apply(objects.machine("a", provisioner="shop"))
+        await cluster.apply(objects.machine("a", node_pool="shop"))
         cluster.queue.send(events.spot_warning("i-unknown"))
         await cluster.elapse(125)
 
-        assert (await cluster.remaining_machines(), cluster.queue.messages) == (["a"], {})
+        assert (await cluster.remaining_node_claims(), cluster.queue.messages) == (["a"], {})
 
 
 @pytest.mark.parametrize(("stops_after_s", "remaining"), [(None, ["a"]), (20, [])])
@@ -467,7 +470,7 @@ async def test_a_stop_counts_only_if_the_cloud_confirms_it(stops_after_s, remain
             await cluster.env.machines.power_off(node)
         await cluster.elapse(70)
 
-        assert (await cluster.remaining_machines(), cluster.queue.messages) == (remaining, {})
+        assert (await cluster.remaining_node_claims(), cluster.queue.messages) == (remaining, {})
 
 
 # The queue.
@@ -503,13 +506,13 @@ async def test_the_setting_switches_the_queue_on_and_off_without_a_restart():
 
         await cluster.configure({"aws.interruptionQueueName": "q"})
         await cluster.elapse(2)
-        assert await cluster.remaining_machines() == ["b"]
+        assert await cluster.remaining_node_claims() == ["b"]
 
         await cluster.configure({"aws.interruptionQueueName": ""})
         await cluster.elapse(21)
         cluster.queue.send(events.health_event(second))
         await cluster.elapse(30)
-        assert await cluster.remaining_machines() == ["b"]
+        assert await cluster.remaining_node_claims() == ["b"]
 
 
 @in_virtual_time
@@ -593,12 +596,12 @@ async def test_pods_that_fit_elsewhere_are_evicted_within_seconds():
 
 
 @in_virtual_time
-async def test_a_ready_node_without_a_machine_is_a_destination_too():
+async def test_a_ready_node_without_a_node_claim_is_a_destination_too():
     async with interruption_cluster(simulated=True) as cluster:
         node = await cluster.deploy_web()
         labels = {objects.POOL_LABEL: "shop"}
         await cluster.cloud.create(
-            LaunchRequest(token="t", cluster="other", machine="", labels=labels)
+            LaunchRequest(token="t", cluster="other", node_claim="", labels=labels)
         )
         await cluster.elapse(10)
         warned_s = cluster.clock.now().mono
@@ -611,10 +614,10 @@ async def test_a_ready_node_without_a_machine_is_a_destination_too():
 
 
 @in_virtual_time
-async def test_pods_wait_for_a_machine_that_was_already_launching():
+async def test_pods_wait_for_a_node_claim_that_was_already_launching():
     async with interruption_cluster(boot_s=50, simulated=True) as cluster:
         node = await cluster.deploy_web()
-        await cluster.apply(objects.machine("coming", provisioner="shop", pool="shop"))
+        await cluster.apply(objects.machine("coming", node_pool="shop", pool="shop"))
         await cluster.elapse(10)
         warned_s = cluster.clock.now().mono
         await cluster.env.machines.send_notice(node, SPOT_WARNING)
@@ -672,12 +675,12 @@ async def test_t390_the_replacement_avoids_the_interrupted_offering():
 async def test_t447_node_is_deleted_and_its_pod_runs_elsewhere(how):
     async with interruption_cluster(boot_s=40, simulated=True) as cluster:
         node = await cluster.deploy_web(grace_s=0)
-        machines = cluster.env.machines
+        node_claims = cluster.env.machines
         await {
-            "spot": lambda: machines.send_notice(node, SPOT_WARNING),
-            "maintenance": lambda: machines.send_notice(node, MAINTENANCE),
-            "stop": lambda: machines.power_off(node),
-            "terminate": lambda: machines.kill(node),
+            "spot": lambda: node_claims.send_notice(node, SPOT_WARNING),
+            "maintenance": lambda: node_claims.send_notice(node, MAINTENANCE),
+            "stop": lambda: node_claims.power_off(node),
+            "terminate": lambda: node_claims.kill(node),
         }[how]()
 
         await cluster.wait_until_gone(kinds.NODES.ref(node), within_s=110 if how == "spot" else 60)
@@ -725,21 +728,21 @@ async def _launching_command(cluster):
     await cluster.api.patch(kinds.PROVISIONERS.ref("shop"), {"spec": {"ttlSecondsUntilExpired": 1}})
 
     async def replacement():
-        machines = await cluster.list_objects(kinds.MACHINES)
+        node_claims = await cluster.list_objects(kinds.MACHINES)
         return next(
             (
                 candidate
-                for candidate in machines
+                for candidate in node_claims
                 if candidate.replacement_for and candidate.provider_id
             ),
             None,
         )
 
-    machine = await cluster.eventually("a replacement is launched", replacement, 300)
+    node_claim = await cluster.eventually("a replacement is launched", replacement, 300)
     await cluster.api.patch(
         kinds.PROVISIONERS.ref("shop"), {"spec": {"ttlSecondsUntilExpired": 100}}
     )
-    return node, machine
+    return node, node_claim
 
 
 @in_virtual_time
@@ -763,7 +766,7 @@ async def test_r18_an_interrupted_candidate_uses_the_replacement_of_its_command(
         await cluster.env.machines.send_notice(node, SPOT_WARNING)
         await cluster.elapse(40)
         assert not cluster.effect_times(Evict, 0), "the pod runs until the replacement is ready"
-        assert await cluster.remaining_machines() == [replacement.name]
+        assert await cluster.remaining_node_claims() == [replacement.name]
         await cluster.elapse(30)
 
         assert await cluster.node(node) is None

@@ -118,17 +118,17 @@ async def test_partitioned_node_is_not_tainted_and_force_detach_gets_a_warning()
 @pytest.mark.parametrize("is_automatic", [True, False])
 @pytest.mark.parametrize("deleted", ["by garbage collection", "node", "machine"])
 @in_virtual_time
-async def test_r20_the_node_of_a_dead_machine_frees_its_volumes_first(
+async def test_r20_the_node_of_a_dead_node_claim_frees_its_volumes_first(
     deleted: str, *, is_automatic: bool
 ) -> None:
     async with database_setup(is_automatic=is_automatic) as (env, _, db, _):
         await env.machines.kill(db.node)
-        (machine,) = [
+        (node_claim,) = [
             candidate
             for candidate in await db.cluster.list_objects(kinds.MACHINES)
             if candidate.node_name == db.node
         ]
-        refs = {"node": kinds.NODES.ref(db.node), "machine": kinds.MACHINES.ref(machine.name)}
+        refs = {"node": kinds.NODES.ref(db.node), "machine": kinds.MACHINES.ref(node_claim.name)}
         if deleted in refs:
             await db.cluster.delete(refs[deleted])
         await elapse(env, FAILOVER_S)
@@ -139,7 +139,7 @@ async def test_r20_the_node_of_a_dead_machine_frees_its_volumes_first(
 
 @pytest.mark.parametrize(("is_on", "within_s"), [(True, 30), (False, FAILOVER_S)])
 @in_virtual_time
-async def test_a_machine_is_terminated_after_its_volume_is_detached(
+async def test_a_node_claim_is_terminated_after_its_volume_is_detached(
     within_s: int, *, is_on: bool
 ) -> None:
     slow = AttacherDelays(detach_s=(15, 15))  # a quick detach is over before the drain is

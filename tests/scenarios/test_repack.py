@@ -53,16 +53,16 @@ class RepackCluster(ScenarioCluster):
 
     async def wait_for_launches(self):
         async def launched():
-            machines = await self.list_objects(kinds.MACHINES)
-            new = [m for m in machines if m.replacement_for and m.provider_id]
+            node_claims = await self.list_objects(kinds.MACHINES)
+            new = [m for m in node_claims if m.replacement_for and m.provider_id]
             return new if len(new) == PODS else []
 
         return await self.eventually("the replacements are launched", launched, 600)
 
     async def get_price(self):
-        machines = await self.list_objects(kinds.MACHINES)
-        assert len(await self.cloud.list(objects.CLUSTER)) == len(machines)
-        return sum(price_for_labels(TYPES, m.metadata.labels) for m in machines)
+        node_claims = await self.list_objects(kinds.MACHINES)
+        assert len(await self.cloud.list(objects.CLUSTER)) == len(node_claims)
+        return sum(price_for_labels(TYPES, m.metadata.labels) for m in node_claims)
 
     async def assert_clean(self, node_types):
         await self.clock.sleep(ROLLBACK_S if OLD in node_types else SOFT_TAINT_S)
@@ -92,9 +92,7 @@ async def repack_cluster(cloud=SimulatedCloud, **pool):
         await cluster.unmoor.start()
         zone = single_zone_spec(POOL, OLD)["requirements"]
         for name in ("old-1", "old-2"):
-            await cluster.apply(
-                objects.machine(name, provisioner=POOL, pool=POOL, requirements=zone)
-            )
+            await cluster.apply(objects.machine(name, node_pool=POOL, pool=POOL, requirements=zone))
         await cluster.elapse(BOOT_S + 20)
         requests = {"requests": {"cpu": "1500m", "memory": "1Gi"}}
         container = {"name": "main", "image": "app:1", "resources": requests}
@@ -164,9 +162,9 @@ async def test_stock_out_after_some_launches_rolls_the_wave_back():
 async def test_replacements_that_cost_more_than_planned_are_deleted():
     async with repack_cluster() as cluster:
         # The cloud reports a dearer type than the command asked for.
-        for machine in await cluster.wait_for_launches():
+        for node_claim in await cluster.wait_for_launches():
             labels = {"metadata": {"labels": {names.INSTANCE_TYPE: OLD}}}
-            await cluster.api.patch(kinds.MACHINES.ref(machine.name), labels)
+            await cluster.api.patch(kinds.MACHINES.ref(node_claim.name), labels)
         await cluster.elapse(BOOT_S / 2)
 
         command = await cluster.wait_for_phase(DisruptionPhase.CANCELLED)
@@ -178,8 +176,8 @@ async def test_replacements_that_cost_more_than_planned_are_deleted():
 @in_virtual_time
 async def test_interrupted_replacement_rolls_the_wave_back():
     async with repack_cluster() as cluster:
-        machine, *_ = await cluster.wait_for_launches()
-        await cluster.env.machines.send_notice(instance_id(machine.provider_id), SPOT_WARNING)
+        node_claim, *_ = await cluster.wait_for_launches()
+        await cluster.env.machines.send_notice(instance_id(node_claim.provider_id), SPOT_WARNING)
 
         await cluster.wait_for_phase(DisruptionPhase.CANCELLED)
         await cluster.assert_clean([OLD] * 2)

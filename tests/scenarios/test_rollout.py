@@ -10,7 +10,7 @@ from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
 from unmoor.analysis.check.runner import run_checks
-from unmoor.analysis.explain.provisioner import explain_provisioner
+from unmoor.analysis.explain.node_pool import explain_node_pool
 from unmoor.app.dump import writer
 from unmoor.app.snapshot.loader import SnapshotOptions, from_files
 from unmoor.app.snapshot.sources import files
@@ -68,7 +68,7 @@ class Fleet:
 
     @property
     def stage(self):
-        pool = self.store.provisioner(POOL)
+        pool = self.store.node_pool(POOL)
         state = rollout.get_rollout(self.store, pool, self.env.clock.now())
         return state and state.stage
 
@@ -195,7 +195,7 @@ async def test_crashing_pods_halt_every_method_and_their_node_is_replaced_first(
     assert f"is not ready on the new node {bad}; fix the template" in event
     view, now = fleet.store.freeze(), fleet.env.clock.now()
     assert "rollout-halted" in {finding.rule for finding in run_checks(view, now)}
-    explanation = explain_provisioner(view, now, view.provisioner(POOL))
+    explanation = explain_node_pool(view, now, view.node_pool(POOL))
     assert event in [gate.message for gate in explanation.because]
     samples = rollout_controller.reconcile(view, now).metrics
     assert [s.labels["reason"] for s in samples if s.value] == ["PodNotReady"]

@@ -315,9 +315,9 @@ async def _anomalies(cluster: ScenarioCluster) -> None:
     [first, _] = await cluster.create_nodes(pool, "odd-1", "odd-2")
 
     async def is_empty() -> bool:
-        machine = await cluster.machine("odd-1")
-        return machine is not None and any(
-            condition.type == "Empty" for condition in machine.status.conditions
+        node_claim = await cluster.node_claim("odd-1")
+        return node_claim is not None and any(
+            condition.type == "Empty" for condition in node_claim.status.conditions
         )
 
     await cluster.eventually("the Machine is marked empty", is_empty)
@@ -338,7 +338,7 @@ async def _anomalies(cluster: ScenarioCluster) -> None:
         return all(pod.status.phase == "Running" for pod in await cluster.pods(pool))
 
     await cluster.eventually("all pods are Running", all_run)
-    terminated = await cluster.machine("odd-2")
+    terminated = await cluster.node_claim("odd-2")
     assert terminated is not None
     await cluster.cloud.terminate(terminated.provider_id)
     await cluster.wait_until_gone(kinds.MACHINES.ref("odd-2"))
@@ -357,7 +357,7 @@ async def _observed_command(cluster: ScenarioCluster) -> None:
     pool = await cluster.create_pool(
         "seen", annotations={names.OBSERVE: "true"}, ttlSecondsAfterEmpty=1
     )
-    await cluster.apply(objects.machine("seen-1", provisioner=pool, pool=pool))
+    await cluster.apply(objects.machine("seen-1", node_pool=pool, pool=pool))
 
     async def is_recorded() -> bool:
         return any(

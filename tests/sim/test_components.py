@@ -29,18 +29,18 @@ def components(cluster: Cluster, *, with_failures: bool = False) -> tuple[SimCon
     ctx = cluster.ctx
     instance_delays = InstanceDelays(mean_life_h=6.0 if with_failures else None)
     kubelet_delays = KubeletDelays(mean_h_between_crashes=3.0 if with_failures else None)
-    machines, kubelets = (
+    node_claims, kubelets = (
         InstanceController(ctx, instance_delays),
         HollowKubelets(ctx, TYPES_BY_NAME, kubelet_delays),
     )
-    return all_components(machines, kubelets, cluster.server.resources)
+    return all_components(node_claims, kubelets, cluster.server.resources)
 
 
 async def populate(cluster: Cluster, nodes: int) -> None:
     large = ((names.INSTANCE_TYPE, "In", ("m5.xlarge",)),)
     for number in range(nodes):
         await cluster.cloud.create(
-            LaunchRequest(token=f"t-{number}", cluster="c", machine="m", requirements=large)
+            LaunchRequest(token=f"t-{number}", cluster="c", node_claim="m", requirements=large)
         )
     await cluster.create(DEPLOYMENTS, "web", workload("web", 4 * nodes))
     await cluster.create(STATEFUL_SETS, "db", {**workload("db", 3), "serviceName": "db"})

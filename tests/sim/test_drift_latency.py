@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 import pytest
 from msgspec.structs import replace
 
-from tests.scenarios.drift import _create_node_template
+from tests.scenarios.drift import _create_node_class
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
@@ -56,7 +56,7 @@ async def running_nodes():
         await cluster.apply(objects.namespace(NAMESPACE), objects.settings(NAMESPACE))
         await unmoor.start()
         pool = await cluster.create_pool(
-            "pool", providerRef=await _create_node_template(cluster, "default")
+            "pool", providerRef=await _create_node_class(cluster, "default")
         )
         for name in MACHINES:
             await cluster.create_nodes(pool, name)
@@ -68,11 +68,11 @@ async def running_nodes():
 
 
 async def drift_reasons(cluster):
-    machines = await cluster.list_objects(kinds.MACHINES)
+    node_claims = await cluster.list_objects(kinds.MACHINES)
     return [
-        machine.condition(CLAIM_DRIFTED).reason
-        for machine in machines
-        if machine.has(CLAIM_DRIFTED)
+        node_claim.condition(CLAIM_DRIFTED).reason
+        for node_claim in node_claims
+        if node_claim.has(CLAIM_DRIFTED)
     ]
 
 

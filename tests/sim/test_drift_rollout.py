@@ -14,7 +14,7 @@ async def drift_all_nodes() -> list[tuple[str, int]]:
         await create_node_with_pod(harness, "m5.large")
         for name in ("m2", "m3"):
             await harness.apply(
-                objects.machine(name, provisioner="red", pool=POOL, types=("m5.large",))
+                objects.machine(name, node_pool="red", pool=POOL, types=("m5.large",))
             )
         await harness.env.clock.sleep(30)
         await harness.env.api.patch(kinds.DEPLOYMENTS.ref("web", POOL), {"spec": {"replicas": 3}})

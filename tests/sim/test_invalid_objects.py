@@ -160,8 +160,8 @@ async def _run_with(bad: tuple[Ref, JSON], kind: str) -> Harness:
             bad,
         )
         await harness.process.start()
-        await harness.apply(objects.machine("good", provisioner="red", pool=POOL))
-        await harness.until(lambda: bool(_good_machine_owners(harness)))
+        await harness.apply(objects.machine("good", node_pool="red", pool=POOL))
+        await harness.until(lambda: bool(_good_node_claim_owners(harness)))
         await harness.until(lambda: not harness.has("Machine", "good"))
         await harness.env.clock.sleep(REPORTED_WITHIN_S)
         harness.messages = harness.messages_about("bad")
@@ -171,7 +171,7 @@ async def _run_with(bad: tuple[Ref, JSON], kind: str) -> Harness:
     return harness
 
 
-def _good_machine_owners(harness: Harness) -> list[JSON]:
+def _good_node_claim_owners(harness: Harness) -> list[JSON]:
     owners = [node["metadata"].get("ownerReferences") or [] for node in harness.all("Node")]
     return [owner for references in owners for owner in references if owner["name"] == "good"]
 
@@ -183,7 +183,7 @@ def _check(harness: Harness, field: str) -> None:
 
 
 @pytest.mark.parametrize(("spec", "field"), [pytest.param(s, f, id=n) for n, s, f in PROVISIONERS])
-def test_invalid_provisioner_is_reported_and_blocks_nothing(spec: JSON, field: str) -> None:
+def test_invalid_node_pool_is_reported_and_blocks_nothing(spec: JSON, field: str) -> None:
     ref, body = objects.provisioner("bad", **spec)
 
     harness = run(_run_with((ref, _without_none(body)), "Provisioner"))
@@ -192,9 +192,9 @@ def test_invalid_provisioner_is_reported_and_blocks_nothing(spec: JSON, field: s
 
 
 @pytest.mark.parametrize(("spec", "field"), [pytest.param(s, f, id=n) for n, s, f in MACHINES])
-def test_invalid_machine_is_reported_and_blocks_nothing(spec: JSON, field: str) -> None:
+def test_invalid_node_claim_is_reported_and_blocks_nothing(spec: JSON, field: str) -> None:
     overrides: Any = spec
-    ref, body = objects.machine("bad", provisioner="red", **overrides)
+    ref, body = objects.machine("bad", node_pool="red", **overrides)
 
     harness = run(_run_with((ref, body), "Machine"))
 
@@ -214,14 +214,14 @@ def test_undecodable_pod_blocks_only_its_own_node() -> None:
                 objects.provisioner("red", ttlSecondsAfterEmpty=5),
             )
             await harness.process.start()
-            await harness.apply(objects.machine("held", provisioner="red", pool=POOL))
+            await harness.apply(objects.machine("held", node_pool="red", pool=POOL))
             await harness.until(lambda: bool(harness.all("Node")))
             (node,) = harness.all("Node")
             ref, body = objects.pod("odd", namespace=POOL)
             spec = {**body["spec"], "nodeName": node["metadata"]["name"], "hostNetwork": "yes"}
             await harness.apply((ref, {**body, "spec": spec}))
-            await harness.apply(objects.machine("good", provisioner="red", pool=POOL))
-            await harness.until(lambda: bool(_good_machine_owners(harness)))
+            await harness.apply(objects.machine("good", node_pool="red", pool=POOL))
+            await harness.until(lambda: bool(_good_node_claim_owners(harness)))
             await harness.until(lambda: not harness.has("Machine", "good"))
             await harness.env.api.delete(kinds.NODES.ref(node["metadata"]["name"]))
             await harness.env.clock.sleep(REPORTED_WITHIN_S)

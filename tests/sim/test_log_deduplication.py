@@ -27,19 +27,17 @@ MAX_REPEATS = 1
 
 INVALID_OBJECTS: dict[str, tuple[Ref, JSON]] = {
     "linked-nonsense": objects.machine(
-        "bad", provisioner="red", annotations={names.LINKED: "nonsense"}
+        "bad", node_pool="red", annotations={names.LINKED: "nonsense"}
     ),
     "linked-foreign": objects.machine(
-        "bad", provisioner="red", annotations={names.LINKED: "aws:///us-east-1a/i-1"}
+        "bad", node_pool="red", annotations={names.LINKED: "aws:///us-east-1a/i-1"}
     ),
     "nothing-suits": objects.machine(
         "bad",
-        provisioner="red",
+        node_pool="red",
         requirements=[{"key": names.INSTANCE_TYPE, "operator": "In", "values": ["no.such"]}],
     ),
-    "bad-request": objects.machine(
-        "bad", provisioner="red", resources={"requests": {"cpu": "lots"}}
-    ),
+    "bad-request": objects.machine("bad", node_pool="red", resources={"requests": {"cpu": "lots"}}),
     "bad-provisioner": objects.provisioner("bad", ttlSecondsAfterEmpty=-1),
 }
 

@@ -49,7 +49,7 @@ async def _observe_commands(
     zone = [{"key": names.ZONE, "operator": "In", "values": ["us-east-1a"]}]
     for pool in POOLS:
         await cluster.create_pool(pool, requirements=zone, labels={objects.POOL_LABEL: pool})
-    await cluster.apply(objects.machine("idle-1", provisioner="idle", pool="none"))
+    await cluster.apply(objects.machine("idle-1", node_pool="idle", pool="none"))
     await cluster.create_nodes("dear", "dear-1", types=("m5.4xlarge",))
     await cluster.wait_for_node("idle-1")
     await cluster.apply(objects.deployment("web", namespace="dear", replicas=1))
@@ -81,7 +81,7 @@ async def _observe_commands(
     return await observed_commands()
 
 
-def test_an_observer_writes_to_no_node_pod_or_machine() -> None:
+def test_an_observer_writes_to_no_node_pod_or_node_claim() -> None:
     async def main() -> None:
         async with virtual_cluster.scenario_cluster() as cluster:
             process = cluster.unmoor
@@ -89,11 +89,13 @@ def test_an_observer_writes_to_no_node_pod_or_machine() -> None:
             options = OperatorOptions(namespace=virtual_cluster.NAMESPACE, is_observing=True)
             observer = ObservingProcess(process._env, options)
             commands = await _observe_commands(cluster, observer)
-            machines = await cluster.list_objects(kinds.MACHINES)
+            node_claims = await cluster.list_objects(kinds.MACHINES)
 
             assert all(command.spec.is_observed for command in commands)
-            assert not any(machine.has(CLAIM_EMPTY) or machine.is_deleting for machine in machines)
-            assert sorted(machine.name for machine in machines) == ["dear-1", "idle-1"]
+            assert not any(
+                node_claim.has(CLAIM_EMPTY) or node_claim.is_deleting for node_claim in node_claims
+            )
+            assert sorted(node_claim.name for node_claim in node_claims) == ["dear-1", "idle-1"]
             assert {kind for _, kind in observer.calls} == WRITABLE_KINDS
             # One create and one phase patch per command; everything else is in events.
             assert observer.calls["create", "Disruption"] == 2

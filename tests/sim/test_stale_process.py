@@ -99,13 +99,13 @@ class AnyAttemptOverwritten(Interceptor):
         return WithoutVersion(api)
 
 
-async def create_machine(env: Environment, **provisioner: Any) -> None:
+async def create_node_claim(env: Environment, **node_pool: Any) -> None:
     """Create one Machine and its prerequisites."""
     for ref, body in (
         objects.namespace(NAMESPACE),
         objects.settings(NAMESPACE, **SETTINGS),
-        objects.provisioner("red", **provisioner),
-        objects.machine("m1", provisioner="red"),
+        objects.provisioner("red", **node_pool),
+        objects.machine("m1", node_pool="red"),
     ):
         await env.api.create(ref, body)
 
@@ -130,7 +130,7 @@ async def race_launch(interceptor: Interceptor) -> list[str]:
     async with env:
         for process in processes:
             await process.start()
-        await create_machine(env)
+        await create_node_claim(env)
         await clock.sleep(RUN_S)
         for process in processes:
             await process.stop()
@@ -168,7 +168,7 @@ async def lose_race(user_patch: JSON) -> tuple[JSON | None, str]:
     )
     async with env:
         await process.start()
-        await create_machine(env, ttlSecondsAfterEmpty=3)
+        await create_node_claim(env, ttlSecondsAfterEmpty=3)
         await env.clock.sleep(RUN_S)
         await process.stop()
     assert racing_api.has_written

@@ -102,7 +102,7 @@ class Pair:
             objects.namespace(POOL),
             objects.settings(NAMESPACE, **SETTINGS),
             objects.provisioner("red", ttlSecondsAfterEmpty=30),
-            *(objects.machine(f"m{i}", provisioner="red", pool=POOL) for i in range(3)),
+            *(objects.machine(f"m{i}", node_pool="red", pool=POOL) for i in range(3)),
         ):
             await self.env.api.create(ref, body)
 

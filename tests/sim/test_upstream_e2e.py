@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.scenarios.drift import _create_node_template, _set_images
+from tests.scenarios.drift import _create_node_class, _set_images
 from tests.support.scenarios import objects, virtual_cluster
 from tests.support.scenarios.disruption import (
     enable_consolidation,
-    list_machines,
+    list_node_claims,
     single_zone_spec,
     wait_for_commands,
 )
@@ -15,7 +15,7 @@ from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG
 from unmoor.model.config.settings import CONFIG_MAP_NAME
-from unmoor.model.karpenter.hash import node_class_hash, provisioner_hash
+from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY, CLAIM_EXPIRED
 from unmoor.model.kinds import to_core
 from unmoor.sim.environment import SimDelays
@@ -64,17 +64,17 @@ async def configure(cluster, data):
     )
 
 
-async def wait_for_machines(cluster, predicate, pool=POOL, within_s=600):
+async def wait_for_node_claims(cluster, predicate, pool=POOL, within_s=600):
     """Wait until ``predicate`` holds for the list of the pool's Machines, and return the list."""
     deadline = cluster.clock.now().mono + within_s
-    while not predicate(machines := await list_machines(cluster, pool)):
-        assert cluster.clock.now().mono < deadline, [machine.name for machine in machines]
+    while not predicate(node_claims := await list_node_claims(cluster, pool)):
+        assert cluster.clock.now().mono < deadline, [node_claim.name for node_claim in node_claims]
         await cluster.clock.sleep(2)
-    return machines
+    return node_claims
 
 
 async def expect_replaced_once_unprotected(cluster, pod, condition):
-    [old] = await wait_for_machines(cluster, lambda machines: machines[0].has(condition))
+    [old] = await wait_for_node_claims(cluster, lambda node_claims: node_claims[0].has(condition))
     await cluster.clock.sleep(20)
     assert await cluster.is_running(POOL, pod.uid)
 
@@ -87,7 +87,7 @@ async def expect_replaced_once_unprotected(cluster, pod, condition):
 
 
 @in_virtual_time
-async def test_t416_the_default_instance_profile_is_not_written_to_the_provisioner():
+async def test_t416_the_default_instance_profile_is_not_written_to_the_node_pool():
     async with virtual_cluster.scenario_cluster() as cluster:
         await configure(cluster, {"aws.defaultInstanceProfile": "default-profile"})
         await cluster.create_pool(POOL, **pool_spec())
@@ -103,17 +103,17 @@ async def test_t434_consolidation_deletes_spot_nodes_after_a_scale_down():
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec("m5.2xlarge", capacity_types=["spot"]))
         pods = await deploy(cluster, 100, containers=requesting("1"))
-        before = {machine.name for machine in await list_machines(cluster, POOL)}
+        before = {node_claim.name for node_claim in await list_node_claims(cluster, POOL)}
         await scale(cluster, 40)
         await cluster.wait_for_pods(POOL, "web", 40)
         assert 40 / (8 * len({pod.node_name for pod in pods})) < 0.5
 
         await enable_consolidation(cluster, POOL)
-        remaining = await wait_for_machines(
-            cluster, lambda machines: 40 / (8 * len(machines)) > 0.6
+        remaining = await wait_for_node_claims(
+            cluster, lambda node_claims: 40 / (8 * len(node_claims)) > 0.6
         )
 
-        assert {machine.name for machine in remaining} < before
+        assert {node_claim.name for node_claim in remaining} < before
         await cluster.wait_for_pods(POOL, "web", 40)
 
 
@@ -124,17 +124,19 @@ async def test_t435_consolidation_replaces_large_nodes_when_the_large_pods_are_g
         await cluster.create_pool(POOL, **pool_spec("m5.large", "m5.2xlarge"))
         await deploy(cluster, 3, app="big", containers=requesting("4"))
         await deploy(cluster, 3, containers=requesting("1800m"), affinity=ONE_PER_NODE)
-        assert [machine.instance_type for machine in await list_machines(cluster, POOL)] == [
-            "m5.2xlarge"
-        ] * 3
+        assert [
+            node_claim.instance_type for node_claim in await list_node_claims(cluster, POOL)
+        ] == ["m5.2xlarge"] * 3
 
         await configure(cluster, {"unmoor.workloadMoveCooldown": "1s"})
         await scale(cluster, 0, app="big")
         await enable_consolidation(cluster, POOL)
 
-        await wait_for_machines(
+        await wait_for_node_claims(
             cluster,
-            lambda machines: [machine.instance_type for machine in machines] == ["m5.large"] * 3,
+            lambda node_claims: (
+                [node_claim.instance_type for node_claim in node_claims] == ["m5.large"] * 3
+            ),
         )
         await cluster.wait_for_pods(POOL, "web", 3)
 
@@ -149,9 +151,11 @@ async def test_t436_consolidation_replaces_on_demand_nodes_with_spot():
         await edit_pool(cluster, **pool_spec(capacity_types=["on-demand", "spot"]))
         await enable_consolidation(cluster, POOL)
 
-        await wait_for_machines(
+        await wait_for_node_claims(
             cluster,
-            lambda machines: [machine.capacity_type for machine in machines] == ["spot"] * 2,
+            lambda node_claims: (
+                [node_claim.capacity_type for node_claim in node_claims] == ["spot"] * 2
+            ),
         )
         await cluster.wait_for_pods(POOL, "web", 2)
 
@@ -163,7 +167,7 @@ async def start_with_template(cluster, **pod):
     await cluster.api.patch(SIMULATED_CLOUD_CONFIG, {"data": account})
     selectors = {key: {"set": "old"} for key in SELECTORS}
     await cluster.create_pool(
-        POOL, **pool_spec(), providerRef=await _create_node_template(cluster, POOL, **selectors)
+        POOL, **pool_spec(), providerRef=await _create_node_class(cluster, POOL, **selectors)
     )
     return await deploy(cluster, 1, **pod)
 
@@ -214,7 +218,7 @@ async def test_t438_with_the_drift_gate_off_the_node_stays():
     ids=lambda spec: next(iter(spec)),
 )
 @in_virtual_time
-async def test_t440_an_edited_provisioner_drifts_its_node(spec):
+async def test_t440_an_edited_node_pool_drifts_its_node(spec):
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec())
         [node] = await cluster.create_nodes(POOL, "old")
@@ -239,10 +243,11 @@ async def test_t445_an_expired_node_with_a_pdb_is_replaced_by_one_node():
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec(), ttlSecondsUntilExpired=60)
         await cluster.deploy_with_pdb(POOL, 5, minAvailable=4)
-        [old] = await list_machines(cluster, POOL)
+        [old] = await list_node_claims(cluster, POOL)
 
-        [new] = await wait_for_machines(
-            cluster, lambda machines: old.name not in {machine.name for machine in machines}
+        [new] = await wait_for_node_claims(
+            cluster,
+            lambda node_claims: old.name not in {node_claim.name for node_claim in node_claims},
         )
 
         assert {pod.node_name for pod in await cluster.wait_for_pods(POOL, "web", 5)} == {
@@ -255,7 +260,7 @@ async def test_t448_empty_node_is_deleted_when_its_ttl_is_set_to_zero():
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, ttlSecondsAfterEmpty=10**6)
         [node] = await cluster.create_nodes(POOL, "empty")
-        await wait_for_machines(cluster, lambda machines: machines[0].has(CLAIM_EMPTY))
+        await wait_for_node_claims(cluster, lambda node_claims: node_claims[0].has(CLAIM_EMPTY))
 
         await edit_pool(cluster, ttlSecondsAfterEmpty=0)
 
@@ -266,12 +271,10 @@ async def test_t448_empty_node_is_deleted_when_its_ttl_is_set_to_zero():
 async def test_t450_hash_annotations_match_the_objects():
     async with virtual_cluster.scenario_cluster() as cluster:
         await start_with_template(cluster)
-        [provisioner] = await cluster.list_objects(kinds.PROVISIONERS)
+        [node_pool] = await cluster.list_objects(kinds.PROVISIONERS)
         [template] = await cluster.list_objects(kinds.NODE_TEMPLATES)
 
-        assert provisioner.metadata.annotations[names.PROVISIONER_HASH] == provisioner_hash(
-            provisioner
-        )
+        assert node_pool.metadata.annotations[names.PROVISIONER_HASH] == node_pool_hash(node_pool)
         assert template.metadata.annotations[names.NODE_TEMPLATE_HASH] == node_class_hash(
             to_core(template)
         )
@@ -294,7 +297,9 @@ async def test_t452_garbage_collection_works_in_both_directions():
         [provider_id] = await cluster.instances("terminated")
         types = ((names.INSTANCE_TYPE, "In", ("m5.large",)),)
         await cluster.cloud.create(
-            LaunchRequest(token="t", cluster=objects.CLUSTER, machine="orphan", requirements=types)
+            LaunchRequest(
+                token="t", cluster=objects.CLUSTER, node_claim="orphan", requirements=types
+            )
         )
         await cluster.clock.sleep(2)
         [orphan] = {other.name for other in await cluster.list_objects(kinds.NODES)} - {node}
@@ -309,7 +314,7 @@ async def test_t452_garbage_collection_works_in_both_directions():
 
 @pytest.mark.parametrize("deleted", ["Machine", "Node"])
 @in_virtual_time
-async def test_t454_a_standalone_machine_gets_the_node_it_specifies(deleted):
+async def test_t454_a_standalone_node_claim_gets_the_node_it_specifies(deleted):
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL)
         [name] = await cluster.create_nodes(
@@ -367,7 +372,7 @@ async def test_t456_four_methods_work_at_once_on_ten_nodes_each():
         for pool in ("consolidation", "emptiness", "expiration", "drift"):
             await cluster.create_pool(pool, **pool_spec(pool=pool))
             await deploy(cluster, 10, pool=pool, containers=requesting("1500m"))
-            old[pool] = {machine.name for machine in await list_machines(cluster, pool)}
+            old[pool] = {node_claim.name for node_claim in await list_node_claims(cluster, pool)}
             assert len(old[pool]) == 10
         await cluster.clock.sleep(600)
 
@@ -378,13 +383,15 @@ async def test_t456_four_methods_work_at_once_on_ten_nodes_each():
         await edit_pool(cluster, "expiration", ttlSecondsUntilExpired=600)
         await edit_pool(cluster, "drift", annotations={"edition": "2"})
 
-        await wait_for_machines(cluster, lambda machines: len(machines) == 2, "consolidation")
-        await wait_for_machines(cluster, lambda machines: not machines, "emptiness")
+        await wait_for_node_claims(
+            cluster, lambda node_claims: len(node_claims) == 2, "consolidation"
+        )
+        await wait_for_node_claims(cluster, lambda node_claims: not node_claims, "emptiness")
         for pool in ("expiration", "drift"):
             replaced = old[pool].isdisjoint
-            await wait_for_machines(
+            await wait_for_node_claims(
                 cluster,
-                lambda machines, ok=replaced: ok(machine.name for machine in machines),
+                lambda node_claims, ok=replaced: ok(node_claim.name for node_claim in node_claims),
                 pool,
             )
             await cluster.wait_for_pods(pool, "web", 10)

@@ -213,11 +213,11 @@ def mirror_pod(name: str = "proxy-1", *, on: str = "a") -> Pod:
     return pod(name, on=on, namespace="kube-system", owners=(owner("Node", on),))
 
 
-class MachineFields(TypedDict, total=False):
+class NodeClaimFields(TypedDict, total=False):
     """Optional arguments of ``machine``."""
 
     provider_id: str
-    provisioner: str
+    node_pool: str
     node_name: str
     labels: dict[str, str]
     annotations: dict[str, str]
@@ -235,7 +235,7 @@ class MachineFields(TypedDict, total=False):
     is_new: bool
 
 
-def machine(name: str = "m-a", **overrides: Unpack[MachineFields]) -> NodeClaim:
+def machine(name: str = "m-a", **overrides: Unpack[NodeClaimFields]) -> NodeClaim:
     """An initialized managed Machine; with ``is_new``, one that was never reconciled."""
     is_new = overrides.get("is_new", False)
     managed = {names.MANAGED_BY: CLUSTER} if overrides.get("is_ours", True) else {}
@@ -249,7 +249,7 @@ def machine(name: str = "m-a", **overrides: Unpack[MachineFields]) -> NodeClaim:
             creation_timestamp=overrides.get("created_at", LONG_AGO),
             deletion_timestamp=overrides.get("deleted_at"),
             labels=({} if is_new else _labels(overrides.get("node_name", "a")))
-            | {names.PROVISIONER_NAME: overrides.get("provisioner", "default")}
+            | {names.PROVISIONER_NAME: overrides.get("node_pool", "default")}
             | overrides.get("labels", {}),
             annotations=managed | overrides.get("annotations", {}),
             finalizers=()
@@ -368,8 +368,8 @@ def disruption(
                 model_disruption.DisruptedNode(
                     name=node_name,
                     uid=f"uid-node-{node_name}",
-                    machine=f"m-{node_name}",
-                    machine_uid=f"uid-machine-m-{node_name}",
+                    node_claim=f"m-{node_name}",
+                    node_claim_uid=f"uid-machine-m-{node_name}",
                 )
                 for node_name in nodes
             ),
@@ -384,7 +384,7 @@ class InstanceFields(TypedDict, total=False):
     state: InstanceState
     cluster: str
     token: str
-    machine_name: str
+    node_claim_name: str
     launched_at: datetime
     labels: dict[str, str]
 
@@ -399,7 +399,7 @@ def instance(name: str = "a", **overrides: Unpack[InstanceFields]) -> CloudInsta
         capacity_type=names.ON_DEMAND,
         cluster=overrides.get("cluster", CLUSTER),
         token=overrides.get("token", ""),
-        machine=overrides.get("machine_name", "") or f"m-{name}",
+        node_claim=overrides.get("node_claim_name", "") or f"m-{name}",
         launched_at=overrides.get("launched_at", LONG_AGO),
         labels=overrides.get("labels", {}),
         capacity={"cpu": 4000, "memory": 8 * 2**30, "pods": 110},

@@ -38,11 +38,11 @@ async def detect_api(api: Api) -> KarpenterApi:
     If both are served, it is v1 only if there is a NodePool and neither a Provisioner nor a
     Machine, so that installing the CRDs of v1 does not switch a running installation.
     """
-    provisioners = await _has_objects(api, PROVISIONERS)
-    if provisioners or (provisioners is not None and await _has_objects(api, MACHINES)):
+    pools = await _has_objects(api, PROVISIONERS)
+    if pools or (pools is not None and await _has_objects(api, MACHINES)):
         return KarpenterApi.V1ALPHA5
     node_pools = await _has_objects(api, NODE_POOLS)
-    is_v1 = node_pools or (node_pools is not None and provisioners is None)
+    is_v1 = node_pools or (node_pools is not None and pools is None)
     return KarpenterApi.V1 if is_v1 else KarpenterApi.V1ALPHA5
 
 

@@ -1,8 +1,8 @@
-"""The cluster as the scheduler sees it: nodes, in-flight machines and machine templates.
+"""The cluster as the scheduler sees it: nodes, in-flight NodeClaims and NodeClaim templates.
 
-A ``StateNode`` is a node, or a launched machine whose node has not joined. An ``InFlightMachine``
-exists but is not launched, so its zone and type are still open. A ``MachineTemplate`` describes a
-provisioner's next machine.
+A ``StateNode`` is a node, or a launched NodeClaim whose node has not joined. An
+``InFlightNodeClaim`` exists but is not launched, so its zone and type are still open. A
+``NodeClaimTemplate`` describes a NodePool's next NodeClaim.
 """
 
 from __future__ import annotations
@@ -35,23 +35,23 @@ VIEW_KINDS = (*_WHOLE_KINDS, *OWNER_KINDS)
 """The kinds that a simulation reads from the view; all other input is in ``ClusterState``."""
 
 
-_MACHINE_PREFIX = "machine/"
+_NODE_CLAIM_PREFIX = "machine/"
 
 
 def to_state_name(name: str, *, has_name_conflict: bool) -> str:
-    """Return the name under which ``ClusterState`` lists a machine that has no node.
+    """Return the name under which ``ClusterState`` lists a NodeClaim that has no node.
 
-    If a node has the same name, the machine's gets a prefix that no object name can have.
+    If a node has the same name, the NodeClaim's gets a prefix that no object name can have.
     """
-    return f"{_MACHINE_PREFIX}{name}" if has_name_conflict else name
+    return f"{_NODE_CLAIM_PREFIX}{name}" if has_name_conflict else name
 
 
-def to_machine_name(name: str) -> str:
-    return name.removeprefix(_MACHINE_PREFIX)
+def to_node_claim_name(name: str) -> str:
+    return name.removeprefix(_NODE_CLAIM_PREFIX)
 
 
-class ProvisionerHold(msgspec.Struct, frozen=True):
-    """The reason a provisioner launches no machines for now.
+class NodePoolHold(msgspec.Struct, frozen=True):
+    """The reason a NodePool launches no NodeClaims for now.
 
     With ``allows_probe`` it launches one, to test whether the problem persists. A hold that
     only limits the number of nodes begins after ``allowance`` more.
@@ -62,37 +62,37 @@ class ProvisionerHold(msgspec.Struct, frozen=True):
     allowance: int = 0
 
 
-STATIC_HOLD = ProvisionerHold("it is static: spec.replicas sets its size, not pending pods")
+STATIC_HOLD = NodePoolHold("it is static: spec.replicas sets its size, not pending pods")
 
 
 class Exclusions(msgspec.Struct, frozen=True):
-    """Nodes, offerings and provisioners that a simulation must not rely on.
+    """Nodes, offerings and NodePools that a simulation must not rely on.
 
     ``overdue_taint_nodes``: nodes whose ephemeral taints have stayed too long to be ignored.
     ``externally_drained``: deleting nodes that something else drains; their pods stay on them in
     the simulation.
-    ``avoided``: by provisioner, the offering names that it must not launch, and until when.
+    ``avoided``: by NodePool, the offering names that it must not launch, and until when.
     ``unavailable``: offerings without capacity, and until when; used only in messages.
-    ``holds``: by provisioner, why it launches nothing now.
+    ``holds``: by NodePool, why it launches nothing now.
     """
 
     overdue_taint_nodes: frozenset[str] = frozenset()
     externally_drained: frozenset[str] = frozenset()
     avoided: Mapping[str, Mapping[str, str]] = MappingProxyType({})
     unavailable: Mapping[str, str] = MappingProxyType({})
-    holds: Mapping[str, ProvisionerHold] = MappingProxyType({})
+    holds: Mapping[str, NodePoolHold] = MappingProxyType({})
 
 
 class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):
-    """A node, or a launched machine without one, with its pods.
+    """A node, or a launched NodeClaim without one, with its pods.
 
-    ``name``: the node's, or else the machine's (:func:`to_state_name`).
+    ``name``: the node's, or else the NodeClaim's (:func:`to_state_name`).
     ``allocatable``: in the units of ``model.resources``.
     ``pods``: bound and not terminal, without those that are being rescheduled.
     ``nominated``: pending pods whose ``status.nominatedNodeName`` is this node.
     ``daemon_reserved``, ``exclusive_resources``: for DaemonSet pods that do not exist yet.
     ``volume_limits``: the attach limit by CSI driver.
-    ``capacity``: what counts against the provisioner's limits.
+    ``capacity``: what counts against the NodePool's limits.
     ``is_marked_for_deletion``: the node accepts no pods.
     """
 
@@ -110,10 +110,10 @@ class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     is_initialized: bool = True
     is_ready: bool = True
     is_node: bool = True
-    provisioner: str = ""
+    node_pool: str = ""
     capacity: Resources = {}
     replacement_since: float = 0.0
-    """When the machine was created, if it is a replacement; see ``Machine.replacement_since``."""
+    """When the NodeClaim was created, if it is a replacement; see ``Machine.replacement_since``."""
 
     @property
     def is_up(self) -> bool:
@@ -131,23 +131,23 @@ class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):
         return (not self.is_initialized, self.replacement_since, self.name)
 
 
-class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
-    """Describes the machines that a provisioner can launch.
+class NodeClaimTemplate(msgspec.Struct, frozen=True, kw_only=True):
+    """Describes the NodeClaims that a NodePool can launch.
 
-    ``requirements``: the provisioner's requirements, labels and name.
+    ``requirements``: the NodePool's requirements, labels and name.
     ``types``: the compatible, available instance types.
     ``daemon_overhead``, ``exclusive_resources``: what DaemonSet pods will use on every type.
     ``extra_overhead``: what they use beyond that, by type name; already subtracted from the
     allocatable of ``types`` and ``excluded_types``.
-    ``limits``, ``remaining``: the provisioner's limits, and what is left of them.
-    ``problem``: why the provisioner is unusable, or "".
-    ``is_config_valid``: the problem is not caused by the provisioner's spec.
-    ``hold``: why the provisioner launches nothing for now.
+    ``limits``, ``remaining``: the NodePool's limits, and what is left of them.
+    ``problem``: why the NodePool is unusable, or "".
+    ``is_config_valid``: the problem is not caused by the NodePool's spec.
+    ``hold``: why the NodePool launches nothing for now.
     ``defaults``: the label keys whose requirements come from defaults.
     ``excluded_types``: the types that only those defaults exclude.
     """
 
-    provisioner: str
+    node_pool: str
     weight: int = 0
     requirements: Requirements
     taints: tuple[Taint, ...] = ()
@@ -161,9 +161,9 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
     excluded_types: tuple[InstanceType, ...] = ()
     problem: str = ""
     is_config_valid: bool = False
-    hold: ProvisionerHold | None = None
+    hold: NodePoolHold | None = None
     cause: str = ""
-    """``problem`` without the provisioner's name or the remedy; "" for a validation error."""
+    """``problem`` without the NodePool's name or the remedy; "" for a validation error."""
     remedy: str = ""
     """How to fix the problem; set only when the problem is in the node class."""
     retry_at: str = ""
@@ -173,7 +173,7 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
     """Every type by name, adjusted for the node class, regardless of the requirements."""
     volume_limits: VolumeLimits = VolumeLimits()
     min_values: tuple[tuple[str, int], ...] = ()
-    """A machine takes a pod only if its types then still have this many values of each label."""
+    """A NodeClaim takes a pod only if its types then still have this many values of each label."""
 
     def add_extra_overhead(self, requests: Resources, types: Iterable[str]) -> Resources:
         """Add to ``requests`` the extra overhead that all of these types have."""
@@ -183,8 +183,8 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
         return resources.add(requests, resources.min_resources(*extras))
 
     @property
-    def max_machines(self) -> int | None:
-        """The most machines that one plan may have from this template; None is unlimited."""
+    def max_node_claims(self) -> int | None:
+        """The most NodeClaims that one plan may have from this template; None is unlimited."""
         if self.problem:
             return 0
         return None if self.hold is None else self.hold.allowance or int(self.hold.allows_probe)
@@ -192,20 +192,20 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def sort_key(self) -> tuple[int, str]:
         """Highest weight first, then by name."""
-        return (-self.weight, self.provisioner)
+        return (-self.weight, self.node_pool)
 
 
-class InFlightMachine(msgspec.Struct, frozen=True, kw_only=True):
-    """A Machine that exists and is not launched yet.
+class InFlightNodeClaim(msgspec.Struct, frozen=True, kw_only=True):
+    """A NodeClaim that exists and is not launched yet.
 
     ``types`` are the allowed, available instance types. If none is available, they are all allowed
     types, since the launch has not been tried. ``capacity`` is the largest capacity that the
-    machine can get. ``name`` comes from :func:`to_state_name`. The pods that the Machine was
+    NodeClaim can get. ``name`` comes from :func:`to_state_name`. The pods that the NodeClaim was
     created for are still pending and are scheduled like any other.
     """
 
     name: str
-    provisioner: str
+    node_pool: str
     requirements: Requirements
     taints: tuple[Taint, ...] = ()
     types: tuple[InstanceType, ...] = ()
@@ -219,19 +219,19 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     """Everything that a simulation reads. ``view`` provides namespaces and storage.
 
     ``nodes`` and ``templates`` are ordered by their ``sort_key``, ``in_flight`` by name.
-    ``nominations`` maps a pod key to the node or in-flight machine that an earlier plan chose.
+    ``nominations`` maps a pod key to the node or in-flight NodeClaim that an earlier plan chose.
     Nominated pods that still fit are placed first, in this order.
     """
 
     view: View
     nodes: tuple[StateNode, ...] = ()
-    in_flight: tuple[InFlightMachine, ...] = ()
-    templates: tuple[MachineTemplate, ...] = ()
+    in_flight: tuple[InFlightNodeClaim, ...] = ()
+    templates: tuple[NodeClaimTemplate, ...] = ()
     nominations: Mapping[Key, str] = MappingProxyType({})
 
-    def iter_soft_tainted(self) -> Iterator[StateNode | InFlightMachine | MachineTemplate]:
-        """Yield the nodes, machines and templates that have a PreferNoSchedule taint."""
-        collections: tuple[Iterable[StateNode | InFlightMachine | MachineTemplate], ...]
+    def iter_soft_tainted(self) -> Iterator[StateNode | InFlightNodeClaim | NodeClaimTemplate]:
+        """Yield the nodes, NodeClaims and templates that have a PreferNoSchedule taint."""
+        collections: tuple[Iterable[StateNode | InFlightNodeClaim | NodeClaimTemplate], ...]
         collections = (self.nodes, self.in_flight, self.templates)
         yield from (t for targets in collections for t in targets if _has_soft_taint(t))
 
@@ -240,24 +240,26 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         return any(True for _ in self.iter_soft_tainted())
 
     def without(self, removed: Collection[str]) -> ClusterState:
-        """Return the state without these nodes and in-flight machines, and without their pods.
+        """Return the state without these nodes and in-flight NodeClaims, and without their pods.
 
-        Their capacity is returned to the provisioners' limits.
+        Their capacity is returned to the NodePools' limits.
         """
         freed: dict[str, list[Resources]] = {}
         for node in self.nodes:
             if node.name in removed:
-                freed.setdefault(node.provisioner, []).append(node.capacity)
-        for machine in self.in_flight:
-            if machine.name in removed:
-                freed.setdefault(machine.provisioner, []).append(machine.capacity)
+                freed.setdefault(node.node_pool, []).append(node.capacity)
+        for node_claim in self.in_flight:
+            if node_claim.name in removed:
+                freed.setdefault(node_claim.node_pool, []).append(node_claim.capacity)
         return msgspec.structs.replace(
             self,
             nodes=tuple(node for node in self.nodes if node.name not in removed),
-            in_flight=tuple(machine for machine in self.in_flight if machine.name not in removed),
+            in_flight=tuple(
+                node_claim for node_claim in self.in_flight if node_claim.name not in removed
+            ),
             templates=tuple(
                 msgspec.structs.replace(
-                    t, remaining=release_capacity(t.remaining, freed.get(t.provisioner, ()))
+                    t, remaining=release_capacity(t.remaining, freed.get(t.node_pool, ()))
                 )
                 for t in self.templates
             ),
@@ -304,11 +306,11 @@ def trim_common_pods(
     return before[: len(before) - end], after[: len(after) - end]
 
 
-def _has_soft_taint(target: StateNode | InFlightMachine | MachineTemplate) -> bool:
+def _has_soft_taint(target: StateNode | InFlightNodeClaim | NodeClaimTemplate) -> bool:
     return any(node_taint.effect == taint.PREFER_NO_SCHEDULE for node_taint in target.taints)
 
 
 def release_capacity(remaining: Resources, capacities: Iterable[Resources]) -> dict[str, int]:
-    """Return the remaining limits after machines with these capacities are removed."""
+    """Return the remaining limits after NodeClaims with these capacities are removed."""
     freed = resources.total(capacities)
     return {name: amount + freed.get(name, 0) for name, amount in remaining.items()}

@@ -1,4 +1,4 @@
-"""Finds a provisioner's node class, and adjusts instance types and volume limits for it."""
+"""Finds a NodePool's node class, and adjusts instance types and volume limits for it."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from unmoor.model.validation import truncate_text
 class ResolvedNodeClass(msgspec.Struct, frozen=True):
     """A node class with the subnets, security groups and images that it selects.
 
-    If ``problem`` is set, the provisioner launches nothing.
+    If ``problem`` is set, the NodePool launches nothing.
     """
 
     node_class: LaunchConfig
@@ -132,63 +132,63 @@ def reported_volume_limits(view: View, nodes: Iterable[Node]) -> dict[str, dict[
     )
 
 
-def find_template(view: View, provisioner: NodePool) -> NodeClass | None:
+def find_template(view: View, node_pool: NodePool) -> NodeClass | None:
     """Return the referenced or inline node template, None when there is neither."""
-    name = _referenced_name(provisioner)
-    return view.get(NODE_CLASSES, name) if name else launch_config.inline_node_class(provisioner)
+    name = _referenced_name(node_pool)
+    return view.get(NODE_CLASSES, name) if name else launch_config.inline_node_class(node_pool)
 
 
-def for_provisioner(view: View, provisioner: NodePool) -> ResolvedNodeClass:
-    """Return the node class that the provisioner's next node would use."""
-    template = find_template(view, provisioner)
-    converted = launch_config.from_provisioner(provisioner, template)
+def for_node_pool(view: View, node_pool: NodePool) -> ResolvedNodeClass:
+    """Return the node class that the NodePool's next node would use."""
+    template = find_template(view, node_pool)
+    converted = launch_config.from_node_pool(node_pool, template)
     selection = None if template is None else _last_selection(view, template)
     if converted.imported.problem:
         problem, remedy = converted.imported.problem, "fix the node class, or refer to another"
     elif converted.imported.is_trusted:
         problem, remedy = "", ""
     elif template is None:
-        problem, remedy = _explain_missing(view, provisioner)
+        problem, remedy = _explain_missing(view, node_pool)
     else:
-        is_inline = not _referenced_name(provisioner)
+        is_inline = not _referenced_name(node_pool)
         subject = "spec.provider" if is_inline else template.subject
         problem, remedy = _check_template(view, template, selection)
         problem = problem and f"{subject}: {problem}"
-    overlays = find_overlays(view, provisioner)
+    overlays = find_overlays(view, node_pool)
     return ResolvedNodeClass(converted, view.settings.aws, selection, problem, remedy, overlays)
 
 
-def for_machine(
-    view: View, machine: NodeClaim, pool: ResolvedNodeClass | None = None
+def for_node_claim(
+    view: View, node_claim: NodeClaim, pool: ResolvedNodeClass | None = None
 ) -> ResolvedNodeClass:
-    """Return a Machine's node class. ``pool`` is its Provisioner's, if already known.
+    """Return a NodeClaim's node class. ``pool`` is its NodePool's, if already known.
 
     A Machine has its own copy of the kubelet configuration; a converted NodeClaim may have none.
     """
     if pool is None:
-        provisioner = view.provisioner(machine.provisioner_name)
+        node_pool = view.node_pool(node_claim.node_pool_name)
         bare = ResolvedNodeClass(LaunchConfig(), view.settings.aws)
-        pool = bare if provisioner is None else for_provisioner(view, provisioner)
-    inherited = pool.node_class if machine.origin is not Origin.PROVISIONER else LaunchConfig()
-    kubelet = machine.spec.kubelet or inherited.kubelet
+        pool = bare if node_pool is None else for_node_pool(view, node_pool)
+    inherited = pool.node_class if node_claim.origin is not Origin.PROVISIONER else LaunchConfig()
+    kubelet = node_claim.spec.kubelet or inherited.kubelet
     if kubelet == pool.node_class.kubelet:
         return pool
     own = msgspec.structs.replace(pool.node_class, kubelet=kubelet)
     return msgspec.structs.replace(pool, node_class=own)
 
 
-def resolve_for_pool(view: View, provisioner: str) -> dict[str, InstanceType]:
-    """Return the cloud's types by name, adjusted for this provisioner's node class."""
+def resolve_for_pool(view: View, node_pool: str) -> dict[str, InstanceType]:
+    """Return the cloud's types by name, adjusted for this NodePool's node class."""
     observed = view.observation(QueryKind.INSTANCE_TYPES, view.identity.scheme)
     types = observed.result or () if observed is not None else ()
-    if (owner := view.provisioner(provisioner)) is not None:
-        types = for_provisioner(view, owner).resolve(types)
+    if (owner := view.node_pool(node_pool)) is not None:
+        types = for_node_pool(view, owner).resolve(types)
     return {it.name: it for it in types}
 
 
-def _referenced_name(provisioner: NodePool) -> str:
-    ref = provisioner.node_class_ref
-    return ref.name if ref is not None and provisioner.is_aws else ""
+def _referenced_name(node_pool: NodePool) -> str:
+    ref = node_pool.node_class_ref
+    return ref.name if ref is not None and node_pool.is_aws else ""
 
 
 def _last_selection(view: View, template: NodeClass) -> Selection | None:

@@ -68,6 +68,6 @@ class NodePrices:
         if name not in self._types:
             return None
         if pool not in self._overlays:
-            self._overlays[pool] = find_overlays(self._view, self._view.provisioner(pool))
+            self._overlays[pool] = find_overlays(self._view, self._view.node_pool(pool))
         [adjusted] = apply_overlays([self._types[name]], self._overlays[pool])
         return price_for_labels({name: adjusted}, labels) or None

@@ -46,14 +46,14 @@ class Constraint(StrEnum):
     POD_AFFINITY = "pod affinity", "node(s) didn't match pod affinity rules"
     POD_ANTI_AFFINITY = "pod anti-affinity", "node(s) didn't match pod anti-affinity rules"
     REQUIREMENTS = "requirements"
-    """The pod's requirements are incompatible with the provisioner's."""
+    """The pod's requirements are incompatible with the NodePool's."""
     INSTANCE_TYPE = "instance type"
     """No instance type is compatible, large enough and available."""
     LIMITS = "limits"
     PROVISIONER = "provisioner"
-    """The provisioner is unusable, or there is none."""
+    """The NodePool is unusable, or there is none."""
     ON_HOLD = "provisioner on hold"
-    """The provisioner could host the pod, but launches nothing for now."""
+    """The NodePool could host the pod, but launches nothing for now."""
     GATE = "scheduling gate"
     INVALID = "invalid"
     """The pod spec is invalid; the failure names the field and value."""
@@ -77,7 +77,7 @@ class FilterFailure(msgspec.Struct, frozen=True):
 
     ``subject``: the taint, label, resource, port, claim or topology key.
     ``shortfall``: in the resource's unit, or in pods for topology spread; otherwise 0.
-    ``destination``: the node, machine or provisioner; "" if the pod itself is the cause.
+    ``destination``: the node, NodeClaim or NodePool; "" if the pod itself is the cause.
     ``summary``: the message without its list of requirements, if it has one.
     """
 
@@ -89,7 +89,7 @@ class FilterFailure(msgspec.Struct, frozen=True):
     summary: str = ""
 
     def __str__(self) -> str:
-        """Format as ``resources: cpu: 500m short``; a provisioner's problem needs no prefix."""
+        """Format as ``resources: cpu: 500m short``; a NodePool's problem needs no prefix."""
         if self.constraint is Constraint.PROVISIONER and self.subject:
             return self.message
         subject = f"{join_limited((self.subject,))}: " if self.subject else ""
@@ -97,24 +97,24 @@ class FilterFailure(msgspec.Struct, frozen=True):
 
 
 INSUFFICIENT_CAPACITY = "stock"
-"""The ``subject`` of a failure when the cloud has no capacity for a valid provisioner."""
+"""The ``subject`` of a failure when the cloud has no capacity for a valid NodePool."""
 
 
 FilterFailures: TypeAlias = tuple[FilterFailure, ...]
-"""The reasons why one node, machine or provisioner rejects a pod."""
+"""The reasons why one node, NodeClaim or NodePool rejects a pod."""
 
 
 def rank_failures(failures: FilterFailures) -> tuple[int, int]:
     """Return a sort key that puts first the destination that comes closest to fitting the pod.
 
-    A provisioner that is only on hold sorts first.
+    A NodePool that is only on hold sorts first.
     """
     others = [f.constraint for f in failures if f.constraint is not Constraint.ON_HOLD]
     return (sum(constraint in UNRESOLVABLE for constraint in others), len(others))
 
 
-def rank_provisioner_failures(failures: FilterFailures) -> tuple[bool, tuple[int, int]]:
-    """Rank first a provisioner that fails only on taints, since a toleration fixes that."""
+def rank_node_pool_failures(failures: FilterFailures) -> tuple[bool, tuple[int, int]]:
+    """Rank first a NodePool that fails only on taints, since a toleration fixes that."""
     has_other_failures = any(failure.constraint is not Constraint.TAINT for failure in failures)
     return (has_other_failures, rank_failures(failures))
 

@@ -1,4 +1,4 @@
-"""The result of a simulation: placements, new machines and unschedulable pods."""
+"""The result of a simulation: placements, new NodeClaims and unschedulable pods."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from unmoor.model.resources import Resources
 
 
 def placeholder_name(number: int) -> str:
-    """Return a name for a planned machine that no real node or hostname can have."""
+    """Return a name for a planned NodeClaim that no real node or hostname can have."""
     return f"machine#{number}"
 
 
-class NewMachine(msgspec.Struct, frozen=True, kw_only=True):
-    """A machine to launch.
+class NewNodeClaim(msgspec.Struct, frozen=True, kw_only=True):
+    """A NodeClaim to launch.
 
     ``name`` is valid only within one result (``machine#0``). ``requirements`` apply to both the
-    Machine and its node, and do not list the instance types. ``instance_types`` are the cheapest
+    NodeClaim and its node, and do not list the instance types. ``instance_types`` are the cheapest
     compatible ones, cheapest first. ``requests`` is the sum of its pods' requests and the lowest
     DaemonSet overhead among those types (cpu in millicores, the rest in whole units).
     ``price_usd_per_h`` is that of the cheapest offering, None if unknown; ``price_book`` names its
@@ -29,7 +29,7 @@ class NewMachine(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     name: str
-    provisioner: str
+    node_pool: str
     requirements: Requirements
     instance_types: tuple[str, ...]
     requests: Resources
@@ -47,21 +47,21 @@ class NewMachine(msgspec.Struct, frozen=True, kw_only=True):
 class SchedulingResult(msgspec.Struct, frozen=True, kw_only=True):
     """The outcome for each pod, which is in either ``placements`` or ``unschedulable``.
 
-    ``placements`` maps a pod key to the name of a ``StateNode`` or machine, in placement order;
-    pods created in that order all fit. ``unschedulable`` maps a pod key to each provisioner's
-    failures, closest to fitting first, preceded by those of a node or machine that comes closer.
+    ``placements`` maps a pod key to the name of a ``StateNode`` or NodeClaim, in placement order;
+    pods created in that order all fit. ``unschedulable`` maps a pod key to each NodePool's
+    failures, closest to fitting first, preceded by those of a node or NodeClaim that comes closer.
     The failures are () once the limit on diagnosis work is reached. ``relaxed`` describes the
     preferences that each pod dropped.
     """
 
     placements: dict[Key, str] = {}
-    machines: tuple[NewMachine, ...] = ()
+    node_claims: tuple[NewNodeClaim, ...] = ()
     unschedulable: Mapping[Key, tuple[FilterFailure, ...]] = {}
     relaxed: dict[Key, tuple[str, ...]] = {}
 
     @property
     def price_usd_per_h(self) -> float | None:
-        """The total price of the new machines; None if any price is unknown."""
-        prices = [machine.price_usd_per_h for machine in self.machines]
+        """The total price of the new NodeClaims; None if any price is unknown."""
+        prices = [node_claim.price_usd_per_h for node_claim in self.node_claims]
         known_prices = [price for price in prices if price is not None]
         return sum(known_prices) if len(known_prices) == len(prices) else None

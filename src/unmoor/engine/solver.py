@@ -1,4 +1,4 @@
-"""The engine's entry point: schedules pods onto existing nodes and new machines.
+"""The engine's entry point: schedules pods onto existing nodes and new NodeClaims.
 
 It runs the bin packer and then the cost optimizer. numpy is imported on the first solve.
 """

@@ -27,7 +27,7 @@ def false(condition_type: str, reason: str, message: str = "") -> Condition:
 
 
 def update(
-    machine: NodeClaim,
+    node_claim: NodeClaim,
     *new: Condition,
     moment: Moment,
     removed: Iterable[str] = (),
@@ -35,15 +35,15 @@ def update(
     metrics: tuple[MetricSample, ...] = (),
 ) -> tuple[Patch, ...]:
     """Return the patch that sets these conditions, or () if nothing changes."""
-    after = merge(machine, new, removed=removed, moment=moment)
-    if after == machine.status.conditions and not status:
+    after = merge(node_claim, new, removed=removed, moment=moment)
+    if after == node_claim.status.conditions and not status:
         return ()
     before, after = (
-        tuple(replace(c, type=machine.api.condition_type(c.type)) for c in group)
-        for group in (machine.status.conditions, after)
+        tuple(replace(c, type=node_claim.api.condition_type(c.type)) for c in group)
+        for group in (node_claim.status.conditions, after)
     )
     cause = describe_changes(before, after) or "status changed"
-    patch = set_conditions(machine, after, status, cause=cause)
+    patch = set_conditions(node_claim, after, status, cause=cause)
     return (replace(patch, metrics=metrics),)
 
 
@@ -66,27 +66,29 @@ def _format(condition: Condition) -> str:
 
 
 def merge(
-    machine: NodeClaim,
+    node_claim: NodeClaim,
     new: Iterable[Condition],
     *,
     moment: Moment,
     removed: Iterable[str] = (),
 ) -> tuple[Condition, ...]:
     """Return the claim's conditions after a change. A default reason follows its API version."""
-    removed_types, api = frozenset(removed), machine.api
+    removed_types, api = frozenset(removed), node_claim.api
     after = tuple(
-        condition for condition in machine.status.conditions if condition.type not in removed_types
+        condition
+        for condition in node_claim.status.conditions
+        if condition.type not in removed_types
     )
     changed = [
         replace(c, reason=api.condition_type(c.type)) if c.reason == c.type else c for c in new
     ]
     has_progressed = any(condition.type in LIFECYCLE_CONDITIONS for condition in changed)
-    if has_progressed and api is KarpenterApi.V1 and machine.condition(CLAIM_LAUNCHED) is None:
+    if has_progressed and api is KarpenterApi.V1 and node_claim.condition(CLAIM_LAUNCHED) is None:
         changed.insert(0, false(CLAIM_LAUNCHED, "AwaitingReconciliation"))
     for condition in changed:
-        after = with_condition(after, _for_claim(machine, condition), moment.wall)
+        after = with_condition(after, _for_claim(node_claim, condition), moment.wall)
     if has_progressed:
-        ready = _for_claim(machine, _ready_condition(after, api))
+        ready = _for_claim(node_claim, _ready_condition(after, api))
         after = with_condition(after, ready, moment.wall)
     return after
 

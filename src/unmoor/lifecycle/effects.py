@@ -91,12 +91,12 @@ class Evict(Effect, frozen=True, kw_only=True):
 
 
 class Launch(Effect, frozen=True, kw_only=True):
-    """Launch an instance with a launch token that is already stored on ``machine``.
+    """Launch an instance with a launch token that is already stored on ``node_claim``.
 
     If capacity is insufficient, the view stores that result under ``owner``.
     """
 
-    machine: Ref
+    node_claim: Ref = msgspec.field(name="machine")
     request: LaunchRequest
     owner: Ref | None = None
 
@@ -105,7 +105,7 @@ class Terminate(Effect, frozen=True, kw_only=True):
     """Terminate an instance. Not-found is recorded as a result, not as a failure."""
 
     provider_id: str
-    machine: Ref | None = None
+    node_claim: Ref | None = msgspec.field(default=None, name="machine")
 
 
 class Observe(Effect, frozen=True, kw_only=True):
@@ -132,8 +132,8 @@ class Publish(Effect, frozen=True, kw_only=True):
 class Nominate(Effect, frozen=True, kw_only=True):
     """Record pod nominations in the view, so that their capacity stays reserved. Not persisted.
 
-    ``nominations`` maps the string form of a Node or Machine Ref to pod keys. ``destinations`` maps
-    the UID of each pod that a spot warning displaces to its new Node or Machine.
+    ``nominations`` maps the string form of a Node or NodeClaim Ref to pod keys. ``destinations``
+    maps the UID of each pod that a spot warning displaces to its new Node or NodeClaim.
     """
 
     nominations: dict[str, tuple[Key, ...]] = msgspec.field(name="places")
@@ -143,7 +143,7 @@ class Nominate(Effect, frozen=True, kw_only=True):
 class MarkUnavailable(Effect, frozen=True, kw_only=True, tag="Avoid"):
     """Mark an offering as unavailable in the view. Not persisted.
 
-    ``kind`` distinguishes a provisioner's registration failures from insufficient capacity.
+    ``kind`` distinguishes a NodePool's registration failures from insufficient capacity.
     ``subject`` is the key of that observation, ``count`` the number of consecutive failures.
     """
 
@@ -162,9 +162,9 @@ class Acknowledge(Effect, frozen=True, kw_only=True):
 
 
 class AssumeConditions(Effect, frozen=True, kw_only=True, tag="Suppose"):
-    """Record in the view, without writing them, the conditions that a Machine would have."""
+    """Record in the view, without writing them, the conditions that a NodeClaim would have."""
 
-    machine: Ref
+    node_claim: Ref = msgspec.field(name="machine")
     conditions: tuple[Condition, ...]
 
 

@@ -4,8 +4,8 @@ Both ``get`` and ``terminate`` may return not-found. The latest response counts,
 may have been fixed in between. Other errors are ignored.
 
 A cloud may be eventually consistent: for ``timing.instanceVisibilityTimeout`` after a launch,
-not-found and absence from a list prove nothing. That window is read from timestamps of the Machine
-or Node, so it survives a restart. A state that the cloud does report is trusted at once.
+not-found and absence from a list prove nothing. That window is read from timestamps of the
+NodeClaim or Node, so it survives a restart. A state that the cloud does report is trusted at once.
 """
 
 from __future__ import annotations
@@ -28,37 +28,39 @@ _TRANSIENT = frozenset({ProblemKind.UNKNOWN, ProblemKind.TOO_MANY_REQUESTS, Prob
 
 
 def proves_absence(
-    view: View, observation: Observation[Any], provider_id: str, machine: NodeClaim | None = None
+    view: View, observation: Observation[Any], provider_id: str, node_claim: NodeClaim | None = None
 ) -> bool:
     """Check that the result is not-found and the instance is too old to be merely invisible.
 
-    Pass ``machine`` if its status may not name the instance yet.
+    Pass ``node_claim`` if its status may not name the instance yet.
     """
     if not observation.is_not_found:
         return False
-    machines = view.machines_for_instance(provider_id) if machine is None else (machine,)
-    if machines:
-        return not any(predates_visibility(view, observation, owner) for owner in machines)
+    node_claims = (
+        view.node_claims_for_instance(provider_id) if node_claim is None else (node_claim,)
+    )
+    if node_claims:
+        return not any(predates_visibility(view, observation, owner) for owner in node_claims)
     created = (node.metadata.creation_timestamp for node in view.nodes_by_provider_id(provider_id))
     return not any(_is_in_window(view, observation, timestamp) for timestamp in created)
 
 
-def predates_visibility(view: View, observation: Observation[Any], machine: NodeClaim) -> bool:
-    launch = view.observation(QueryKind.LAUNCH, machine.launch_token)
+def predates_visibility(view: View, observation: Observation[Any], node_claim: NodeClaim) -> bool:
+    launch = view.observation(QueryKind.LAUNCH, node_claim.launch_token)
     window_s = view.settings.timing.instance_visibility_timeout_s
     # If this process made the launch call, also check the monotonic clock, which cannot jump.
     if launch is not None and observation.requested_at < launch.at.after(window_s):
         return True
-    return _is_in_window(view, observation, _latest_launch_time(machine))
+    return _is_in_window(view, observation, _latest_launch_time(node_claim))
 
 
-def _latest_launch_time(machine: NodeClaim) -> datetime | None:
-    """Return a time by which the Machine's instance had been launched, if it has one."""
-    if machine.linked_to:
-        return machine.metadata.creation_timestamp
-    if machine.provider_id:
-        return machine.since(CLAIM_LAUNCHED) or machine.metadata.creation_timestamp
-    return machine.metadata.deletion_timestamp  # a deleted Machine is never launched
+def _latest_launch_time(node_claim: NodeClaim) -> datetime | None:
+    """Return a time by which the NodeClaim's instance had been launched, if it has one."""
+    if node_claim.linked_to:
+        return node_claim.metadata.creation_timestamp
+    if node_claim.provider_id:
+        return node_claim.since(CLAIM_LAUNCHED) or node_claim.metadata.creation_timestamp
+    return node_claim.metadata.deletion_timestamp  # a deleted NodeClaim is never launched
 
 
 def _is_in_window(view: View, obs: Observation[Any], launched_at: datetime | None) -> bool:
@@ -68,9 +70,9 @@ def _is_in_window(view: View, obs: Observation[Any], launched_at: datetime | Non
     return obs.at.since_s(launched_at) - lag_s < view.settings.timing.instance_visibility_timeout_s
 
 
-def is_gone(view: View, provider_id: str, machine: NodeClaim | None = None) -> bool:
+def is_gone(view: View, provider_id: str, node_claim: NodeClaim | None = None) -> bool:
     """Check that the instance is terminated or does not exist. IDs are never reused."""
-    latest = _latest_observation(view, provider_id, machine)
+    latest = _latest_observation(view, provider_id, node_claim)
     if latest is None or latest.is_not_found:
         return latest is not None
     instance = latest.result
@@ -92,8 +94,10 @@ def is_termination_accepted(view: View, provider_id: str) -> bool:
     return bool(provider_id) and observation is not None and observation.result is True
 
 
-def is_terminating_or_gone(view: View, provider_id: str, machine: NodeClaim | None = None) -> bool:
-    return is_gone(view, provider_id, machine) or is_termination_accepted(view, provider_id)
+def is_terminating_or_gone(
+    view: View, provider_id: str, node_claim: NodeClaim | None = None
+) -> bool:
+    return is_gone(view, provider_id, node_claim) or is_termination_accepted(view, provider_id)
 
 
 def termination_retry_at(view: View, provider_id: str) -> float | None:
@@ -143,7 +147,7 @@ def termination_error_verdict(
 
 
 def _latest_observation(
-    view: View, provider_id: str, machine: NodeClaim | None = None
+    view: View, provider_id: str, node_claim: NodeClaim | None = None
 ) -> Observation[Any] | None:
     if not provider_id:
         return None
@@ -155,6 +159,9 @@ def _latest_observation(
         observation
         for observation in observations
         if observation is not None
-        and (observation.problem is None or proves_absence(view, observation, provider_id, machine))
+        and (
+            observation.problem is None
+            or proves_absence(view, observation, provider_id, node_claim)
+        )
     ]
     return max(conclusive, key=lambda observation: observation.at.mono, default=None)

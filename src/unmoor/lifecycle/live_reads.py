@@ -42,10 +42,10 @@ def types_due(view: View, moment: Moment) -> tuple[Observe, ...]:
 
 
 def discoveries_due(view: View, moment: Moment) -> tuple[Observe, ...]:
-    """Return queries for the node template selectors whose results are missing or overdue.
+    """Return queries for the NodeClass selectors whose results are missing or overdue.
 
-    The node template controller normally makes these queries, but it does not see a Provisioner's
-    inline ``provider``, and may lag behind a new Provisioner.
+    The NodeClass controller normally makes these queries, but it does not see a NodePool's
+    inline ``provider``, and may lag behind a new NodePool.
     """
     timing, due = view.settings.timing, []
     for subject, is_inline in _selector_keys(view).items():
@@ -67,16 +67,16 @@ def is_discovery_pending(view: View) -> bool:
 
 
 def _selector_keys(view: View) -> dict[str, bool]:
-    """Map the selectors of each valid node template in use to whether a Provisioner has them
+    """Map the selectors of each valid NodeClass in use to whether a NodePool has them
     inline.
     """
     keys: dict[str, bool] = {}
     has_cloud = view.identity.scheme and not view.identity.is_beside
-    for provisioner in view.sorted(NODE_POOLS) if has_cloud else ():
-        template = node_classes.find_template(view, provisioner)
+    for node_pool in view.sorted(NODE_POOLS) if has_cloud else ():
+        template = node_classes.find_template(view, node_pool)
         if template is not None and not validate(template):
             subject = get_selectors(template).subject
-            keys[subject] = keys.get(subject) or provisioner.inline_provider is not None
+            keys[subject] = keys.get(subject) or node_pool.inline_provider is not None
     return keys
 
 
@@ -100,12 +100,12 @@ def list_pods(view: View, node: Node, method: Method) -> LiveRead:
     return LiveRead(query, node, method, view.settings.timing.pod_list_ttl_s)
 
 
-def get_node(view: View, machine: NodeClaim) -> LiveRead:
-    ref = NODES.ref(machine.node_name)
+def get_node(view: View, node_claim: NodeClaim) -> LiveRead:
+    ref = NODES.ref(node_claim.node_name)
     query = Observe(
         kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause="confirming that the node is gone"
     )
-    return LiveRead(query, machine, Method.LIFECYCLE, view.settings.timing.not_found_ttl_s)
+    return LiveRead(query, node_claim, Method.LIFECYCLE, view.settings.timing.not_found_ttl_s)
 
 
 def list_nodes(view: View, subject: Object) -> LiveRead:
@@ -115,11 +115,11 @@ def list_nodes(view: View, subject: Object) -> LiveRead:
     return LiveRead(LIST_NODES, subject, Method.LIFECYCLE, view.settings.timing.pod_list_ttl_s)
 
 
-def list_missing_node_pods(view: View, machine: NodeClaim) -> LiveRead:
+def list_missing_node_pods(view: View, node_claim: NodeClaim) -> LiveRead:
     query = Observe(
-        kind=QueryKind.PODS, subject=machine.node_name, cause="listing the missing node's pods"
+        kind=QueryKind.PODS, subject=node_claim.node_name, cause="listing the missing node's pods"
     )
-    return LiveRead(query, machine, Method.LIFECYCLE, view.settings.timing.pod_list_ttl_s)
+    return LiveRead(query, node_claim, Method.LIFECYCLE, view.settings.timing.pod_list_ttl_s)
 
 
 def confirm_command_gone(

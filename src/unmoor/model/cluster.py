@@ -114,7 +114,7 @@ class InstanceSpec(Struct):
 
     cluster: str = ""
     token: str = ""
-    machine: str = ""
+    node_claim: str = field(default="", name="machine")
     instance_type: str = ""
     zone: str = ""
     capacity_type: str = ""

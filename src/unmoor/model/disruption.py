@@ -45,8 +45,8 @@ class DisruptedNode(Struct):
 
     name: str
     uid: str
-    machine: str = ""
-    machine_uid: str = field(default="", name="machineUID")
+    node_claim: str = field(default="", name="machine")
+    node_claim_uid: str = field(default="", name="machineUID")
 
 
 class MovedOwner(Struct):
@@ -73,14 +73,14 @@ class EvictionPriority(Struct):
 
 
 class ReplacementSpec(Struct):
-    """A Machine that must be initialized before a node is deleted.
+    """A NodeClaim that must be initialized before a node is deleted.
 
-    ``name`` is the Machine's name, which makes creation idempotent. ``requirements`` omits the
+    ``name`` is the NodeClaim's name, which makes creation idempotent. ``requirements`` omits the
     instance type list. ``price_usd_per_hour`` is the expected price, "" if unknown.
     """
 
     name: str
-    provisioner: str = ""
+    node_pool: str = field(default="", name="provisioner")
     requirements: tuple[NodeSelectorRequirement, ...] = ()
     instance_types: tuple[str, ...] = ()
     requests: dict[str, str | int | float] = field(default_factory=dict)
@@ -133,7 +133,7 @@ class ExclusionReason(StrEnum):
     REPLACEMENT_FAILED = "ReplacementFailed"
     """Its replacement failed to initialize or was unsuitable; the method retries later."""
     LIMIT_EXCEEDED = "LimitExceeded"
-    """Its replacement would have exceeded a Provisioner's limits; the method retries later."""
+    """Its replacement would have exceeded a NodePool's limits; the method retries later."""
 
 
 _REPLACEMENT_FAILURES = (ExclusionReason.REPLACEMENT_FAILED, ExclusionReason.LIMIT_EXCEEDED)
@@ -147,7 +147,7 @@ class NodeExclusion(Struct):
 
 
 class PricedNode(Struct):
-    """A node or Machine with its price ("" if unknown) and its number of pods to evict."""
+    """A node or NodeClaim with its price ("" if unknown) and its number of pods to evict."""
 
     name: str
     price_usd_per_hour: str = field(default="", name="priceUSDPerHour")

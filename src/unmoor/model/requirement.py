@@ -1,4 +1,4 @@
-"""Set algebra on label requirements of Provisioners, Machines and pods.
+"""Set algebra on label requirements of NodePools, NodeClaims and pods.
 
 A requirement is a set of values or its complement, with optional integer bounds, plus a flag for
 whether the label may be absent. The flag keeps intersections exact: Exists with NotIn [a] still
@@ -262,7 +262,7 @@ class RequirementConflict(msgspec.Struct, frozen=True):
 
 @lru_cache(1_000)
 def _suggest_key(key: str, known_keys: frozenset[str]) -> str:
-    """Cached, since hundreds of Provisioners may lack the same label."""
+    """Cached, since hundreds of NodePools may lack the same label."""
     return names.closest_match(key, sorted(known_keys))
 
 

@@ -1,4 +1,4 @@
-"""Evidence that a node's machine is running, independent of the cloud API.
+"""Evidence that a node's NodeClaim is running, independent of the cloud API.
 
 If the cloud does not find an instance, unmoor may have queried the wrong account or region. A
 renewed kubelet Lease, or a fencing plug-in that reports the power as on, overrules that answer. A
@@ -18,7 +18,7 @@ from unmoor.model.state.snapshot import View
 
 
 def find_liveness_evidence(view: View, provider_id: str, moment: Moment) -> str:
-    """Return a phrase that says why the machine is known to be running, or "" if nothing shows
+    """Return a phrase that says why the NodeClaim is known to be running, or "" if nothing shows
     that.
     """
     for node in view.nodes_by_provider_id(provider_id):

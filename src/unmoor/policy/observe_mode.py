@@ -4,7 +4,7 @@
 |---|---|
 | ``unmoor run --observe`` | every decision of this process |
 | the setting ``unmoor.observe`` | the listed methods |
-| the annotation ``unmoor.dev/observe: "true"`` on a Provisioner | its nodes |
+| the annotation ``unmoor.dev/observe: "true"`` on a NodePool | its nodes |
 
 Any annotation value other than ``false`` counts as ``true``, which is the safe reading; an invalid
 value is reported.
@@ -34,17 +34,17 @@ MAX_ACTIVE_OBSERVED = 200
 them.
 """
 METHOD_CONDITIONS = frozenset({CLAIM_EXPIRED, CLAIM_DRIFTED, CLAIM_EMPTY})
-"""The Machine conditions that trigger disruption methods."""
+"""The NodeClaim conditions that trigger disruption methods."""
 
 
-def get_observe_reason(view: View, method: Method, provisioner: NodePool) -> str:
-    """Return why a method only observes a provisioner's nodes, or "" if it acts."""
+def get_observe_reason(view: View, method: Method, node_pool: NodePool) -> str:
+    """Return why a method only observes a NodePool's nodes, or "" if it acts."""
     if view.identity.is_observing:
         return "unmoor runs with --observe"
     if method in view.settings.observe:
         return f"the setting {SETTING} includes {method}"
-    if has_observe_annotation(provisioner):
-        return f'{provisioner.display_name} has the annotation "{names.OBSERVE}"'
+    if has_observe_annotation(node_pool):
+        return f'{node_pool.display_name} has the annotation "{names.OBSERVE}"'
     return ""
 
 
@@ -56,24 +56,24 @@ def is_any_observed(view: View) -> bool:
     )
 
 
-def has_observe_annotation(provisioner: NodePool) -> bool:
-    value = provisioner.metadata.annotations.get(names.OBSERVE, "")
+def has_observe_annotation(node_pool: NodePool) -> bool:
+    value = node_pool.metadata.annotations.get(names.OBSERVE, "")
     return value.strip().lower() not in {"", names.FALSE}
 
 
-def with_observed_conditions(view: View, machine: NodeClaim) -> NodeClaim:
-    """Return the machine with the conditions that would be written outside observe mode."""
+def with_observed_conditions(view: View, node_claim: NodeClaim) -> NodeClaim:
+    """Return the NodeClaim with the conditions that would be written outside observe mode."""
     if not view.identity.is_observing:
-        return machine
+        return node_claim
     observed: Observation[tuple[Condition, ...]] | None = view.observation(
-        QueryKind.ASSUMED_CONDITIONS, machine.uid
+        QueryKind.ASSUMED_CONDITIONS, node_claim.uid
     )
     if observed is None or observed.result is None:
-        return machine
+        return node_claim
     computed = {c.type: c for c in observed.result if c.type in METHOD_CONDITIONS}
-    kept = tuple(c for c in machine.status.conditions if c.type not in METHOD_CONDITIONS)
-    status = msgspec.structs.replace(machine.status, conditions=(*kept, *computed.values()))
-    return msgspec.structs.replace(machine, status=status)
+    kept = tuple(c for c in node_claim.status.conditions if c.type not in METHOD_CONDITIONS)
+    status = msgspec.structs.replace(node_claim.status, conditions=(*kept, *computed.values()))
+    return msgspec.structs.replace(node_claim, status=status)
 
 
 def is_at_observed_limit(view: View) -> bool:

@@ -1,7 +1,7 @@
-"""Decides whether this controller manages a node or a machine.
+"""Decides whether this controller manages a node or a NodeClaim.
 
 The finalizer ``karpenter.sh/termination`` does not show ownership, because Karpenter uses it too. A
-Machine is managed if it has the managed-by annotation and belongs to the configured cloud. If its
+NodeClaim is managed if it has the managed-by annotation and belongs to the configured cloud. If its
 provider ID names another cloud, the state of its instance is unknown, and it must never be treated
 as gone.
 
@@ -23,7 +23,7 @@ from unmoor.model.kinds import NODE_CLAIMS
 from unmoor.model.state.snapshot import OperatorIdentity, View
 
 MAX_LISTED_OWNERS = 3
-"""The maximum number of other clusters that a warning names. Those with the most machines come
+"""The maximum number of other clusters that a warning names. Those with the most NodeClaims come
 first.
 """
 
@@ -45,36 +45,36 @@ def has_managed_by_annotation(annotations: dict[str, str], identity: OperatorIde
     return bool(identity.cluster) and annotations.get(names.MANAGED_BY) == identity.cluster
 
 
-def is_managed_machine(machine: NodeClaim, identity: OperatorIdentity) -> bool:
-    """Return whether the machine is annotated for this cluster and belongs to the configured cloud.
+def is_managed_node_claim(node_claim: NodeClaim, identity: OperatorIdentity) -> bool:
+    """Return whether the claim is annotated for this cluster and belongs to the configured cloud.
 
-    A machine without a provider ID needs only the annotation. If no cloud is configured, no machine
-    is managed, since its instance cannot be launched or queried.
+    A NodeClaim without a provider ID needs only the annotation. If no cloud is configured, no
+    NodeClaim is managed, since its instance cannot be launched or queried.
     """
     if identity.is_beside:
-        return bool(machine.provisioner_name) and not machine.managed_by
+        return bool(node_claim.node_pool_name) and not node_claim.managed_by
     has_cloud = bool(identity.scheme)
-    is_annotated = has_managed_by_annotation(machine.metadata.annotations, identity)
-    return has_cloud and is_annotated and is_managed_scheme(machine.provider_id, identity)
+    is_annotated = has_managed_by_annotation(node_claim.metadata.annotations, identity)
+    return has_cloud and is_annotated and is_managed_scheme(node_claim.provider_id, identity)
 
 
 def is_managed_node(view: View, node: Node) -> bool:
-    """Return whether all the node's Machines are managed.
+    """Return whether all the node's NodeClaims are managed.
 
-    A node without a Machine is managed if it has the managed-by annotation itself.
+    A node without a NodeClaim is managed if it has the managed-by annotation itself.
     """
     if not (view.identity.is_beside or is_managed_scheme(node.provider_id, view.identity)):
         return False
-    machines = view.machines_by_provider_id(node.provider_id)
-    if machines:
-        return all(is_managed_machine(machine, view.identity) for machine in machines)
+    node_claims = view.node_claims_by_provider_id(node.provider_id)
+    if node_claims:
+        return all(is_managed_node_claim(node_claim, view.identity) for node_claim in node_claims)
     is_annotated = has_managed_by_annotation(node.metadata.annotations, view.identity)
     return is_annotated and not view.identity.is_beside
 
 
 def is_being_removed(view: View, node: Node) -> bool:
     """Return whether the node is deleted or, beside Karpenter, will be because its claim is."""
-    claims = view.machines_by_provider_id(node.provider_id) if view.identity.is_beside else ()
+    claims = view.node_claims_by_provider_id(node.provider_id) if view.identity.is_beside else ()
     return node.is_deleting or any(claim.is_deleting for claim in claims)
 
 
@@ -89,9 +89,9 @@ def explain_unmanaged_node(view: View, node: Node) -> str:
             f"{configured}, so its instance state is unknown"
         )
     unmanaged = [
-        machine.name
-        for machine in view.machines_by_provider_id(node.provider_id)
-        if not is_managed_machine(machine, identity)
+        node_claim.name
+        for node_claim in view.node_claims_by_provider_id(node.provider_id)
+        if not is_managed_node_claim(node_claim, identity)
     ]
     return _explain_missing_annotation(
         f"{identity.api.terms.claim_noun} {unmanaged[0]}" if unmanaged else f"node {node.name}",
@@ -99,27 +99,29 @@ def explain_unmanaged_node(view: View, node: Node) -> str:
     )
 
 
-def explain_unmanaged_machine(machine: NodeClaim, identity: OperatorIdentity) -> str:
-    if not has_managed_by_annotation(machine.metadata.annotations, identity):
-        return _explain_missing_annotation(f"{machine.display_name}", identity)
+def explain_unmanaged_node_claim(node_claim: NodeClaim, identity: OperatorIdentity) -> str:
+    if not has_managed_by_annotation(node_claim.metadata.annotations, identity):
+        return _explain_missing_annotation(f"{node_claim.display_name}", identity)
     if not identity.scheme:
         return (
-            f"{machine.display_name} is annotated for this cluster, but no cloud is configured to "
+            f"{node_claim.display_name} is annotated for this cluster, but no cloud is "
+            "configured to "
             "manage it; start with --cloud NAME"
         )
     return (
-        f"{machine.display_name} has providerID {machine.provider_id}, but the configured cloud is "
+        f"{node_claim.display_name} has providerID {node_claim.provider_id}, but the "
+        "configured cloud is "
         f'"{identity.scheme}", so its instance state is unknown'
     )
 
 
 def check_cluster_name(view: View) -> str:
-    """Return a warning if all annotated Machines name other clusters, else "".
+    """Return a warning if all annotated NodeClaims name other clusters, else "".
 
-    A cluster with no annotated Machine has not been migrated yet, which is not an error.
+    A cluster with no annotated NodeClaim has not been migrated yet, which is not an error.
     """
     name = view.identity.cluster
-    owner_counts = Counter(machine.managed_by for machine in view.all(NODE_CLAIMS).values())
+    owner_counts = Counter(node_claim.managed_by for node_claim in view.all(NODE_CLAIMS).values())
     owner_counts.pop("", None)
     if not name or not owner_counts or name in owner_counts:
         return ""

@@ -1,4 +1,4 @@
-"""Pauses voluntary disruption for the cluster, a provisioner or a node.
+"""Pauses voluntary disruption for the cluster, a NodePool or a node.
 
 The annotation ``unmoor.dev/paused`` and the setting ``unmoor.paused`` take a value such as
 ``by=ops, until=2026-12-01T18:00:00Z, reason=database migration``. Every part is optional, and
@@ -68,22 +68,21 @@ def get_cluster_pause(view: View, moment: Moment) -> Pause | None:
     return _get_active(view.settings.paused, moment)
 
 
-def get_provisioner_pause(provisioner: NodePool, moment: Moment) -> Pause | None:
-    return _get_active(provisioner.metadata.annotations.get(names.PAUSED, ""), moment)
+def get_node_pool_pause(node_pool: NodePool, moment: Moment) -> Pause | None:
+    return _get_active(node_pool.metadata.annotations.get(names.PAUSED, ""), moment)
 
 
 def get_node_pause(node: Node, moment: Moment) -> Pause | None:
     return _get_active(node.metadata.annotations.get(names.PAUSED, ""), moment)
 
 
-def explain_pause(view: View, node: Node, provisioner: NodePool | None, moment: Moment) -> str:
+def explain_pause(view: View, node: Node, node_pool: NodePool | None, moment: Moment) -> str:
     """Describe the pause that applies to this node and how to end it, or return ""."""
     if pause := get_node_pause(node, moment):
         return f'node {node.name} is {pause}; remove its annotation "{names.PAUSED}" to resume'
-    if provisioner is not None and (pause := get_provisioner_pause(provisioner, moment)):
+    if node_pool is not None and (pause := get_node_pool_pause(node_pool, moment)):
         return (
-            f'{provisioner.display_name} is {pause}; remove its annotation "{names.PAUSED}" to '
-            "resume"
+            f'{node_pool.display_name} is {pause}; remove its annotation "{names.PAUSED}" to resume'
         )
     if pause := get_cluster_pause(view, moment):
         return f"the cluster is {pause}; remove the setting {SETTING} to resume"

@@ -47,7 +47,7 @@ class EventLimits(msgspec.Struct, frozen=True, kw_only=True):
 
     After ``max_similar`` distinct messages per object and reason, at most ``similar_window_s``
     apart, further ones are combined. ``max_objects`` and ``max_events`` size the LRU caches, with
-    ample room for 5,000 nodes and their Machines.
+    ample room for 5,000 nodes and their NodeClaims.
     """
 
     max_queued: int = 1000

@@ -153,7 +153,7 @@ def describe_effect(effect: AnyEffect) -> str:  # noqa: C901 - one case for each
         case Create() | Delete() | Evict():
             return f"{type(effect).__name__.lower()} {effect.ref}"
         case Launch():
-            return f"launch {effect.request.token} for {effect.machine}"
+            return f"launch {effect.request.token} for {effect.node_claim}"
         case Terminate():
             return f"terminate {effect.provider_id}"
         case Observe():
@@ -169,7 +169,7 @@ def describe_effect(effect: AnyEffect) -> str:  # noqa: C901 - one case for each
         case Acknowledge():
             return f"acknowledge {effect.notice.kind} notice {effect.notice.id}"
         case AssumeConditions():
-            return f"assume conditions of {effect.machine}"
+            return f"assume conditions of {effect.node_claim}"
         case Publish():
             return f"publish {effect.reason} on {effect.regarding}: {effect.message}"
 

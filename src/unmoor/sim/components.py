@@ -29,13 +29,13 @@ from unmoor.sim.node.kubelet import HollowKubelets
 
 
 def all_components(
-    machines: InstanceController,
+    node_claims: InstanceController,
     kubelets: HollowKubelets,
     resources: Callable[[], Iterable[Resource[Any]]],
     attacher: AttacherDelays = AttacherDelays(),
 ) -> tuple[SimController, ...]:
     """Return every component; ``resources`` lists the kinds that the server serves."""
-    return (machines, kubelets, *control_plane_controllers(machines.ctx, resources, attacher))
+    return (node_claims, kubelets, *control_plane_controllers(node_claims.ctx, resources, attacher))
 
 
 def control_plane_controllers(

@@ -31,7 +31,7 @@ def provisioner(name: str, *, annotations: dict[str, str] | None = None, **spec:
     return manifest(kinds.PROVISIONERS, name, body, annotations=annotations)
 
 
-def machine(name: str, provisioner: str, *, cluster: str, types: tuple[str, ...]) -> Manifest:
+def machine(name: str, node_pool: str, *, cluster: str, types: tuple[str, ...]) -> Manifest:
     """Build a Machine; an empty ``cluster`` omits the managed-by annotation."""
     spec = {
         "requirements": [
@@ -45,7 +45,7 @@ def machine(name: str, provisioner: str, *, cluster: str, types: tuple[str, ...]
         kinds.MACHINES,
         name,
         spec,
-        labels={names.PROVISIONER_NAME: provisioner},
+        labels={names.PROVISIONER_NAME: node_pool},
         annotations={names.MANAGED_BY: cluster} if cluster else {},
     )
 

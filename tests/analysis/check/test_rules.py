@@ -14,8 +14,8 @@ from tests.support.analysis.explain import (
     SUCCEEDED_COMMAND,
     TIMED_PROTECTION,
     WEB,
-    annotated_provisioner,
-    budgeted_provisioner,
+    annotated_node_pool,
+    budgeted_node_pool,
 )
 from tests.support.app import explain_shutdown
 from tests.support.builders import at, condition, owner, pdb, replace_fields
@@ -61,7 +61,7 @@ def job_with_pod(backoff_limit: int) -> Any:
     return job, replace_fields(pod("run-1", "a"), metadata__owner_references=(owner("Job", "run"),))
 
 
-def zonal_provisioner(name: str, value: str) -> Any:
+def zonal_node_pool(name: str, value: str) -> Any:
     requirement = {"key": names.ZONE, "operator": "In", "values": [value]}
     return consolidating_pool(name, requirements=[requirement])
 
@@ -87,18 +87,16 @@ WINDOW = {"nodes": "0", "schedule": "0 9 * * *", "duration": "8h"}
 ALWAYS = {"nodes": "10%"}
 
 
-def closed_window_provisioner(duration: str, ttl_s: int | None = None) -> Any:
-    provisioner = budgeted_provisioner(
-        WINDOW | {"schedule": "@daily", "duration": duration}, ALWAYS
-    )
-    return replace_fields(provisioner, spec__ttl_seconds_until_expired=ttl_s)
+def closed_window_node_pool(duration: str, ttl_s: int | None = None) -> Any:
+    node_pool = budgeted_node_pool(WINDOW | {"schedule": "@daily", "duration": duration}, ALWAYS)
+    return replace_fields(node_pool, spec__ttl_seconds_until_expired=ttl_s)
 
 
-def cpu_limited_provisioner(limit: str, **overrides: Any) -> Any:
+def cpu_limited_node_pool(limit: str, **overrides: Any) -> Any:
     return consolidating_pool(limits={"resources": {"cpu": limit}}, **overrides)
 
 
-def expiring_provisioner(seconds: int) -> Any:
+def expiring_node_pool(seconds: int) -> Any:
     return consolidating_pool(ttlSecondsUntilExpired=seconds)
 
 
@@ -177,7 +175,7 @@ CASES: list[tuple[str, Any, Any, Any]] = [
         two_replicas(**TIMED_PROTECTION),
     ),
     ("pod-immovable", (), two_replicas(spec=SSD_SELECTOR), two_replicas()),
-    ("pod-immovable", ZONAL, zonal_provisioner("default", "test-zone-1"), consolidating_pool()),
+    ("pod-immovable", ZONAL, zonal_node_pool("default", "test-zone-1"), consolidating_pool()),
     (
         "one-pod-per-node",
         (),
@@ -190,43 +188,43 @@ CASES: list[tuple[str, Any, Any, Any]] = [
     (
         "provisioner-unusable",
         (),
-        zonal_provisioner("x", "mars"),
-        zonal_provisioner("x", "test-zone-1"),
+        zonal_node_pool("x", "mars"),
+        zonal_node_pool("x", "test-zone-1"),
     ),
-    ("provisioner-annotation", (), annotated_provisioner("unmoor.dev/pausd", "true"), ()),
+    ("provisioner-annotation", (), annotated_node_pool("unmoor.dev/pausd", "true"), ()),
     (
         "provisioner-overlap",
-        zonal_provisioner("x", "test-zone-1"),
+        zonal_node_pool("x", "test-zone-1"),
         consolidating_pool(),
-        zonal_provisioner("y", "test-zone-2"),
+        zonal_node_pool("y", "test-zone-2"),
     ),
     (
         "provisioner-shadowed",
         consolidating_pool("x"),
         consolidating_pool(weight=9),
-        cpu_limited_provisioner("99", weight=9),
+        cpu_limited_node_pool("99", weight=9),
     ),
-    ("limit-reached", NODE_A, cpu_limited_provisioner("33"), cpu_limited_provisioner("34")),
+    ("limit-reached", NODE_A, cpu_limited_node_pool("33"), cpu_limited_node_pool("34")),
     (
         "node-budget-never-allows",
         NODE_A,
-        closed_window_provisioner("24h"),
-        closed_window_provisioner("23h"),
+        closed_window_node_pool("24h"),
+        closed_window_node_pool("23h"),
     ),
-    ("node-budget-gap", NODE_A, budgeted_provisioner(WINDOW), budgeted_provisioner(WINDOW, ALWAYS)),
+    ("node-budget-gap", NODE_A, budgeted_node_pool(WINDOW), budgeted_node_pool(WINDOW, ALWAYS)),
     (
         "node-budget-gap",
         NODE_A,
-        budgeted_provisioner(WINDOW, ALWAYS | {"reasons": ["Empty"]}),
-        budgeted_provisioner(WINDOW | {"nodes": "1", "duration": "24h"}),
+        budgeted_node_pool(WINDOW, ALWAYS | {"reasons": ["Empty"]}),
+        budgeted_node_pool(WINDOW | {"nodes": "1", "duration": "24h"}),
     ),
-    ("expiry-too-short", two_replicas(), expiring_provisioner(400), expiring_provisioner(440)),
-    ("expiry-too-short", (*two_replicas(), expiring_provisioner(3600)), SLOW_REPLACEMENT, ()),
+    ("expiry-too-short", two_replicas(), expiring_node_pool(400), expiring_node_pool(440)),
+    ("expiry-too-short", (*two_replicas(), expiring_node_pool(3600)), SLOW_REPLACEMENT, ()),
     (
         "expiry-too-short",
         two_replicas(),
-        closed_window_provisioner("23h", 3600),
-        closed_window_provisioner("1h", 3600),
+        closed_window_node_pool("23h", 3600),
+        closed_window_node_pool("1h", 3600),
     ),
     (
         "rollout-halted",

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.support.analysis.explain import budgeted_provisioner
+from tests.support.analysis.explain import budgeted_node_pool
 from tests.support.builders import pdb, replace_fields
 from tests.support.policy.priced_cluster import (
     LARGE,
@@ -178,7 +178,7 @@ def test_setting_is_suggested_only_if_it_allows_the_replacement():
 
 
 def test_budget_is_not_blamed_for_a_node_that_would_stay_anyway():
-    cluster = (A, budgeted_provisioner({"nodes": "0"}), web(nodeSelector={"disk": "ssd"}))
+    cluster = (A, budgeted_node_pool({"nodes": "0"}), web(nodeSelector={"disk": "ssd"}))
 
     budget, note = explain(*cluster).because
     [blocker] = plan(*cluster).blockers
@@ -203,7 +203,7 @@ def test_more_replicas_are_suggested_only_if_the_pdb_would_then_allow_an_evictio
 
 
 def test_plan_waits_for_the_end_of_a_budget_window():
-    pool = budgeted_provisioner({"nodes": "0", "schedule": "0 11 * * *", "duration": "90m"})
+    pool = budgeted_node_pool({"nodes": "0", "schedule": "0 11 * * *", "duration": "90m"})
 
     short, long = plan(A, pool, wait_s=600), plan(A, pool, wait_s=3600)
 

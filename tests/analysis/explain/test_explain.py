@@ -13,8 +13,8 @@ from tests.support.analysis.explain import (
     SUCCEEDED_COMMAND,
     TIMED_PROTECTION,
     WEB,
-    annotated_provisioner,
-    budgeted_provisioner,
+    annotated_node_pool,
+    budgeted_node_pool,
 )
 from tests.support.builders import NOW, at, disruption, pdb, replace_fields
 from tests.support.engine.states import instance_type
@@ -30,7 +30,7 @@ from tests.support.policy.priced_cluster import (
 )
 from unmoor.analysis import history
 from unmoor.analysis.check.runner import run_checks
-from unmoor.analysis.explain import gates, provisioner
+from unmoor.analysis.explain import gates, node_pool
 from unmoor.analysis.explain.disruption import explain_disruption
 from unmoor.analysis.explain.node import explain_node
 from unmoor.analysis.explain.pod import explain_pod
@@ -81,14 +81,14 @@ def cancelled_command(reason: ExclusionReason | None) -> Any:
 PERMANENT_BLOCKERS: dict[str, tuple[Any, ...]] = {
     "no-machine": (NODE_A[0],),
     "not-initialized": (node("a", labels={names.INITIALIZED: "false"}),),
-    "provisioner-missing": (node("a", provisioner="gone"),),
+    "provisioner-missing": (node("a", node_pool="gone"),),
     "provisioner-invalid": (NODE_A, consolidating_pool(weight=500)),
     "do-not-disrupt": (node("a", annotations={names.DO_NOT_DISRUPT: "true"}),),
     "do-not-consolidate": (node("a", annotations={names.DO_NOT_CONSOLIDATE: "true"}),),
     "budget": (NODE_A, WEB, EXHAUSTED_PDB),
     "two-budgets": (NODE_A, WEB, pdb("x", allowed=1), pdb("y", allowed=1)),
-    "observed": (NODE_A, annotated_provisioner(names.OBSERVE, "true")),
-    "budget-spent": (NODE_A, budgeted_provisioner({"nodes": "0"})),
+    "observed": (NODE_A, annotated_node_pool(names.OBSERVE, "true")),
+    "budget-spent": (NODE_A, budgeted_node_pool({"nodes": "0"})),
     "no-place": (NODE_A, pod("web-1", "a", spec=SSD_SELECTOR)),
     "not-cheaper": (node("a", SMALL), WEB),
     "spot-to-spot": (node("a", kind=names.SPOT), WEB),
@@ -110,7 +110,7 @@ AGE_S = int((NOW - builders.LONG_AGO).total_seconds())
 EXPIRING_BLOCKERS: dict[str, tuple[Any, ...]] = {
     "paused": (
         node("a", annotations={names.PAUSED: f"until={rfc3339(at(60))}"}),
-        annotated_provisioner(names.PAUSED, f"until={rfc3339(at(600))}"),
+        annotated_node_pool(names.PAUSED, f"until={rfc3339(at(600))}"),
     ),
     "taken-back": (NODE_A, cancelled_command(ExclusionReason.UNCORDONED)),
     "write-refused": (NODE_A, cancelled_command(ExclusionReason.WRITE_REFUSED)),
@@ -129,7 +129,7 @@ EXPIRING_BLOCKERS: dict[str, tuple[Any, ...]] = {
     ),
     "budget-spent": (
         NODE_A,
-        budgeted_provisioner(
+        budgeted_node_pool(
             {"nodes": "0", "schedule": f"0 {NOW.hour} * * *", "duration": "2h"},
             {"nodes": "0", "schedule": f"* {NOW.hour + 1} * * *", "duration": "3h"},
         ),
@@ -195,7 +195,7 @@ def test_circuit_breaker_closes_at_reported_time() -> None:
 
 
 def test_gapless_budget_windows_never_expire() -> None:
-    pool = budgeted_provisioner({"nodes": "0", "schedule": "@daily", "duration": "24h"})
+    pool = budgeted_node_pool({"nodes": "0", "schedule": "@daily", "duration": "24h"})
 
     assert budgets.get_next_allowed_time(pool, budgets.EMPTY, 5, 0, NOW) is None
 
@@ -276,11 +276,11 @@ def test_pod_outcomes(objects: tuple[Any, ...], outcome: str) -> None:
     assert explain_web_pod(*objects).outcome == outcome
 
 
-def test_provisioner_reports_limits_and_groups_nodes_by_reason() -> None:
+def test_node_pool_reports_limits_and_groups_nodes_by_reason() -> None:
     pool: Any = consolidating_pool(limits={"resources": {"cpu": "10"}})
     ctx = make_context(pool, NODE_A, WEB, EXHAUSTED_PDB, node("b"), node("c"))
 
-    explanation = provisioner.explain_provisioner(ctx.view, ctx.moment, pool)
+    explanation = node_pool.explain_node_pool(ctx.view, ctx.moment, pool)
 
     assert "3 nodes and cannot launch more" in explanation.answer
     assert [gate.name for gate in explanation.because] == ["limits"]
@@ -338,7 +338,7 @@ def render_reports(*objects: Any) -> str:
     plan = build_plan(view, moment, PlanScope())
     explanations = (
         explain_node(view, moment, view.node("a")),
-        provisioner.explain_provisioner(view, moment, view.provisioner("default")),
+        node_pool.explain_node_pool(view, moment, view.node_pool("default")),
     )
     findings = [(item.object, item.why, item.cost, item.fix) for item in run_checks(view, moment)]
     reasons = [command.reason for command in plan.commands]
@@ -388,11 +388,11 @@ def test_node_pool_is_reported_in_its_own_terms(expected: str) -> None:
         assert term not in text
 
 
-def test_only_converted_provisioners_are_called_node_pools() -> None:
+def test_only_converted_node_pools_are_called_node_pools() -> None:
     ctx = make_context(converted_pool(), consolidating_pool("old"))
 
     new, old = (
-        repr(provisioner.explain_provisioner(ctx.view, ctx.moment, ctx.view.provisioner(name)))
+        repr(node_pool.explain_node_pool(ctx.view, ctx.moment, ctx.view.node_pool(name)))
         for name in ("default", "old")
     )
 

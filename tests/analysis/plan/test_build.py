@@ -106,13 +106,13 @@ def test_planning_does_not_modify_view() -> None:
     [
         (PlanScope(steps=1), [("b",)]),
         (PlanScope(nodes=frozenset("a")), [("a",)]),
-        (PlanScope(provisioners=frozenset({"other"})), [("b",)]),
+        (PlanScope(node_pools=frozenset({"other"})), [("b",)]),
         (PlanScope(methods=frozenset({"drift"})), []),
     ],
 )
 def test_scope_restricts_commands(scope: PlanScope, expected: list[tuple[str, ...]]) -> None:
     more = (
-        node("b", MEDIUM, provisioner="other"),
+        node("b", MEDIUM, node_pool="other"),
         consolidating_pool(),
         consolidating_pool("other"),
     )
@@ -205,7 +205,7 @@ def test_r17_deleted_node_is_drained_despite_protections() -> None:
     assert plan.warnings == ("the drain of a waits until shop/held allows an eviction",)
 
 
-def annotated_provisioner(key: str, value: str) -> Any:
+def annotated_node_pool(key: str, value: str) -> Any:
     return replace_fields(consolidating_pool(), metadata__annotations={key: value})
 
 
@@ -218,12 +218,12 @@ def annotated_provisioner(key: str, value: str) -> Any:
         (node("a", annotations={names.DO_NOT_DISRUPT: "true"}), Settings(), "Node a"),
         (consolidating_pool(consolidation=None), Settings(), "Provisioner default"),
         (
-            annotated_provisioner(names.BUDGETS, '[{"nodes": "0"}]'),
+            annotated_node_pool(names.BUDGETS, '[{"nodes": "0"}]'),
             Settings(),
             "Provisioner default",
         ),
-        (annotated_provisioner(names.PAUSED, "true"), Settings(), "Provisioner default"),
-        (annotated_provisioner(names.OBSERVE, "true"), Settings(), "Provisioner default"),
+        (annotated_node_pool(names.PAUSED, "true"), Settings(), "Provisioner default"),
+        (annotated_node_pool(names.OBSERVE, "true"), Settings(), "Provisioner default"),
         ((), Settings(min_savings_ratio=0.99), "Setting unmoor.minSavingsRatio"),
         ((), Settings(paused="true"), "Setting unmoor.paused"),
         ((), Settings(max_disrupted_nodes=0), "Setting unmoor.maxDisruptedNodes"),
@@ -234,7 +234,7 @@ def annotated_provisioner(key: str, value: str) -> Any:
         ),
         ((), Settings(observe=("consolidation",)), "Setting unmoor.observe"),
         (
-            annotated_provisioner(names.PAUSED, "reason=testing unmoor.spotToSpot"),
+            annotated_node_pool(names.PAUSED, "reason=testing unmoor.spotToSpot"),
             Settings(),
             "Provisioner default",
         ),

@@ -150,24 +150,24 @@ def test_direct_apply_rejects_command_that_needs_eviction_order(tmp_path: Path) 
         )
 
 
-@pytest.mark.parametrize(("limit", "machines"), [("1000", 3), ("120", 2)])
-def test_surge_machines_stay_within_limits(tmp_path: Path, limit: str, machines: int) -> None:
+@pytest.mark.parametrize(("limit", "node_claims"), [("1000", 3), ("120", 2)])
+def test_surge_node_claims_stay_within_limits(tmp_path: Path, limit: str, node_claims: int) -> None:
     edit = f"--set=provisioner/general.spec.limits.resources.cpu={limit}"
     [command] = run_plan(write_dump(tmp_path, *random_dump(513)), edit, "--steps=1")["commands"]
-    assert len(command["replacements"]) == machines
+    assert len(command["replacements"]) == node_claims
 
 
 @pytest.mark.parametrize(
-    ("seed", "machines"),
+    ("seed", "node_claims"),
     [(403, 2), (513, 2), (1080, 3)],
     ids=["order", "surge", "three surge machines"],
 )
 def test_rolling_replacement_leaves_no_pod_pending(
-    tmp_path: Path, seed: int, machines: int
+    tmp_path: Path, seed: int, node_claims: int
 ) -> None:
     items = random_dump(seed)
     trial = PlanTrial(load_snapshot(tmp_path, *items), binds_as_planned=False)
-    assert len(trial.compare(PlanScope(steps=2)).run[0].replacements) == machines
+    assert len(trial.compare(PlanScope(steps=2)).run[0].replacements) == node_claims
     first = next(iter(trial.commands.values()))
     assert (first.phase, first.status.message) == ("Succeeded", "")
     assert first.status.evict_first or seed != 403

@@ -65,7 +65,7 @@ def test_plan_warns_when_deleted_node_drain_would_deadlock(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("seed", [4, 9, 22, 686])
-def test_pending_pods_get_valid_nodes_and_machines(tmp_path: Path, seed: int) -> None:
+def test_pending_pods_get_valid_nodes_and_node_claims(tmp_path: Path, seed: int) -> None:
     items = random_dump(seed, has_pending=True)
     plan = run_plan(write_dump(tmp_path, *items))
     assert any(arrival["bound"] for arrival in plan["arrivals"])

@@ -62,11 +62,11 @@ def bound_nodes(directory: Path, *items: JSON, at: str = "") -> list[str]:
     return [binding["to"] for arrival in plan["arrivals"] for binding in arrival["bound"]]
 
 
-@pytest.mark.parametrize("machines", [[], [in_flight_claim("s", **LAUNCHED)]])
+@pytest.mark.parametrize("node_claims", [[], [in_flight_claim("s", **LAUNCHED)]])
 @pytest.mark.parametrize("key", ["beta.kubernetes.io/arch", "topology.ebs.csi.aws.com/zone"])
-def test_new_node_has_deprecated_labels(tmp_path: Path, key: str, machines: list[JSON]) -> None:
+def test_new_node_has_deprecated_labels(tmp_path: Path, key: str, node_claims: list[JSON]) -> None:
     selective = pending(nodeSelector={key: POOL_LABELS[names.normalize_label(key)]})
-    assert bound_nodes(tmp_path, POOL, selective, *machines) == ["new-0"]
+    assert bound_nodes(tmp_path, POOL, selective, *node_claims) == ["new-0"]
 
 
 def test_starting_node_gets_devices_and_is_not_deleted_as_empty(tmp_path: Path) -> None:
@@ -76,7 +76,7 @@ def test_starting_node_gets_devices_and_is_not_deleted_as_empty(tmp_path: Path) 
     assert bound_nodes(tmp_path, POOL, gpu_pod, claim, node("s", POOL_LABELS)) == ["s"]
 
 
-def test_no_second_machine_while_csi_driver_starts(tmp_path: Path) -> None:
+def test_no_second_node_claim_while_csi_driver_starts(tmp_path: Path) -> None:
     selective = pending(nodeSelector={"topology.ebs.csi.aws.com/zone": POOL_LABELS[names.ZONE]})
     registered = node("s", POOL_LABELS | {names.REGISTERED: names.TRUE})
     assert bound_nodes(tmp_path, POOL, selective, in_flight_claim("s", **LAUNCHED), registered) == [
@@ -104,7 +104,7 @@ def test_new_node_name_avoids_names_in_use(tmp_path: Path) -> None:
     ]
 
 
-def test_future_plan_time_does_not_make_starting_machine_stuck(tmp_path: Path) -> None:
+def test_future_plan_time_does_not_make_starting_node_claim_stuck(tmp_path: Path) -> None:
     assert bound_nodes(tmp_path, POOL, pending(), in_flight_claim(), at="+2d") == ["new-0"]
 
 
@@ -114,8 +114,8 @@ def test_launches_per_pod_are_capped() -> None:
     scale_up, created = ScaleUpSimulator(projection, PlanCaches()), 0
     for _ in range(MAX_LAUNCHES_PER_POD + 2):
         scale_up.sync(0)
-        for machine in projection.sorted(kinds.MACHINES):
-            projection.drop(machine)
+        for node_claim in projection.sorted(kinds.MACHINES):
+            projection.drop(node_claim)
             created += 1
     assert created == MAX_LAUNCHES_PER_POD
 
@@ -128,7 +128,7 @@ def test_headline_mentions_new_nodes_without_commands(tmp_path: Path) -> None:
     )
 
 
-def test_machine_drifted_before_launch_is_replaced(tmp_path: Path) -> None:
+def test_node_claim_drifted_before_launch_is_replaced(tmp_path: Path) -> None:
     comparison = PlanTrial(
         node_group_dumps.load_snapshot(tmp_path, *random_dump(3029)),
         binds_as_planned=True,

@@ -279,7 +279,7 @@ def test_rollout_that_avoids_next_candidate_is_applied(tmp_path: Path) -> None:
     run_scenario(tmp_path, ApplyMode.CONTROLLER, scenario, THREE_NODES[1:])
 
 
-def test_replacement_is_rejected_after_provisioner_requirements_change(tmp_path: Path) -> None:
+def test_replacement_is_rejected_after_node_pool_requirements_change(tmp_path: Path) -> None:
     async def scenario(harness: ApplyHarness) -> None:
         spot = {"key": names.CAPACITY_TYPE, "operator": "In", "values": ["spot"]}
         small = {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["m5.large"]}

@@ -132,7 +132,7 @@ def test_blocking_pdb_is_reported_and_fails_demo(tmp_path: Path) -> None:
     assert "was drained, terminated and removed" in result.stderr
 
 
-def test_unmanaged_machines_are_not_launched(tmp_path: Path) -> None:
+def test_unmanaged_node_claims_are_not_launched(tmp_path: Path) -> None:
     """Without the managed-by annotation, the pods get new machines instead."""
     for file in QUICKSTART.iterdir():
         text = file.read_text().replace("unmoor.dev/managed-by: quickstart", "a: b")
@@ -323,7 +323,7 @@ def test_invalid_crd_is_reported(tmp_path: Path) -> None:
     assert "CustomResourceDefinition widgets.example.com: spec.scope is 3" in result.stderr
 
 
-def test_folder_without_machines_or_provisioners_fails() -> None:
+def test_folder_without_node_claims_or_node_pools_fails() -> None:
     result = run_demo(str(QUICKSTART / "3-shop.yaml"))
 
     assert result.exit_code == 1
@@ -331,7 +331,7 @@ def test_folder_without_machines_or_provisioners_fails() -> None:
     assert "examples/shop/1-nodepools.yaml" in result.stderr
 
 
-def test_existing_machines_are_used_before_provisioning() -> None:
+def test_existing_node_claims_are_used_before_provisioning() -> None:
     result = run_demo("-v", str(QUICKSTART))
 
     assert result.exit_code == 0, result.output

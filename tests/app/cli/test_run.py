@@ -79,8 +79,8 @@ async def test_second_replica_waits_and_takes_over(cluster: LoopbackCluster) -> 
             assert lease_holder(cluster) == "two"
 
 
-async def test_machine_is_launched_and_deleted_node_is_drained(cluster: LoopbackCluster) -> None:
-    await cluster.create_machine("m1", cluster_name="shop")
+async def test_node_claim_is_launched_and_deleted_node_is_drained(cluster: LoopbackCluster) -> None:
+    await cluster.create_node_claim("m1", cluster_name="shop")
     await cluster.create_deployment("web", 1)
     async with run_controller(cluster, "--no-leader-election") as unmoor:
         await unmoor.wait_for_log(cluster, "launched machine")
@@ -187,12 +187,12 @@ async def test_settings_are_read_and_invalid_value_is_logged_once(cluster: Loopb
     assert "data[batchMaxDuration] is 'soon'" in logged["error"]
 
 
-async def test_custom_prices_are_recorded_on_launched_machine(
+async def test_custom_prices_are_recorded_on_launched_node_claim(
     cluster: LoopbackCluster, tmp_path: Path
 ) -> None:
     file = tmp_path / "mine.json"
     file.write_text('{"m5.large": {"*": {"on-demand": 0.25}}, "m5.lrage": {"*": {"spot": 1}}}')
-    await cluster.create_machine("m-a", cluster_name="test")
+    await cluster.create_node_claim("m-a", cluster_name="test")
 
     def annotations() -> dict[str, str]:
         current: dict[str, str] = cluster.server.get(Ref("Machine", "m-a"))["metadata"][
@@ -221,7 +221,7 @@ async def test_missing_cloud_and_cluster_name_are_warned_about(cluster: Loopback
 
 @pytest.mark.slow
 async def test_cluster_name_mismatch_is_warned_about_once(cluster: LoopbackCluster) -> None:
-    await cluster.create_machine("m1", cluster_name="shop")
+    await cluster.create_node_claim("m1", cluster_name="shop")
     async with run_controller(cluster, "--cluster-name=shpo") as unmoor:
         await unmoor.wait_for_log(cluster, "leading")
         warning = await unmoor.wait_for_log(cluster, "no node is managed under this cluster name")

@@ -49,7 +49,7 @@ def test_yaml_and_json_output_are_equal_and_deterministic() -> None:
     assert run(*SMALL, "-o", "json")[1] == listed
 
 
-def test_summary_mentions_in_flight_machines() -> None:
+def test_summary_mentions_in_flight_node_claims() -> None:
     _, listed, stderr = run("--nodes", "20", "-o", "json")
 
     kind_counts = Counter(item["kind"] for item in json.loads(listed)["items"])

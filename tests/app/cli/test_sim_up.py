@@ -350,8 +350,8 @@ async def test_dump_of_another_cloud_gets_simulated_instances(tmp_path: Path) ->
     async with sim_up.start_sim(tmp_path / "b", FAST, "--load=-", stdin=dump.encode()) as cluster:
         assert cluster.up_event["machines"] == 0
         adopt_patch: JSON = {"metadata": {"annotations": {names.MANAGED_BY: "sim"}}}
-        for machine in await cluster.list_all(NODE_CLAIMS):
-            await cluster.api.patch(NODE_CLAIMS.ref(machine["metadata"]["name"]), adopt_patch)
+        for node_claim in await cluster.list_all(NODE_CLAIMS):
+            await cluster.api.patch(NODE_CLAIMS.ref(node_claim["metadata"]["name"]), adopt_patch)
         node = await busy_node(cluster)
         assert node.endswith(".internal")
         await cluster.api.delete(NODES.ref(node))

@@ -113,8 +113,13 @@ def test_dump_without_owners_is_rejected(tmp_path: Path) -> None:
 def test_all_missing_owners_are_reported_together(tmp_path: Path) -> None:
     """The suggested kinds include the owners' usual owners."""
     web = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "u-0"}
-    machine = {"apiVersion": "karpenter.sh/v1alpha5", "kind": "Machine", "name": "m", "uid": "u-9"}
-    meta = {"name": "a", "uid": "u-2", "ownerReferences": [machine]}
+    node_claim = {
+        "apiVersion": "karpenter.sh/v1alpha5",
+        "kind": "Machine",
+        "name": "m",
+        "uid": "u-9",
+    }
+    meta = {"name": "a", "uid": "u-2", "ownerReferences": [node_claim]}
     node = {"apiVersion": "v1", "kind": "Node", "metadata": meta}
     items = [pod(ownerReferences=[web]), node]
     dump = {"kind": "List", "apiVersion": "v1", "items": items}

@@ -42,7 +42,7 @@ def test_report_has_hourly_cost_and_total_spent() -> None:
     )
 
 
-def test_unpriced_machines_are_counted_and_named() -> None:
+def test_unpriced_node_claims_are_counted_and_named() -> None:
     tracker = CostTracker()
     tracker.start("a", 0.0, None)
     before = tracker.hourly_cost()

@@ -33,7 +33,7 @@ def template(image: str | None, family: str | None = None) -> tuple[Ref, JSON]:
     ],
     ids=["explicit family", "default family", "none", "empty", "two words", "another kind"],
 )
-def test_new_image_is_read_from_node_template_annotation(
+def test_new_image_is_read_from_node_class_annotation(
     manifest: tuple[Ref, JSON], expected: dict[str, str]
 ) -> None:
     assert stages.find_new_images([manifest]) == expected

@@ -21,7 +21,7 @@ from tests.support.lifecycle import lost_node
 from tests.support.lifecycle.out_of_service import tainted_env
 from unmoor.app.demo.timeline import MAX_REMOVED_NODES, REPEAT_INTERVAL_S, Timeline, TimelineEntry
 from unmoor.lifecycle.effects import Create, Nominate
-from unmoor.lifecycle.machine.registration import STARTUP_TAINTS_EXIST
+from unmoor.lifecycle.node_claim.registration import STARTUP_TAINTS_EXIST
 from unmoor.lifecycle.step import Step
 from unmoor.model.core.meta import Condition
 from unmoor.model.core.pod import Pod
@@ -78,7 +78,7 @@ class TimelineHarness:
             StepRecord("provisioning", "all", moment(), 1, Step(verdicts=verdicts))
         )
 
-    def create_machine(self, *pods: str) -> None:
+    def create_node_claim(self, *pods: str) -> None:
         """Create a machine and nominate these pods to it."""
         create = Create(ref=MACHINES.ref("general-a"), body={}, owner=None, cause="for them")
         nominations = {"machine/general-a": tuple(("shop", pod) for pod in pods)}
@@ -179,7 +179,7 @@ def test_joining_nodes_do_not_repeat_scheduling_failure(harness: TimelineHarness
 
 def test_nominated_pod_does_not_report_changed_reason(harness: TimelineHarness) -> None:
     """Its reason changes with each joining node, and its machine was already reported."""
-    harness.create_machine("web-1")
+    harness.create_node_claim("web-1")
     harness.texts()
 
     harness.timeline.on_change(
@@ -194,8 +194,8 @@ def test_nominated_pod_does_not_report_changed_reason(harness: TimelineHarness) 
     assert harness.texts()[-1] == "pod shop/web-1 is still unschedulable: Insufficient cpu"
 
 
-def test_unneeded_machine_is_reported(harness: TimelineHarness) -> None:
-    harness.create_machine("web-1")
+def test_unneeded_node_claim_is_reported(harness: TimelineHarness) -> None:
+    harness.create_node_claim("web-1")
     old = machine("general-a", is_new=True)
     harness.timeline.on_change(
         old, msgspec.structs.replace(old, status=machine(node_name="i-a").status)
@@ -230,7 +230,7 @@ def test_startup_taint_is_reported_once(
 
 
 def test_launch_is_reported_with_zone_capacity_type_and_price(harness: TimelineHarness) -> None:
-    harness.create_machine("web-1")
+    harness.create_node_claim("web-1")
     harness.timeline.on_change(machine("general-a", is_new=True), machine("general-a"))
 
     created, launched = harness.entries
@@ -258,7 +258,7 @@ def test_only_most_recent_removed_nodes_are_kept(harness: TimelineHarness) -> No
         timeline.removed_at,
         timeline.deletion_requested_at,
         timeline.empty_since,
-        timeline.provisioner_by_node,
+        timeline.node_pool_by_node,
     )
     assert [set(table) for table in tables] == [latest] * 4
     assert timeline.counts["nodes removed"] == MAX_REMOVED_NODES + extra

@@ -70,7 +70,7 @@ def test_secrets_are_dropped_without_causing_drift() -> None:
     container = {"name": "c", "env": [{"name": "A", "value": "hunter2"}], "args": ["hunter2"]}
     template = obj("AWSNodeTemplate", "t", spec={"userData": "hunter2"})
     current_hash = node_class_hash(load_snapshot(template).store.sorted(kinds.NODE_TEMPLATES)[0])
-    machines = [
+    node_claims = [
         obj(
             "Machine",
             name,
@@ -83,11 +83,11 @@ def test_secrets_are_dropped_without_causing_drift() -> None:
         obj("ConfigMap", "app", data={"password": "hunter2"}),
         obj("ConfigMap", "app", data={"password": "hunter2"}) | {"kind": "Secret"},
     ]
-    text = run_dump(encode_list(template, *machines, *secrets))
+    text = run_dump(encode_list(template, *node_claims, *secrets))
     assert b"hunter2" not in text
     store = read(text).store
     (saved,) = store.sorted(kinds.NODE_TEMPLATES)
-    changes = [diff_template(machine, saved) for machine in store.sorted(kinds.MACHINES)]
+    changes = [diff_template(node_claim, saved) for node_claim in store.sorted(kinds.MACHINES)]
     assert list(map(bool, changes)) == [False, True]
 
 

@@ -45,7 +45,7 @@ def instances_in(objects: ManifestList) -> list[JSON]:
     return [body for ref, body in objects if ref.kind == "Instance"]
 
 
-def test_foreign_machine_and_node_get_matching_simulated_instance() -> None:
+def test_foreign_node_claim_and_node_get_matching_simulated_instance() -> None:
     linked = {names.LINKED: "aws:///us-east-1b/i-1", names.MANAGED_BY: "prod"}
     original = dump(machine(annotations=linked, creationTimestamp="2024"), node(labels=LABELS))
 
@@ -70,7 +70,7 @@ def test_foreign_machine_and_node_get_matching_simulated_instance() -> None:
     )
 
 
-def test_a_simulated_machine_keeps_its_id() -> None:
+def test_a_simulated_node_claim_keeps_its_id() -> None:
     original = dump(machine(provider_id="sim:///a/i-1"), node(provider_id="sim:///a/i-1"))
 
     objects, replaced = add_simulated_instances(original, cluster="sim")
@@ -87,12 +87,12 @@ def test_a_simulated_machine_keeps_its_id() -> None:
     [machine(provider_id=""), {**machine(), "metadata": {"name": "m"}}],
     ids=["not launched", "status in a manifest is ignored"],
 )
-def test_unlaunched_machine_is_unchanged(body: JSON) -> None:
+def test_unlaunched_node_claim_is_unchanged(body: JSON) -> None:
     assert add_simulated_instances(dump(body), cluster="sim") == (dump(body), Counter())
 
 
 @pytest.mark.parametrize("provider_id", ["i-1", "sim:///a", "azure:///subscriptions/x/vm/0"])
-def test_machine_without_node_or_labels_still_gets_id(provider_id: str) -> None:
+def test_node_claim_without_node_or_labels_still_gets_id(provider_id: str) -> None:
     objects, replaced = add_simulated_instances(
         dump(machine(provider_id=provider_id)), cluster="sim"
     )

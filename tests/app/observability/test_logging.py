@@ -90,11 +90,11 @@ EFFECTS: list[tuple[AnyEffect, str, str]] = [
     (Delete(ref=Ref("Lease", "a", namespace="kube-node-lease")), "debug", "deleted lease"),
     (Evict(ref=POD), "info", "evicted pod"),
     (
-        Launch(machine=MACHINE, request=LaunchRequest(token="t", cluster="c", machine="m")),
+        Launch(node_claim=MACHINE, request=LaunchRequest(token="t", cluster="c", node_claim="m")),
         "debug",
         "requested instance launch",
     ),
-    (Terminate(provider_id="sim:///z/i-1", machine=MACHINE), "info", "terminated instance"),
+    (Terminate(provider_id="sim:///z/i-1", node_claim=MACHINE), "info", "terminated instance"),
 ]
 
 

@@ -261,7 +261,7 @@ def test_label_combinations_are_bounded(metrics: Metrics) -> None:
     assert samples(metrics)['karpenter_nodes_terminated{provisioner=""}'] == 5
 
 
-def test_eligible_machines_reflect_last_pass(metrics: Metrics) -> None:
+def test_eligible_node_claims_reflect_last_pass(metrics: Metrics) -> None:
     name = "deprovisioning_eligible_machines"
     key = f'karpenter_{name}{{deprovisioner="emptiness"}}'
 
@@ -285,8 +285,8 @@ def test_scheduling_duration_is_recorded_only_for_provisioning_passes(metrics: M
 
 
 def test_t377_object_gauges_are_replaced_and_deleted(metrics: Metrics) -> None:
-    def set_usage(resource: str, value: float | None, provisioner: str = "red") -> dict[str, float]:
-        labels = {"provisioner": provisioner, "resource_type": resource}
+    def set_usage(resource: str, value: float | None, node_pool: str = "red") -> dict[str, float]:
+        labels = {"provisioner": node_pool, "resource_type": resource}
         metrics.record_sample(MetricSample("provisioner_usage", labels, value))
         scraped = samples(metrics).items()
         return {name.partition("{")[2]: v for name, v in scraped if "provisioner_usage{" in name}
@@ -303,29 +303,29 @@ def test_t377_object_gauges_are_replaced_and_deleted(metrics: Metrics) -> None:
     assert set_usage("cpu", 4) == {red_cpu: 4}
 
 
-def test_t378_provisioner_gauges_are_deleted_with_provisioner(metrics: Metrics) -> None:
-    def provisioner_series() -> dict[str, float]:
+def test_t378_node_pool_gauges_are_deleted_with_node_pool(metrics: Metrics) -> None:
+    def node_pool_series() -> dict[str, float]:
         return {name: v for name, v in samples(metrics).items() if '{provisioner="' in name}
 
-    for provisioner in ("red", "blue"):
+    for node_pool in ("red", "blue"):
         for resource in ("cpu", "memory"):
-            labels = {"provisioner": provisioner, "resource_type": resource}
+            labels = {"provisioner": node_pool, "resource_type": resource}
             metrics.record_sample(MetricSample("provisioner_limit", labels, 8))
             metrics.record_sample(MetricSample("provisioner_usage", labels, 2))
             metrics.record_sample(MetricSample("provisioner_usage_pct", labels, 25))
-    assert len(provisioner_series()) == 12
+    assert len(node_pool_series()) == 12
     assert (
-        provisioner_series()['karpenter_provisioner_usage{provisioner="red",resource_type="cpu"}']
+        node_pool_series()['karpenter_provisioner_usage{provisioner="red",resource_type="cpu"}']
         == 2
     )
 
     metrics.record_sample(
         MetricSample("provisioner_limit", {"provisioner": "red", "resource_type": "cpu"}, None)
     )
-    assert len(provisioner_series()) == 11
+    assert len(node_pool_series()) == 11
     for name in ("provisioner_limit", "provisioner_usage", "provisioner_usage_pct"):
         metrics.record_sample(MetricSample(name, {"provisioner": "red"}, None))
-    assert sorted(provisioner_series()) == [
+    assert sorted(node_pool_series()) == [
         f'karpenter_provisioner_{name}{{provisioner="blue",resource_type="{resource}"}}'
         for name in ("limit", "usage_pct", "usage")
         for resource in ("cpu", "memory")

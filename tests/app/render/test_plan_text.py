@@ -51,7 +51,16 @@ def test_summary_precedes_details() -> None:
 
 def test_rollout_shows_order_duration_replacements_and_cost() -> None:
     plan = halving_plan(4)
-    new = PlanReplacement("replacement-0", "general", ("a", "b"), "z", "spot", 0.3, (), {})
+    new = PlanReplacement(
+        name="replacement-0",
+        node_pool="general",
+        instance_types=("a", "b"),
+        zone="z",
+        capacity_type="spot",
+        price_per_hour=0.3,
+        requirements=(),
+        requests={},
+    )
     commands = tuple(
         replace(command, method="drift", replacements=(new,), saving_per_hour=-0.1)
         for command in plan.commands

@@ -20,7 +20,7 @@ def none_hollow(name: str) -> bool:
 
 def instance(phase: str) -> Instance:
     spec = InstanceSpec(
-        instance_type="m5.large", zone="z", capacity_type="spot", machine="m", cluster="c"
+        instance_type="m5.large", zone="z", capacity_type="spot", node_claim="m", cluster="c"
     )
     meta = msgspec.structs.replace(builders.node("i-1").metadata)
     return Instance(metadata=meta, spec=spec, status=InstanceStatus(phase=phase))

@@ -59,7 +59,7 @@ def test_worker_plans_the_view_that_it_was_sent() -> None:
 async def test_page_shows_why_a_node_is_blocked(
     cluster: LoopbackCluster, flags: tuple[str, ...], role: str
 ) -> None:
-    await cluster.create_machine("m", cluster_name="shop")
+    await cluster.create_node_claim("m", cluster_name="shop")
     pause = {"metadata": {"annotations": {names.PAUSED: "<b>audit</b>"}}}
     consolidate = {"spec": {"consolidation": {"enabled": True}}}
     cluster.server.patch(Ref("Provisioner", "default"), pause | consolidate)

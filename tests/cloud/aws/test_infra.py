@@ -30,7 +30,7 @@ ALL_OPTIONS = {
 }
 OWNERSHIP_TAGS = tags.ownership("shop")
 CLUSTER_TAG = {"kubernetes.io/cluster/shop": "owned"}
-PROVISIONER_TAG = {"karpenter.sh/provisioner-name": "default"}
+NODE_POOL_TAG = {"karpenter.sh/provisioner-name": "default"}
 MAX_POLICY_CHARACTERS = 6144
 
 
@@ -176,9 +176,9 @@ def test_windows_nodes_get_a_role_and_an_access_entry_of_their_own():
     ("instance_tags", "is_allowed"),
     [
         (OWNERSHIP_TAGS, True),
-        (CLUSTER_TAG | PROVISIONER_TAG, True),
+        (CLUSTER_TAG | NODE_POOL_TAG, True),
         (CLUSTER_TAG | {"eks:nodegroup-name": "system", "eks:cluster-name": "shop"}, False),
-        (tags.ownership("other") | PROVISIONER_TAG, False),
+        (tags.ownership("other") | NODE_POOL_TAG, False),
         ({}, False),
     ],
     ids=["ours", "adopted", "managed node group", "other cluster", "untagged"],

@@ -53,7 +53,7 @@ async def test_an_instance_is_labelled_with_its_zone_id(aws, cloud):
     assert instance.labels[names.ZONE_ID] == ids[instance.zone]
 
 
-async def test_t418_every_node_template_field_reaches_the_launch(aws, account, cloud):
+async def test_t418_every_node_class_field_reaches_the_launch(aws, account, cloud):
     account.configure(tags={"cost-center": "1", "team": "all"})
     volume = BlockDevice(
         volume_size="100G", volume_type="io2", iops=3000, encrypted=True, kms_key_id="key"
@@ -320,8 +320,8 @@ async def test_unknown_eks_cluster_names_the_setting(account, cloud):
 
 
 async def test_equal_launches_share_a_template_across_restarts(aws, account, cloud):
-    await cloud.create(launch_request("a", types=["m5.large"], machine="a"))
-    await cloud.create(launch_request("b", types=["m5.large"], machine="b"))
+    await cloud.create(launch_request("a", types=["m5.large"], node_claim="a"))
+    await cloud.create(launch_request("b", types=["m5.large"], node_claim="b"))
     assert len(aws.calls_to("ec2:CreateLaunchTemplate")) == 1
 
     async with account.connect() as restarted:

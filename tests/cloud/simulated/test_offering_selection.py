@@ -41,7 +41,7 @@ def request(*requirements: tuple[str, str, tuple[str, ...]], cpu: int = 1000) ->
     return LaunchRequest(
         token="t",
         cluster="c",
-        machine="m",
+        node_claim="m",
         requirements=requirements,
         requests={"cpu": cpu, "pods": 3},
         labels={"team": "shop"},

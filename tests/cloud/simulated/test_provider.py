@@ -20,7 +20,7 @@ from unmoor.sim.apiserver import errors as apiserver_errors
 from unmoor.sim.apiserver.client import DirectApi
 
 REQUEST = LaunchRequest(
-    token="5f0c-1", cluster="harbour", machine="m", labels={"team": "shop"}, tags={"a": "b"}
+    token="5f0c-1", cluster="harbour", node_claim="m", labels={"team": "shop"}, tags={"a": "b"}
 )
 
 
@@ -94,7 +94,7 @@ async def test_unavailable_offerings_are_read_from_config_map() -> None:
     }
     await cluster.api.create(ref, body)
     second = await cluster.cloud.create(
-        LaunchRequest(token="5f0c-2", cluster="harbour", machine="m")
+        LaunchRequest(token="5f0c-2", cluster="harbour", node_claim="m")
     )
 
     assert second.instance_type != first.instance_type

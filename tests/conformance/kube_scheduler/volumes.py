@@ -154,15 +154,15 @@ def selected_node_annotation_pins_claim() -> ConformanceCase:
     )
 
 
-def no_provisioner_class_needs_available_volume() -> ConformanceCase:
-    obj = storage_class("local", provisioner="kubernetes.io/no-provisioner")
+def no_node_pool_class_needs_available_volume() -> ConformanceCase:
+    obj = storage_class("local", node_pool="kubernetes.io/no-provisioner")
     cluster = [*_zones(), obj, claim("data", storage_class="local")]
     free = volume("v", zone="2", storage_class="local")
     return ConformanceCase([*cluster, free], pod(**mounts("data")), "b", NONE_FREE)
 
 
 def volume_of_other_class_is_not_available() -> ConformanceCase:
-    obj = storage_class("local", provisioner="kubernetes.io/no-provisioner")
+    obj = storage_class("local", node_pool="kubernetes.io/no-provisioner")
     cluster = [*_zones(), obj, claim("data", storage_class="local")]
     return ConformanceCase(
         [*cluster, volume("v", storage_class="other")], pod(**mounts("data")), "", NONE_FREE
@@ -170,7 +170,7 @@ def volume_of_other_class_is_not_available() -> ConformanceCase:
 
 
 def two_claims_need_two_free_volumes() -> ConformanceCase:
-    obj = storage_class("local", provisioner="kubernetes.io/no-provisioner")
+    obj = storage_class("local", node_pool="kubernetes.io/no-provisioner")
     cluster = [
         *_zones(),
         obj,

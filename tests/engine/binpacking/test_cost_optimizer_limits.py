@@ -37,5 +37,5 @@ def test_swaps_respect_capacity_charged_against_limits(
 
     plan = scheduler.solve(state, pods, optimize=True)
 
-    assert plan.machines
+    assert plan.node_claims
     assert capacity_check.find_overcommit(state, plan, pods) == []

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.engine.states import TYPES, make_pods, make_state, make_state_node, pod, template
 from unmoor.engine.binpacking.scheduler import (
-    PROVISIONER_DIAGNOSIS_COST,
+    NODE_POOL_DIAGNOSIS_COST,
     BinPacker,
     Diagnoser,
     LazyFailures,
@@ -17,8 +17,8 @@ from unmoor.engine.scheduling import reference
 from unmoor.model.core.pod import Pod
 
 NODE_COST = 4
-PROVISIONER_COST = PROVISIONER_DIAGNOSIS_COST + len(TYPES)
-DIAGNOSIS_COST = NODE_COST + PROVISIONER_COST
+NODE_POOL_COST = NODE_POOL_DIAGNOSIS_COST + len(TYPES)
+DIAGNOSIS_COST = NODE_COST + NODE_POOL_COST
 
 
 def diagnose(pods: list[Pod], max_cost: int) -> LazyFailures:
@@ -61,22 +61,18 @@ def test_first_diagnosis_ignores_budget() -> None:
     assert sorted(map(bool, failures.values())) == [False, True]
 
 
-@pytest.mark.parametrize("provisioners", [1, 3])
+@pytest.mark.parametrize("node_pools", [1, 3])
 @pytest.mark.parametrize(
     ("pod_spec", "cost"),
     [
-        pytest.param({"cpu": "1000"}, PROVISIONER_DIAGNOSIS_COST + len(TYPES), id="all types"),
-        pytest.param(
-            {"nodeSelector": {"team": "web"}}, PROVISIONER_DIAGNOSIS_COST, id="none at all"
-        ),
+        pytest.param({"cpu": "1000"}, NODE_POOL_DIAGNOSIS_COST + len(TYPES), id="all types"),
+        pytest.param({"nodeSelector": {"team": "web"}}, NODE_POOL_DIAGNOSIS_COST, id="none at all"),
     ],
 )
-def test_provisioner_cost_scales_with_type_count(
-    pod_spec: Any, cost: int, provisioners: int
-) -> None:
-    state = make_state(*(template(f"p{number}") for number in range(provisioners)))
+def test_node_pool_cost_scales_with_type_count(pod_spec: Any, cost: int, node_pools: int) -> None:
+    state = make_state(*(template(f"p{number}") for number in range(node_pools)))
     packer = BinPacker(state, [unschedulable := pod("p", **pod_spec)])
     packer.begin([unschedulable])
     packer.run()
 
-    assert Diagnoser(packer).estimate_cost(unschedulable.key) == provisioners * cost
+    assert Diagnoser(packer).estimate_cost(unschedulable.key) == node_pools * cost

@@ -91,7 +91,7 @@ def test_optimized_result_is_feasible_and_not_more_expensive(data: bytes) -> Non
 
     assert find_violations(state, result, pods) == []
     assert set(result.placements) == set(unoptimized.placements)
-    assert len(result.machines) == len(unoptimized.machines)
+    assert len(result.node_claims) == len(unoptimized.node_claims)
     before, after = unoptimized.price_usd_per_h, result.price_usd_per_h
     assert (before is None) == (after is None), "an unknown price must not count as zero"
     assert before is None or after is None or after <= before + 1e-9

@@ -26,5 +26,5 @@ def test_pending_pods_get_the_same_placements(seed: int) -> None:
     expected, result = reference.solve(state, pending), scheduler.solve(state, pending)
 
     assert list(result.placements.items()) == list(expected.placements.items())
-    assert result.machines == expected.machines
+    assert result.node_claims == expected.node_claims
     assert dict(result.unschedulable) == dict(expected.unschedulable)

@@ -41,9 +41,9 @@ def outcome(state: ClusterState, attrs: dict[str, Any]) -> str:
     plan = solve(state, [pod("new", labels=WEB, **attrs)])
     if not plan.placements:
         return UNSCHEDULABLE
-    if not plan.machines:
+    if not plan.node_claims:
         return {"remaining": REMAINING_NODE}[plan.placements["default", "new"]]
-    [only] = plan.machines
+    [only] = plan.node_claims
     assert only.requirements.get(names.ZONE).only_value == OTHER_ZONE
     return NEW_IN_OTHER_ZONE
 

@@ -61,7 +61,7 @@ def outcome(*objects: Any, **pod_spec: Any) -> str:
     """Return whether a pod reuses capacity or needs a new machine."""
     plan = solve(build_state(*objects), [pending("p", **pod_spec)])
     assert not plan.unschedulable
-    return NEW if plan.machines else REUSED
+    return NEW if plan.node_claims else REUSED
 
 
 def launched(**overrides: Any) -> Any:
@@ -140,7 +140,7 @@ def test_node_with_overdue_not_ready_taint_is_not_reused(target: Node) -> None:
         build_cluster_state(view, (instance_type(),), exclusions=Exclusions(frozenset({"b"}))), pods
     )
 
-    assert (len(overdue.machines), len(in_time.machines)) == (1, 0)
+    assert (len(overdue.node_claims), len(in_time.node_claims)) == (1, 0)
     [only] = [
         state_node
         for state_node in build_cluster_state(
@@ -191,19 +191,19 @@ STAGES = {
 
 
 @pytest.mark.parametrize("objects", STAGES.values(), ids=STAGES.keys())
-def test_t316_pending_pod_gets_no_second_machine(objects: list[Any]) -> None:
+def test_t316_pending_pod_gets_no_second_node_claim(objects: list[Any]) -> None:
     plan = solve(build_state(*objects), [pending("p", cpu="1")])
 
-    assert not plan.machines
+    assert not plan.node_claims
     assert list(plan.placements) == [("default", "p")]
 
 
 @pytest.mark.parametrize("objects", STAGES.values(), ids=STAGES.keys())
-def test_t321_second_pod_shares_in_flight_machine(objects: list[Any]) -> None:
+def test_t321_second_pod_shares_in_flight_node_claim(objects: list[Any]) -> None:
     both = solve(build_state(*objects), make_pods(2, cpu="1500m"))
     too_large = solve(build_state(*objects), make_pods(2, cpu="2500m"))
 
-    assert (len(both.machines), len(too_large.machines)) == (0, 1)
+    assert (len(both.node_claims), len(too_large.node_claims)) == (0, 1)
 
 
 @pytest.mark.parametrize("objects", STAGES.values(), ids=STAGES.keys())
@@ -214,7 +214,7 @@ def test_t323_self_affinity_needs_no_second_node(objects: list[Any]) -> None:
 
     plan = solve(build_state(*objects), make_pods(2, labels=WEB, affinity=self_affinity))
 
-    assert not plan.machines
+    assert not plan.node_claims
     assert len(set(plan.placements.values())) == 1
 
 
@@ -243,11 +243,11 @@ def test_t318_unmanaged_node_is_used(count: int) -> None:
 
     plan = solve(build_state(unmanaged), make_pods(count, cpu="10m"))
 
-    assert not plan.machines
+    assert not plan.node_claims
     assert set(plan.placements.values()) == {"mine"}
 
 
-def test_t319_pod_that_fits_no_node_waits_for_provisioner() -> None:
+def test_t319_pod_that_fits_no_node_waits_for_node_pool() -> None:
     sim = Rounds(make_state_node("a", ZONES[0], labels={names.ARCH: "amd64"}))
     selective = pending("picky", nodeSelector={names.ARCH: "arm64"})
 
@@ -256,7 +256,7 @@ def test_t319_pod_that_fits_no_node_waits_for_provisioner() -> None:
     with_one = sim.schedule(selective)
 
     assert list(without.unschedulable) == [selective.key]
-    assert [new_machine.pods for new_machine in with_one.machines] == [(selective.key,)]
+    assert [new_node_claim.pods for new_node_claim in with_one.node_claims] == [(selective.key,)]
 
 
 @pytest.mark.parametrize(
@@ -330,4 +330,4 @@ def test_t365_a_startup_taint_needs_no_toleration() -> None:
 
     plan = solve(build_cluster_state(make_view(starting), (instance_type(),)), [pending("p")])
 
-    assert len(plan.machines) == 1
+    assert len(plan.node_claims) == 1

@@ -8,8 +8,8 @@ import pytest
 
 from tests.support.engine.rounds import Rounds
 from tests.support.engine.states import WEB, ZONES, instance_type, make_pods, pod, spread, template
-from unmoor.engine.cluster_state import MachineTemplate
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.cluster_state import NodeClaimTemplate
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Taint
@@ -61,9 +61,9 @@ def selects(key: str, value: str) -> dict[str, Any]:
     return {"nodeSelector": {key: value}}
 
 
-def only_machine(plan: SchedulingResult) -> NewMachine | None:
-    assert len(plan.machines) <= 1
-    return plan.machines[0] if plan.machines else None
+def only_node_claim(plan: SchedulingResult) -> NewNodeClaim | None:
+    assert len(plan.node_claims) <= 1
+    return plan.node_claims[0] if plan.node_claims else None
 
 
 PLAIN = template()
@@ -71,7 +71,7 @@ TEAM = template(wants=[("team", "In", "a")])
 IN_TWO = template(wants=[(ZONE, "In", TWO)])
 NO, YES = False, True
 
-ROWS: list[tuple[str, MachineTemplate, dict[str, Any], bool]] = [
+ROWS: list[tuple[str, NodeClaimTemplate, dict[str, Any], bool]] = [
     ("T213 its provisioner", PLAIN, selects(names.PROVISIONER_NAME, "default"), YES),  # T213
     ("T213 no such provisioner", PLAIN, selects(names.PROVISIONER_NAME, "unknown"), NO),
     ("T213 a zone", PLAIN, selects(ZONE, ONE), YES),
@@ -142,8 +142,8 @@ ROWS: list[tuple[str, MachineTemplate, dict[str, Any], bool]] = [
     ("pool", "pod_spec", "is_placed"),
     [pytest.param(pool, pod_spec, expected, id=name) for name, pool, pod_spec, expected in ROWS],
 )
-def test_one_pod_and_one_provisioner(
-    pool: MachineTemplate, pod_spec: dict[str, Any], *, is_placed: bool
+def test_one_pod_and_one_node_pool(
+    pool: NodeClaimTemplate, pod_spec: dict[str, Any], *, is_placed: bool
 ) -> None:
     plan = Rounds(pool).schedule(pod("p", **pod_spec))
 
@@ -163,7 +163,7 @@ def test_t214_devices_as_limits() -> None:
     assert sim.nodes == ["gpu-vendor-a", "gpu-vendor-b"]
 
 
-INTERSECTIONS: list[tuple[str, MachineTemplate, dict[str, Any], str, str]] = [
+INTERSECTIONS: list[tuple[str, NodeClaimTemplate, dict[str, Any], str, str]] = [
     ("T275", IN_TWO, {}, ZONE, TWO),  # T275
     ("T276", PLAIN, selects(ZONE, TWO), ZONE, TWO),  # T276
     ("T283 In", PLAIN, prefers((ZONE, "In", TWO, "unknown")), ZONE, TWO),  # T283
@@ -255,14 +255,14 @@ INTERSECTIONS: list[tuple[str, MachineTemplate, dict[str, Any], str, str]] = [
     ("pool", "pod_spec", "key", "value"),
     [pytest.param(*fields, id=name) for name, *fields in INTERSECTIONS],
 )
-def test_machine_has_intersection_of_requirements(
-    pool: MachineTemplate, pod_spec: dict[str, Any], key: str, value: str
+def test_node_claim_has_intersection_of_requirements(
+    pool: NodeClaimTemplate, pod_spec: dict[str, Any], key: str, value: str
 ) -> None:
     """An empty ``key`` means that no machine is expected."""
     sim = Rounds(pool)
     plan = sim.schedule(pod("p", **pod_spec))
 
-    assert bool(plan.machines) == bool(key)
+    assert bool(plan.node_claims) == bool(key)
     if key:
         assert sim.state.nodes[0].labels[key] == value
 
@@ -283,13 +283,13 @@ def test_t264_soft_taint_is_relaxed_after_all_affinities() -> None:
     ]
 
 
-def test_t267_provisioner_without_soft_taint_is_preferred() -> None:
+def test_t267_node_pool_without_soft_taint_is_preferred() -> None:
     soft_taint = Taint(key="old", effect="PreferNoSchedule")
     avoided = template("avoided", taints=(soft_taint,), weight=10)
 
     plan = Rounds(avoided, template("plain")).schedule(pod("p"))
 
-    assert [machine.provisioner for machine in plan.machines] == ["plain"]
+    assert [node_claim.node_pool for node_claim in plan.node_claims] == ["plain"]
 
 
 @pytest.mark.parametrize(("second", "nodes"), [(TWO, 1), (THREE, 2)])
@@ -305,7 +305,7 @@ def test_t291_compatible_pods_share_a_node(second: str, nodes: int) -> None:
     assert len(sim.nodes) == nodes
 
 
-def test_t364_zones_are_counted_across_provisioners() -> None:
+def test_t364_zones_are_counted_across_node_pools() -> None:
     cheap = [instance_type(f"only-{zone}", zones=(zone,)) for zone in ZONES]
     sim = Rounds(
         template("one", cheap, wants=[(ZONE, "In", ONE)]),
@@ -334,7 +334,7 @@ TOLERATIONS: list[tuple[str, dict[str, str], bool]] = [
     ("toleration", "is_placed"),
     [pytest.param(item, expected, id=name) for name, item, expected in TOLERATIONS],
 )
-def test_t365_provisioner_taints(toleration: dict[str, str], *, is_placed: bool) -> None:
+def test_t365_node_pool_taints(toleration: dict[str, str], *, is_placed: bool) -> None:
     sim = Rounds(template(taints=(DEDICATED,)))
 
     plan = sim.schedule(pod("p", tolerations=[toleration]), pod("intolerant"))

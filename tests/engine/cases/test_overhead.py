@@ -38,7 +38,7 @@ def planned(pending: Pod, *objects: Any, **spec: Any) -> SchedulingResult:
 
 def smallest(plan: SchedulingResult) -> str:
     """Return the machine's cheapest type, or "" if there is no machine."""
-    return plan.machines[0].instance_types[0] if plan.machines else ""
+    return plan.node_claims[0].instance_types[0] if plan.node_claims else ""
 
 
 def limited(**limits: str) -> PodSpec:

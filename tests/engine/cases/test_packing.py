@@ -16,7 +16,7 @@ from tests.support.engine.states import (
     reasons,
     template,
 )
-from unmoor.engine.cluster_state import MachineTemplate
+from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.reasons import Constraint
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
@@ -42,11 +42,11 @@ def requiring(key: str, *values: str, operator: str = "NotIn") -> dict[str, Any]
     return {"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}}
 
 
-def remaining_types(pool: MachineTemplate, *pods: Pod) -> set[str]:
+def remaining_types(pool: NodeClaimTemplate, *pods: Pod) -> set[str]:
     """Return the types of the single new machine; empty if there is none."""
     plan = Rounds(pool).schedule(*pods)
-    assert len(plan.machines) <= 1
-    return {name for machine in plan.machines for name in machine.instance_types}
+    assert len(plan.node_claims) <= 1
+    return {name for node_claim in plan.node_claims for name in node_claim.instance_types}
 
 
 def test_t215_single_pod_type_needs_one_node_per_pod() -> None:
@@ -105,7 +105,7 @@ def test_pods_needing_different_types_get_different_nodes(
 
 
 ALL_NAMES = {kind.name for kind in ALL}
-REMAINING_CASES: list[tuple[str, MachineTemplate, dict[str, Any], set[str]]] = [
+REMAINING_CASES: list[tuple[str, NodeClaimTemplate, dict[str, Any], set[str]]] = [
     (
         "T296 a type",  # T296
         template(types=ALL),
@@ -146,7 +146,7 @@ REMAINING_CASES: list[tuple[str, MachineTemplate, dict[str, Any], set[str]]] = [
     [pytest.param(*fields, id=name) for name, *fields in REMAINING_CASES],
 )
 def test_remaining_types(
-    pool: MachineTemplate, pod_spec: dict[str, Any], expected: set[str]
+    pool: NodeClaimTemplate, pod_spec: dict[str, Any], expected: set[str]
 ) -> None:
     assert remaining_types(pool, pod("p", **pod_spec)) == expected
 
@@ -269,5 +269,5 @@ def test_combination_without_offering_is_unschedulable(
 ) -> None:
     plan = Rounds(template(types=types, wants=requirements)).schedule(pod("p", **pod_spec))
 
-    assert not plan.machines
+    assert not plan.node_claims
     assert reasons(plan) == {Constraint.INSTANCE_TYPE}

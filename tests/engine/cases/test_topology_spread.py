@@ -18,7 +18,7 @@ from tests.support.engine.states import (
     spread,
     template,
 )
-from unmoor.engine.cluster_state import MachineTemplate, StateNode
+from unmoor.engine.cluster_state import NodeClaimTemplate, StateNode
 from unmoor.model import names
 
 ZONE, HOST, KIND, ARCH = names.ZONE, names.HOSTNAME, names.CAPACITY_TYPE, names.ARCH
@@ -49,7 +49,7 @@ class Round(NamedTuple):
     pods: int
     expected: list[int]
     attrs: dict[str, Any] = {}
-    template: MachineTemplate | None = None
+    template: NodeClaimTemplate | None = None
 
 
 def pinned(zone: str, expected: list[int]) -> Round:
@@ -72,7 +72,7 @@ INVALID = {"matchExpressions": [{"key": "app", "operator": "Sounds", "values": [
 OTHERS = {"matchLabels": {"app": "other"}}
 FULL = make_state_node("full", ONE, pod("there", labels=WEB, node="full"), is_cordoned=True)
 
-ROWS: list[tuple[str, str, list[StateNode | MachineTemplate], list[Round]]] = [
+ROWS: list[tuple[str, str, list[StateNode | NodeClaimTemplate], list[Round]]] = [
     ("T326", ZONE, [template()], [Round(2, [2], with_selector(INVALID))]),  # T326
     ("T327 labels", ZONE, [template()], [Round(4, [1, 1, 2])]),  # T327
     ("T327 expressions", ZONE, [template()], [Round(4, [1, 1, 2], with_selector(EXPRESSION))]),
@@ -236,7 +236,7 @@ ROWS: list[tuple[str, str, list[StateNode | MachineTemplate], list[Round]]] = [
     [pytest.param(key, parts, rounds, id=name) for name, key, parts, rounds in ROWS],
 )
 def test_counts_by_domain(
-    key: str, parts: list[StateNode | MachineTemplate], rounds: list[Round]
+    key: str, parts: list[StateNode | NodeClaimTemplate], rounds: list[Round]
 ) -> None:
     sim = Rounds(*parts)
     counts = []
@@ -306,7 +306,7 @@ def test_t340_hosts_and_zones_together() -> None:
     assert max(max_per_host) <= 3
 
 
-def test_t341_over_a_label_that_provisioners_define() -> None:
+def test_t341_over_a_label_that_node_pools_define() -> None:
     key = "share"
     spot = template("spot", wants=[(KIND, "In", SPOT), (key, "In", "2", "3", "4", "5")])
     on_demand = template("on-demand", wants=[(KIND, "In", ON_DEMAND), (key, "In", "1")])
@@ -318,7 +318,7 @@ def test_t341_over_a_label_that_provisioners_define() -> None:
     assert sim.counts(KIND) == [4, 16]
 
 
-def test_t342_zone_of_provisioner_at_its_limit_stays_empty() -> None:
+def test_t342_zone_of_node_pool_at_its_limit_stays_empty() -> None:
     exhausted = template("poor", wants=[(ZONE, "In", THREE)], remaining={"cpu": 0})
     available = template("rich", wants=[(ZONE, "In", ONE, TWO)])
     both = [spread(ZONE), spread(HOST, whenUnsatisfiable="ScheduleAnyway")]

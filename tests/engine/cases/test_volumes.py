@@ -34,7 +34,7 @@ def in_zone(*terms: Any) -> Any:
     return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": chosen}}
 
 
-def storage_class(name: str, *zones: str, provisioner: str = DISKS, default_since: str = "") -> Any:
+def storage_class(name: str, *zones: str, node_pool: str = DISKS, default_since: str = "") -> Any:
     listed = [{"matchLabelExpressions": [{"key": names.ZONE, "values": list(zones)}]}]
     metadata: dict[str, Any] = {"name": name}
     if default_since:
@@ -42,7 +42,7 @@ def storage_class(name: str, *zones: str, provisioner: str = DISKS, default_sinc
         metadata["creationTimestamp"] = default_since
     body: dict[str, Any] = {
         "metadata": metadata,
-        "provisioner": provisioner,
+        "provisioner": node_pool,
         "volumeBindingMode": WAIT_FOR_CONSUMER,
     }
     return as_object(StorageClass, {**body, **({"allowedTopologies": listed} if zones else {})})
@@ -237,7 +237,7 @@ LIMITS: list[tuple[str, list[Any], list[Pod], int]] = [
     (
         "T324 ephemeral, the newest default class",
         [
-            storage_class("older", provisioner="other.example.com", default_since=OLD),
+            storage_class("older", node_pool="other.example.com", default_since=OLD),
             storage_class("newer", default_since=NEW),
             *ephemeral_claims(3),
         ],
@@ -248,7 +248,7 @@ LIMITS: list[tuple[str, list[Any], list[Pod], int]] = [
         "T324 an older default class does not count",
         [
             storage_class("older", default_since=OLD),
-            storage_class("newer", provisioner="other.example.com", default_since=NEW),
+            storage_class("newer", node_pool="other.example.com", default_since=NEW),
             *ephemeral_claims(3),
         ],
         ephemeral_pods(3),
@@ -280,7 +280,7 @@ LIMITS: list[tuple[str, list[Any], list[Pod], int]] = [
     ),
     (
         "T324 ephemeral, in-tree plugin",
-        [storage_class("old", provisioner=IN_TREE), *ephemeral_claims(3, storageClassName="old")],
+        [storage_class("old", node_pool=IN_TREE), *ephemeral_claims(3, storageClassName="old")],
         ephemeral_pods(3),
         1,
     ),
@@ -288,16 +288,16 @@ LIMITS: list[tuple[str, list[Any], list[Pod], int]] = [
 
 
 @pytest.mark.parametrize(
-    ("objects", "pods", "machines"), [pytest.param(*fields, id=name) for name, *fields in LIMITS]
+    ("objects", "pods", "node_claims"), [pytest.param(*fields, id=name) for name, *fields in LIMITS]
 )
-def test_attach_limit_of_two(objects: list[Any], pods: list[Pod], machines: int) -> None:
+def test_attach_limit_of_two(objects: list[Any], pods: list[Pod], node_claims: int) -> None:
     limits = {DISKS: 2, MIGRATED_DRIVERS[IN_TREE]: 2}
     sim = Rounds(make_state_node("a", ONE, volume_limits=limits), template(), objects=objects)
 
     plan = sim.schedule(*pods)
 
     assert not plan.unschedulable
-    assert len(plan.machines) == machines
+    assert len(plan.node_claims) == node_claims
 
 
 def test_t324_an_unknown_class_launches_nothing() -> None:
@@ -305,7 +305,7 @@ def test_t324_an_unknown_class_launches_nothing() -> None:
 
     plan = Rounds(template(), objects=objects).schedule(*ephemeral_pods(3))
 
-    assert not plan.machines
+    assert not plan.node_claims
     assert reasons(plan) == {Constraint.VOLUME}
 
 

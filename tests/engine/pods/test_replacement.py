@@ -150,7 +150,7 @@ def test_changed_template_wins_and_admitted_constraints_stay(revision, value, to
     assert (len(info.spreads), len(info.pod_anti_affinity)) == (1, 1)
 
 
-def test_replacement_machine_is_sized_for_the_template():
+def test_replacement_node_claim_is_sized_for_the_template():
     objects = (node("a"), owned(sized(c="500m")))
 
     assert replacement_types(consolidate(*objects)) == [("small", "medium")]

@@ -97,7 +97,7 @@ def assert_matches_reference(
 
     assert {blocking.pod for blocking in unremovable.values()} <= expected.unschedulable.keys()
     assert list(result.placements.items()) == list(expected.placements.items())
-    assert result.machines == expected.machines
+    assert result.node_claims == expected.node_claims
     assert result.relaxed == expected.relaxed
     assert list(result.unschedulable) == list(expected.unschedulable)
 
@@ -326,13 +326,13 @@ def test_only_latest_results_are_cached() -> None:
 def test_removed_capacity_is_returned_to_limits() -> None:
     web = pod("a", node="old", cpu="3")
     old = make_state_node(
-        "old", ZONES[0], web, cpu="4", provisioner="default", capacity={"cpu": 4000}
+        "old", ZONES[0], web, cpu="4", node_pool="default", capacity={"cpu": 4000}
     )
     state = make_state(old, template(remaining={"cpu": 1000}))
 
     result = RemovalSimulator(state, move_all).simulate_removal(["old"])
 
-    assert [machine.pods for machine in result.machines] == [(web.key,)]
+    assert [node_claim.pods for node_claim in result.node_claims] == [(web.key,)]
     assert result == reference.solve(state.without(["old"]), [web])
 
 
@@ -380,10 +380,10 @@ def test_mirror_pods_are_not_rescheduled() -> None:
     assert list(RemovalSimulator(state).simulate_removal(["a"]).placements) == [("default", "web")]
 
 
-def test_node_and_machine_with_same_name_are_removed_together() -> None:
+def test_node_and_node_claim_with_same_name_are_removed_together() -> None:
     node = make_state_node("x", ZONES[0], pod("web", node="x"), cpu="2")
-    machine = make_state_node("x", ZONES[1], is_node=False, is_initialized=False)
-    state = make_state(node, machine, make_state_node("b", cpu="8"))
+    node_claim = make_state_node("x", ZONES[1], is_node=False, is_initialized=False)
+    state = make_state(node, node_claim, make_state_node("b", cpu="8"))
     simulator = RemovalSimulator(state)
 
     assert [moved.name for moved in simulator.pods_to_reschedule(["x", "x"])] == ["web"]

@@ -15,7 +15,7 @@ from tests.support.engine.states import (
     spread,
     template,
 )
-from unmoor.engine.cluster_state import InFlightMachine
+from unmoor.engine.cluster_state import InFlightNodeClaim
 from unmoor.engine.reasons import Constraint
 from unmoor.engine.removal.simulator import RemovalSimulator
 from unmoor.model import names
@@ -72,10 +72,10 @@ def test_same_query_returns_same_result_object() -> None:
     assert simulator.simulate_removal(["a", "b"]) is not plan
 
 
-def test_in_flight_machine_is_its_own_hostname_domain() -> None:
+def test_in_flight_node_claim_is_its_own_hostname_domain() -> None:
     base = template()
-    in_flight = InFlightMachine(
-        name="new", provisioner="default", requirements=base.requirements, types=base.types
+    in_flight = InFlightNodeClaim(
+        name="new", node_pool="default", requirements=base.requirements, types=base.types
     )
     by_host = [spread(names.HOSTNAME)]
     mover = pod("p", node="a", cpu="1", labels=WEB, topologySpreadConstraints=by_host)
@@ -88,9 +88,9 @@ def test_in_flight_machine_is_its_own_hostname_domain() -> None:
     )
 
     assert RemovalSimulator(state, move_all).find_unremovable(["a"]).keys() == {"a"}
-    with_machine = msgspec.structs.replace(state, in_flight=(in_flight,))
-    assert RemovalSimulator(with_machine, move_all).find_unremovable(["a"]) == {}
-    assert RemovalSimulator(with_machine, move_all).simulate_removal(["a"]).placements == {
+    with_node_claim = msgspec.structs.replace(state, in_flight=(in_flight,))
+    assert RemovalSimulator(with_node_claim, move_all).find_unremovable(["a"]) == {}
+    assert RemovalSimulator(with_node_claim, move_all).simulate_removal(["a"]).placements == {
         ("default", "p"): "new"
     }
 

@@ -62,7 +62,7 @@ def test_other_failures_are_reported_before_limits(
             assert reason.message.startswith(expected)
 
 
-def test_only_selected_provisioner_is_reported() -> None:
+def test_only_selected_node_pool_is_reported() -> None:
     state = make_state(
         template("tiny", types=LARGE_AND_SMALL, remaining={"cpu": 1000}),
         template("gpus", types=LARGE_AND_SMALL, remaining={"cpu": 0}),
@@ -115,7 +115,7 @@ def test_invalid_topology_fields_are_named(pod_spec: Any, expected: str) -> None
     assert str(reason) == expected
 
 
-def test_provisioner_failing_only_on_taint_is_reported_first() -> None:
+def test_node_pool_failing_only_on_taint_is_reported_first() -> None:
     gpu = instance_type("g5.large", extra={"example.com/gpu": 1})
     taint = Taint(key="example.com/gpu", effect="NoSchedule")
     state = make_state(
@@ -136,7 +136,7 @@ def test_provisioner_failing_only_on_taint_is_reported_first() -> None:
     ("requested", "hint"),
     [("genral", "did you mean general?"), ("other", "options: general, special")],
 )
-def test_unknown_provisioner_name_is_reported(requested: str, hint: str) -> None:
+def test_unknown_node_pool_name_is_reported(requested: str, hint: str) -> None:
     state = make_state(template("general"), template("special"))
 
     plan = solve(state, [pod("p", nodeSelector={names.PROVISIONER_NAME: requested})])
@@ -145,7 +145,7 @@ def test_unknown_provisioner_name_is_reported(requested: str, hint: str) -> None
     assert reason.message == f"provisioner {requested} not found; {hint}"
 
 
-def test_nearer_node_is_reported_before_provisioner() -> None:
+def test_nearer_node_is_reported_before_node_pool() -> None:
     state = make_state(
         make_state_node("full", cpu="0"), template(taints=(Taint(key="own", effect="NoSchedule"),))
     )
@@ -217,7 +217,7 @@ def test_taint_failure_includes_remaining_failures(pod_spec: Any, others: list[C
     assert [failure.constraint for failure in reasons] == [Constraint.TAINT, *others]
 
 
-def test_tainted_provisioner_with_other_failures_is_not_first() -> None:
+def test_tainted_node_pool_with_other_failures_is_not_first() -> None:
     state = make_state(
         template("special", types=LARGE_AND_SMALL, taints=(OWN,), weight=9),
         template("general", types=LARGE_AND_SMALL),
@@ -233,7 +233,7 @@ def test_tainted_provisioner_with_other_failures_is_not_first() -> None:
     ]
 
 
-def test_unselected_provisioners_are_not_reported() -> None:
+def test_unselected_node_pools_are_not_reported() -> None:
     state = make_state(
         template("broken", problem="provisioner/broken: spec: invalid"),
         template("tainted", types=LARGE_AND_SMALL, taints=(OWN,)),

@@ -50,7 +50,7 @@ def pod(spec: PodSpec = PodSpec(containers=(container("1"),)), phase: str = "Run
 
 def free_on(target: Node, existing: Iterable[Pod]) -> Mapping[str, int]:
     state_node = build_state_node(
-        NodeSources(node=target, machine=None, pods=tuple(existing)), ()
+        NodeSources(node=target, node_claim=None, pods=tuple(existing)), ()
     ).state_node
     return ExistingNode(state_node, View.from_objects()).free
 

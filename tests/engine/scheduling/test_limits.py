@@ -63,12 +63,12 @@ def test_limit_applies_only_to_its_resource() -> None:
     ]
 
 
-def test_zero_limit_allows_only_machines_without_the_resource() -> None:
+def test_zero_limit_allows_only_node_claims_without_the_resource() -> None:
     assert exceeded(remaining_after({"resources": {"cpu": 0}})) == [("cpu", 4000)]
     assert exceeded(remaining_after({"resources": {"nvidia.com/gpu": "0"}})) == []
 
 
-def test_exceeded_limit_blocks_all_machines() -> None:
+def test_exceeded_limit_blocks_all_node_claims() -> None:
     remaining = remaining_after({"resources": {"nvidia.com/gpu": 1}}, **{"nvidia.com/gpu": "3"})
 
     assert remaining.amounts == {"nvidia.com/gpu": -2}
@@ -79,7 +79,7 @@ def test_exceeded_limit_blocks_all_machines() -> None:
     )
 
 
-def test_failure_names_amounts_and_provisioner() -> None:
+def test_failure_names_amounts_and_node_pool() -> None:
     remaining = remaining_after({"resources": {"memory": "20Gi"}}, memory="10Gi")
     (reason,) = remaining.check(resources.parse_resources(MACHINE))
 

@@ -54,7 +54,7 @@ def test_infeasible_nomination_is_ignored(target: str) -> None:
     assert dict(plan.placements) == {("default", "p"): "n0"}
 
 
-def test_nominated_pod_relaxes_instead_of_needing_a_machine() -> None:
+def test_nominated_pod_relaxes_instead_of_needing_a_node_claim() -> None:
     ssd = {"key": "disk", "operator": "In", "values": ["ssd"]}
     preference = {"preference": {"matchExpressions": [ssd]}, "weight": 1}
     picky = {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [preference]}}

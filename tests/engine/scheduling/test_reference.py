@@ -266,30 +266,32 @@ def test_new_node_matches_only_not_in_on_name(operator: str, *, is_placed: bool)
     )
     plan = solve(make_state(make_state_node("node-a", is_cordoned=True), template()), [pending])
 
-    assert [machine.pods for machine in plan.machines] == ([(pending.key,)] if is_placed else [])
+    assert [node_claim.pods for node_claim in plan.node_claims] == (
+        [(pending.key,)] if is_placed else []
+    )
 
 
-def test_machine_is_filled_before_next_is_added() -> None:
+def test_node_claim_is_filled_before_next_is_added() -> None:
     plan = solve(make_state(template()), make_pods(8, cpu="1"))
 
-    assert [len(machine.pods) for machine in plan.machines] == [5, 3]
+    assert [len(node_claim.pods) for node_claim in plan.node_claims] == [5, 3]
     assert not plan.unschedulable
 
 
-def test_machine_lists_remaining_types_cheapest_first() -> None:
-    (machine,) = solve(make_state(template()), [pod("p", cpu="3")]).machines
+def test_node_claim_lists_remaining_types_cheapest_first() -> None:
+    (node_claim,) = solve(make_state(template()), [pod("p", cpu="3")]).node_claims
 
-    assert machine.instance_types == (
+    assert node_claim.instance_types == (
         "default-instance-type",
         "single-pod-instance-type",
         "gpu-vendor-a",
         "gpu-vendor-b",
         "arm-instance-type",
     )
-    assert machine.price_usd_per_h == pytest.approx(0.8294967296)
+    assert node_claim.price_usd_per_h == pytest.approx(0.8294967296)
 
 
-def test_zone_spread_pins_each_machine_to_one_zone() -> None:
+def test_zone_spread_pins_each_node_claim_to_one_zone() -> None:
     state = make_state(template())
 
     plan = solve(state, make_pods(4, labels=WEB, topologySpreadConstraints=[spread()]))
@@ -305,7 +307,7 @@ def test_limits_count_largest_possible_type() -> None:
         make_pods(2, cpu="1500m", labels=WEB, affinity=anti_affinity),
     )
 
-    assert len(plan.machines) == 1
+    assert len(plan.node_claims) == 1
     assert reasons(plan) == {Constraint.LIMITS}
     ((reason,),) = plan.unschedulable.values()
     assert "in use or in flight (an unlaunched node " in reason.message
@@ -325,16 +327,16 @@ def test_limit_failure_reports_smallest_shortfall() -> None:
     )
 
 
-def test_highest_weight_provisioner_is_tried_first() -> None:
+def test_highest_weight_node_pool_is_tried_first() -> None:
     plan = solve(make_state(template("light"), template("heavy", weight=10)), [pod("p")])
 
-    assert [machine.provisioner for machine in plan.machines] == ["heavy"]
+    assert [node_claim.node_pool for node_claim in plan.node_claims] == ["heavy"]
 
 
-def test_unusable_provisioner_is_skipped_and_reported() -> None:
+def test_unusable_node_pool_is_skipped_and_reported() -> None:
     broken = template("broken", problem="spec.weight is 200", weight=10)
 
-    assert solve(make_state(broken, template()), [pod("p")]).machines[0].provisioner == "default"
+    assert solve(make_state(broken, template()), [pod("p")]).node_claims[0].node_pool == "default"
     (failure,) = solve(make_state(broken), [pod("p")]).unschedulable[("default", "p")]
     assert (failure.constraint, failure.destination, failure.message) == (
         Constraint.PROVISIONER,
@@ -381,7 +383,7 @@ def test_no_pods_give_empty_result() -> None:
     assert solve(make_state(), []) == solve(make_state(template()), [])
 
 
-def test_no_nodes_and_no_provisioners_is_reported() -> None:
+def test_no_nodes_and_no_node_pools_is_reported() -> None:
     plan = solve(make_state(), [pod("p")])
 
     assert reasons(plan) == {Constraint.PROVISIONER}
@@ -405,9 +407,9 @@ def test_placeholder_name_never_collides_with_node() -> None:
     state = make_state(make_state_node("machine-0", ZONES[0], existing, cpu="1"), template())
     plan = solve(state, [pod("large", cpu="3", **anti_affinity)])
 
-    [machine] = plan.machines
-    assert plan.placements["default", "large"] == machine.name
-    assert machine.name not in {node.name for node in state.nodes}
+    [node_claim] = plan.node_claims
+    assert plan.placements["default", "large"] == node_claim.name
+    assert node_claim.name not in {node.name for node in state.nodes}
 
 
 def test_custom_label_added_for_one_pod_unblocks_another() -> None:

@@ -22,7 +22,7 @@ from tests.support.engine.states import (
     template,
     term,
 )
-from unmoor.engine.cluster_state import InFlightMachine
+from unmoor.engine.cluster_state import InFlightNodeClaim
 from unmoor.engine.reasons import Constraint
 from unmoor.model import names
 from unmoor.model.cluster import Namespace
@@ -201,12 +201,12 @@ def test_placement_next_to_existing_pod(
 
 
 @pytest.mark.parametrize("policy", ["Honor", "Ignore"])
-def test_in_flight_machine_is_not_counted_in_excluded_zone(policy: str) -> None:
+def test_in_flight_node_claim_is_not_counted_in_excluded_zone(policy: str) -> None:
     """The machine may end up in the zone that the pod excludes, which is not a domain to fill."""
     base = template()
-    in_flight_machine = InFlightMachine(
+    in_flight_node_claim = InFlightNodeClaim(
         name="new",
-        provisioner="default",
+        node_pool="default",
         requirements=base.requirements,
         types=base.types,
     )
@@ -222,7 +222,7 @@ def test_in_flight_machine_is_not_counted_in_excluded_zone(policy: str) -> None:
     )
 
     plan = solve(
-        msgspec.structs.replace(state, in_flight=(in_flight_machine,)),
+        msgspec.structs.replace(state, in_flight=(in_flight_node_claim,)),
         [
             pod(
                 "p",
@@ -252,7 +252,7 @@ def test_node_selected_by_deprecated_zone_label_counts_in_its_zone() -> None:
     assert plan.placements == {("default", "p"): "a"}
 
 
-def test_zone_added_by_later_machine_counts_from_next_plan() -> None:
+def test_zone_added_by_later_node_claim_counts_from_next_plan() -> None:
     """A pod on an existing node is already running by then."""
     existing = [
         make_state_node("a", ZONES[0], pod("a", node="a", labels=WEB), cpu="4"),
@@ -266,7 +266,7 @@ def test_zone_added_by_later_machine_counts_from_next_plan() -> None:
 
     plan = solve(make_state(*existing, small), [spread_out, anti_affine])
     assert plan.placements == {spread_out.key: "a", anti_affine.key: "machine#0"}
-    assert plan.machines[0].requirements.get(names.ZONE).only_value == ZONES[2]
+    assert plan.node_claims[0].requirements.get(names.ZONE).only_value == ZONES[2]
 
     empty_node = make_state_node("c", ZONES[2], cpu="1")
     refused = solve(make_state(*existing, empty_node), [spread_out]).unschedulable

@@ -114,9 +114,9 @@ def test_invalid_objects_do_not_affect_valid_ones(objects: tuple[Any, ...]) -> N
         assert state_node in state.nodes
     for template in baseline.templates:
         assert template in state.templates
-    for in_flight_machine in baseline.in_flight:
-        assert in_flight_machine in state.in_flight
-    assert {entry.provisioner for entry in state.templates} == {"sound", "odd", "limited"}
+    for in_flight_node_claim in baseline.in_flight:
+        assert in_flight_node_claim in state.in_flight
+    assert {entry.node_pool for entry in state.templates} == {"sound", "odd", "limited"}
     for amounts in (state_node.allocatable for state_node in state.nodes):
         assert all(abs(amount) <= resources.MAX_AMOUNT for amount in amounts.values())
 
@@ -129,12 +129,12 @@ def test_daemon_set_with_too_many_terms_has_no_future_overhead() -> None:
     assert [entry.daemon_overhead for entry in state.templates] == [{}]
 
 
-def test_int64_overflow_affects_only_its_provisioner() -> None:
+def test_int64_overflow_affects_only_its_node_pool() -> None:
     beyond = make_requirement(names.INSTANCE_CPU, "Gt", "9223372036854775808")
     view = make_view(with_spec(provisioner("broken"), requirements=(beyond,)), provisioner("sound"))
 
     problems = {
-        entry.provisioner: entry.problem for entry in build_cluster_state(view, TYPES).templates
+        entry.node_pool: entry.problem for entry in build_cluster_state(view, TYPES).templates
     }
 
     assert problems["sound"] == ""

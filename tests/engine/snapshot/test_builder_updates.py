@@ -78,7 +78,7 @@ def test_pod_resources_survive_node_update(user: Pod) -> None:
         pytest.param(WITH_PORT, id="host port"),
     ],
 )
-def test_pod_resources_survive_machine_update(user: Pod) -> None:
+def test_pod_resources_survive_node_claim_update(user: Pod) -> None:
     state = StoreFixture(node("a"), csi_node("a", ebs=1), user)
     before = state.nodes()["a"]
     state.put(machine("m-a"))

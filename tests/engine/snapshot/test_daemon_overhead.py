@@ -114,7 +114,7 @@ def test_invalid_daemon_set_is_ignored() -> None:
     ) == [ONE_CORE]
 
 
-def test_n07_machine_is_sized_by_daemon_pod_requests() -> None:
+def test_n07_node_claim_is_sized_by_daemon_pod_requests() -> None:
     """N07: a LimitRange may have added to the template."""
     types = (instance_type("half", cpu=16), instance_type("whole", cpu=32))
     agent = daemon_set("agent", make_pod_spec({"cpu": "630m"}))
@@ -122,8 +122,8 @@ def test_n07_machine_is_sized_by_daemon_pod_requests() -> None:
 
     def types_for(*existing: Any) -> set[str]:
         state = build_cluster_state(make_view(agent, provisioner(), *existing), types)
-        (new_machine,) = solve(state, [large]).machines
-        return set(new_machine.instance_types)
+        (new_node_claim,) = solve(state, [large]).node_claims
+        return set(new_node_claim.instance_types)
 
     assert types_for() == {"half", "whole"}
     assert types_for(node("b"), daemon_pod("agent-1", on="b", cpu="1630m")) == {"whole"}
@@ -361,7 +361,7 @@ def test_daemon_host_ports_are_reserved_until_its_pod_exists() -> None:
     assert (bare.exclusive_resources, existing.exclusive_resources) == (port, ())
 
 
-def test_no_machine_for_pod_that_conflicts_with_daemon_host_port() -> None:
+def test_no_node_claim_for_pod_that_conflicts_with_daemon_host_port() -> None:
     """N11."""
     state = build_cluster_state(make_view(with_port(), provisioner()), (instance_type("any"),))
 

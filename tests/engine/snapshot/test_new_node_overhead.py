@@ -68,7 +68,7 @@ def overhead(*objects: Any, types: Any = TYPES) -> dict[str, int]:
 
 def launch(cpu: str, *objects: Any) -> tuple[tuple[str, ...], int]:
     state = build_cluster_state(make_view(pool(), *objects), TYPES)
-    (new,) = solve(state, [pod("p", cpu=cpu)]).machines
+    (new,) = solve(state, [pod("p", cpu=cpu)]).node_claims
     return new.instance_types, new.requests["cpu"]
 
 
@@ -142,7 +142,7 @@ def test_labels_of_a_started_node_count(selector: tuple[str, ...]) -> None:
     assert launch("1500m", agent("900m", *selector)) == (("medium", "big"), 2400)
 
 
-def test_in_flight_machine_has_overhead_by_type() -> None:
+def test_in_flight_node_claim_has_overhead_by_type() -> None:
     unlaunched = replace_fields(
         machine("m-a", is_new=True),
         metadata__labels={names.PROVISIONER_NAME: "default"},

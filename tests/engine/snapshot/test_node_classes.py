@@ -54,9 +54,9 @@ def with_zone_ids(kind):
         (1, 1, "waiting", [("small", "large")]),
     ],
 )
-def test_a_new_machine_gets_only_the_volumes_that_it_can_attach(small, large, second, types):
+def test_a_new_node_claim_gets_only_the_volumes_that_it_can_attach(small, large, second, types):
     plan = solve(limited(small, large), [mounting("a", "waiting"), mounting("b", second)])
-    assert [new.instance_types for new in plan.machines] == types
+    assert [new.instance_types for new in plan.node_claims] == types
 
 
 def test_pod_exceeding_every_attach_limit_is_unschedulable():
@@ -85,7 +85,7 @@ def test_csi_node_limits_apply_to_their_own_pool_and_its_starting_nodes():
     view = View.from_objects(*pools, node("a"), machine("m-a"), csi_node("a", ebs=3), starting)
     built = ClusterStateBuilder().build(view, (SMALL,))
 
-    limits = {pool.provisioner: pool.volume_limits.for_type(SMALL) for pool in built.templates}
+    limits = {pool.node_pool: pool.volume_limits.for_type(SMALL) for pool in built.templates}
     assert limits == {"default": {"ebs": 3}, "other": {}}
     assert {state_node.name: state_node.volume_limits for state_node in built.nodes}["m-new"] == {
         "ebs": 3
@@ -98,14 +98,14 @@ def test_a_pod_that_selects_a_zone_id_gets_that_zone():
     outside = pod("b", nodeSelector={names.ZONE: ZONES[0]})
     unknown = pod("c", nodeSelector={names.ZONE_ID: "az9"})
     plan = solve(state, [inside, outside, unknown])
-    assert len(plan.machines) == 2
+    assert len(plan.node_claims) == 2
     assert list(plan.unschedulable) == [unknown.key]
 
 
 def test_pods_spread_over_zone_ids():
     pods = make_pods(3, labels=WEB, topologySpreadConstraints=[spread(names.ZONE_ID)])
     plan = solve(make_state(template(types=(with_zone_ids(SMALL),))), pods)
-    chosen = {new.requirements.get(names.ZONE_ID).only_value for new in plan.machines}
+    chosen = {new.requirements.get(names.ZONE_ID).only_value for new in plan.node_claims}
     assert chosen == {"az1", "az2", "az3"}
 
 
@@ -126,5 +126,5 @@ def test_engines_agree_on_random_states_with_limits_and_zone_ids():
             reported = {kind.name: {DRIVER: rng.randrange(3)} for kind in pool.types}
             templates.append(replace(pool, volume_limits=VolumeLimits(reported=reported)))
         plan = solve(replace(drawn, templates=tuple(templates)), pods)
-        changed += plan.machines != solve(replace(drawn, templates=identified), pods).machines
+        changed += plan.node_claims != solve(replace(drawn, templates=identified), pods).node_claims
     assert changed >= 5

@@ -20,7 +20,7 @@ from tests.support.engine.objects import (
 )
 from unmoor.engine.cluster_state import ClusterState, Exclusions, StateNode
 from unmoor.engine.snapshot.builder import build_cluster_state
-from unmoor.lifecycle.machine.registration import initialization_blocker
+from unmoor.lifecycle.node_claim.registration import initialization_blocker
 from unmoor.model import names
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
@@ -59,22 +59,22 @@ def node_names(*objects: Any, **extra: Any) -> list[str]:
 # Which nodes exist
 
 
-def test_t165_unlaunched_machine_is_in_flight() -> None:
+def test_t165_unlaunched_node_claim_is_in_flight() -> None:
     state = build_state(machine("m-a", is_new=True))
 
     assert state.nodes == ()
     assert [entry.name for entry in state.in_flight] == ["m-a"]
 
 
-def test_t166_launched_machine_is_a_state_node_before_its_node_joins() -> None:
+def test_t166_launched_node_claim_is_a_state_node_before_its_node_joins() -> None:
     state_node = only_node(in_flight("m-a"))
 
     assert (state_node.name, state_node.is_node, state_node.is_initialized) == ("m-a", False, False)
     assert state_node.labels[names.HOSTNAME] == "m-a"
-    assert state_node.provisioner == "default"
+    assert state_node.node_pool == "default"
 
 
-def test_machine_and_its_node_are_one_state_node() -> None:
+def test_node_claim_and_its_node_are_one_state_node() -> None:
     assert node_names(node("a"), machine("m-a")) == ["a"]
 
 
@@ -99,7 +99,7 @@ def test_machine_and_its_node_are_one_state_node() -> None:
         ),
     ],
 )
-def test_deleting_nodes_and_machines_are_omitted(objects: tuple[Any, ...]) -> None:
+def test_deleting_nodes_and_node_claims_are_omitted(objects: tuple[Any, ...]) -> None:
     state = build_state(*objects)
 
     assert state.nodes == ()
@@ -115,7 +115,7 @@ def test_deleting_nodes_and_machines_are_omitted(objects: tuple[Any, ...]) -> No
         pytest.param({"nonexistent"}, ["a", "b", "m-c"], id="nonexistent"),
     ],
 )
-def test_excluded_nodes_and_machines_are_omitted(without: set[str], expected: list[str]) -> None:
+def test_excluded_nodes_and_node_claims_are_omitted(without: set[str], expected: list[str]) -> None:
     objects = (node("a"), machine("m-a"), node("b"), machine("m-b"), in_flight("m-c"))
 
     assert node_names(*objects, without=without) == expected
@@ -128,11 +128,11 @@ def test_managed_soft_taint_is_ignored() -> None:
     assert only_node(node("a", taints=(foreign,))).taints == (foreign,)
 
 
-def test_in_flight_machine_can_be_excluded() -> None:
+def test_in_flight_node_claim_can_be_excluded() -> None:
     assert build_state(machine("m-a", is_new=True), without=["m-a"]).in_flight == ()
 
 
-def test_t176_node_and_machine_with_same_name_are_distinct() -> None:
+def test_t176_node_and_node_claim_with_same_name_are_distinct() -> None:
     other = in_flight("a", provider_id="sim:///other")
 
     assert node_names(node("a"), other) == ["a", "machine/a"]
@@ -154,19 +154,19 @@ def test_unmanaged_node_is_included() -> None:
     plain = unregistered("plain", provider_id="")
     state_node = only_node(plain)
 
-    assert (state_node.name, state_node.provisioner, state_node.is_initialized) == (
+    assert (state_node.name, state_node.node_pool, state_node.is_initialized) == (
         "plain",
         "",
         True,
     )
 
 
-def test_machine_that_lost_its_node_is_omitted() -> None:
+def test_node_claim_that_lost_its_node_is_omitted() -> None:
     """The lifecycle controller deletes it, or the kubelet registers the node again."""
     assert node_names(machine("m-a")) == []
 
 
-def test_instance_claimed_by_two_machines_is_counted_once() -> None:
+def test_instance_claimed_by_two_node_claims_is_counted_once() -> None:
     assert node_names(in_flight("m-a"), in_flight("m-b", provider_id="sim:///a")) == ["m-a"]
 
 
@@ -178,12 +178,12 @@ def test_initialized_nodes_sort_first_then_by_name() -> None:
 
 def test_replacements_sort_last_by_age() -> None:
     marked = {names.REPLACEMENT: names.TRUE}
-    machines = (
+    node_claims = (
         machine(f"m-{name}", node_name=name, annotations=marked, created_at=builders.at(-age_s))
         for name, age_s in (("a", 60), ("b", 120))
     )
 
-    assert node_names(*machines, node("a"), node("b"), node("c")) == ["c", "b", "a"]
+    assert node_names(*node_claims, node("a"), node("b"), node("c")) == ["c", "b", "a"]
 
 
 def test_cordon_and_readiness_are_recorded() -> None:
@@ -195,14 +195,14 @@ def test_cordon_and_readiness_are_recorded() -> None:
 # Resources
 
 
-def test_t162_launched_machine_has_allocatable_of_its_type() -> None:
+def test_t162_launched_node_claim_has_allocatable_of_its_type() -> None:
     """The machine's status holds the type's resources as of the launch."""
     state_node = only_node(in_flight("m-a"))
 
     assert state_node.allocatable == {"cpu": 4000, "memory": 8 * 2**30, "pods": 110}
 
 
-def test_t163_launched_machine_allocatable_ignores_type_changes() -> None:
+def test_t163_launched_node_claim_allocatable_ignores_type_changes() -> None:
     view = make_view(in_flight("m-a"))
     before = build_cluster_state(view, (instance_type(cpu=4),))
     after = build_cluster_state(view, (instance_type(cpu=64),))
@@ -210,20 +210,20 @@ def test_t163_launched_machine_allocatable_ignores_type_changes() -> None:
     assert before.nodes == after.nodes
 
 
-def test_t164_unreported_resources_come_from_machine() -> None:
+def test_t164_unreported_resources_come_from_node_claim() -> None:
     partly = uninitialized("a", allocatable={"cpu": "3"})
     state_node = only_node(partly, machine("m-a"))
 
     assert state_node.allocatable == {"cpu": 3000, "memory": 8 * 2**30, "pods": 110}
 
 
-def test_t167_launched_machine_uses_status_allocatable() -> None:
+def test_t167_launched_node_claim_uses_status_allocatable() -> None:
     odd = replace_fields(in_flight("m-a"), status__allocatable={"cpu": "1500m", GPU: 2})
 
     assert only_node(odd).allocatable == {"cpu": 1500, GPU: 2}
 
 
-def test_t168_machine_fills_in_resources_until_initialized() -> None:
+def test_t168_node_claim_fills_in_resources_until_initialized() -> None:
     launched = replace_fields(machine("m-a"), status__allocatable={"cpu": "4", GPU: 2})
     reported: dict[str, str | int | float] = {"cpu": "3"}
 
@@ -235,7 +235,7 @@ def test_t168_machine_fills_in_resources_until_initialized() -> None:
     assert offered(node("a", allocatable=reported)) == {"cpu": 3000}
 
 
-def test_t173_zero_device_count_comes_from_machine() -> None:
+def test_t173_zero_device_count_comes_from_node_claim() -> None:
     launched = replace_fields(machine("m-a"), status__allocatable={"cpu": "4", GPU: 2})
     zero: dict[str, str | int | float] = {"cpu": "4", GPU: "0"}
 
@@ -261,7 +261,7 @@ def test_invalid_or_missing_allocatable_gives_no_capacity(
     assert only_node(obj).allocatable == {}
 
 
-def test_invalid_machine_allocatable_does_not_affect_node() -> None:
+def test_invalid_node_claim_allocatable_does_not_affect_node() -> None:
     odd = replace_fields(machine("m-a"), status__allocatable={"cpu": "four"})
 
     assert only_node(uninitialized("a", allocatable={"cpu": "3"}), odd).allocatable == {"cpu": 3000}
@@ -276,7 +276,7 @@ def test_huge_and_negative_amounts_are_clamped() -> None:
 # ------------------------------------------------------------------------------- labels and taints
 
 
-def test_machine_labels_apply_until_registration() -> None:
+def test_node_claim_labels_apply_until_registration() -> None:
     labelled = machine("m-a", labels={"team": "red"})
 
     early = only_node(unregistered("a", labels={"team": "blue", "own": "yes"}), labelled)
@@ -284,7 +284,7 @@ def test_machine_labels_apply_until_registration() -> None:
 
     assert (early.labels["team"], early.labels["own"]) == ("red", "yes")
     assert early.labels[names.HOSTNAME] == "a"
-    assert early.provisioner == "default"
+    assert early.node_pool == "default"
     assert late.labels["team"] == "blue"
 
 
@@ -323,11 +323,11 @@ def test_t170_startup_taint_counts_after_initialization() -> None:
     assert only_node(up, machine("m-a", startup_taints=(STARTUP,))).taints == (STARTUP, CUSTOM)
 
 
-def test_t171_startup_taints_come_from_machine_not_provisioner() -> None:
-    provisioner = replace_fields(builders.provisioner(), spec__startup_taints=(OTHER,))
+def test_t171_startup_taints_come_from_node_claim_not_node_pool() -> None:
+    node_pool = replace_fields(builders.provisioner(), spec__startup_taints=(OTHER,))
     up = uninitialized("a", taints=(STARTUP, OTHER))
 
-    state_node = only_node(up, machine("m-a", startup_taints=(STARTUP,)), provisioner)
+    state_node = only_node(up, machine("m-a", startup_taints=(STARTUP,)), node_pool)
 
     assert state_node.taints == (OTHER,)
 
@@ -361,7 +361,7 @@ def test_condition_taint_is_ignored_only_while_a_node_starts(starting: Taint) ->
     assert starting.key in str(initialization_blocker(machine("m-a"), new))
 
 
-def test_machine_taints_apply_until_registration() -> None:
+def test_node_claim_taints_apply_until_registration() -> None:
     tainted = machine("m-a", taints=(CUSTOM,), startup_taints=(STARTUP,))
 
     assert only_node(unregistered("a", taints=(OTHER,)), tainted).taints == (CUSTOM,)

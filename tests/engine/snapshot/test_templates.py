@@ -19,7 +19,12 @@ from tests.support.engine.objects import (
     make_view,
     with_spec,
 )
-from unmoor.engine.cluster_state import ClusterState, Exclusions, InFlightMachine, MachineTemplate
+from unmoor.engine.cluster_state import (
+    ClusterState,
+    Exclusions,
+    InFlightNodeClaim,
+    NodeClaimTemplate,
+)
 from unmoor.engine.scheduling.nodes import available_offerings
 from unmoor.engine.snapshot.builder import ClusterStateBuilder, build_cluster_state
 from unmoor.model import names
@@ -35,19 +40,19 @@ def build_state(*objects: Any, types: tuple[InstanceType, ...] = (SMALL, LARGE))
     return build_cluster_state(make_view(*objects), types)
 
 
-def template(*objects: Any, types: tuple[InstanceType, ...] = (SMALL, LARGE)) -> MachineTemplate:
+def template(*objects: Any, types: tuple[InstanceType, ...] = (SMALL, LARGE)) -> NodeClaimTemplate:
     (only,) = build_state(*objects, types=types).templates
     return only
 
 
 def only_in_flight(
     *objects: Any, types: tuple[InstanceType, ...] = (SMALL, LARGE)
-) -> InFlightMachine:
+) -> InFlightNodeClaim:
     (only,) = build_state(*objects, types=types).in_flight
     return only
 
 
-def type_names(base: MachineTemplate | InFlightMachine) -> list[str]:
+def type_names(base: NodeClaimTemplate | InFlightNodeClaim) -> list[str]:
     return [kind.name for kind in base.types]
 
 
@@ -58,12 +63,12 @@ def requiring(*parts: Any, **extra: Any) -> Any:
 # --------------------------------------------------------------------------------------- templates
 
 
-def test_template_describes_next_machine() -> None:
+def test_template_describes_next_node_claim() -> None:
     built = template(
         with_spec(provisioner(weight=7), taints=(CUSTOM_TAINT,), labels={"team": "red"})
     )
 
-    assert (built.provisioner, built.weight, built.taints, built.problem) == (
+    assert (built.node_pool, built.weight, built.taints, built.problem) == (
         "default",
         7,
         (CUSTOM_TAINT,),
@@ -82,10 +87,10 @@ def test_templates_sort_by_weight_then_name() -> None:
         provisioner("d", weight=9),
     )
 
-    assert [built.provisioner for built in build_state(*pools).templates] == ["d", "b", "a", "c"]
+    assert [built.node_pool for built in build_state(*pools).templates] == ["d", "b", "a", "c"]
 
 
-def test_deleting_provisioner_has_no_template() -> None:
+def test_deleting_node_pool_has_no_template() -> None:
     assert build_state(provisioner(deleted_at=builders.NOW)).templates == ()
 
 
@@ -145,11 +150,9 @@ def test_unavailable_types_are_omitted() -> None:
     assert type_names(template(provisioner(), types=(unavailable, LARGE))) == ["m.large"]
 
 
-def test_avoided_offerings_apply_only_to_their_provisioner() -> None:
+def test_avoided_offerings_apply_only_to_their_node_pool() -> None:
     """They do not apply to its in-flight machines either, which launch as requested."""
-    view = make_view(
-        provisioner("a"), provisioner("b"), machine("m-a", is_new=True, provisioner="a")
-    )
+    view = make_view(provisioner("a"), provisioner("b"), machine("m-a", is_new=True, node_pool="a"))
     unavailable = {
         f"m.small {offering.zone} {offering.capacity_type}" for offering in SMALL.offerings
     }
@@ -243,7 +246,7 @@ def test_problem_explains_unavailability_and_retry_time() -> None:
         ),
     ],
 )
-def test_unusable_provisioner_has_problem(
+def test_unusable_node_pool_has_problem(
     pool: Any, types: tuple[InstanceType, ...], problem: str
 ) -> None:
     built = template(pool, types=types)
@@ -252,10 +255,10 @@ def test_unusable_provisioner_has_problem(
     assert built.types == ()
 
 
-def test_unusable_provisioner_does_not_affect_others() -> None:
+def test_unusable_node_pool_does_not_affect_others() -> None:
     result = build_state(provisioner("bad", weight=200), provisioner("good")).templates
 
-    assert [(built.provisioner, bool(built.problem)) for built in result] == [
+    assert [(built.node_pool, bool(built.problem)) for built in result] == [
         ("bad", True),
         ("good", False),
     ]
@@ -301,7 +304,7 @@ def limited(**limits: str | float) -> Any:
             id="deleting machines do not count",
         ),
         pytest.param(
-            (in_flight("m-a", provisioner="other"),), 20_000, id="other provisioners do not count"
+            (in_flight("m-a", node_pool="other"),), 20_000, id="other provisioners do not count"
         ),
         pytest.param(
             (replace_fields(in_flight("m-a"), status__capacity={"cpu": "four"}),),
@@ -340,7 +343,7 @@ def test_only_limited_resources_are_tracked() -> None:
 # In-flight machines
 
 
-def test_in_flight_machine_has_types_of_its_requirements() -> None:
+def test_in_flight_node_claim_has_types_of_its_requirements() -> None:
     requirements = (
         make_requirement(names.INSTANCE_TYPE, "In", "m.large", "m.gone", "m.unheard-of"),
         make_requirement(names.ZONE, "In", "z1"),
@@ -355,7 +358,7 @@ def test_in_flight_machine_has_types_of_its_requirements() -> None:
     )
     built = only_in_flight(unlaunched, types=(unavailable, SMALL, LARGE))
 
-    assert (built.name, built.provisioner, built.taints) == ("m-a", "default", (CUSTOM_TAINT,))
+    assert (built.name, built.node_pool, built.taints) == ("m-a", "default", (CUSTOM_TAINT,))
     assert type_names(built) == ["m.large"]
     assert built.requirements.get(names.ZONE).only_value == "z1"
     assert built.requirements.get("team").only_value == "red"
@@ -370,7 +373,7 @@ def test_in_flight_machine_has_types_of_its_requirements() -> None:
         ),
     ],
 )
-def test_machine_labels_override_its_requirements(type_name: str, types: list[str]) -> None:
+def test_node_claim_labels_override_its_requirements(type_name: str, types: list[str]) -> None:
     """The labels are set before the status."""
     requirements = (
         make_requirement(names.INSTANCE_TYPE, "In", "m.small"),
@@ -383,7 +386,7 @@ def test_machine_labels_override_its_requirements(type_name: str, types: list[st
     assert built.requirements.get("size").only_value == "other"
 
 
-def test_in_flight_machine_uses_reported_zone_even_if_not_offered() -> None:
+def test_in_flight_node_claim_uses_reported_zone_even_if_not_offered() -> None:
     """Otherwise it would be dropped, and its pods would get a second machine."""
     labels = {
         names.INSTANCE_TYPE: "m.unheard-of",
@@ -398,7 +401,7 @@ def test_in_flight_machine_uses_reported_zone_even_if_not_offered() -> None:
     } == {"z9"}
 
 
-def test_in_flight_machine_is_kept_when_all_types_are_unavailable() -> None:
+def test_in_flight_node_claim_is_kept_when_all_types_are_unavailable() -> None:
     """The launch has not been tried yet, and capacity may return."""
     unavailable = instance_type("m.gone", is_available=False)
     requirements = (
@@ -416,13 +419,13 @@ def test_in_flight_machine_is_kept_when_all_types_are_unavailable() -> None:
     assert not any(offering.is_available for offering in unavailable.offerings)
 
 
-def test_in_flight_machines_sort_by_name() -> None:
-    machines = [machine(name, is_new=True) for name in ("m-b", "m-a")]
+def test_in_flight_node_claims_sort_by_name() -> None:
+    node_claims = [machine(name, is_new=True) for name in ("m-b", "m-a")]
 
-    assert [built.name for built in build_state(*machines).in_flight] == ["m-a", "m-b"]
+    assert [built.name for built in build_state(*node_claims).in_flight] == ["m-a", "m-b"]
 
 
-def test_machine_with_invalid_requirements_is_omitted() -> None:
+def test_node_claim_with_invalid_requirements_is_omitted() -> None:
     bad = machine("m-a", is_new=True, requirements=(make_requirement("team", "Sounds", "good"),))
     result = build_state(bad, machine("m-b", is_new=True), limited(cpu="20"))
 
@@ -438,7 +441,7 @@ def test_daemon_overhead_is_included() -> None:
     assert only_in_flight(unlaunched, agent).daemon_overhead == {}
 
 
-def test_machines_differing_only_in_taints_are_cached_separately() -> None:
+def test_node_claims_differing_only_in_taints_are_cached_separately() -> None:
     unlaunched = [machine("m-a", is_new=True, taints=(CUSTOM_TAINT,)), machine("m-b", is_new=True)]
 
     result = build_state(daemon_set(), *unlaunched).in_flight

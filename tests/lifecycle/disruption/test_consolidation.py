@@ -168,7 +168,7 @@ def test_reduced_budget_shrinks_the_command(
     env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
     assert candidate_names(env) == ["a", "b", "c"]
 
-    env.change(env.view.provisioner("default"), metadata__annotations=annotations)
+    env.change(env.view.node_pool("default"), metadata__annotations=annotations)
     env.view.settings = settings or Settings()
     env.run(*RECONCILERS, for_s=8)
 
@@ -178,22 +178,22 @@ def test_reduced_budget_shrinks_the_command(
     assert sorted(first.status.excluded) == ([] if settings is None else ["b", "c"])
 
 
-def test_t015_machine_with_foreign_finalizer_is_awaited() -> None:
+def test_t015_node_claim_with_foreign_finalizer_is_awaited() -> None:
     pair = node("a", LARGE)
-    machine = builders.replace_fields(
+    node_claim = builders.replace_fields(
         pair[1],
         metadata=builders.replace_fields(
             pair[1].metadata, finalizers=(names.TERMINATION_FINALIZER, "example.com/hold")
         ),
     )
-    env = make_env(pair[0], machine, pod("web-1", "a"), nodes="a")
+    env = make_env(pair[0], node_claim, pod("web-1", "a"), nodes="a")
     env.run(*RECONCILERS, for_s=VALIDATION_S + 5)
     register_replacement_node(env)
 
     env.run(*RECONCILERS, for_s=30)
     assert deleted_nodes(env) == ["a"]
     assert "m-a" in env.names("Machine")
-    kept: Any = env.view.machine("m-a")
+    kept: Any = env.view.node_claim("m-a")
     env.drop(kept)
     env.run(*RECONCILERS, for_s=10)
 

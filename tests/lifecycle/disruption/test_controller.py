@@ -10,7 +10,7 @@ from tests.support import builders
 from tests.support.builders import disruption, machine, node, pod, provisioner
 from tests.support.lifecycle.disruption_controller import (
     WITH_CONDITIONS,
-    empty_machine,
+    empty_node_claim,
     empty_nodes_env,
     only_command,
     verdict_reasons,
@@ -39,7 +39,7 @@ def test_empty_nodes_are_deleted_in_one_command() -> None:
     assert len(env.events("DeprovisioningTerminating")) == 4
 
 
-def test_unlaunched_machine_does_not_block_disruption() -> None:
+def test_unlaunched_node_claim_does_not_block_disruption() -> None:
     """Its launch may fail for hours (R39)."""
     env = empty_nodes_env("a", machine("m-new", provider_id=""))
     env.run(DISRUPTION, TERMINATION, CONDITIONS, for_s=30)
@@ -233,7 +233,7 @@ def test_one_command_at_a_time() -> None:
     env = empty_nodes_env("a")
     env.settle(DISRUPTION)
     env.put(node("b"))
-    env.put(empty_machine("b"))
+    env.put(empty_node_claim("b"))
     env.run(DISRUPTION, for_s=20)
 
     assert len(env.view.all(DISRUPTIONS)) == 1

@@ -87,21 +87,21 @@ def test_d09_replacement_drifted_at_launch_cancels_command() -> None:
     assert "RequirementsDrifted" in first_command(env).status.message
     assert deleted_nodes(env) == []
     assert is_uncordoned(env, "a")
-    assert env.view.machine(launched.name) is None
+    assert env.view.node_claim(launched.name) is None
 
 
-def test_r59_unbootable_image_does_not_starve_other_provisioners() -> None:
+def test_r59_unbootable_image_does_not_starve_other_node_pools() -> None:
     """Trying each drifted node for ten minutes would block other commands for hours."""
     bad_selector = {"nodeSelector": {names.PROVISIONER_NAME: "bad"}}
     drifted = [
         obj
         for index, name in enumerate("abc")
         for obj in (
-            *due_node(name, Method.DRIFT, index - 60, provisioner="bad"),
+            *due_node(name, Method.DRIFT, index - 60, node_pool="bad"),
             pod(f"{name}-1", name, cpu="20", spec=bad_selector),
         )
     ]
-    idle: tuple[Any, Any] = node("idle", provisioner="good")
+    idle: tuple[Any, Any] = node("idle", node_pool="good")
     empty = (*idle[1].status.conditions, condition(CLAIM_EMPTY, since=builders.NOW))
     env = FakeEnvironment(
         provisioner("bad"),

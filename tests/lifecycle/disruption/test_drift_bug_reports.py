@@ -12,7 +12,7 @@ from tests.support.engine.objects import daemon_pod, daemon_set, make_pod_spec
 from tests.support.lifecycle.drift_condition import (
     drift_condition,
     drift_reason,
-    hashed_provisioner,
+    hashed_node_pool,
     make_env,
 )
 from tests.support.lifecycle.environment import FakeEnvironment
@@ -24,7 +24,7 @@ from tests.support.lifecycle.replacements import (
     register_replacement_node,
     replacement,
 )
-from tests.support.lifecycle.scenarios import get_machine
+from tests.support.lifecycle.scenarios import get_node_claim
 from tests.support.policy import rolling_replacement
 from tests.support.policy.priced_cluster import (
     TYPES,
@@ -53,14 +53,14 @@ def requirement(key: str, *values: str) -> dict[str, Any]:
 def test_d01_hash_version_change_is_not_drift_but_later_edit_is() -> None:
     older = {names.PROVISIONER_HASH: "v0-4711"}
     env = make_env(
-        annotations=older, now=replace_fields(hashed_provisioner(), metadata__annotations=older)
+        annotations=older, now=replace_fields(hashed_node_pool(), metadata__annotations=older)
     )
     env.settle(PROVISIONER)
     assert drift_reason(env) == ("", "")
-    new_hash = get_machine(env).metadata.annotations[names.PROVISIONER_HASH]
+    new_hash = get_node_claim(env).metadata.annotations[names.PROVISIONER_HASH]
     assert new_hash != "v0-4711"
 
-    env.put(hashed_provisioner(labels={"a": "b"}))
+    env.put(hashed_node_pool(labels={"a": "b"}))
     env.settle(PROVISIONER)
     assert drift_reason(env)[0] == "ProvisionerDrifted"
 
@@ -71,11 +71,11 @@ def test_d01_hash_version_change_is_not_drift_but_later_edit_is() -> None:
 )
 def test_d03_widened_requirement_is_not_drift(types: tuple[str, ...], *, is_drift: bool) -> None:
     labels: dict[str, Any] = {names.INSTANCE_TYPE: "m.large"}
-    before = hashed_provisioner(requirements=[requirement(names.INSTANCE_TYPE, "m.large")])
-    now = hashed_provisioner(requirements=[requirement(names.INSTANCE_TYPE, *types)], weight=7)
+    before = hashed_node_pool(requirements=[requirement(names.INSTANCE_TYPE, "m.large")])
+    now = hashed_node_pool(requirements=[requirement(names.INSTANCE_TYPE, *types)], weight=7)
 
     env = make_env(before=before, now=now, node_labels=labels)
-    env.change(get_machine(env), metadata__labels=get_machine(env).metadata.labels | labels)
+    env.change(get_node_claim(env), metadata__labels=get_node_claim(env).metadata.labels | labels)
 
     assert (drift_condition(env) is not None) == is_drift
 
@@ -88,21 +88,21 @@ def test_d07_current_capacity_type_is_compared_with_requirements(
 ) -> None:
     """The labels hold the current capacity type, which differs from that at launch."""
     env = make_env(
-        before=hashed_provisioner(requirements=[requirement(names.CAPACITY_TYPE, "reserved")]),
-        now=hashed_provisioner(requirements=[requirement(names.CAPACITY_TYPE, *kinds)]),
+        before=hashed_node_pool(requirements=[requirement(names.CAPACITY_TYPE, "reserved")]),
+        now=hashed_node_pool(requirements=[requirement(names.CAPACITY_TYPE, *kinds)]),
     )
 
     assert (drift_condition(env) is not None) == is_drift
 
 
-def two_provisioner_env(method: Method) -> FakeEnvironment:
+def two_node_pool_env(method: Method) -> FakeEnvironment:
     """Eligible nodes a and c of different provisioners, each with a pod that fits nowhere else."""
     objects: list[Object] = [
         consolidating_pool(name, consolidation=None, ttlSecondsUntilExpired=30)
         for name in ("default", "other")
     ]
     for name, pool, since_s in (("a", "default", -3600.0), ("c", "other", -60.0)):
-        objects += rolling_replacement.due_node(name, method, since_s, provisioner=pool)
+        objects += rolling_replacement.due_node(name, method, since_s, node_pool=pool)
         selector = {"nodeSelector": {names.PROVISIONER_NAME: pool}}
         objects.append(pod(f"web{name}-1", name, "20", spec=selector))
     env = FakeEnvironment(*objects, instances=[instance("a"), instance("c")])
@@ -120,11 +120,11 @@ def propose_after_replacement(reason: str, after_s: float = 0.0, only: str = "ab
     command = replace_fields(
         command, spec=replace_fields(command.spec, reason=summary, replacements=replacements)
     )
-    node_a, machine = rolling_replacement.due_node("a", Method.DRIFT)
-    machine = replace_fields(machine, metadata__creation_timestamp=builders.NOW)
+    node_a, node_claim = rolling_replacement.due_node("a", Method.DRIFT)
+    node_claim = replace_fields(node_claim, metadata__creation_timestamp=builders.NOW)
     others = rolling_replacement.due_node("b", Method.DRIFT, -3600)
     ctx = make_context(
-        rolling_replacement.EXPIRING_POOL, node_a, machine, others, command, after_s=after_s
+        rolling_replacement.EXPIRING_POOL, node_a, node_claim, others, command, after_s=after_s
     )
     ctx.candidate_cache.restrict(lambda entry: entry.name in only)
     return rolling_replacement.PROPOSE[Method.DRIFT](ctx)
@@ -179,16 +179,16 @@ def test_d09_rollout_stops_at_first_replacement_that_drifts_alike() -> None:
     env.run(*RECONCILERS, for_s=VALIDATION_S + 5)
     large: dict[str, Any] = {"cpu": "32", "memory": "128Gi", "pods": "100"}
     register_replacement_node(env, allocatable=large, capacity=large)
-    new_machine = replacement(env)
-    assert new_machine is not None
+    new_node_claim = replacement(env)
+    assert new_node_claim is not None
     env.run(*RECONCILERS, for_s=10)
     assert deleted_nodes(env) == ["a"]
 
     last = condition(CLAIM_DRIFTED, since=env.moment.wall)
     same_drift = replace_fields(last, reason="AMIDrift", message="image ami-1 -> ami-2")
-    new_machine = env.view.machine(new_machine.name)
-    assert new_machine is not None
-    env.change(new_machine, status__conditions=(*new_machine.status.conditions, same_drift))
+    new_node_claim = env.view.node_claim(new_node_claim.name)
+    assert new_node_claim is not None
+    env.change(new_node_claim, status__conditions=(*new_node_claim.status.conditions, same_drift))
     env.run(*RECONCILERS, for_s=1500, tick_s=10)
     assert deleted_nodes(env) == ["a"]
     assert any("which replaced a in drift-" in event.message for event in env.events())
@@ -208,8 +208,8 @@ def test_d09_drift_comparison_ignores_node_names() -> None:
     assert strip_names("node ab-1", ("ab",)) == "node ab-1"
 
 
-def test_d11_failing_replacement_does_not_starve_other_provisioners() -> None:
-    env = two_provisioner_env(Method.DRIFT)
+def test_d11_failing_replacement_does_not_starve_other_node_pools() -> None:
+    env = two_node_pool_env(Method.DRIFT)
 
     def is_for_the_first(effect: AnyEffect) -> bool:
         return isinstance(effect, Create) and "default-" in effect.ref.name

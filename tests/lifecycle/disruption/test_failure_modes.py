@@ -48,11 +48,11 @@ def test_launch_errors_are_retried_until_replacement_timeout() -> None:
     env.launch_problems = [Problem(ProblemKind.FAILED, "no such subnet")] * 1000
     env.run(*RECONCILERS, for_s=REPLACEMENT_TIMEOUT_S - 30, tick_s=5)
     assert last_command(env).phase is DisruptionPhase.LAUNCHING
-    machine = replacement(env)
-    assert machine is not None
+    node_claim = replacement(env)
+    assert node_claim is not None
     assert [
         (condition.status, condition.reason)
-        for condition in machine.status.conditions
+        for condition in node_claim.status.conditions
         if condition.status == "False"
     ]
 

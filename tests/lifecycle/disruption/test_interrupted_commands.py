@@ -34,21 +34,21 @@ def delete_node(env: FakeEnvironment, name: str) -> None:
     env.change(env.view.node(name), metadata__deletion_timestamp=env.moment.wall)
 
 
-def delete_machine(env: FakeEnvironment, name: str) -> None:
+def delete_node_claim(env: FakeEnvironment, name: str) -> None:
     node = env.view.node(name)
     assert node is not None
-    env.change(env.view.machine_for_node(node), metadata__deletion_timestamp=env.moment.wall)
+    env.change(env.view.node_claim_for_node(node), metadata__deletion_timestamp=env.moment.wall)
 
 
 def force_delete(env: FakeEnvironment, name: str) -> None:
     """Remove both objects, bypassing their finalizers."""
     node = env.view.node(name)
     assert node is not None
-    env.drop(env.view.machine_for_node(node))
+    env.drop(env.view.node_claim_for_node(node))
     env.drop(node)
 
 
-REMOVALS: tuple[Removal, ...] = (delete_node, delete_machine, force_delete)
+REMOVALS: tuple[Removal, ...] = (delete_node, delete_node_claim, force_delete)
 
 
 def pending() -> FakeEnvironment:

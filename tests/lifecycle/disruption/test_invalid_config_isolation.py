@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.builders import at, condition, instance, replace_fields
 from tests.support.lifecycle.environment import FakeEnvironment
-from tests.support.lifecycle.node_template import SELECTION, template
+from tests.support.lifecycle.node_class import SELECTION, template
 from tests.support.lifecycle.pending_pods import provisioner
 from tests.support.lifecycle.reconcilers import (
     CONDITIONS,
@@ -24,7 +24,7 @@ from unmoor.model import names
 from unmoor.model.core.meta import Object
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import DisruptionPhase
-from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import AWSNodeTemplate, Subnet
@@ -62,24 +62,24 @@ BROKEN: dict[str, tuple[Object, ...]] = {
 }
 
 
-def valid_provisioner(**spec: Any) -> NodePool:
+def valid_node_pool(**spec: Any) -> NodePool:
     valid = provisioner(
         "c", **{"providerRef": {"name": "default"}, "requirements": ANY_TYPE} | spec
     )
     return replace_fields(
-        valid, metadata__annotations={names.PROVISIONER_HASH: provisioner_hash(valid)}
+        valid, metadata__annotations={names.PROVISIONER_HASH: node_pool_hash(valid)}
     )
 
 
 def eligible_node(method: Method, name: str, since_s: float) -> tuple[Any, Any]:
     """A node of the provisioner of the same name, eligible since ``since_s``."""
-    machine: Any
-    new_node, machine = node(name, provisioner=name)
+    node_claim: Any
+    new_node, node_claim = node(name, node_pool=name)
     eligible = replace_fields(
         condition(KINDS[method], since=at(since_s)), reason="AMIDrift", message="a -> b"
     )
     return new_node, replace_fields(
-        machine, status__conditions=(*machine.status.conditions, eligible)
+        node_claim, status__conditions=(*node_claim.status.conditions, eligible)
     )
 
 
@@ -91,13 +91,13 @@ def pinned_pod(name: str, on: str) -> Pod:
 def make_env(method: Method, broken: tuple[Object, ...]) -> FakeEnvironment:
     """Node ``a`` of the broken provisioner is eligible first, then ``c`` of the valid one."""
     ttl = TTL if method is Method.EXPIRATION else {}
-    node_c, machine = node("c", provisioner="c")
+    node_c, node_claim = node("c", node_pool="c")
     hashes = build_hash_annotations(
-        View.from_objects(template()), valid_provisioner(labels={"made": "before"})
+        View.from_objects(template()), valid_node_pool(labels={"made": "before"})
     )
-    annotations = {**machine.metadata.annotations, names.LAUNCH_ATTEMPT: "1", **hashes}
-    objects_c = (node_c, replace_fields(machine, metadata__annotations=annotations))
-    current = valid_provisioner(**ttl, **({"labels": {"made": "before"}} if ttl else {}))
+    annotations = {**node_claim.metadata.annotations, names.LAUNCH_ATTEMPT: "1", **hashes}
+    objects_c = (node_c, replace_fields(node_claim, metadata__annotations=annotations))
+    current = valid_node_pool(**ttl, **({"labels": {"made": "before"}} if ttl else {}))
     objects = (
         template(),
         current,
@@ -114,7 +114,7 @@ def make_env(method: Method, broken: tuple[Object, ...]) -> FakeEnvironment:
 
 @pytest.mark.parametrize("method", KINDS)
 @pytest.mark.parametrize("case", BROKEN)
-def test_nodes_of_other_provisioners_are_still_replaced(case: str, method: Method) -> None:
+def test_nodes_of_other_node_pools_are_still_replaced(case: str, method: Method) -> None:
     env = make_env(method, BROKEN[case])
     env.run(*RECONCILERS, for_s=30)
 
@@ -130,7 +130,7 @@ def test_nodes_of_other_provisioners_are_still_replaced(case: str, method: Metho
 
 @pytest.mark.parametrize("method", KINDS)
 @pytest.mark.parametrize("case", BROKEN)
-def test_empty_nodes_of_other_provisioners_are_still_deleted(case: str, method: Method) -> None:
+def test_empty_nodes_of_other_node_pools_are_still_deleted(case: str, method: Method) -> None:
     env = make_env(method, BROKEN[case])
     env.drop(env.view.get(PODS, "api-1", "shop"))
     env.run(*RECONCILERS, for_s=30)
@@ -138,7 +138,7 @@ def test_empty_nodes_of_other_provisioners_are_still_deleted(case: str, method: 
     assert deleted_nodes(env) == ["c"]
 
 
-def test_invalid_provisioner_is_reported() -> None:
+def test_invalid_node_pool_is_reported() -> None:
     env = make_env(Method.EXPIRATION, BROKEN["invalid provisioner"])
     env.run(*RECONCILERS, for_s=30)
 

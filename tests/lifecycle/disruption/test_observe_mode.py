@@ -32,7 +32,7 @@ OBSERVE_ONLY = tuple(
 """The reconcilers of a process with --observe."""
 
 
-def observed_provisioner(name: str = "default", **overrides: Any) -> Object:
+def observed_node_pool(name: str = "default", **overrides: Any) -> Object:
     pool = consolidating_pool(name, **overrides)
     pool.metadata.annotations[names.OBSERVE] = "true"
     return pool
@@ -58,15 +58,15 @@ def phases(env: FakeEnvironment) -> list[str]:
     return [cmd.phase for cmd in commands(env)]
 
 
-BY_PROVISIONER: dict[str, Any] = {"provisioner": observed_provisioner()}
+BY_NODE_POOL: dict[str, Any] = {"node_pool": observed_node_pool()}
 BY_METHOD: dict[str, Any] = {"settings": Settings(observe=("consolidation",))}
 BY_PROCESS: dict[str, Any] = {"is_observing": True}
-SCOPES = (BY_PROVISIONER, BY_METHOD, BY_PROCESS)
+SCOPES = (BY_NODE_POOL, BY_METHOD, BY_PROCESS)
 
 
 def observing_env(scope: dict[str, Any], *objects: Any) -> FakeEnvironment:
     overrides = dict(scope)
-    return make_env(overrides.pop("provisioner", consolidating_pool()), *objects, **overrides)
+    return make_env(overrides.pop("node_pool", consolidating_pool()), *objects, **overrides)
 
 
 @pytest.mark.parametrize("scope", SCOPES)
@@ -99,9 +99,9 @@ def test_nothing_is_observed_by_default() -> None:
     [("false", False), ("False", False), ("", False), ("True", True), ("yes", True), ("1", True)],
 )
 def test_any_value_but_false_enables_observe_mode(value: str, *, observes: bool) -> None:
-    provisioner = consolidating_pool()
-    provisioner.metadata.annotations[names.OBSERVE] = value
-    env = make_env(provisioner, node("a"), pod("web-1", "a"))
+    node_pool = consolidating_pool()
+    node_pool.metadata.annotations[names.OBSERVE] = value
+    env = make_env(node_pool, node("a"), pod("web-1", "a"))
     env.settle(DISRUPTION)
 
     assert [cmd.spec.is_observed for cmd in commands(env)] == [observes]
@@ -120,8 +120,8 @@ def test_unobserved_method_still_acts() -> None:
 
 def test_observed_command_does_not_block_real_ones() -> None:
     """Nodes of another provisioner are deleted both before and after it."""
-    real = node("b", SMALL, provisioner="other")
-    env = make_env(observed_provisioner(), consolidating_pool("other"), node("a", SMALL), real)
+    real = node("b", SMALL, node_pool="other")
+    env = make_env(observed_node_pool(), consolidating_pool("other"), node("a", SMALL), real)
     env.run(*ACTING, for_s=60)
 
     assert env.names("Node") == ["a"]
@@ -132,7 +132,7 @@ def test_observed_command_does_not_block_real_ones() -> None:
     }
     assert sorted(phases(env)) == ["Observed", "Succeeded"]
 
-    second = node("c", SMALL, provisioner="other")
+    second = node("c", SMALL, node_pool="other")
     for obj in second:
         env.put(obj)
     env.cloud[instance("c").provider_id] = instance("c")
@@ -158,15 +158,15 @@ def test_next_command_assumes_observed_nodes_are_gone() -> None:
 
 
 def test_observed_commands_consume_budgets() -> None:
-    provisioner = observed_provisioner()
-    provisioner = replace_fields(
-        provisioner,
+    node_pool = observed_node_pool()
+    node_pool = replace_fields(
+        node_pool,
         metadata__annotations={
-            **provisioner.metadata.annotations,
+            **node_pool.metadata.annotations,
             names.BUDGETS: '[{"nodes": "2"}]',
         },
     )
-    env = make_env(provisioner, *(node(name, SMALL) for name in "abc"))
+    env = make_env(node_pool, *(node(name, SMALL) for name in "abc"))
     env.run(DISRUPTION, for_s=120)
 
     [command] = commands(env)
@@ -224,7 +224,7 @@ def test_observer_does_not_run_a_real_command() -> None:
 def test_enabling_observe_mode_cancels_running_command() -> None:
     env = make_env(consolidating_pool(), node("a"), pod("web-1", "a"))
     env.settle(DISRUPTION)
-    env.put(observed_provisioner())
+    env.put(observed_node_pool())
     env.run(*ACTING, for_s=60)
 
     assert is_uncordoned(env)
@@ -248,9 +248,9 @@ def test_observer_keeps_conditions_in_memory() -> None:
 
     [command] = commands(env)
     assert (command.spec.method, command.spec.is_observed) == ("emptiness", True)
-    machine = env.view.machine("m-a")
-    assert machine is not None
-    assert not machine.has(CLAIM_EMPTY)
+    node_claim = env.view.node_claim("m-a")
+    assert node_claim is not None
+    assert not node_claim.has(CLAIM_EMPTY)
     assert cluster_writes(env) == []
 
 
@@ -305,7 +305,7 @@ def test_malformed_savings_count_as_zero(value: str) -> None:
     spec = msgspec.structs.replace(recorded.spec, is_observed=True, saving_per_hour=value)
 
     gauges = observed_gauges(
-        make_env(observed_provisioner(), node("a"), msgspec.structs.replace(recorded, spec=spec))
+        make_env(observed_node_pool(), node("a"), msgspec.structs.replace(recorded, spec=spec))
     )
 
     assert (gauges["commands"], gauges["saving_usd_per_hour"]) == (1, 0.0)
@@ -371,7 +371,7 @@ def test_search_stops_at_the_observed_command_limit() -> None:
         )
         for at in range(MAX_ACTIVE_OBSERVED)
     ]
-    env = make_env(observed_provisioner(), node("b"), *active)
+    env = make_env(observed_node_pool(), node("b"), *active)
     env.step(DISRUPTION, "all")
     assert (
         env.effects_by_type(Create) == []

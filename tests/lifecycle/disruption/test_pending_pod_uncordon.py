@@ -51,7 +51,7 @@ def cordoned_env(*objects: Any, **fields: Any) -> FakeEnvironment:
     return env
 
 
-def test_node_is_uncordoned_instead_of_creating_a_machine() -> None:
+def test_node_is_uncordoned_instead_of_creating_a_node_claim() -> None:
     env = cordoned_env()
     env.put(pending_pod("new-1", cpu="1"))
     env.run(*WITH_PROVISIONING, for_s=6)
@@ -87,7 +87,7 @@ def test_replacement_candidate_is_uncordoned_too() -> None:
 
 
 @pytest.mark.parametrize("cordon_again", [True, False])
-def test_machine_is_created_after_validation(*, cordon_again: bool) -> None:
+def test_node_claim_is_created_after_validation(*, cordon_again: bool) -> None:
     """A user's cordon is never removed for a pending pod."""
     env = make_env(node("a", SMALL, is_cordoned=cordon_again), nodes="a")
     if not cordon_again:

@@ -83,9 +83,9 @@ def test_replacement_must_still_be_cheaper_after_exclusions(
         env.change(env.view.pods_on("a")[0], status__phase="Succeeded")
     labels = {names.INSTANCE_TYPE: "between", names.ZONE: "test-zone-1"}
     labels[names.CAPACITY_TYPE] = names.ON_DEMAND
-    machine = env.view.machine(last_command(env).spec.replacements[0].name)
-    assert machine is not None
-    env.change(machine, metadata__labels=machine.metadata.labels | labels)
+    node_claim = env.view.node_claim(last_command(env).spec.replacements[0].name)
+    assert node_claim is not None
+    env.change(node_claim, metadata__labels=node_claim.metadata.labels | labels)
     register_replacement_node(env, labels=labels)
     env.run(*RECONCILERS, for_s=40)
 

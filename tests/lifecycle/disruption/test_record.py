@@ -7,7 +7,7 @@ import pytest
 
 from tests.support import builders
 from tests.support.policy.priced_cluster import make_context, node, pod
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.lifecycle.disruption import record
 from unmoor.model.disruption import DisruptedNode, Disruption
 from unmoor.model.requirement import Requirement, Requirements
@@ -23,13 +23,13 @@ def to_disruption(command: Command, *objects: object) -> Disruption:
     return msgspec.convert(effect.body, Disruption, strict=False)
 
 
-def machine(name: str, *types: str, pods: tuple[str, ...] = ()) -> NewMachine:
+def machine(name: str, *types: str, pods: tuple[str, ...] = ()) -> NewNodeClaim:
     requirements = Requirements.all_of(
         [Requirement.parse("topology.kubernetes.io/zone", "In", ["z1", "z2"])]
     )
-    return NewMachine(
+    return NewNodeClaim(
         name=name,
-        provisioner="default",
+        node_pool="default",
         requirements=requirements,
         instance_types=types,
         requests={"cpu": 1100, "memory": 2**31, "pods": 3},
@@ -39,9 +39,9 @@ def machine(name: str, *types: str, pods: tuple[str, ...] = ()) -> NewMachine:
     )
 
 
-def command(*machines: NewMachine, **overrides: object) -> Command:
-    placements = {pod: planned.name for planned in machines for pod in planned.pods}
-    plan = SchedulingResult(placements=placements | {("shop", "old"): "b"}, machines=machines)
+def command(*node_claims: NewNodeClaim, **overrides: object) -> Command:
+    placements = {pod: planned.name for planned in node_claims for pod in planned.pods}
+    plan = SchedulingResult(placements=placements | {("shop", "old"): "b"}, node_claims=node_claims)
     return Command(
         method=Method.CONSOLIDATION,
         reason="a test",
@@ -57,7 +57,10 @@ def test_largest_command_fits_into_one_object() -> None:
     name = "ip-10-0-{:03}-{:03}.eu-central-1.compute.internal".format
     nodes = tuple(
         DisruptedNode(
-            name=name(n // 250, n % 250), uid=uid, machine="general-0123456789", machine_uid=uid
+            name=name(n // 250, n % 250),
+            uid=uid,
+            node_claim="general-0123456789",
+            node_claim_uid=uid,
         )
         for n in range(MAX_COMMAND_NODES)
     )
@@ -82,13 +85,13 @@ def test_largest_command_fits_into_one_object() -> None:
     assert len(msgspec.json.encode(effect.body)) < 1_000_000
 
 
-def test_planned_machine_round_trips() -> None:
+def test_planned_node_claim_round_trips() -> None:
     planned = machine("machine#0", "small", "medium", pods=("web-1", "web-2"))
     recorded = to_disruption(command(planned))
     [replacement] = recorded.spec.replacements
 
     assert replacement.name.startswith("default-")
-    assert record.to_new_machine(recorded, replacement) == msgspec.structs.replace(
+    assert record.to_new_node_claim(recorded, replacement) == msgspec.structs.replace(
         planned, name=replacement.name
     )
 
@@ -98,7 +101,7 @@ def test_solver_plan_round_trips() -> None:
     assert proposed is not None
     recorded = to_disruption(proposed, node("a"), pod("web-1", "a"))
     [replacement] = recorded.spec.replacements
-    restored = record.to_new_machine(recorded, replacement)
+    restored = record.to_new_node_claim(recorded, replacement)
 
     [planned] = proposed.replacements
     assert restored == msgspec.structs.replace(planned, name=replacement.name)
@@ -123,7 +126,7 @@ def test_moves_to_replacements_are_recorded_first() -> None:
 
 
 @pytest.mark.parametrize(
-    ("machines", "expected_text"),
+    ("node_claims", "expected_text"),
     [
         ((), ""),
         (((),), "any type"),
@@ -133,8 +136,8 @@ def test_moves_to_replacements_are_recorded_first() -> None:
         ((("small",), ("large",), ("large",)), "3: small, large and 1 more"),
     ],
 )
-def test_replacement_summary(machines: tuple[tuple[str, ...], ...], expected_text: str) -> None:
-    planned = [machine(f"machine#{n}", *types) for n, types in enumerate(machines)]
+def test_replacement_summary(node_claims: tuple[tuple[str, ...], ...], expected_text: str) -> None:
+    planned = [machine(f"machine#{n}", *types) for n, types in enumerate(node_claims)]
 
     assert to_disruption(command(*planned)).spec.replacement_summary == expected_text
 
@@ -163,4 +166,4 @@ def test_malformed_price_is_unknown() -> None:
     recorded = to_disruption(command(machine("machine#0", "small")))
     malformed = builders.replace_fields(recorded.spec.replacements[0], price_usd_per_hour="cheap")
 
-    assert record.to_new_machine(recorded, malformed).price_usd_per_h is None
+    assert record.to_new_node_claim(recorded, malformed).price_usd_per_h is None

@@ -59,10 +59,10 @@ def test_replacement_with_a_pod_is_kept() -> None:
 
 def test_replacement_with_a_nominated_pod_is_kept() -> None:
     env = launching_env()
-    machine = replacement(env)
-    assert machine is not None
+    node_claim = replacement(env)
+    assert node_claim is not None
     env.put(pod("coming-1", ""))
-    env.view._observations[QueryKind.NOMINATION][f"machine/{machine.name}"] = Observation(
+    env.view._observations[QueryKind.NOMINATION][f"machine/{node_claim.name}"] = Observation(
         env.moment, (("shop", "coming-1"),)
     )
     env.change(env.view.node("a"), spec__unschedulable=False)
@@ -104,29 +104,29 @@ def test_deleting_disruption_uncordons_nodes_and_deletes_replacement() -> None:
     env = launching_env()
     name = last_command(env).spec.replacements[0].name
     env.drop(last_command(env))
-    env.change(env.view.provisioner("default"), spec__consolidation=None)
+    env.change(env.view.node_pool("default"), spec__consolidation=None)
     env.run(*RECONCILERS, for_s=20)
 
     assert is_uncordoned(env)
     assert name not in env.names("Machine")
 
 
-def test_removing_replacement_annotation_cancels_command_and_keeps_machine() -> None:
+def test_removing_replacement_annotation_cancels_command_and_keeps_node_claim() -> None:
     env = launching_env()
-    machine = replacement(env)
-    assert machine is not None
-    env.change(machine, metadata__annotations={names.MANAGED_BY: builders.CLUSTER})
+    node_claim = replacement(env)
+    assert node_claim is not None
+    env.change(node_claim, metadata__annotations={names.MANAGED_BY: builders.CLUSTER})
     env.run(*RECONCILERS, for_s=20)
 
     assert last_command(env).phase is DisruptionPhase.CANCELLED
-    assert machine.name in env.names("Machine")
+    assert node_claim.name in env.names("Machine")
     assert is_uncordoned(env)
 
 
 # History
 
 
-def test_command_is_kept_while_a_machine_references_it() -> None:
+def test_command_is_kept_while_a_node_claim_references_it() -> None:
     env = launching_env(settings=Settings(disruption_history_limit=1))
     register_replacement_node(env)
     env.fails = lambda effect: isinstance(effect, Patch) and effect.ref.kind == "Machine"
@@ -139,7 +139,7 @@ def test_command_is_kept_while_a_machine_references_it() -> None:
         )
     env.fails = lambda effect: isinstance(effect, Patch) and "replacement-for" in str(effect.body)
     env.run(*RECONCILERS, for_s=4)
-    env.change(env.view.provisioner("default"), spec__consolidation=None)
+    env.change(env.view.node_pool("default"), spec__consolidation=None)
     env.run(*RECONCILERS, for_s=40)
     kept = [name for name in env.names("Disruption") if name.startswith("consolidation")]
     assert len(kept) == 1
@@ -150,14 +150,14 @@ def test_command_is_kept_while_a_machine_references_it() -> None:
     assert env.names("Node") == ["new"]
 
 
-def test_unmanaged_machines_are_ignored() -> None:
+def test_unmanaged_node_claims_are_ignored() -> None:
     foreign: NodeClaim = builders.machine(
         "foreign", is_ours=False, annotations={names.REPLACEMENT_FOR: "nonexistent"}
     )
     env = FakeEnvironment(foreign)
     env.run(DISRUPTION, for_s=5)
 
-    assert env.view.machine("foreign").replacement_for == "nonexistent"  # type: ignore[union-attr]
+    assert env.view.node_claim("foreign").replacement_for == "nonexistent"  # type: ignore[union-attr]
 
 
 def test_exhausted_pdb_does_not_mask_do_not_evict() -> None:

@@ -15,7 +15,7 @@ from tests.support.lifecycle.replacements import (
     assert_replacement_failed,
     created_bodies,
     first_command,
-    is_machine_create,
+    is_node_claim_create,
     is_uncordoned,
     last_command,
     launching_env,
@@ -76,7 +76,7 @@ def test_replacement_not_ready_in_time_is_deleted() -> None:
 
 def test_failing_creates_time_out() -> None:
     env = underutilized_env()
-    env.fails = is_machine_create
+    env.fails = is_node_claim_create
     env.run(*RECONCILERS, for_s=REPLACEMENT_TIMEOUT_S + VALIDATION_S + 10, tick_s=5)
 
     assert_replacement_failed(env)
@@ -85,8 +85,8 @@ def test_failing_creates_time_out() -> None:
 
 def test_deleted_replacement_has_failed() -> None:
     env = launching_env()
-    machine = replacement(env)
-    env.change(machine, metadata__deletion_timestamp=env.moment.wall)
+    node_claim = replacement(env)
+    env.change(node_claim, metadata__deletion_timestamp=env.moment.wall)
     env.run(*RECONCILERS, for_s=10)
 
     assert_replacement_failed(env)
@@ -95,7 +95,7 @@ def test_deleted_replacement_has_failed() -> None:
 
 def test_rejected_create_cancels_with_the_server_error() -> None:
     env = underutilized_env()
-    env.refuses = is_machine_create
+    env.refuses = is_node_claim_create
     env.run(*RECONCILERS, for_s=VALIDATION_S + 5)
 
     assert_replacement_failed(env)
@@ -114,7 +114,7 @@ def test_stale_create_error_is_ignored() -> None:
 
 def test_lost_create_response_causes_no_duplicate() -> None:
     env = underutilized_env()
-    env.loses_response = is_machine_create
+    env.loses_response = is_node_claim_create
     env.run(*RECONCILERS, for_s=VALIDATION_S + 5)
     env.loses_response = lambda _: False
     env.run(*RECONCILERS, for_s=5)
@@ -134,22 +134,22 @@ def test_lost_create_response_causes_no_duplicate() -> None:
         ({"spec__weight": 1000}, "its provisioner is invalid"),
     ],
 )
-def test_provisioner_that_cannot_launch_cancels_command(
+def test_node_pool_that_cannot_launch_cancels_command(
     change: dict[str, Any], expected_text: str
 ) -> None:
     env = underutilized_env()
-    env.fails = is_machine_create
+    env.fails = is_node_claim_create
     env.run(*RECONCILERS, for_s=VALIDATION_S + 2)
     assert last_command(env).phase is DisruptionPhase.LAUNCHING
-    env.change(env.view.provisioner("default"), **change)
+    env.change(env.view.node_pool("default"), **change)
     messages = [verdict.message for verdict in env.step(DISRUPTION, "all").verdicts]
 
     assert any(expected_text in message for message in messages), messages
 
 
-def test_unrelated_machine_with_same_name_is_kept() -> None:
+def test_unrelated_node_claim_with_same_name_is_kept() -> None:
     env = underutilized_env()
-    env.fails = is_machine_create
+    env.fails = is_node_claim_create
     env.run(*RECONCILERS, for_s=VALIDATION_S + 2)
     name = last_command(env).spec.replacements[0].name
     env.put(builders.machine(name, is_new=True, is_ours=False))
@@ -170,7 +170,7 @@ def test_unrelated_machine_with_same_name_is_kept() -> None:
             "invalid requirements or requests",
         ),
         ({"instance_types": ()}, "has no instance types"),
-        ({"provisioner": ""}, "was deleted"),
+        ({"node_pool": ""}, "was deleted"),
     ],
 )
 def test_malformed_replacement_spec_cancels_command(
@@ -202,8 +202,8 @@ def test_malformed_price_is_unknown(price: str) -> None:
 
 def test_r41_a_replacement_counts_against_limits_before_it_is_created() -> None:
     env = underutilized_env()
-    env.change(env.view.provisioner("default"), spec__limits=Limits(resources={"cpu": "40"}))
-    env.fails = is_machine_create
+    env.change(env.view.node_pool("default"), spec__limits=Limits(resources={"cpu": "40"}))
+    env.fails = is_node_claim_create
     env.run(*RECONCILERS, for_s=VALIDATION_S + 2)
     cluster, _ = schedule_pods(env.view, PendingPods(), TYPES, Memory(), env.moment)
 
@@ -215,13 +215,13 @@ def test_r41_a_replacement_counts_against_limits_before_it_is_created() -> None:
 
 def test_limit_failure_backs_off_without_tripping_circuit_breaker() -> None:
     env = underutilized_env(settings=Settings(max_consecutive_failures=1))
-    env.fails = is_machine_create
+    env.fails = is_node_claim_create
     env.run(*RECONCILERS, for_s=VALIDATION_S + 2)
-    env.change(env.view.provisioner("default"), spec__limits=Limits(resources={"cpu": "1"}))
+    env.change(env.view.node_pool("default"), spec__limits=Limits(resources={"cpu": "1"}))
     env.run(*RECONCILERS, for_s=15)
     assert first_command(env).exceeded_limits
 
-    env.change(env.view.provisioner("default"), spec__limits=None)
+    env.change(env.view.node_pool("default"), spec__limits=None)
     env.run(*RECONCILERS, for_s=15)
     assert is_uncordoned(env)
     env.run(*RECONCILERS, for_s=60)

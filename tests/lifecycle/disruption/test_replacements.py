@@ -46,7 +46,7 @@ def test_replacement_is_ready_before_node_is_deleted() -> None:
     assert replacement(env).replacement_for == ""  # type: ignore[union-attr]
 
 
-def test_no_machine_is_created_before_validation() -> None:
+def test_no_node_claim_is_created_before_validation() -> None:
     env = underutilized_env()
     env.run(*RECONCILERS, for_s=VALIDATION_S - 2)
 
@@ -55,7 +55,7 @@ def test_no_machine_is_created_before_validation() -> None:
     assert created_bodies(env, "Machine") == []
 
 
-def test_phase_is_persisted_before_machine_is_created() -> None:
+def test_phase_is_persisted_before_node_claim_is_created() -> None:
     env = underutilized_env()
     env.fails = lambda effect: isinstance(effect, Patch) and "Launching" in str(effect.body)
     env.run(*RECONCILERS, for_s=60)
@@ -63,24 +63,24 @@ def test_phase_is_persisted_before_machine_is_created() -> None:
     assert created_bodies(env, "Machine") == []
 
 
-def test_machine_matches_plan_and_names_its_command() -> None:
+def test_node_claim_matches_plan_and_names_its_command() -> None:
     env = launching_env()
     [body] = created_bodies(env, "Machine")
-    machine = replacement(env)
-    assert machine is not None
+    node_claim = replacement(env)
+    assert node_claim is not None
 
     [type_requirement] = [
         requirement
-        for requirement in machine.spec.requirements
+        for requirement in node_claim.spec.requirements
         if requirement.key == names.INSTANCE_TYPE
     ]
     assert type_requirement.values == last_command(env).spec.replacements[0].instance_types
-    assert machine.replacement_for == last_command(env).name
+    assert node_claim.replacement_for == last_command(env).name
     assert body["metadata"]["annotations"][names.CREATED_FOR] == "shop/web-1"
     assert body["metadata"]["finalizers"] == [names.TERMINATION_FINALIZER]
 
 
-def test_machine_records_replaced_types() -> None:
+def test_node_claim_records_replaced_types() -> None:
     [body] = created_bodies(launching_env(), "Machine")
 
     assert body["metadata"]["annotations"][names.REPLACED_TYPES] == "large"
@@ -161,7 +161,7 @@ def test_changed_plan_cancels_command_before_launch() -> None:
     assert created_bodies(env, "Machine") == []
 
 
-def test_no_machine_is_created_if_pods_now_fit_elsewhere() -> None:
+def test_no_node_claim_is_created_if_pods_now_fit_elsewhere() -> None:
     env = underutilized_env()
     env.settle(*RECONCILERS)
     for obj in node("b"):

@@ -54,7 +54,7 @@ def make_env(
         nodes += node(name, SMALL)
         nodes.append(pod(f"{name}-1", name, cpu=f"{(number + 1) * 100}m"))
     return FakeEnvironment(
-        overrides.pop("provisioner", consolidating_pool()),
+        overrides.pop("node_pool", consolidating_pool()),
         *nodes,
         pod("web-1", "a"),
         command or running(),
@@ -209,7 +209,7 @@ def test_disabling_removes_taints_at_once() -> None:
         {"settings": Settings(observe=("consolidation",))},
         {"settings": Settings(paused="by=anna")},
         {"identity": OperatorIdentity(cluster=builders.CLUSTER, is_observing=True)},
-        {"provisioner": consolidating_pool(consolidation={"enabled": False})},
+        {"node_pool": consolidating_pool(consolidation={"enabled": False})},
     ],
 )
 def test_no_taints_when_disabled_paused_or_observing(overrides: dict[str, Any]) -> None:

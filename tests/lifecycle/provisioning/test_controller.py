@@ -10,9 +10,9 @@ from tests.support.engine.states import instance_type
 from tests.support.lifecycle.pending_pods import (
     ANTI_AFFINITY,
     SINGLE,
-    launch_machines,
-    list_machines,
-    only_machine,
+    launch_node_claims,
+    list_node_claims,
+    only_node_claim,
     pending_env,
     pending_pod,
     provisioned_env,
@@ -22,9 +22,9 @@ from tests.support.lifecycle.pending_pods import (
 )
 from tests.support.lifecycle.reconcilers import MACHINE, PROVISIONING
 from unmoor.engine.cluster_state import ClusterState
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.lifecycle.effects import Create, Nominate, Observe
-from unmoor.lifecycle.provisioning.controller import MAX_CREATES_PER_STEP, MachineBatch
+from unmoor.lifecycle.provisioning.controller import MAX_CREATES_PER_STEP, NodeClaimBatch
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import OfferingName
 from unmoor.model.config.settings import Settings
@@ -37,10 +37,10 @@ from unmoor.policy.verdict import Reason
 # Batching
 
 
-def test_t210_a_pending_pod_gets_a_machine() -> None:
+def test_t210_a_pending_pod_gets_a_node_claim() -> None:
     env = provisioned_env(pending_pod())
 
-    assert len(list_machines(env)) == 1
+    assert len(list_node_claims(env)) == 1
     assert env.metric_total("machines_created") == 1
     assert [sample.labels for sample in env.metrics if sample.name == "machines_created"] == [
         {"reason": "provisioning", "provisioner": "default"}
@@ -58,8 +58,8 @@ def test_pods_within_idle_duration_are_batched() -> None:
     env.wait(1)
     env.settle(PROVISIONING)
 
-    assert len(list_machines(env)) == 1
-    assert only_machine(env).spec.resources.requests == {"cpu": "4", "pods": "4"}
+    assert len(list_node_claims(env)) == 1
+    assert only_node_claim(env).spec.resources.requests == {"cpu": "4", "pods": "4"}
 
 
 def test_batch_ends_at_max_duration() -> None:
@@ -119,11 +119,11 @@ def test_failed_instance_type_list_is_retried() -> None:
     assert [verdict.reason for verdict in step.verdicts] == [Reason.TYPES_UNKNOWN]
     assert "timeout" in step.verdicts[0].message
     assert [event.regarding.name for event in env.events()][:1] == ["web-1"]
-    assert list_machines(env) == []
+    assert list_node_claims(env) == []
     env.fails = lambda _: False
     env.run(PROVISIONING, for_s=15)
 
-    assert len(list_machines(env)) == 1
+    assert len(list_node_claims(env)) == 1
 
 
 def test_unavailable_offerings_are_not_requested_again() -> None:
@@ -131,7 +131,7 @@ def test_unavailable_offerings_are_not_requested_again() -> None:
     env = provisioned_env(
         pending_pod(cpu="100m"), types=(SINGLE, instance_type("other", price=9.0))
     )
-    first = only_machine(env)
+    first = only_node_claim(env)
     assert requirements_by_key(first)[names.INSTANCE_TYPE].values[0] == "single-pod-instance-type"
     unavailable = tuple(
         OfferingName("single-pod-instance-type", offering.zone, offering.capacity_type)
@@ -142,7 +142,7 @@ def test_unavailable_offerings_are_not_requested_again() -> None:
     )
     env.launch_problems = [no_capacity]
     env.run(MACHINE, PROVISIONING, for_s=15)
-    [second] = list_machines(env)
+    [second] = list_node_claims(env)
 
     assert second.uid != first.uid
     assert requirements_by_key(second)[names.INSTANCE_TYPE].values == ("other",)
@@ -151,19 +151,19 @@ def test_unavailable_offerings_are_not_requested_again() -> None:
 # Idempotence
 
 
-def test_in_flight_machine_is_not_duplicated() -> None:
+def test_in_flight_node_claim_is_not_duplicated() -> None:
     """T316: while it is not launched, while it has no node, and after a restart."""
     env = provisioned_env(pending_pod("web-1"), pending_pod("web-2"))
     env.run(PROVISIONING, for_s=30, tick_s=5)
     env.restart()
     env.run(PROVISIONING, for_s=5)
-    launch_machines(env)
+    launch_node_claims(env)
     env.run(PROVISIONING, for_s=30, tick_s=5)
     env.restart()
     env.run(PROVISIONING, for_s=5)
 
     assert len(env.effects_by_type(Create)) == 1
-    assert len(list_machines(env)) == 1
+    assert len(list_node_claims(env)) == 1
 
 
 def test_lost_create_response_causes_no_duplicate() -> None:
@@ -174,41 +174,41 @@ def test_lost_create_response_causes_no_duplicate() -> None:
     env.loses_response = lambda _: False
     env.run(PROVISIONING, for_s=15)
 
-    assert len(list_machines(env)) == 1
+    assert len(list_node_claims(env)) == 1
 
 
-def test_machine_names_are_deterministic() -> None:
+def test_node_claim_names_are_deterministic() -> None:
     created, other = (
         provisioned_env(pending_pod("web-1"), pending_pod("web-2")),
         provisioned_env(pending_pod("web-1")),
     )
 
-    assert [created.name for created in list_machines(created)] == [
-        created.name for created in list_machines(other)
+    assert [created.name for created in list_node_claims(created)] == [
+        created.name for created in list_node_claims(other)
     ]
-    assert list_machines(created)[0].name.startswith("default-")
+    assert list_node_claims(created)[0].name.startswith("default-")
 
 
-def test_a_pod_whose_machine_has_no_room_for_it_gets_another() -> None:
+def test_a_pod_whose_node_claim_has_no_room_for_it_gets_another() -> None:
     env = provisioned_env(pending_pod("web-1", cpu="3"))
-    first = only_machine(env)
-    launch_machines(env)
+    first = only_node_claim(env)
+    launch_node_claims(env)
     env.put(node("i-0", provider_id="sim:///i-0", allocatable={"cpu": "1", "pods": "5"}))
     env.run(PROVISIONING, for_s=15)
 
-    assert [created.name for created in list_machines(env)] == [first.name, f"{first.name}-2"]
+    assert [created.name for created in list_node_claims(env)] == [first.name, f"{first.name}-2"]
 
 
-def test_pod_that_fits_a_node_needs_no_machine() -> None:
+def test_pod_that_fits_a_node_needs_no_node_claim() -> None:
     env = provisioned_env(node(), machine(), pending_pod())
 
-    assert list_machines(env) == [machine()]
+    assert list_node_claims(env) == [machine()]
     assert [effect.nominations for effect in env.effects_by_type(Nominate)] == [
         {"node/a": (("shop", "web-1"),)}
     ]
 
 
-def test_t216_pods_of_deleting_node_and_pending_pods_share_a_machine() -> None:
+def test_t216_pods_of_deleting_node_and_pending_pods_share_a_node_claim() -> None:
     deleting = node("a", deleted_at=builders.NOW)
     running = [pending_pod(f"old-{number}", on="a", cpu="500m") for number in range(3)]
     env = provisioned_env(
@@ -218,7 +218,7 @@ def test_t216_pods_of_deleting_node_and_pending_pods_share_a_machine() -> None:
         pending_pod("web-1", cpu="500m"),
         pending_pod("web-2", cpu="500m"),
     )
-    [_, new] = sorted(list_machines(env), key=lambda created: created.name != "m-a")
+    [_, new] = sorted(list_node_claims(env), key=lambda created: created.name != "m-a")
 
     assert new.spec.resources.requests == {"cpu": "2500m", "pods": "5"}
     [create] = env.effects_by_type(Create)
@@ -226,7 +226,7 @@ def test_t216_pods_of_deleting_node_and_pending_pods_share_a_machine() -> None:
     assert create.cause.startswith(f"for 5 pods ({listed}), 3 of them still to be evicted: ")
 
 
-def test_bare_pods_get_no_machine() -> None:
+def test_bare_pods_get_no_node_claim() -> None:
     bare = pending_pod("old", on="a", owners=[])
     env = provisioned_env(node(deleted_at=builders.NOW), machine(), bare)
 
@@ -236,13 +236,13 @@ def test_bare_pods_get_no_machine() -> None:
 def test_t215_one_pod_for_each_node() -> None:
     env = provisioned_env(*(pending_pod(f"web-{number}") for number in range(3)), types=(SINGLE,))
 
-    assert len(list_machines(env)) == 3
+    assert len(list_node_claims(env)) == 3
 
 
 # Provisioners
 
 
-def test_t211_provisioner_without_types_does_not_block_others() -> None:
+def test_t211_node_pool_without_types_does_not_block_others() -> None:
     unsatisfiable = provisioner(
         "barren",
         weight=100,
@@ -253,53 +253,53 @@ def test_t211_provisioner_without_types_does_not_block_others() -> None:
     env.wait(0.2)
     env.step(PROVISIONING, "all")
     step = env.step(PROVISIONING, "all")
-    skipped = [verdict for verdict in step.verdicts if verdict.reason is Reason.PROVISIONER_SKIPPED]
+    skipped = [verdict for verdict in step.verdicts if verdict.reason is Reason.NODE_POOL_SKIPPED]
 
     assert [verdict.subject.name for verdict in skipped] == ["barren"]
-    assert only_machine(env).provisioner_name == "default"
+    assert only_node_claim(env).node_pool_name == "default"
 
 
-def test_t212_a_provisioner_that_is_being_deleted_gets_nothing() -> None:
+def test_t212_a_node_pool_that_is_being_deleted_gets_nothing() -> None:
     env = provisioned_env(pending_pod(), provisioner(deleted=True))
 
-    assert list_machines(env) == []
+    assert list_node_claims(env) == []
     assert unschedulable_pods(env) == ["web-1"]
 
 
-def test_t265_provisioner_is_selected_by_name() -> None:
+def test_t265_node_pool_is_selected_by_name() -> None:
     named = pending_pod(spec={"nodeSelector": {names.PROVISIONER_NAME: "other"}})
     env = provisioned_env(named, provisioner(), provisioner("other"))
 
-    assert only_machine(env).provisioner_name == "other"
+    assert only_node_claim(env).node_pool_name == "other"
 
 
-def test_t266_a_provisioner_is_chosen_by_its_labels() -> None:
+def test_t266_a_node_pool_is_chosen_by_its_labels() -> None:
     chosen = pending_pod(spec={"nodeSelector": {"team": "shop"}})
     env = provisioned_env(chosen, provisioner(), provisioner("other", labels={"team": "shop"}))
 
-    assert only_machine(env).provisioner_name == "other"
+    assert only_node_claim(env).node_pool_name == "other"
 
 
-def test_t267_provisioner_with_prefer_no_schedule_taint_is_avoided() -> None:
+def test_t267_node_pool_with_prefer_no_schedule_taint_is_avoided() -> None:
     soft = {"key": "example.org/slow", "effect": "PreferNoSchedule"}
     env = provisioned_env(pending_pod(), provisioner("a", taints=[soft]), provisioner("b"))
 
-    assert only_machine(env).provisioner_name == "b"
+    assert only_node_claim(env).node_pool_name == "b"
 
 
-def test_t268_highest_weight_provisioner_is_used() -> None:
+def test_t268_highest_weight_node_pool_is_used() -> None:
     env = provisioned_env(
         pending_pod(), provisioner("a"), provisioner("b", weight=20), provisioner("c")
     )
 
-    assert only_machine(env).provisioner_name == "b"
+    assert only_node_claim(env).node_pool_name == "b"
 
 
-def test_t269_provisioner_selector_overrides_weight() -> None:
+def test_t269_node_pool_selector_overrides_weight() -> None:
     named = pending_pod(spec={"nodeSelector": {names.PROVISIONER_NAME: "light"}})
     env = provisioned_env(named, provisioner("heavy", weight=100), provisioner("light"))
 
-    assert only_machine(env).provisioner_name == "light"
+    assert only_node_claim(env).node_pool_name == "light"
 
 
 @pytest.mark.parametrize(
@@ -321,7 +321,7 @@ def test_t269_provisioner_selector_overrides_weight() -> None:
 def test_t213_selectors(selector: dict[str, str], *, is_placed: bool) -> None:
     env = provisioned_env(pending_pod(spec={"nodeSelector": selector}))
 
-    assert len(list_machines(env)) == is_placed
+    assert len(list_node_claims(env)) == is_placed
     assert unschedulable_pods(env) == ([] if is_placed else ["web-1"])
 
 
@@ -330,7 +330,7 @@ def test_t214_accelerators_as_limits(kind: str) -> None:
     limits = {"name": "main", "resources": {"limits": {kind: "1"}}}
     env = provisioned_env(pending_pod(spec={"containers": [limits]}))
 
-    assert requirements_by_key(only_machine(env))[names.INSTANCE_TYPE].values == (
+    assert requirements_by_key(only_node_claim(env))[names.INSTANCE_TYPE].values == (
         f"gpu-{kind[:8]}",
     )
 
@@ -345,7 +345,7 @@ def limited(**amounts: str) -> dict[str, dict[str, str]]:
 def test_t217_exceeded_limit_blocks_provisioning() -> None:
     env = provisioned_env(pending_pod(), provisioner(limits=limited(cpu="20"), used={"cpu": "100"}))
 
-    assert list_machines(env) == []
+    assert list_node_claims(env) == []
     [event] = env.events("FailedScheduling")
     assert "is limited to 20 (spec.limits.resources), 100 already in use" in event.message
 
@@ -360,18 +360,18 @@ def test_t217_exceeded_limit_blocks_provisioning() -> None:
 def test_a_limit_of_two_cores(cpu: str, *, is_placed: bool) -> None:
     env = provisioned_env(pending_pod(cpu=cpu), provisioner(limits=limited(cpu="2")))
 
-    assert len(list_machines(env)) == is_placed
+    assert len(list_node_claims(env)) == is_placed
     assert unschedulable_pods(env) == ([] if is_placed else ["web-1"])
 
 
-def test_t219_limit_allows_one_of_two_machines() -> None:
+def test_t219_limit_allows_one_of_two_node_claims() -> None:
     pods = [
         pending_pod(f"web-{number}", cpu="1.5", spec={"affinity": ANTI_AFFINITY})
         for number in range(2)
     ]
     env = provisioned_env(*pods, provisioner(limits=limited(cpu="3")))
 
-    assert len(list_machines(env)) == 1
+    assert len(list_node_claims(env)) == 1
     assert unschedulable_pods(env) == ["web-1"]
 
 
@@ -381,14 +381,14 @@ def test_t221_a_limit_on_pods() -> None:
         pending_pod(spec={"containers": [gpu]}), provisioner(limits=limited(pods="1"))
     )
 
-    assert list_machines(env) == []
+    assert list_node_claims(env) == []
 
 
-def test_t222_created_machines_count_against_the_limit() -> None:
+def test_t222_created_node_claims_count_against_the_limit() -> None:
     env = provisioned_env(pending_pod(cpu="1.75"), provisioner(limits=limited(cpu="2")))
     env.put(pending_pod("web-2", cpu="1.75"))
     env.run(PROVISIONING, for_s=15)
-    launch_machines(env)
+    launch_node_claims(env)
     env.run(PROVISIONING, for_s=15)
 
     assert len(env.effects_by_type(Create)) == 1
@@ -400,10 +400,10 @@ def test_t222_created_machines_count_against_the_limit() -> None:
 
 def test_creates_are_capped_per_step() -> None:
     pods = tuple(pending_pod(f"web-{number}") for number in range(MAX_CREATES_PER_STEP + 2))
-    machines = tuple(
-        NewMachine(
+    node_claims = tuple(
+        NewNodeClaim(
             name=f"machine-{number}",
-            provisioner="default",
+            node_pool="default",
             requirements=Requirements({}),
             instance_types=("small-instance-type",),
             requests={},
@@ -413,9 +413,10 @@ def test_creates_are_capped_per_step() -> None:
     )
     view = View.from_objects(provisioner(), identity=builders.IDENTITY)
     plan = SchedulingResult(
-        machines=machines, placements={created.pods[0]: created.name for created in machines}
+        node_claims=node_claims,
+        placements={created.pods[0]: created.name for created in node_claims},
     )
-    batch = MachineBatch(view, ClusterState(view=view), plan, PendingPods(unschedulable=pods))
+    batch = NodeClaimBatch(view, ClusterState(view=view), plan, PendingPods(unschedulable=pods))
 
     assert batch.is_truncated
     assert len(batch.creates) == MAX_CREATES_PER_STEP

@@ -10,7 +10,7 @@ from tests.support.engine.states import TYPES
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.pending_pods import (
     ANTI_AFFINITY,
-    list_machines,
+    list_node_claims,
     pending_pod,
     provisioned_env,
     provisioner,
@@ -33,7 +33,7 @@ def unblocked_env(
 ) -> FakeEnvironment:
     """The pod's affinity had no match; then a command started and a matching pod appeared."""
     env = provisioned_env(pod)
-    assert not list_machines(env)
+    assert not list_node_claims(env)
     env.put(builders.disruption(phase=phase))
     labels = {names.ZONE: TYPES[0].offerings[0].zone}
     env.put(builders.replace_fields(builders.node("c"), metadata__labels=labels))
@@ -44,23 +44,23 @@ def unblocked_env(
 
 def test_pod_is_deferred_until_command_ends_and_scheduler_retries() -> None:
     env = unblocked_env()
-    assert not list_machines(env)
+    assert not list_node_claims(env)
     env.put(builders.disruption(phase=DisruptionPhase.SUCCEEDED, finished_at=env.moment.wall))
     env.run(PROVISIONING, for_s=RETRY_S)
-    assert not list_machines(env)
+    assert not list_node_claims(env)
     env.run(PROVISIONING, for_s=2 * RETRY_S)
-    assert len(list_machines(env)) == 1
+    assert len(list_node_claims(env)) == 1
 
 
 def test_long_drain_ends_the_deferral() -> None:
     env = unblocked_env()
     env.run(PROVISIONING, for_s=MAX_DELAY_S)
-    assert len(list_machines(env)) == 1
+    assert len(list_node_claims(env)) == 1
 
 
 @pytest.mark.parametrize("phase", [DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING])
 def test_pod_is_not_deferred_before_evictions_begin(phase: DisruptionPhase) -> None:
-    assert len(list_machines(unblocked_env(phase=phase))) == 1
+    assert len(list_node_claims(unblocked_env(phase=phase))) == 1
 
 
 def test_deferral_is_reported() -> None:
@@ -74,7 +74,7 @@ def test_deferral_is_reported() -> None:
 def test_pod_created_during_command_is_not_deferred() -> None:
     assert (
         len(
-            list_machines(
+            list_node_claims(
                 unblocked_env(
                     builders.replace_fields(AFFINITY_POD, metadata__creation_timestamp=builders.NOW)
                 )
@@ -89,11 +89,11 @@ def test_pod_blocked_by_limit_is_not_deferred() -> None:
         pending_pod(spec={"affinity": ANTI_AFFINITY}),
         provisioner(limits={"resources": {"cpu": "0"}}),
     )
-    assert not list_machines(env)
+    assert not list_node_claims(env)
     env.put(builders.disruption(phase=DisruptionPhase.DELETING))
     env.put(provisioner())
     env.run(PROVISIONING, for_s=RETRY_S)
-    assert len(list_machines(env)) == 1
+    assert len(list_node_claims(env)) == 1
 
 
 @pytest.mark.parametrize(("is_moved", "at_once"), [(True, 0), (False, 1)])
@@ -116,6 +116,6 @@ def test_evicted_pod_waits_for_its_claim_before_provisioning(
     env = provisioned_env(
         pod, disk, claim, builders.replace_fields(command, spec__moved=(moved,) * is_moved)
     )
-    assert len(list_machines(env)) == at_once
+    assert len(list_node_claims(env)) == at_once
     env.run(PROVISIONING, for_s=RETRY_S)
-    assert len(list_machines(env)) == 1
+    assert len(list_node_claims(env)) == 1

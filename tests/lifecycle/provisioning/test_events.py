@@ -10,7 +10,7 @@ from tests.support.builders import machine, node
 from tests.support.engine.objects import instance_type, make_view
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.pending_pods import (
-    only_machine,
+    only_node_claim,
     pending_env,
     pending_pod,
     provisioned_env,
@@ -45,14 +45,14 @@ def next_verdicts(env: FakeEnvironment, reason: Reason) -> list[Verdict]:
     return [verdict for step in steps for verdict in step.verdicts if verdict.reason is reason]
 
 
-def test_nominated_event_names_the_machine() -> None:
+def test_nominated_event_names_the_node_claim() -> None:
     env = provisioned_env(pending_pod())
     [event] = env.events("Nominated")
 
     assert (event.regarding.name, event.is_warning) == ("web-1", False)
     assert (
         event.message
-        == f"pod should schedule on machine {only_machine(env).name}, which is launching"
+        == f"pod should schedule on machine {only_node_claim(env).name}, which is launching"
     )
 
 
@@ -61,7 +61,7 @@ def test_nominated_event_is_published_once_per_target() -> None:
     env.run(PROVISIONING, for_s=300, tick_s=10)
     assert [event.message for event in env.events("Nominated")] == ["pod should schedule on node a"]
     env.drop(env.view.node("a"))
-    env.drop(env.view.machine("m-a"))
+    env.drop(env.view.node_claim("m-a"))
     env.run(PROVISIONING, for_s=15)
 
     assert len(env.events("Nominated")) == 2
@@ -163,7 +163,7 @@ def test_pod_of_deleting_node_gets_no_event() -> None:
     assert (verdict.subject.name, verdict.is_warning) == ("old", False)
 
 
-def test_created_machines_are_summarized() -> None:
+def test_created_node_claims_are_summarized() -> None:
     env = pending_env(pending_pod("web-1"), pending_pod("web-2"))
     env.run(PROVISIONING, for_s=0.9, tick_s=0.9)
     [verdict] = next_verdicts(env, Reason.PLANNED)
@@ -191,7 +191,7 @@ def test_exceeded_limit_is_reported_for_each_pod() -> None:
     env = provisioned_env(*pods, full)
     verdicts, [skipped] = (
         next_verdicts(env, Reason.UNPLACEABLE),
-        next_verdicts(env, Reason.PROVISIONER_SKIPPED),
+        next_verdicts(env, Reason.NODE_POOL_SKIPPED),
     )
     expected_text = "provisioner default is limited to 2 (spec.limits.resources), 3 already in use"
 
@@ -230,7 +230,7 @@ def test_relaxed_preference_is_reported() -> None:
     assert "relaxed a scheduling preference of pod shop/web-1" in verdict.message
 
 
-def test_failures_are_listed_per_provisioner_up_to_a_limit() -> None:
+def test_failures_are_listed_per_node_pool_up_to_a_limit() -> None:
     own = [{"key": "own", "effect": "NoSchedule"}]
     tainted = [provisioner(f"own-{number}", taints=own) for number in range(6)]
     env = provisioned_env(pending_pod(cpu="1000"), *tainted, provisioner("general"))
@@ -241,7 +241,7 @@ def test_failures_are_listed_per_provisioner_up_to_a_limit() -> None:
     assert event.message.endswith(" (at own-0, own-1, own-2); and 3 more provisioners")
 
 
-def test_only_first_misconfigured_provisioner_is_explained() -> None:
+def test_only_first_misconfigured_node_pool_is_explained() -> None:
     broken = [provisioner(f"broken-{number}", weight=200) for number in range(5)]
     tainted = provisioner("general", taints=[{"key": "own", "effect": "NoSchedule"}])
     env = provisioned_env(pending_pod(), *broken, tainted)

@@ -12,7 +12,7 @@ from tests.support.builders import node
 from tests.support.engine.states import ZONES, required, term
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.pending_pods import (
-    list_machines,
+    list_node_claims,
     pending_env,
     pending_pod,
     provisioner,
@@ -62,12 +62,12 @@ HOLDS: dict[Hold, str] = {
 
 
 @pytest.mark.parametrize("hold", HOLDS)
-def test_pods_use_the_next_provisioner_by_weight(hold: Hold) -> None:
+def test_pods_use_the_next_node_pool_by_weight(hold: Hold) -> None:
     env = pending_env(pending_pod(), provisioner("heavy", weight=9), provisioner("light"))
     hold(env)
     env.run(PROVISIONING, for_s=5)
 
-    assert [machine.provisioner_name for machine in list_machines(env)] == ["light"]
+    assert [node_claim.node_pool_name for node_claim in list_node_claims(env)] == ["light"]
     assert unschedulable_pods(env) == []
 
 
@@ -78,12 +78,12 @@ def test_pod_without_alternative_gets_the_reason(hold: Hold) -> None:
     env.run(PROVISIONING, for_s=5)
     [event] = env.events("FailedScheduling")
 
-    assert list_machines(env) == []
+    assert list_node_claims(env) == []
     assert f"provisioner on hold: heavy: {HOLDS[hold]}" in event.message
 
 
 @pytest.mark.parametrize("hold", HOLDS)
-def test_no_nomination_depends_on_a_machine_that_is_not_created(
+def test_no_nomination_depends_on_a_node_claim_that_is_not_created(
     hold: Hold,
 ) -> None:
     light = {names.PROVISIONER_NAME: "light"}

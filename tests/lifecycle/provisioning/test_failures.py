@@ -12,9 +12,9 @@ from tests.support.engine.states import instance_type
 from tests.support.lifecycle.pending_pods import (
     ANTI_AFFINITY,
     SINGLE,
-    list_machines,
+    list_node_claims,
     mark_unavailable,
-    only_machine,
+    only_node_claim,
     pending_env,
     pending_pod,
     provisioned_env,
@@ -33,24 +33,24 @@ UNREACHABLE = Taint(key=names.UNREACHABLE, effect="NoSchedule")
 
 
 @pytest.mark.parametrize("sold_out", [1, len(SINGLE.offerings)])
-def test_in_flight_machine_with_unavailable_type_is_not_duplicated(sold_out: int) -> None:
+def test_in_flight_node_claim_with_unavailable_type_is_not_duplicated(sold_out: int) -> None:
     """Its launch may still succeed. If it fails, the Machine is deleted and replaced."""
     only = {"key": names.INSTANCE_TYPE, "operator": "In", "values": [SINGLE.name]}
-    provisioners = (provisioner("picky", weight=9, requirements=[only]), provisioner())
+    node_pools = (provisioner("picky", weight=9, requirements=[only]), provisioner())
     env = provisioned_env(
-        pending_pod(), *provisioners, types=(SINGLE, instance_type("other", price=9.0))
+        pending_pod(), *node_pools, types=(SINGLE, instance_type("other", price=9.0))
     )
-    [kept] = list_machines(env)
+    [kept] = list_node_claims(env)
     mark_unavailable(env, SINGLE, SINGLE.offerings[:sold_out])
     env.run(PROVISIONING, for_s=60, tick_s=10)
 
-    assert kept.provisioner_name == "picky"
-    assert list_machines(env) == [kept]
+    assert kept.node_pool_name == "picky"
+    assert list_node_claims(env) == [kept]
     assert unschedulable_pods(env) == []
 
 
-@pytest.mark.parametrize(("gone_s", "machines"), [(60, 1), (280, 1), (320, 2)])
-def test_unreachable_node_counts_as_capacity_only_briefly(gone_s: float, machines: int) -> None:
+@pytest.mark.parametrize(("gone_s", "node_claims"), [(60, 1), (280, 1), (320, 2)])
+def test_unreachable_node_counts_as_capacity_only_briefly(gone_s: float, node_claims: int) -> None:
     """kube-scheduler binds nothing there, so the pod eventually gets a new machine."""
     env = provisioned_env(node("a", taints=(UNREACHABLE,)), machine("m-a"))
     ready = condition("Ready", "Unknown", since=env.moment.wall)
@@ -58,10 +58,10 @@ def test_unreachable_node_counts_as_capacity_only_briefly(gone_s: float, machine
     env.put(pending_pod())
     env.run(PROVISIONING, for_s=gone_s, tick_s=10)
 
-    assert len(list_machines(env)) == machines
+    assert len(list_node_claims(env)) == node_claims
 
 
-def test_node_that_recovers_in_time_needs_no_machine() -> None:
+def test_node_that_recovers_in_time_needs_no_node_claim() -> None:
     env = provisioned_env(node("a", taints=(UNREACHABLE,)), machine("m-a"))
     ready = condition("Ready", "Unknown", since=env.moment.wall)
     env.change(env.view.node("a"), status__conditions=(ready,))
@@ -70,11 +70,11 @@ def test_node_that_recovers_in_time_needs_no_machine() -> None:
     env.change(env.view.node("a"), spec__taints=())
     env.run(PROVISIONING, for_s=200, tick_s=10)
 
-    assert [created.name for created in list_machines(env)] == ["m-a"]
+    assert [created.name for created in list_node_claims(env)] == ["m-a"]
 
 
 @pytest.mark.parametrize("is_on_sale", [True, False])
-def test_machine_launched_with_unexpected_type_is_not_duplicated(*, is_on_sale: bool) -> None:
+def test_node_claim_launched_with_unexpected_type_is_not_duplicated(*, is_on_sale: bool) -> None:
     """The label is set one step before the Launched condition (T316)."""
     launched_type = builders.instance().instance_type
     types = [
@@ -83,15 +83,15 @@ def test_machine_launched_with_unexpected_type_is_not_duplicated(*, is_on_sale: 
     ]
     only = {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["asked-for"]}
     env = provisioned_env(pending_pod(), provisioner(requirements=[only]), types=tuple(types))
-    first = only_machine(env)
+    first = only_node_claim(env)
     for _ in range(6):
         env.step(MACHINE, first.name)
         env.run(PROVISIONING, for_s=12, tick_s=6)
 
-    assert only_machine(env).metadata.labels[names.INSTANCE_TYPE] == launched_type
+    assert only_node_claim(env).metadata.labels[names.INSTANCE_TYPE] == launched_type
 
 
-def test_insufficient_capacity_launches_one_machine_at_a_time() -> None:
+def test_insufficient_capacity_launches_one_node_claim_at_a_time() -> None:
     """Until one is launched; then the others follow."""
     env = provisioned_env(
         *(pending_pod(f"web-{number}", spec={"affinity": ANTI_AFFINITY}) for number in range(4))
@@ -118,7 +118,7 @@ def is_creation(effect: AnyEffect) -> bool:
     return isinstance(effect, Create)
 
 
-def test_rejected_create_is_reported_on_provisioner_and_pods() -> None:
+def test_rejected_create_is_reported_on_node_pool_and_pods() -> None:
     env = pending_env(pending_pod())
     env.refuses = is_creation
     env.run(PROVISIONING, for_s=25)
@@ -157,7 +157,7 @@ def test_rejected_create_is_retried_singly_with_backoff() -> None:
     assert len(env.events("FailedCreate")) == len(steps)
 
 
-def test_remaining_machines_follow_a_successful_create() -> None:
+def test_remaining_node_claims_follow_a_successful_create() -> None:
     pods = [pending_pod(f"web-{number}", spec={"affinity": ANTI_AFFINITY}) for number in range(4)]
     env = pending_env(*pods)
     env.refuses = is_creation
@@ -165,13 +165,13 @@ def test_remaining_machines_follow_a_successful_create() -> None:
     env.refuses = lambda _: False
     env.run(PROVISIONING, for_s=60)
 
-    assert len(list_machines(env)) == 4
+    assert len(list_node_claims(env)) == 4
     assert {event.regarding.name for event in env.events("FailedScheduling")} <= {
         pod.name for pod in pods
     }
 
 
-def test_other_provisioners_are_unaffected() -> None:
+def test_other_node_pools_are_unaffected() -> None:
     pods = [
         pending_pod(f"web-{name}", spec={"nodeSelector": {names.PROVISIONER_NAME: name}})
         for name in ("default", "other")
@@ -180,16 +180,16 @@ def test_other_provisioners_are_unaffected() -> None:
     env.refuses = lambda effect: isinstance(effect, Create) and effect.ref.name[:7] == "default"
     env.run(PROVISIONING, for_s=60)
 
-    assert [created.provisioner_name for created in list_machines(env)] == ["other"]
+    assert [created.node_pool_name for created in list_node_claims(env)] == ["other"]
     assert unschedulable_pods(env) == ["web-default"]
 
 
-def test_a_provisioner_beyond_its_limit_is_not_tried() -> None:
+def test_a_node_pool_beyond_its_limit_is_not_tried() -> None:
     env = pending_env(pending_pod(), provisioner(limits={"resources": {"cpu": "20"}}))
     env.refuses = is_creation
     env.run(PROVISIONING, for_s=5)
     before = len(env.effects_by_type(Create))
-    env.change(env.view.provisioner("default"), status__resources={"cpu": "100"})
+    env.change(env.view.node_pool("default"), status__resources={"cpu": "100"})
     env.run(PROVISIONING, for_s=60)
 
     assert before == len(env.effects_by_type(Create)) == 1
@@ -206,9 +206,9 @@ def test_registration_timeout_switches_to_another_offering() -> None:
         for name, price in ((launched.instance_type, 1.0), ("other", 2.0))
     )
     env = provisioned_env(pending_pod(), types=kinds)
-    first = only_machine(env)
+    first = only_node_claim(env)
     env.run(MACHINE, PROVISIONING, for_s=930, tick_s=10)
-    [second] = [created for created in list_machines(env) if not created.is_deleting]
+    [second] = [created for created in list_node_claims(env) if not created.is_deleting]
     [event] = env.events("NeverRegistered")
     offering = f"{launched.instance_type} {launched.zone} {launched.capacity_type}"
 
@@ -228,7 +228,7 @@ def test_nodes_that_never_become_ready_back_off_provisioning() -> None:
     created_at: list[float] = []
     for _ in range(6 * 60):
         env.run(MACHINE, PROVISIONING, for_s=60, tick_s=60)
-        for created in list_machines(env)[len(created_at) :]:
+        for created in list_node_claims(env)[len(created_at) :]:
             created_at.append(env.moment.mono)
             env.put(
                 node(
@@ -244,7 +244,7 @@ def test_nodes_that_never_become_ready_back_off_provisioning() -> None:
     assert gaps == [15, 30, 60, 120]
 
 
-def test_excess_machines_are_created_in_the_next_step() -> None:
+def test_excess_node_claims_are_created_in_the_next_step() -> None:
     pods = (
         pending_pod(f"web-{at}", spec={"affinity": ANTI_AFFINITY})
         for at in range(MAX_CREATES_PER_STEP + 2)

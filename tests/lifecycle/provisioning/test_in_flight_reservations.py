@@ -12,8 +12,8 @@ from tests.support.builders import node
 from tests.support.engine.states import instance_type
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.pending_pods import (
-    launch_machines,
-    list_machines,
+    launch_node_claims,
+    list_node_claims,
     pending_pod,
     provisioned_env,
     provisioner,
@@ -27,20 +27,20 @@ SMALL, BIG = instance_type("small", cpu=4), instance_type("m.large", cpu=4, pric
 BIG_SELECTOR = {"nodeSelector": {names.INSTANCE_TYPE: "m.large"}}
 
 
-def single_type_provisioner(name: str, of_type: str, **fields: Any) -> Any:
+def single_type_node_pool(name: str, of_type: str, **fields: Any) -> Any:
     requirement = {"key": names.INSTANCE_TYPE, "operator": IN, "values": [of_type]}
     return provisioner(name, requirements=[requirement], **fields)
 
 
-def special_machine_env() -> FakeEnvironment:
+def special_node_claim_env() -> FakeEnvironment:
     """A pod that needs the expensive type has its Machine; other pods get the cheap type."""
     env = provisioned_env(
         pending_pod("rare", cpu="1", spec=BIG_SELECTOR),
-        single_type_provisioner("general", "small", weight=10),
-        single_type_provisioner("special", "m.large"),
+        single_type_node_pool("general", "small", weight=10),
+        single_type_node_pool("special", "m.large"),
         types=(SMALL, BIG),
     )
-    assert [machine.provisioner_name for machine in list_machines(env)] == ["special"]
+    assert [node_claim.node_pool_name for node_claim in list_node_claims(env)] == ["special"]
     return env
 
 
@@ -59,33 +59,33 @@ def do_nothing(_: FakeEnvironment) -> None: ...
 
 def add_same_named_node(env: FakeEnvironment) -> None:
     """Add an unrelated node that has the Machine's name."""
-    [first] = list_machines(env)
+    [first] = list_node_claims(env)
     env.put(node(first.name, allocatable={"cpu": "0"}))
 
 
-@pytest.mark.parametrize("action", [do_nothing, launch_machines, restart, add_same_named_node])
+@pytest.mark.parametrize("action", [do_nothing, launch_node_claims, restart, add_same_named_node])
 def test_larger_later_pods_do_not_take_the_reservation(
     action: Callable[[FakeEnvironment], None],
 ) -> None:
     """T316."""
-    env = special_machine_env()
+    env = special_node_claim_env()
     action(env)
     for number in range(5):
         add_pending_pod(env, pending_pod(f"large-{number}", cpu="3"))
 
-    provisioners = [machine.provisioner_name for machine in list_machines(env)]
-    assert provisioners.count("special") == 1
-    assert provisioners.count("general") == 5
+    node_pools = [node_claim.node_pool_name for node_claim in list_node_claims(env)]
+    assert node_pools.count("special") == 1
+    assert node_pools.count("general") == 5
 
 
 def test_reservation_survives_restart() -> None:
-    env = special_machine_env()
-    [first] = list_machines(env)
+    env = special_node_claim_env()
+    [first] = list_node_claims(env)
     assert first.metadata.annotations[names.CREATED_FOR] == "shop/rare"
     env.put(pending_pod("large", cpu="3"))
     restart(env)
 
-    assert sorted(machine.provisioner_name for machine in list_machines(env)) == [
+    assert sorted(node_claim.node_pool_name for node_claim in list_node_claims(env)) == [
         "general",
         "special",
     ]
@@ -93,27 +93,27 @@ def test_reservation_survives_restart() -> None:
 
 @pytest.mark.parametrize("value", ["", ",", "rare", "shop/", "/", "shop/rare/", "x" * 100_000])
 def test_malformed_made_for_annotation_is_harmless(value: str) -> None:
-    env = special_machine_env()
-    [first] = list_machines(env)
+    env = special_node_claim_env()
+    [first] = list_node_claims(env)
     metadata = structs.replace(first.metadata, annotations={names.CREATED_FOR: value})
     env.put(structs.replace(first, metadata=metadata))
     restart(env)
 
-    assert len(list_machines(env)) == 1, "there is room for it all the same"
+    assert len(list_node_claims(env)) == 1, "there is room for it all the same"
 
 
 def test_remaining_capacity_is_available_to_other_pods() -> None:
-    env = special_machine_env()
+    env = special_node_claim_env()
     add_pending_pod(env, pending_pod("small", cpu="2"))
 
-    assert len(list_machines(env)) == 1
+    assert len(list_node_claims(env)) == 1
 
 
 def test_nominations_are_stable() -> None:
     env = provisioned_env(
         pending_pod("a-0", cpu="2"),
         pending_pod("a-1", cpu="1"),
-        single_type_provisioner("general", "small"),
+        single_type_node_pool("general", "small"),
         types=(SMALL,),
     )
     for number in range(4):
@@ -139,9 +139,9 @@ def test_nomination_order_is_preserved(action: Callable[[FakeEnvironment], None]
     soft = {**spread, "topologyKey": "rack", "whenUnsatisfiable": "ScheduleAnyway"}
     large = pending_pod("large", cpu="2", spec={"topologySpreadConstraints": [soft]})
     small = pending_pod("small", cpu="1", spec={"topologySpreadConstraints": [spread]})
-    env = provisioned_env(large, small, single_type_provisioner("general", "small"), types=(SMALL,))
-    assert len(list_machines(env)) == 1
+    env = provisioned_env(large, small, single_type_node_pool("general", "small"), types=(SMALL,))
+    assert len(list_node_claims(env)) == 1
     action(env)
     env.run(PROVISIONING, for_s=60)
 
-    assert len(list_machines(env)) == 1
+    assert len(list_node_claims(env)) == 1

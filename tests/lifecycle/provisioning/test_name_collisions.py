@@ -6,9 +6,9 @@ from tests.support.builders import node
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.pending_pods import (
     ANTI_AFFINITY,
-    launch_machines,
-    list_machines,
-    only_machine,
+    launch_node_claims,
+    list_node_claims,
+    only_node_claim,
     pending_pod,
     provisioned_env,
 )
@@ -16,27 +16,27 @@ from tests.support.lifecycle.reconcilers import PROVISIONING
 from unmoor.lifecycle.effects import Nominate
 
 
-def test_machine_is_not_confused_with_same_named_node() -> None:
+def test_node_claim_is_not_confused_with_same_named_node() -> None:
     """Before and after the launch; pods with anti-affinity count as on two hosts."""
     anti_affinity = {"affinity": ANTI_AFFINITY}
-    name = only_machine(provisioned_env(pending_pod("web-1", spec=anti_affinity))).name
+    name = only_node_claim(provisioned_env(pending_pod("web-1", spec=anti_affinity))).name
     same_named = node(name, provider_id="sim:///other", allocatable={"cpu": "0", "pods": "5"})
     env = provisioned_env(
         same_named,
         pending_pod("web-0", on=name, spec=anti_affinity),
         pending_pod("web-1", spec=anti_affinity),
     )
-    assert [machine.name for machine in list_machines(env)] == [name]
+    assert [node_claim.name for node_claim in list_node_claims(env)] == [name]
     assert last_nominated(env) == {f"machine/{name}": (("shop", "web-1"),)}
 
     env.restart()
     env.run(PROVISIONING, for_s=15, tick_s=5)
     assert last_nominated(env) == {f"machine/{name}": (("shop", "web-1"),)}
-    launch_machines(env)
+    launch_node_claims(env)
     env.restart()
     env.run(PROVISIONING, for_s=15, tick_s=5)
 
-    assert [machine.name for machine in list_machines(env)] == [name]
+    assert [node_claim.name for node_claim in list_node_claims(env)] == [name]
     assert last_nominated(env) == {f"machine/{name}": (("shop", "web-1"),)}
 
 

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from tests.support import builders
 from tests.support.engine.states import TYPES, ZONES, as_object
 from tests.support.lifecycle.pending_pods import (
-    launch_machines,
-    list_machines,
-    only_machine,
+    launch_node_claims,
+    list_node_claims,
+    only_node_claim,
     pending_env,
     pending_pod,
     provisioner,
@@ -16,7 +16,7 @@ from tests.support.lifecycle.pending_pods import (
 from tests.support.lifecycle.reconcilers import PROVISIONING
 from unmoor.engine import node_classes
 from unmoor.lifecycle.effects import Create, Launch, Observe, Publish
-from unmoor.lifecycle.status import provisioner as status_provisioner
+from unmoor.lifecycle.status import node_pool as status_node_pool
 from unmoor.model import names
 from unmoor.model.karpenter.discovery import Selection, get_selectors
 from unmoor.model.karpenter.node_template import AMI, AWSNodeTemplate, SecurityGroup, Subnet
@@ -61,7 +61,7 @@ def make_view(*objects, observation=None, scheme="aws"):
     )
 
 
-def test_no_machine_is_created_before_the_first_discovery():
+def test_no_node_claim_is_created_before_the_first_discovery():
     elsewhere = pending_pod(spec={"nodeSelector": {names.ZONE: ZONES[0]}})
     env = provisioned(elsewhere, pool(), template())
     assert QueryKind.SELECTION in {effect.kind for effect in env.effects_by_type(Observe)}
@@ -71,21 +71,21 @@ def test_no_machine_is_created_before_the_first_discovery():
 @pytest.mark.parametrize("empty", ["subnets", "security_groups", "images"])
 def test_a_pool_whose_selector_matches_nothing_yields_to_other_pools(empty):
     objects = (pending_pod(), pool(), template(), provisioner("other"))
-    assert only_machine(provisioned(*objects)).provisioner_name == "main"
+    assert only_node_claim(provisioned(*objects)).node_pool_name == "main"
     env = provisioned(*objects, selection=replace(SELECTION, **{empty: ()}))
-    assert only_machine(env).provisioner_name == "other"
+    assert only_node_claim(env).node_pool_name == "other"
 
 
-def test_max_pods_splits_pods_over_machines():
+def test_max_pods_splits_pods_over_node_claims():
     pods = [pending_pod(f"web-{number}", cpu="100m") for number in range(4)]
     env = provisioned(*pods, pool(kubeletConfiguration={"maxPods": 2}), template())
-    assert len(list_machines(env)) == 2
+    assert len(list_node_claims(env)) == 2
 
 
 def test_an_inline_provider_reaches_the_launch():
     inline = pool(providerRef=None, provider=SELECTORS | {"amiFamily": "Bottlerocket"})
     env = provisioned(pending_pod(), inline)
-    launch_machines(env)
+    launch_node_claims(env)
     [launch] = env.effects_by_type(Launch)
     assert launch.request.node_class.ami_family == "Bottlerocket"
     assert launch.request.node_class.selectors.subnets == {"a": "b"}
@@ -107,9 +107,9 @@ def test_an_inline_provider_reaches_the_launch():
         ((template(),), Observation(MOMENT, problem=FAILED), "discovery failed: access denied"),
     ],
 )
-def test_the_provisioner_reports_its_broken_class(objects, observation, problem):
+def test_the_node_pool_reports_its_broken_class(objects, observation, problem):
     view = make_view(pool(), *objects, observation=observation)
-    step = status_provisioner.reconcile(view, "main", None, MOMENT)
+    step = status_node_pool.reconcile(view, "main", None, MOMENT)
     [event] = [effect for effect in step.effects if isinstance(effect, Publish)]
     assert event.reason == "NodeClassNotReady"
     assert problem in event.message
@@ -118,11 +118,11 @@ def test_the_provisioner_reports_its_broken_class(objects, observation, problem)
 
 def test_comments_do_not_count_against_the_size_of_bottlerocket_user_data():
     commented = template(amiFamily="Bottlerocket", userData="# comment\n" * 3000)
-    assert node_classes.for_provisioner(make_view(commented), pool()).problem == ""
+    assert node_classes.for_node_pool(make_view(commented), pool()).problem == ""
 
 
 def test_the_simulated_cloud_needs_no_template():
-    assert node_classes.for_provisioner(make_view(scheme="sim"), pool()).problem == ""
+    assert node_classes.for_node_pool(make_view(scheme="sim"), pool()).problem == ""
 
 
 def test_a_failed_discovery_keeps_the_last_result_or_the_status():
@@ -136,5 +136,5 @@ def test_a_failed_discovery_keeps_the_last_result_or_the_status():
         make_view(template(), observation=replace(failed, previous=SELECTION)),
         make_view(template(stored), observation=failed),
     ):
-        resolved_class = node_classes.for_provisioner(view, pool())
+        resolved_class = node_classes.for_node_pool(view, pool())
         assert (resolved_class.problem, resolved_class.selection) == ("", SELECTION)

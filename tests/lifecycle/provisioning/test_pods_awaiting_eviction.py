@@ -18,13 +18,13 @@ def draining() -> FakeEnvironment:
     return env
 
 
-def test_machine_is_created_only_after_a_long_drain() -> None:
+def test_node_claim_is_created_only_after_a_long_drain() -> None:
     env = draining()
     env.run(PROVISIONING, for_s=TIMEOUT_S)
     assert len(created_bodies(env, "Machine")) == 1
 
 
-def test_a_pending_pod_gets_its_machine_meanwhile() -> None:
+def test_a_pending_pod_gets_its_node_claim_meanwhile() -> None:
     env = draining()
     env.put(pending_pod("other-1"))
     env.run(PROVISIONING, for_s=3)

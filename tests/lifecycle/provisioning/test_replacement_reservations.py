@@ -48,13 +48,13 @@ def nominated_pods(env: FakeEnvironment, machine: str) -> tuple[str, ...]:
     return () if observation is None else tuple(name for _, name in observation.result or ())
 
 
-def test_no_machine_is_created_for_pods_with_a_replacement() -> None:
+def test_no_node_claim_is_created_for_pods_with_a_replacement() -> None:
     env = launching()
 
     assert created_names(env) == [last_command(env).spec.replacements[0].name]
 
 
-def test_pending_pod_gets_another_machine_if_replacement_is_full() -> None:
+def test_pending_pod_gets_another_node_claim_if_replacement_is_full() -> None:
     env = launching()
     env.put(pending_pod("other-1", cpu="3"))
     env.run(*ALL, for_s=5)
@@ -117,7 +117,7 @@ def test_pod_without_its_reservation_counts_where_it_runs(cpu: str) -> None:
     assert {target: seen.result for target, seen in nominations} == {"node/c": (("shop", "web-2"),)}
 
 
-def test_no_machine_is_created_when_candidates_are_deleted() -> None:
+def test_no_node_claim_is_created_when_candidates_are_deleted() -> None:
     env = launching()
     register_replacement_node(env)
     env.run(*ALL, for_s=10)
@@ -143,8 +143,8 @@ def test_reservation_moves_to_registered_node() -> None:
     env.put(pending_pod("other-1", cpu="3500m"))
     env.run(*ALL, for_s=5)
 
-    machine = replacement(env)
-    assert machine is not None
+    node_claim = replacement(env)
+    assert node_claim is not None
     assert len(created_names(env)) == 2
     assert nominated_pods(env, created_names(env)[1]) == ("other-1",)
 

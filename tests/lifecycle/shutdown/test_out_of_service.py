@@ -285,7 +285,7 @@ def test_taint_removed_by_user_returns_only_in_next_outage() -> None:
         (None, ON, lost_node.VOLUME, False),
     ],
 )
-def test_r20_a_node_outlives_its_machine_for_a_bounded_time_to_free_volumes(
+def test_r20_a_node_outlives_its_node_claim_for_a_bounded_time_to_free_volumes(
     state: str | None, settings: Settings, volume: tuple[Object, ...], *, is_held: bool
 ) -> None:
     env = lost_node.make_env(

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from tests.support import builders
 from tests.support.lifecycle.environment import FakeEnvironment
-from tests.support.lifecycle.node_template import SELECTION
+from tests.support.lifecycle.node_class import SELECTION
 from tests.support.lifecycle.reconcilers import NODE_TEMPLATE
 from tests.support.model import v1_manifests
 from unmoor.engine import node_classes
@@ -45,7 +45,7 @@ def conditions(env):
 
 
 def pool_problem(env):
-    return node_classes.for_provisioner(env.view, env.view.get(kinds.NODE_POOLS, "default")).problem
+    return node_classes.for_node_pool(env.view, env.view.get(kinds.NODE_POOLS, "default")).problem
 
 
 def test_a_resolved_class_is_ready():

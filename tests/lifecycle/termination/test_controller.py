@@ -34,14 +34,14 @@ def test_t066_empty_node_is_terminated() -> None:
     assert env.cloud["sim:///a"].state is InstanceState.SHUTTING_DOWN
 
 
-def test_t067_machine_is_deleted_with_its_node() -> None:
+def test_t067_node_claim_is_deleted_with_its_node() -> None:
     env = FakeEnvironment(
         node(deleted_at=builders.NOW, finalizers=("example.org/mine", FINALIZER)),
         machine(),
         instances=[instance()],
     )
     env.run(TERMINATION, MACHINE, for_s=6)
-    remaining, waiting = env.view.node("a"), env.view.machine("m-a")
+    remaining, waiting = env.view.node("a"), env.view.node_claim("m-a")
 
     assert remaining is not None
     assert waiting is not None
@@ -178,12 +178,12 @@ def test_t077_finalizer_is_removed_when_instance_is_gone() -> None:
     assert env.effects_by_type(Terminate) == []
 
 
-def test_t077_missing_instance_deletes_node_and_machine() -> None:
+def test_t077_missing_instance_deletes_node_and_node_claim() -> None:
     env = FakeEnvironment(node(deleted_at=builders.NOW), machine(), pod())
     missing: Observation[Any] = Observation(env.moment, None, Problem(ProblemKind.NOT_FOUND))
     env.view._observations[QueryKind.INSTANCE]["sim:///a"] = missing
     env.settle(TERMINATION)
-    remaining = env.view.machine("m-a")
+    remaining = env.view.node_claim("m-a")
 
     assert env.names("Node") == []
     assert remaining is not None
@@ -301,7 +301,7 @@ def test_evictions_wait_for_load_balancers() -> None:
     ("node_fields", "reason"),
     [
         ({"is_ours": False}, Reason.NOT_MANAGED),
-        ({"provider_id": "aws:///z/i-1"}, Reason.MACHINE_UNKNOWN),
+        ({"provider_id": "aws:///z/i-1"}, Reason.NODE_CLAIM_UNKNOWN),
     ],
 )
 def test_unmanaged_node_is_never_touched(node_fields: dict[str, Any], reason: Reason) -> None:

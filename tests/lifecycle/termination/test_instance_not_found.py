@@ -142,7 +142,7 @@ def test_not_found_after_accepted_termination_releases_node() -> None:
 # Garbage collection
 
 
-def test_v315_machine_of_live_node_is_kept_with_warning() -> None:
+def test_v315_node_claim_of_live_node_is_kept_with_warning() -> None:
     env = FakeEnvironment(machine(), node(), LIVE_LEASE)
     env.run(GARBAGE_COLLECTION, MACHINE, TERMINATION, for_s=600, tick_s=10)
     events = env.events("MachineDisputed")
@@ -153,7 +153,7 @@ def test_v315_machine_of_live_node_is_kept_with_warning() -> None:
     assert "the kubelet of node a is renewing its Lease" in events[0].message
 
 
-def test_v314_machine_is_collected_once_node_is_not_ready() -> None:
+def test_v314_node_claim_is_collected_once_node_is_not_ready() -> None:
     env = FakeEnvironment(machine(), node(is_ready=False))
     env.run(GARBAGE_COLLECTION, MACHINE, TERMINATION, for_s=30)
 
@@ -193,7 +193,7 @@ def test_wrong_credentials_publish_a_bounded_number_of_events() -> None:
     assert {verdict.evidence["machines"] for verdict in verdicts} == {30}
 
 
-def test_linked_machine_with_live_node_is_kept() -> None:
+def test_linked_node_claim_with_live_node_is_kept() -> None:
     linked = machine(is_new=True, annotations={names.LINKED: "sim:///a"})
     env = FakeEnvironment(linked, node(is_joined=False), LIVE_LEASE)
     env.run(MACHINE, for_s=60)
@@ -201,6 +201,6 @@ def test_linked_machine_with_live_node_is_kept() -> None:
 
     env.cloud["sim:///a"] = instance()
     env.run(MACHINE, for_s=30)
-    current = env.view.machine("m-a")
+    current = env.view.node_claim("m-a")
     assert current is not None
     assert current.is_launched

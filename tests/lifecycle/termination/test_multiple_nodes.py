@@ -49,7 +49,7 @@ def test_simultaneous_drains_do_not_leak_the_instance() -> None:
     assert (env.names("Node"), env.names("Machine")) == ([], [])
 
 
-def test_other_node_is_drained_without_a_machine() -> None:
+def test_other_node_is_drained_without_a_node_claim() -> None:
     env = FakeEnvironment(
         node("old", provider_id=PROVIDER_ID, deleted_at=NOW),
         node("new", provider_id=PROVIDER_ID),

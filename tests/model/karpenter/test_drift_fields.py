@@ -19,8 +19,8 @@ from unmoor.model.karpenter.hash import (
     VERSION,
     node_class_fields,
     node_class_hash,
-    provisioner_fields,
-    provisioner_hash,
+    node_pool_fields,
+    node_pool_hash,
     serialize_fields,
 )
 from unmoor.model.karpenter.node_pool import NodePool
@@ -43,8 +43,8 @@ def test_every_field_of_the_api_has_a_class(kind: str, spec: type[Any]) -> None:
     assert sorted(classified) == sorted(field.encode_name for field in msgspec.structs.fields(spec))
 
 
-def test_provisioner_hash_covers_exactly_the_static_fields() -> None:
-    hashed = provisioner_fields(read_pool(msgspec.convert({"spec": FULL}, Provisioner)))
+def test_node_pool_hash_covers_exactly_the_static_fields() -> None:
+    hashed = node_pool_fields(read_pool(msgspec.convert({"spec": FULL}, Provisioner)))
 
     assert sorted(hashed) == sorted(field_names(PROVISIONER, DriftClass.STATIC))
 
@@ -111,7 +111,7 @@ def test_encrypted_false_differs_from_unset() -> None:
 
 def test_hashes_have_the_version_prefix() -> None:
     assert node_class_hash(to_core(template())).startswith(VERSION)
-    assert provisioner_hash(NodePool()).startswith(VERSION)
+    assert node_pool_hash(NodePool()).startswith(VERSION)
 
 
 def test_serialized_fields_hide_secrets_and_long_values() -> None:

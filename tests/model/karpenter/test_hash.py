@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from tests.support.model.hash import FULL, KUBELET
-from unmoor.model.karpenter.hash import VERSION, provisioner_hash
+from unmoor.model.karpenter.hash import VERSION, node_pool_hash
 from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.karpenter.v1alpha5 import read_pool
 
@@ -114,7 +114,7 @@ EQUIVALENT: dict[str, dict[str, Any]] = {
 
 def hashed(name: str = "default", **spec: Any) -> str:
     raw = {"metadata": {"name": name, "generation": len(spec)}, "spec": spec}
-    return provisioner_hash(read_pool(msgspec.convert(raw, Provisioner)))
+    return node_pool_hash(read_pool(msgspec.convert(raw, Provisioner)))
 
 
 @pytest.mark.parametrize("changed", STATIC.values(), ids=STATIC)

@@ -60,9 +60,9 @@ def test_properties_read_labels_and_annotations() -> None:
     }
     obj = make(labels=labels, annotations={"unmoor.dev/managed-by": "prod"})
 
-    assert (obj.provisioner_name, obj.instance_type) == ("default", "m5.large")
+    assert (obj.node_pool_name, obj.instance_type) == ("default", "m5.large")
     assert (obj.zone, obj.capacity_type, obj.managed_by) == ("a", "spot", "prod")
-    assert (make().provisioner_name, make().managed_by, make().zone) == ("", "", "")
+    assert (make().node_pool_name, make().managed_by, make().zone) == ("", "", "")
 
 
 def test_wire_names() -> None:

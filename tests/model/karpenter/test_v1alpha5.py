@@ -7,7 +7,7 @@ from tests.support import builders
 from unmoor.model import kinds, names
 from unmoor.model.karpenter import v1alpha5
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.machine import Machine
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import Budget, NodePool
@@ -51,7 +51,7 @@ def test_provisioner_survives_a_round_trip(spec):
 
 
 def test_hash_is_that_of_release_0_1_0():
-    assert provisioner_hash(v1alpha5.read_pool(make_provisioner())) == "unmoor-3-116cf1979bbdd887"
+    assert node_pool_hash(v1alpha5.read_pool(make_provisioner())) == "unmoor-3-116cf1979bbdd887"
 
 
 def test_provisioner_gets_none_of_the_defaults_of_v1():
@@ -88,7 +88,7 @@ def test_store_indexes_either_version_and_remembers_its_kind(kind, label):
     store.subscribe(lambda changed, _old, _new: seen.append(changed))
     store.ingest(kind, {"metadata": {"name": "a", "uid": "1", "labels": {label: "web"}}})
 
-    (claim,) = store.machines_launched_by("web")
+    (claim,) = store.node_claims_launched_by("web")
     assert kinds.object_ref(claim).kind == kind
     assert store.get_by_ref(kinds.object_ref(claim)) is claim
     assert seen == ["NodeClaim"]

@@ -45,7 +45,7 @@ def test_t007_expensive_node_is_replaced_by_cheaper_one() -> None:
     assert proposal.command.saving_usd_per_h == pytest.approx(1.5)
 
 
-def test_t008_provisioner_without_types_does_not_block_replacement() -> None:
+def test_t008_node_pool_without_types_does_not_block_replacement() -> None:
     other = consolidating_pool("other", requirements=[{"key": "x.y/z", "operator": "Exists"}])
 
     assert disrupted_nodes(

@@ -30,7 +30,7 @@ def test_t010_always_allow_pdb_permits_evicting_unready_pods() -> None:
     assert disrupted_nodes(consolidate(node("a"), pod("web-1", "a", **unready), unmet)) == []
 
 
-def test_t017_provisioner_without_types_does_not_block_deletion() -> None:
+def test_t017_node_pool_without_types_does_not_block_deletion() -> None:
     other = consolidating_pool("other", requirements=[{"key": "x.y/z", "operator": "Exists"}])
 
     assert disrupted_nodes(consolidate_two_nodes(consolidating_pool(), other)) == ["node2"]
@@ -79,9 +79,9 @@ def test_t027_replacement_preserves_topology_spread() -> None:
 
     assert disrupted_nodes(proposal) == ["n2"]
     assert proposal.command is not None
-    [machine] = proposal.command.replacements
-    assert machine.instance_types == ("small", "medium")
-    assert machine.requirements.get(names.ZONE).values == {"test-zone-2"}
+    [node_claim] = proposal.command.replacements
+    assert node_claim.instance_types == ("small", "medium")
+    assert node_claim.requirements.get(names.ZONE).values == {"test-zone-2"}
 
 
 def test_t036_node_needed_by_pods_of_deleted_node_is_kept() -> None:

@@ -110,7 +110,7 @@ def test_reference_scheduler_places_every_moved_pod(seed: int) -> None:
     plan = solve(state.without(removed), pods)
 
     assert not plan.unschedulable
-    assert len(plan.machines) == len(removal.plan.machines)
+    assert len(plan.node_claims) == len(removal.plan.node_claims)
     assert set(plan.placements) == {moved.key for moved in pods}
 
 
@@ -248,7 +248,7 @@ def test_set_must_fit_with_default_scoring() -> None:
     ]
     ctx = make_context(*receivers, *existing, *nodes, *pods)
     assert ctx.simulation is not None
-    assert ctx.simulation.simulate_removal("abe").machines == ()
+    assert ctx.simulation.simulate_removal("abe").node_claims == ()
 
     result = multi_node.find_best_removal(ctx, sorted_candidates(ctx))
 

@@ -76,7 +76,7 @@ def test_c08_one_of_two_equal_nodes_is_deleted_without_replacement() -> None:
 
 
 @pytest.mark.parametrize(("node_type", "is_disrupted"), [(SMALL, False), (LARGE, True)])
-def test_c09_anti_affine_pods_only_move_to_cheaper_machine(
+def test_c09_anti_affine_pods_only_move_to_cheaper_node_claim(
     node_type: Any, *, is_disrupted: bool
 ) -> None:
     nodes = [node(name, node_type) for name in "abc"]

@@ -46,9 +46,9 @@ PREFIX = "provisioner/default: metadata.annotations"
     ],
 )
 def test_invalid_annotation_message(key: str, value: str, expected: str) -> None:
-    provisioner = replace_fields(made(), metadata__annotations={key: value})
+    node_pool = replace_fields(made(), metadata__annotations={key: value})
 
-    assert [str(error) for error in validate_annotations(provisioner)] == [PREFIX + expected]
+    assert [str(error) for error in validate_annotations(node_pool)] == [PREFIX + expected]
 
 
 @pytest.mark.parametrize(
@@ -63,6 +63,6 @@ def test_invalid_annotation_message(key: str, value: str, expected: str) -> None
     ],
 )
 def test_valid_and_unrelated_annotations_are_accepted(key: str, value: str) -> None:
-    provisioner = replace_fields(made(), metadata__annotations={key: value})
+    node_pool = replace_fields(made(), metadata__annotations={key: value})
 
-    assert validate_annotations(provisioner) == ()
+    assert validate_annotations(node_pool) == ()

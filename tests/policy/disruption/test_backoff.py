@@ -128,16 +128,16 @@ def test_empty_nodes_cancelled_together_are_deleted_singly() -> None:
 def failed_command(name: str, ended_s: float, by: str = "default", **overrides: Any) -> Disruption:
     """Return a command for another node whose replacement failed."""
     excluded = {"z": NodeExclusion(ExclusionReason.REPLACEMENT_FAILED)}
-    machine = ReplacementSpec(name=f"m-{name}", provisioner=by)
+    node_claim = ReplacementSpec(name=f"m-{name}", node_pool=by)
     return cancelled_command(
-        "z", name, ended_s, excluded=excluded, replacements=(machine,), **overrides
+        "z", name, ended_s, excluded=excluded, replacements=(node_claim,), **overrides
     )
 
 
 def succeeded_command(name: str, ended_s: float, by: str = "default") -> Disruption:
-    machine = ReplacementSpec(name=f"m-{name}", provisioner=by)
+    node_claim = ReplacementSpec(name=f"m-{name}", node_pool=by)
     done = DisruptionPhase.SUCCEEDED
-    return cancelled_command("z", name, ended_s, phase=done, replacements=(machine,))
+    return cancelled_command("z", name, ended_s, phase=done, replacements=(node_claim,))
 
 
 def propose_replacement(*history: Disruption, after_s: float) -> Proposal:
@@ -182,7 +182,7 @@ def propose_replacement(*history: Disruption, after_s: float) -> Proposal:
         ),  # expired
     ],
 )
-def test_r59_provisioner_backs_off_after_failed_replacements(
+def test_r59_node_pool_backs_off_after_failed_replacements(
     history: list[Disruption], after_s: float, *, is_disrupted: bool
 ) -> None:
     proposal = propose_replacement(*history, after_s=after_s)
@@ -200,7 +200,7 @@ def test_r59_launch_backoff_does_not_block_deletion() -> None:
     ) == ["a"]
 
 
-def test_r59_launch_backoff_is_per_provisioner() -> None:
+def test_r59_launch_backoff_is_per_node_pool() -> None:
     other = consolidating_pool("other")
     history = (failed_command("1", 0, by="other"), failed_command("2", 1, by="other"))
     objects = (consolidating_pool(), other, node("a", LARGE), pod("web-1", "a"))

@@ -82,9 +82,9 @@ def test_v202_empty_nodes_always_pass() -> None:
     ]
 
 
-def test_v205_score_is_per_provisioner() -> None:
+def test_v205_score_is_per_node_pool() -> None:
     """``a`` is its provisioner's only node, so it scores 1."""
-    nodes = [node("a", SMALL, provisioner="other"), node("b", SMALL)]
+    nodes = [node("a", SMALL, node_pool="other"), node("b", SMALL)]
     pods = [pod(f"web-{number}", "a", "10m") for number in range(3)]
     pods += [pod(f"api-{number}", "b", "10m") for number in range(4)]
 

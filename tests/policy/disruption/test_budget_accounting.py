@@ -83,7 +83,7 @@ def test_w08_uninitialized_nodes_do_not_increase_percentage_budget() -> None:
     )
 
 
-def test_w10_deleted_machine_is_counted_once() -> None:
+def test_w10_deleted_node_claim_is_counted_once() -> None:
     busy = node("z", SMALL)
     deleted = builders.replace_fields(busy[1], metadata__deletion_timestamp=at(0))
 
@@ -107,10 +107,10 @@ def test_budgets_apply_per_reason() -> None:
     assert disrupted_nodes(consolidate(for_filled, *empty_nodes(3), *full)) == ["n2"]
 
 
-def test_invalid_budget_blocks_only_its_provisioner() -> None:
+def test_invalid_budget_blocks_only_its_node_pool() -> None:
     """W01."""
     broken, other = budgeted_pool({"nodes": "many"}), consolidating_pool("other")
-    nodes = [node("a", SMALL), node("b", SMALL, provisioner="other")]
+    nodes = [node("a", SMALL), node("b", SMALL, node_pool="other")]
 
     proposal = consolidate(broken, other, *nodes)
 
@@ -179,7 +179,7 @@ def test_settings_limit_concurrent_disruptions(
 ) -> None:
     """The limit covers the command's nodes and those already deleted or in a command."""
     disrupting = [node(f"z{number}", SMALL, disruption="drift-1") for number in range(busy)]
-    others = [node(f"m{number}", SMALL, provisioner="other") for number in range(3)]
+    others = [node(f"m{number}", SMALL, node_pool="other") for number in range(3)]
     both = (consolidating_pool(), consolidating_pool("other"))
 
     proposal = consolidate(

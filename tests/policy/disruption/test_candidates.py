@@ -67,7 +67,7 @@ def test_candidate_includes_counted_pods() -> None:
 
     assert result.candidate is not None
     assert [member.name for member in result.candidate.pods] == ["web-1"]
-    assert result.candidate.identity.machine == "m-a"
+    assert result.candidate.identity.node_claim == "m-a"
     assert result.verdict.message == "it is eligible"
 
 
@@ -75,7 +75,7 @@ def test_candidate_includes_counted_pods() -> None:
     ("objects", "reason", "event"),
     [
         ([node(is_ours=False), machine(is_ours=False)], Reason.NOT_MANAGED, ""),
-        ([node()], Reason.NO_MACHINE, ""),
+        ([node()], Reason.NO_NODE_CLAIM, ""),
         ([node(deleted_at=at(0)), machine()], Reason.BEING_DELETED, ""),
         ([node(), machine(deleted_at=at(0))], Reason.BEING_DELETED, ""),
         ([node(disruption="x"), machine(), disruption("x")], Reason.IN_DISRUPTION, ""),
@@ -83,7 +83,7 @@ def test_candidate_includes_counted_pods() -> None:
         ([node(labels={names.PROVISIONER_NAME: ""}), machine()], Reason.LABEL_MISSING, ""),
         (
             [node(labels={names.PROVISIONER_NAME: "gone"}), machine()],
-            Reason.PROVISIONER_MISSING,
+            Reason.NODE_POOL_MISSING,
             BLOCKED,
         ),
         (
@@ -153,10 +153,10 @@ def test_blockers_are_reported_only_if_method_would_disrupt() -> None:
     assert result.verdict.reason is Reason.NOT_CONFIGURED
 
 
-def test_invalid_provisioner_blocks_only_its_nodes() -> None:
+def test_invalid_node_pool_blocks_only_its_nodes() -> None:
     bad = provisioner("bad", weight=1000)
     bad_node = node("b", labels={names.PROVISIONER_NAME: "bad"})
-    other = machine("m-b", node_name="b", provisioner="bad")
+    other = machine("m-b", node_name="b", node_pool="bad")
     view = View.from_objects(
         provisioner(), node(), machine(), bad, bad_node, other, identity=IDENTITY
     )
@@ -164,11 +164,11 @@ def test_invalid_provisioner_blocks_only_its_nodes() -> None:
     scan = candidates.scan_nodes(view, METHOD, accept_all, moment())
 
     assert [candidate.node.name for candidate in scan.candidates] == ["a"]
-    assert scan.results[1].verdict.reason is Reason.PROVISIONER_INVALID
+    assert scan.results[1].verdict.reason is Reason.NODE_POOL_INVALID
     assert "spec.weight is '1000'" in scan.results[1].verdict.message
 
 
-def test_t07_nodes_of_deleted_provisioner_are_not_candidates() -> None:
+def test_t07_nodes_of_deleted_node_pool_are_not_candidates() -> None:
     assert blocking_verdict(node(), machine(), deleted_at=at(0)).reason is Reason.BEING_DELETED
 
 
@@ -259,7 +259,7 @@ def test_all_blockers_are_reported() -> None:
     assert [verdict.reason for verdict in result.verdicts] == [
         Reason.DO_NOT_DISRUPT,
         Reason.PAUSED,
-        Reason.PROVISIONER_INVALID,
+        Reason.NODE_POOL_INVALID,
         Reason.NOMINATED,
         Reason.PDB_BLOCKED,
         Reason.DO_NOT_EVICT,
@@ -372,7 +372,7 @@ def test_no_command_without_candidates() -> None:
 
     assert proposed.command is None
     assert proposed.eligible == {METHOD: 0}
-    assert [verdict.reason for verdict in proposed.verdicts] == [Reason.NO_MACHINE]
+    assert [verdict.reason for verdict in proposed.verdicts] == [Reason.NO_NODE_CLAIM]
 
 
 @pytest.mark.parametrize("other", [{"is_ready": False}, {"is_ready": False, "phase": "Pending"}])

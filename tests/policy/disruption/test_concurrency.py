@@ -61,7 +61,7 @@ def test_start_blockers(commands: list[Any], settings: Settings, blockers: list[
 
 def test_by_default_only_node_pools_start_beside_a_running_command() -> None:
     pool = replace(to_core(consolidating_pool("v1")), origin=Origin.NODE_POOL)
-    due = (due_node("c", Method.DRIFT), due_node("d", Method.DRIFT, provisioner="v1"))
+    due = (due_node("c", Method.DRIFT), due_node("d", Method.DRIFT, node_pool="v1"))
     ctx = make_context(consolidating_pool(), pool, *due, running())
 
     assert concurrency.find_start_blockers(ctx.view) == {}
@@ -74,14 +74,14 @@ def test_capacity_for_a_pod_of_a_running_command_is_not_used_again() -> None:
     objects = (node("a", disruption="first"), WEB, node("b", SMALL), node("c"))
     objects += (pod("api-1", "c", "1500m"),)
 
-    def count_machines(command: Any, *, is_own: bool = False) -> int:
+    def count_node_claims(command: Any, *, is_own: bool = False) -> int:
         ctx = make_context(*objects, command, settings=TWO)
         simulation = (ctx.for_command(command) if is_own else ctx).simulation
-        return len(simulation.simulate_removal(["c"]).machines)
+        return len(simulation.simulate_removal(["c"]).node_claims)
 
-    assert count_machines(running()) == 1
-    assert count_machines(running(), is_own=True) == 0
-    assert count_machines(running(phase=DisruptionPhase.CANCELLED)) == 0
+    assert count_node_claims(running()) == 1
+    assert count_node_claims(running(), is_own=True) == 0
+    assert count_node_claims(running(phase=DisruptionPhase.CANCELLED)) == 0
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ def test_capacity_for_a_pod_of_a_running_command_is_not_used_again() -> None:
 def test_capacity_stays_reserved_after_the_eviction(evicted: Any) -> None:
     objects = (node("a", disruption="first"), evicted, node("b", SMALL), node("c"))
     ctx = make_context(*objects, pod("api-1", "c", "1500m"), running(phase=DELETING), settings=TWO)
-    assert len(ctx.simulation.simulate_removal(["c"]).machines) == 1
+    assert len(ctx.simulation.simulate_removal(["c"]).node_claims) == 1
 
 
 def test_a_replacement_that_may_be_rolled_back_takes_no_other_pods() -> None:

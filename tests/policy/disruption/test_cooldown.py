@@ -32,12 +32,12 @@ def replacement_node(
     types: str, name: str = "a", node_type: Any = LARGE, created_s: float = 0.0
 ) -> Any:
     """Return a node that replaced nodes of these types."""
-    node_obj, machine = node(name, node_type)
-    annotations = {**machine.metadata.annotations, names.REPLACED_TYPES: types}
+    node_obj, node_claim = node(name, node_type)
+    annotations = {**node_claim.metadata.annotations, names.REPLACED_TYPES: types}
     metadata = builders.replace_fields(
-        machine.metadata, annotations=annotations, creation_timestamp=at(created_s)
+        node_claim.metadata, annotations=annotations, creation_timestamp=at(created_s)
     )
-    return node_obj, builders.replace_fields(machine, metadata=metadata)
+    return node_obj, builders.replace_fields(node_claim, metadata=metadata)
 
 
 @pytest.mark.parametrize(

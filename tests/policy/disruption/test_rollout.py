@@ -112,7 +112,7 @@ def test_an_unready_pod_fails_the_command_in_time_if_it_was_ready_before(running
     assert found == recorded
 
 
-def test_provisioners_have_no_rollout_by_default():
+def test_node_pools_have_no_rollout_by_default():
     assert context(command(result=FAILED), settings=Settings()).rollouts == {}
 
 
@@ -138,7 +138,7 @@ def test_a_halt_stops_each_method(method):
 
 
 def test_pods_of_another_pool_do_not_move_to_a_halted_template():
-    other = (consolidating_pool("other"), node("b", provisioner="other"), pod("db-1", "b"))
+    other = (consolidating_pool("other"), node("b", node_pool="other"), pod("db-1", "b"))
     objects = (POOL, node("new"), web(), *other, command(result=FAILED))
     proposal = registry.propose(make_context(*objects, settings=ON))
     reasons = {v.reason for v in proposal.verdicts if v.subject.name == "b"}

@@ -26,10 +26,10 @@ def command_saving(*objects: Any, **overrides: Any) -> float | None:
 
 
 def test_emptiness_saves_node_price() -> None:
-    empty, machine = node("a")
-    machine = replace_fields(machine, status__conditions=(condition(CLAIM_EMPTY),))
+    empty, node_claim = node("a")
+    node_claim = replace_fields(node_claim, status__conditions=(condition(CLAIM_EMPTY),))
     pool = consolidating_pool(consolidation=None, ttlSecondsAfterEmpty=30)
-    assert command_saving(pool, empty, machine) == pytest.approx(1.6)
+    assert command_saving(pool, empty, node_claim) == pytest.approx(1.6)
 
 
 @EACH_METHOD

@@ -43,7 +43,7 @@ def test_pods_move_to_node_with_capacity() -> None:
     outcome = simulate_removal("a", *NODES, pod("web-1", "a"))
 
     assert outcome.is_feasible
-    assert outcome.machines == ()
+    assert outcome.node_claims == ()
     assert outcome.plan.placements == {("shop", "web-1"): "b"}
     assert outcome.diagnosis == ""
 
@@ -51,7 +51,7 @@ def test_pods_move_to_node_with_capacity() -> None:
 def test_pending_pods_are_placed_first() -> None:
     outcome = simulate_removal("a", *NODES, pod("web-1", "a"), pending_pod("first", cpu="1500m"))
 
-    assert len(outcome.machines) == 1  # the pending pod fills b
+    assert len(outcome.node_claims) == 1  # the pending pod fills b
 
 
 def test_displaced_pods_are_placed_first() -> None:
@@ -59,7 +59,7 @@ def test_displaced_pods_are_placed_first() -> None:
 
     outcome = simulate_removal("a", *NODES, removed, pod("web-1", "a"), pod("api-1", "c", "1500m"))
 
-    assert len(outcome.machines) == 1
+    assert len(outcome.node_claims) == 1
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ def test_displaced_pods_are_placed_first() -> None:
 def test_pods_do_not_move_to_unavailable_nodes(state: dict[str, Any]) -> None:
     outcome = simulate_removal("a", node("a", SMALL), node("b", SMALL, **state), pod("web-1", "a"))
 
-    assert len(outcome.machines) == 1
+    assert len(outcome.node_claims) == 1
 
 
 def test_r7_bare_pods_are_not_rescheduled() -> None:

@@ -62,7 +62,7 @@ def test_t209_throttle_is_proportional_to_work(
     )
 
 
-def test_t194_settings_or_provisioner_change_ends_throttle() -> None:
+def test_t194_settings_or_node_pool_change_ends_throttle() -> None:
     assert disrupted_after_search(8_000, settings=Settings(min_savings_ratio=0.01)) == ["a", "b"]
     assert disrupted_after_search(8_000, consolidating_pool(weight=3)) == ["a", "b"]
 

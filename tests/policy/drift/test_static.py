@@ -12,14 +12,14 @@ from tests.support.lifecycle.pending_pods import provisioner
 from tests.support.model.drift_fields import template
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
-from unmoor.model.karpenter.hash import VERSION, node_class_hash, provisioner_hash
+from unmoor.model.karpenter.hash import VERSION, node_class_hash, node_pool_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import to_core
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import (
     build_hash_annotations,
-    diff_provisioner,
+    diff_node_pool,
     diff_template,
     get_missing_annotations,
     is_drift_enabled,
@@ -29,10 +29,10 @@ TEMPLATE = template()
 REF = {"providerRef": {"name": "default"}}
 
 
-def hashed_provisioner(**spec: Any) -> NodePool:
+def hashed_node_pool(**spec: Any) -> NodePool:
     pool = provisioner("default", **REF | spec)
     meta = msgspec.structs.replace(
-        pool.metadata, annotations={names.PROVISIONER_HASH: provisioner_hash(pool)}
+        pool.metadata, annotations={names.PROVISIONER_HASH: node_pool_hash(pool)}
     )
     return replace_fields(pool, metadata=meta)
 
@@ -41,39 +41,37 @@ def make_view(*objects: Any) -> View:
     return View.from_objects(*objects, identity=IDENTITY)
 
 
-def annotated_machine(pool: NodePool, **annotations: str) -> NodeClaim:
+def annotated_node_claim(pool: NodePool, **annotations: str) -> NodeClaim:
     hashes = build_hash_annotations(make_view(pool, TEMPLATE), pool)
     return machine(annotations=hashes | annotations)
 
 
-def test_machine_has_both_hashes_and_field_record() -> None:
-    annotations = annotated_machine(hashed_provisioner()).metadata.annotations
+def test_node_claim_has_both_hashes_and_field_record() -> None:
+    annotations = annotated_node_claim(hashed_node_pool()).metadata.annotations
 
-    assert annotations[names.PROVISIONER_HASH] == provisioner_hash(hashed_provisioner())
+    assert annotations[names.PROVISIONER_HASH] == node_pool_hash(hashed_node_pool())
     assert annotations[names.NODE_TEMPLATE_HASH] == node_class_hash(to_core(TEMPLATE))
     assert "echo secret" not in annotations[names.STATIC_FIELDS]
 
 
 def test_no_template_hash_without_template() -> None:
-    annotations = build_hash_annotations(make_view(hashed_provisioner()), hashed_provisioner())
+    annotations = build_hash_annotations(make_view(hashed_node_pool()), hashed_node_pool())
 
     assert names.NODE_TEMPLATE_HASH not in annotations
 
 
-def test_provisioner_changes_are_reported_per_field() -> None:
-    subject = annotated_machine(hashed_provisioner(labels={"team": "shop"}))
-    after = hashed_provisioner(
-        labels={"team": "web"}, taints=[{"key": "a", "effect": "NoSchedule"}]
-    )
+def test_node_pool_changes_are_reported_per_field() -> None:
+    subject = annotated_node_claim(hashed_node_pool(labels={"team": "shop"}))
+    after = hashed_node_pool(labels={"team": "web"}, taints=[{"key": "a", "effect": "NoSchedule"}])
 
-    assert diff_provisioner(subject, after) == (
+    assert diff_node_pool(subject, after) == (
         'labels: {"team":"shop"} -> {"team":"web"}',
         'taints: unset -> [["a","NoSchedule",""]]',
     )
 
 
 def test_template_changes_are_reported_per_field() -> None:
-    subject = annotated_machine(hashed_provisioner())
+    subject = annotated_node_claim(hashed_node_pool())
 
     assert diff_template(subject, to_core(TEMPLATE)) == ()
     assert diff_template(subject, to_core(template(context="d"))) == ('context: "c" -> "d"',)
@@ -84,32 +82,32 @@ DEEP = f'{{"more": {"[" * 100_000}'
 
 @pytest.mark.parametrize("record", ["no JSON", "[]", '{"provisioner": 1}', DEEP])
 def test_unreadable_record_falls_back_to_hashes(record: str) -> None:
-    subject = annotated_machine(
-        hashed_provisioner(labels={"a": "b"}), **{names.STATIC_FIELDS: record}
+    subject = annotated_node_claim(
+        hashed_node_pool(labels={"a": "b"}), **{names.STATIC_FIELDS: record}
     )
 
-    (change,) = diff_provisioner(subject, hashed_provisioner())
+    (change,) = diff_node_pool(subject, hashed_node_pool())
     assert change.startswith(f"karpenter.sh/provisioner-hash: {VERSION}")
 
 
 def test_t106_t107_missing_hash_on_either_side_is_not_drift() -> None:
-    subject = annotated_machine(hashed_provisioner(labels={"a": "b"}))
+    subject = annotated_node_claim(hashed_node_pool(labels={"a": "b"}))
     bare = provisioner("default", **REF)
 
-    assert diff_provisioner(subject, bare) == ()
-    assert diff_provisioner(machine(), hashed_provisioner()) == ()
+    assert diff_node_pool(subject, bare) == ()
+    assert diff_node_pool(machine(), hashed_node_pool()) == ()
 
 
 @pytest.mark.parametrize("recorded", [None, "11223344", "unmoor-0-1122"])
 def test_r15_missing_hash_is_backfilled(recorded: str | None) -> None:
     annotations = {} if recorded is None else {names.PROVISIONER_HASH: recorded}
-    bare, pool = machine(annotations=annotations), hashed_provisioner()
+    bare, pool = machine(annotations=annotations), hashed_node_pool()
     missing = get_missing_annotations(make_view(pool, TEMPLATE), bare, pool)
 
     assert missing == build_hash_annotations(make_view(pool, TEMPLATE), pool)
     backfilled = machine(annotations=missing)
     assert get_missing_annotations(make_view(pool, TEMPLATE), backfilled, pool) == {}
-    assert diff_provisioner(backfilled, pool) == ()
+    assert diff_node_pool(backfilled, pool) == ()
 
 
 OLD = "unmoor-0-1122"
@@ -128,13 +126,13 @@ OLD = "unmoor-0-1122"
 def test_r45_drift_by_older_hash_version_is_preserved(
     reason: str, recorded: str, *, is_changed: bool, is_template_changed: bool
 ) -> None:
-    pool = hashed_provisioner()
+    pool = hashed_node_pool()
     hashes = dict.fromkeys((names.PROVISIONER_HASH, names.NODE_TEMPLATE_HASH), recorded)
     drifted = condition(CLAIM_DRIFTED, reason=reason)
     old = machine(annotations=hashes if recorded else {}, conditions=(drifted,))
     backfilled = machine(annotations=get_missing_annotations(make_view(pool, TEMPLATE), old, pool))
 
-    assert bool(diff_provisioner(backfilled, pool)) is is_changed
+    assert bool(diff_node_pool(backfilled, pool)) is is_changed
     assert bool(diff_template(backfilled, to_core(TEMPLATE))) is is_template_changed
     assert get_missing_annotations(make_view(pool, TEMPLATE), backfilled, pool) == {}
 

@@ -30,7 +30,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 LIVING = tuple(condition(kind) for kind in LIFECYCLE_CONDITIONS)
 
 
-def empty_machine(since_s: float = -30.0, **fields: Any) -> NodeClaim:
+def empty_node_claim(since_s: float = -30.0, **fields: Any) -> NodeClaim:
     return machine(conditions=(*LIVING, condition(CLAIM_EMPTY, since=at(since_s))), **fields)
 
 
@@ -50,16 +50,16 @@ def first_verdict(*objects: Object, **overrides: Any) -> Verdict:
 @pytest.mark.parametrize(("ahead_s", "is_disrupted"), [(29, False), (30, True), (1e9, True)])
 def test_future_empty_time_delays_by_at_most_one_ttl(ahead_s: float, *, is_disrupted: bool) -> None:
     """The clock was skewed when the condition was set."""
-    assert (propose(node(), empty_machine(ahead_s)).command is not None) is is_disrupted
+    assert (propose(node(), empty_node_claim(ahead_s)).command is not None) is is_disrupted
 
 
 def test_t051_node_is_deleted_after_ttl() -> None:
-    proposal = propose(node(), empty_machine())
+    proposal = propose(node(), empty_node_claim())
 
     assert proposal.command is not None
     assert proposal.command.action == "emptiness/delete"
     assert [ref.uid for ref in proposal.command.nodes] == ["uid-node-a"]
-    assert proposal.command.nodes[0].machine_uid == "uid-machine-m-a"
+    assert proposal.command.nodes[0].node_claim_uid == "uid-machine-m-a"
     assert [verdict.reason for verdict in proposal.verdicts] == [Reason.EMPTY_FOR_TTL]
     assert [verdict.is_blocking for verdict in proposal.verdicts] == [False]
     assert proposal.eligible == {Method.EMPTINESS: 1}
@@ -74,11 +74,11 @@ def test_t051_node_is_deleted_after_ttl() -> None:
             Reason.NOT_EMPTY,
             "",
         ),  # T053
-        ([node(), empty_machine(-29)], Reason.TTL_NOT_EXPIRED, ""),
-        ([node(), empty_machine(), pod()], Reason.NOT_EMPTY, ""),
-        ([node(), empty_machine(), pod(gone_by=at(20))], Reason.NOT_EMPTY, ""),  # R5
+        ([node(), empty_node_claim(-29)], Reason.TTL_NOT_EXPIRED, ""),
+        ([node(), empty_node_claim(), pod()], Reason.NOT_EMPTY, ""),
+        ([node(), empty_node_claim(), pod(gone_by=at(20))], Reason.NOT_EMPTY, ""),  # R5
         (
-            [node(annotations={names.DO_NOT_DISRUPT: "any"}), empty_machine()],
+            [node(annotations={names.DO_NOT_DISRUPT: "any"}), empty_node_claim()],
             Reason.DO_NOT_DISRUPT,
             "DeprovisioningBlocked",
         ),
@@ -94,21 +94,21 @@ def test_blocking_reason_and_event(objects: list[Object], reason: Reason, event:
 def test_blockers_are_reported_only_after_ttl() -> None:
     blocked = node(annotations={names.DO_NOT_DISRUPT: "true"})
 
-    assert first_verdict(blocked, empty_machine(-1)).reason is Reason.TTL_NOT_EXPIRED
-    assert first_verdict(blocked, empty_machine(), ttl_s=None).reason is Reason.NOT_CONFIGURED
+    assert first_verdict(blocked, empty_node_claim(-1)).reason is Reason.TTL_NOT_EXPIRED
+    assert first_verdict(blocked, empty_node_claim(), ttl_s=None).reason is Reason.NOT_CONFIGURED
 
 
 @pytest.mark.parametrize("is_consolidated", [None, True])
 def test_r6_unset_ttl_never_deletes(*, is_consolidated: bool | None) -> None:
     verdict = first_verdict(
-        node(), empty_machine(-9e6), ttl_s=None, is_consolidated=is_consolidated
+        node(), empty_node_claim(-9e6), ttl_s=None, is_consolidated=is_consolidated
     )
 
     assert verdict.reason is Reason.NOT_CONFIGURED
 
 
 def test_daemon_set_pod_does_not_count() -> None:
-    assert propose(node(), empty_machine(), daemon_pod()).command is not None
+    assert propose(node(), empty_node_claim(), daemon_pod()).command is not None
 
 
 def test_protected_daemon_set_pod_is_ignored() -> None:
@@ -118,12 +118,12 @@ def test_protected_daemon_set_pod_is_ignored() -> None:
         annotations={names.DO_NOT_EVICT: "true"},
     )
 
-    assert propose(node(), empty_machine(), protected, builders.pdb()).command is not None
+    assert propose(node(), empty_node_claim(), protected, builders.pdb()).command is not None
 
 
 def test_protected_pod_makes_node_non_empty_without_event() -> None:
     protected = pod(annotations={names.DO_NOT_EVICT: "true"})
-    verdict = first_verdict(node(), empty_machine(), protected, builders.pdb())
+    verdict = first_verdict(node(), empty_node_claim(), protected, builders.pdb())
 
     assert (verdict.reason, verdict.event) == (Reason.NOT_EMPTY, "")
 
@@ -131,11 +131,11 @@ def test_protected_pod_makes_node_non_empty_without_event() -> None:
 def test_empty_nodes_are_batched_up_to_command_limit() -> None:
     node_names = [f"n{number:04}" for number in range(MAX_COMMAND_NODES + 5)]
     nodes = [node(name) for name in node_names]
-    machines = [
+    node_claims = [
         machine(f"m-{name}", node_name=name, conditions=(*LIVING, condition(CLAIM_EMPTY)))
         for name in node_names
     ]
-    proposal = propose(*nodes, *machines)
+    proposal = propose(*nodes, *node_claims)
 
     assert proposal.command is not None
     assert [ref.name for ref in proposal.command.nodes] == node_names[:MAX_COMMAND_NODES]
@@ -150,7 +150,13 @@ def test_empty_nodes_are_batched_up_to_command_limit() -> None:
 def test_huge_ttl_affects_only_its_own_nodes(ttl_s: int) -> None:
     endless = provisioner("endless", ttl_after_empty_s=ttl_s)
     kept = node("kept", labels={names.PROVISIONER_NAME: "endless"})
-    objects = (endless, kept, empty_machine(name="m-kept", node="kept"), node(), empty_machine())
+    objects = (
+        endless,
+        kept,
+        empty_node_claim(name="m-kept", node="kept"),
+        node(),
+        empty_node_claim(),
+    )
 
     proposal = propose(*objects)
 

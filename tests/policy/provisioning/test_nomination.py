@@ -69,7 +69,7 @@ def test_provisioning_nomination_lasts_while_pod_needs_node(
     assert nominee == (subject if is_nominated else None)
 
 
-def test_t174_machine_nomination_carries_over_to_node() -> None:
+def test_t174_node_claim_nomination_carries_over_to_node() -> None:
     waiting = pod(on="", phase="Pending")
 
     assert nominee_after(waiting, machine(), onto="machine/m-a") == waiting

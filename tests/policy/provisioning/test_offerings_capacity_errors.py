@@ -101,7 +101,7 @@ def test_consecutive_error_count(before: int, after_s: float, attempts: int) -> 
         pytest.param(None, 0, False, id="never queried"),
     ],
 )
-def test_recent_capacity_error_of_provisioner(
+def test_recent_capacity_error_of_node_pool(
     observation: Observation[bool] | None, after_s: float, *, is_short: bool
 ) -> None:
     pool = builders.provisioner()

@@ -12,7 +12,7 @@ from tests.support.builders import machine, moment, owner, replace_fields
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import OfferingName
 from unmoor.model.core.meta import ObjectMeta
-from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.karpenter.machine import TemplateRef
 from unmoor.model.karpenter.node_claim import NodeClassRef
@@ -23,7 +23,7 @@ from unmoor.policy.provisioning import offerings
 
 OFFERING_LABELS = {names.INSTANCE_TYPE: "m5.large", names.ZONE: "z1", names.CAPACITY_TYPE: "spot"}
 POOL = builders.provisioner()
-SUBJECT = f"uid-provisioner-default/{provisioner_hash(POOL)}//default m5.large z1 spot"
+SUBJECT = f"uid-provisioner-default/{node_pool_hash(POOL)}//default m5.large z1 spot"
 RECREATED_POOL = msgspec.structs.replace(POOL, metadata=ObjectMeta(name="default", uid="another"))
 TUNED = KubeletConfiguration(max_pods=9)
 EDITED_POOL = replace_fields(POOL, spec__kubelet_configuration=TUNED)
@@ -68,11 +68,9 @@ def test_consecutive_failures_double_backoff(
     [
         pytest.param(machine("m-a", is_new=True, labels=OFFERING_LABELS), id="never launched"),
         pytest.param(machine("m-a", labels={names.ZONE: ""}), id="unknown offering"),
+        pytest.param(machine("m-a", labels=OFFERING_LABELS, node_pool=""), id="of no provisioner"),
         pytest.param(
-            machine("m-a", labels=OFFERING_LABELS, provisioner=""), id="of no provisioner"
-        ),
-        pytest.param(
-            machine("m-a", labels=OFFERING_LABELS, provisioner="gone"), id="its provisioner is gone"
+            machine("m-a", labels=OFFERING_LABELS, node_pool="gone"), id="its provisioner is gone"
         ),
         pytest.param(
             machine(
@@ -110,7 +108,7 @@ def test_failures_that_cause_no_backoff(subject: Any) -> None:
         pytest.param(RETEMPLATED_POOL, 1, id="its template is another one"),
     ],
 )
-def test_changed_provisioner_resets_backoff(pool: NodePool, attempts: int) -> None:
+def test_changed_node_pool_resets_backoff(pool: NodePool, attempts: int) -> None:
     view = view_with_failures(1, pool)
     failure = offerings.build_registration_failure(
         view, machine("m-a", labels=OFFERING_LABELS), moment(1_800)

@@ -12,7 +12,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.taint import Taint
 from unmoor.model.state.snapshot import View
-from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes, get_provisioner_backoffs
+from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes, get_node_pool_backoffs
 
 NOT_READY = Taint(key=names.NOT_READY, effect="NoSchedule")
 UNREACHABLE = Taint(key=names.UNREACHABLE, effect="NoSchedule")
@@ -118,11 +118,11 @@ FAILED, UP = False, True
         ),
     ],
 )
-def test_provisioner_backs_off_when_nodes_never_become_ready(
+def test_node_pool_backs_off_when_nodes_never_become_ready(
     ages: list[tuple[float, bool]], left_min: float | None
 ) -> None:
     view = View.from_objects(*pool_nodes(*ages), identity=builders.IDENTITY)
-    backoffs = get_provisioner_backoffs(view, find_overdue_nodes(view, moment()), moment())
+    backoffs = get_node_pool_backoffs(view, find_overdue_nodes(view, moment()), moment())
 
     assert {name: backoff.remaining_s / 60 for name, backoff in backoffs.items()} == (
         {} if left_min is None else {"default": left_min}
@@ -131,9 +131,7 @@ def test_provisioner_backs_off_when_nodes_never_become_ready(
 
 def test_backoff_message_names_nodes() -> None:
     view = View.from_objects(*pool_nodes(*[(20 * MIN, FAILED)] * 5), identity=builders.IDENTITY)
-    [backoff] = get_provisioner_backoffs(
-        view, find_overdue_nodes(view, moment()), moment()
-    ).values()
+    [backoff] = get_node_pool_backoffs(view, find_overdue_nodes(view, moment()), moment()).values()
 
     assert str(backoff).startswith("its last 5 nodes never became ready (n0, n1, n2 and 2 more)")
 
@@ -145,4 +143,4 @@ def test_unmanaged_nodes_cause_no_backoff() -> None:
     ]
     view = View.from_objects(*unmanaged, identity=builders.IDENTITY)
 
-    assert get_provisioner_backoffs(view, find_overdue_nodes(view, moment()), moment()) == {}
+    assert get_node_pool_backoffs(view, find_overdue_nodes(view, moment()), moment()) == {}

@@ -54,12 +54,12 @@ def propose(*objects, types=TYPES, settings=ON):
     return consolidate(*(objects or full_nodes()), types=types, settings=settings)
 
 
-def test_replaces_nodes_with_several_cheaper_machines_in_several_zones():
+def test_replaces_nodes_with_several_cheaper_node_claims_in_several_zones():
     command = propose().command
 
     assert sorted(ref.name for ref in command.nodes) == ["a", "b", "c"]
-    assert [machine.instance_types for machine in command.replacements] == [("new",)] * 6
-    assert [len(machine.pods) for machine in command.replacements] == [1] * 6
+    assert [node_claim.instance_types for node_claim in command.replacements] == [("new",)] * 6
+    assert [len(node_claim.pods) for node_claim in command.replacements] == [1] * 6
     assert len({m.requirements.labels()[names.ZONE] for m in command.replacements}) == 3
     assert command.saving_usd_per_h == pytest.approx(3.0 - 6 * 0.3)
 
@@ -76,7 +76,7 @@ def test_replaces_nodes_with_several_cheaper_machines_in_several_zones():
 )
 def test_is_on_for_node_pools_unless_overridden(origin, setting, expected):
     ctx = make_context(settings=Settings(repack=setting))
-    pool = replace(ctx.view.provisioner("default"), origin=origin)
+    pool = replace(ctx.view.node_pool("default"), origin=origin)
 
     assert estimate.is_enabled(ctx.view, pool) is expected
 
@@ -143,7 +143,9 @@ def test_r9_spot_nodes_need_the_setting_and_15_types(spot_to_spot, count, listed
 
     command = propose(*full_nodes(kind=names.SPOT), types=(old, *spot), settings=settings).command
 
-    sizes = {len(machine.instance_types) for machine in command.replacements} if command else {0}
+    sizes = (
+        {len(node_claim.instance_types) for node_claim in command.replacements} if command else {0}
+    )
     assert sizes == {listed}
 
 

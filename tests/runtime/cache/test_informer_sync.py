@@ -62,7 +62,7 @@ def state_node_names(env: InformerHarness) -> list[str]:
         ),
     ],
 )
-def test_synced_state_has_every_node_and_machine(before: Setup, expected: list[str]) -> None:
+def test_synced_state_has_every_node_and_node_claim(before: Setup, expected: list[str]) -> None:
     async def scenario(env: InformerHarness) -> None:
         await env.informer.wait_synced()
         assert sorted(state_node_names(env)) == expected
@@ -82,7 +82,7 @@ def test_t197_it_stays_synced_while_nodes_get_their_provider_ids() -> None:
     run_informer(scenario, resources=(NODES, MACHINES), before=before)
 
 
-def test_synced_with_a_machine_without_provider_id() -> None:
+def test_synced_with_a_node_claim_without_provider_id() -> None:
     """R39, instead of T201. It is an in-flight Machine, not yet a state node."""
 
     async def scenario(env: InformerHarness) -> None:

@@ -233,7 +233,7 @@ def test_deletion_clears_the_decode_error() -> None:
     store.mark_undecodable(MACHINES, undecodable(machine("m"), 6))
     store.drop(MACHINES, at_version(machine("m"), 7))
 
-    assert store.machine("m") is None
+    assert store.node_claim("m") is None
     assert store.decode_errors(MACHINES) == {}
 
 
@@ -250,7 +250,7 @@ def test_undecodable_deletion_checks_uid_and_version(
     event = undecodable(at_version(machine("m"), version, **({"uid": uid} if uid else {})), version)
     store.mark_undecodable(MACHINES, msgspec.structs.replace(event, is_deleted=True))
 
-    assert (store.machine("m") is not None) is remains
+    assert (store.node_claim("m") is not None) is remains
     assert store.decode_errors(MACHINES) == {}
 
 

@@ -87,7 +87,7 @@ def test_removing_last_finalizer_removes_object_from_store() -> None:
     ref = env.add("Machine", "m", meta={**DELETING_META, "finalizers": ["x"]})
 
     assert env.problem_kind(Patch(ref=ref, body={"metadata": {"finalizers": []}})) is None
-    assert env.store.machine("m") is None
+    assert env.store.node_claim("m") is None
 
 
 def test_stale_patch_conflicts_and_is_read_back() -> None:

@@ -35,7 +35,7 @@ from unmoor.sim.virtual_time import EPOCH, run
 # Cloud
 
 CLOUD_EFFECTS: list[tuple[AnyEffect, QueryKind | None, str]] = [
-    (Launch(machine=MACHINES.ref("m", uid="u"), request=REQUEST), QueryKind.LAUNCH, "u-1"),
+    (Launch(node_claim=MACHINES.ref("m", uid="u"), request=REQUEST), QueryKind.LAUNCH, "u-1"),
     (Terminate(provider_id="sim:///a"), QueryKind.TERMINATION, "sim:///a"),
     (Observe(kind=QueryKind.INSTANCE, subject="sim:///a"), QueryKind.INSTANCE, "sim:///a"),
     (Observe(kind=QueryKind.INSTANCES, subject="harbour"), QueryKind.INSTANCES, "harbour"),

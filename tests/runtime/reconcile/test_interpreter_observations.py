@@ -26,7 +26,7 @@ def test_failed_launch_records_unavailable_offerings() -> None:
     cloud.error = CloudError("insufficient-capacity", "none", sold_out=(offering,))
     env = InterpreterHarness(cloud)
 
-    assert env.problem_kind(Launch(machine=env.node, request=REQUEST))
+    assert env.problem_kind(Launch(node_claim=env.node, request=REQUEST))
     assert env.store.observation(QueryKind.UNAVAILABLE_OFFERING, "m5.large z1 on-demand") is None
     observation = env.store.observation(QueryKind.UNAVAILABLE_OFFERING, "m5.large z1 spot")
     assert observation is not None
@@ -37,7 +37,7 @@ def test_capacity_errors_are_recorded_for_the_owner() -> None:
     cloud = ScriptedCloud()
     env = InterpreterHarness(cloud)
     owner = PROVISIONERS.ref("default", uid="u1")
-    launch = Launch(machine=env.node, request=REQUEST, owner=owner)
+    launch = Launch(node_claim=env.node, request=REQUEST, owner=owner)
     results: list[object] = []
     for error in (
         None,

@@ -25,7 +25,7 @@ UNSCHEDULABLE = pending_pod()
 NOMINATED = pending_pod(status={"nominatedNodeName": "a"})
 STATUS_CHANGED = builders.replace_fields(provisioner(), status__resources={"cpu": "4"})
 TEMPLATE = {"node-template": ["default"]}
-BY_PROVISIONER = {"disruption-conditions": ["m-a"], "provisioner": ["default"]} | TEMPLATE
+BY_NODE_POOL = {"disruption-conditions": ["m-a"], "provisioner": ["default"]} | TEMPLATE
 LARGER = builders.replace_fields(node(), status__capacity={"cpu": "8"})
 ATTACHED = VolumeAttachment(spec=VolumeAttachmentSpec(node_name="a"))
 
@@ -93,7 +93,7 @@ def enqueued_keys(view: View, old: Object | None, new: Object | None) -> dict[st
             [machine()],
             None,
             provisioner(),
-            {"machine": ["m-a"], **BY_PROVISIONER},
+            {"machine": ["m-a"], **BY_NODE_POOL},
         ),
         (
             [machine(), provisioner()],
@@ -102,7 +102,7 @@ def enqueued_keys(view: View, old: Object | None, new: Object | None) -> dict[st
             {"disruption-conditions": ["m-a"], **TEMPLATE},
         ),
         ([machine()], to_core(template()), None, TEMPLATE),
-        ([machine(), provisioner()], None, STATUS_CHANGED, {"machine": ["m-a"], **BY_PROVISIONER}),
+        ([machine(), provisioner()], None, STATUS_CHANGED, {"machine": ["m-a"], **BY_NODE_POOL}),
         ([machine()], provisioner(), STATUS_CHANGED, {"provisioner": ["default"]}),
         ([], provisioner(), None, {"provisioner": ["default"]}),
         ([provisioner()], node(), LARGER, {"provisioner": ["default"]}),

@@ -179,7 +179,7 @@ KEYS = st.sampled_from("abcd")
 DELAYS = st.sampled_from([0.0, 0.05, 0.1, 0.5, 1.0, 3.0])
 
 
-class QueueMachine(RuleBasedStateMachine):
+class QueueNodeClaim(RuleBasedStateMachine):
     """``due_at`` is the latest time at which each key must be processed again."""
 
     def __init__(self) -> None:
@@ -260,7 +260,7 @@ class QueueMachine(RuleBasedStateMachine):
         assert remaining == set()
 
 
-TestQueue = QueueMachine.TestCase
+TestQueue = QueueNodeClaim.TestCase
 
 
 def test_resumed_key_jumps_the_queue_at_most_twice() -> None:

@@ -178,7 +178,7 @@ def clusters() -> list[tuple[Manifest, ...]]:
 
 def free_resources(node: Node, pods: list[Pod]) -> Mapping[str, int]:
     state_node = build_state_node(
-        NodeSources(node=node, machine=None, pods=tuple(pods)), ()
+        NodeSources(node=node, node_claim=None, pods=tuple(pods)), ()
     ).state_node
     return ExistingNode(state_node, View.from_objects()).free
 
@@ -309,47 +309,49 @@ def test_managed_and_unmanaged_nodes() -> None:
         ClusterProfile(
             nodes=30,
             pods=100,
-            shares={ClusterFeature.UNMANAGED: 0.2, ClusterFeature.NO_MACHINE: 0.2},
+            shares={ClusterFeature.UNMANAGED: 0.2, ClusterFeature.NO_NODE_CLAIM: 0.2},
         )
     )
-    machines = {item.node_name: item for item in decode_objects(objects, kinds.MACHINES)}
+    node_claims = {item.node_name: item for item in decode_objects(objects, kinds.MACHINES)}
     nodes = decode_objects(objects, kinds.NODES)
     managed_by = Counter(
-        machines[node.name].managed_by if node.name in machines else None for node in nodes
+        node_claims[node.name].managed_by if node.name in node_claims else None for node in nodes
     )
 
     assert managed_by == {"sim": 18, "": 6, None: 6}
     for node in nodes:
-        machine = machines.get(node.name)
-        assert (machine.provider_id if machine else "") == node.provider_id
-        assert bool(node.provisioner_name) == (machine is not None)
-        if machine is not None:
-            assert node.metadata.is_owned_by(machine.uid)
+        node_claim = node_claims.get(node.name)
+        assert (node_claim.provider_id if node_claim else "") == node.provider_id
+        assert bool(node.node_pool_name) == (node_claim is not None)
+        if node_claim is not None:
+            assert node.metadata.is_owned_by(node_claim.uid)
             assert names.TERMINATION_FINALIZER in node.metadata.finalizers
 
 
-def test_nodes_match_their_provisioner_and_an_offering() -> None:
+def test_nodes_match_their_node_pool_and_an_offering() -> None:
     offered = {
         (instance_type.name, offering.zone, offering.capacity_type)
         for instance_type in ec2_types()
         for offering in instance_type.offerings
     }
     for objects in clusters():
-        provisioners = {
-            provisioner.name: provisioner
-            for provisioner in decode_objects(objects, kinds.PROVISIONERS)
+        node_pools = {
+            node_pool.name: node_pool for node_pool in decode_objects(objects, kinds.PROVISIONERS)
         }
-        assert all(validate(provisioner) == () for provisioner in provisioners.values())
-        machines = {
-            machine.node_name: machine for machine in decode_objects(objects, kinds.MACHINES)
+        assert all(validate(node_pool) == () for node_pool in node_pools.values())
+        node_claims = {
+            node_claim.node_name: node_claim
+            for node_claim in decode_objects(objects, kinds.MACHINES)
         }
         for node in decode_objects(objects, kinds.NODES):
             labels = node.metadata.labels
             assert tuple(labels[key] for key in OFFERED) in offered
-            if node.name in machines:
-                machine_requirements = Requirements.from_api(machines[node.name].spec.requirements)
-                assert node_requirements(provisioners[node.provisioner_name]).allows(labels)
-                assert machine_requirements.allows(labels)
+            if node.name in node_claims:
+                node_claim_requirements = Requirements.from_api(
+                    node_claims[node.name].spec.requirements
+                )
+                assert node_requirements(node_pools[node.node_pool_name]).allows(labels)
+                assert node_claim_requirements.allows(labels)
 
 
 def test_every_owner_exists_and_pods_precede_their_owners() -> None:

@@ -39,19 +39,19 @@ def test_types() -> None:
     }  # fmt: skip
 
 
-def test_provisioner_allows_every_offering() -> None:
+def test_node_pool_allows_every_offering() -> None:
     _, body = karpenter_benchmark.provisioner()
-    provisioner = read_pool(msgspec.convert(body, Provisioner))
+    node_pool = read_pool(msgspec.convert(body, Provisioner))
 
-    assert validate(provisioner) == ()
-    requirements = node_requirements(provisioner)
+    assert validate(node_pool) == ()
+    requirements = node_requirements(node_pool)
     for instance_type in karpenter_benchmark.instance_types():
         for offering in instance_type.offerings:
             labels = {
                 **instance_type.labels,
                 names.ZONE: offering.zone,
                 names.CAPACITY_TYPE: offering.capacity_type,
-                names.PROVISIONER_NAME: provisioner.name,
+                names.PROVISIONER_NAME: node_pool.name,
             }
             assert requirements.allows(labels)
 

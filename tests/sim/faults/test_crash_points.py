@@ -58,14 +58,14 @@ def has_node_count(harness: CrashHarness, nodes: int) -> bool:
 async def launch(harness: CrashHarness) -> None:
     """Launch and initialize two Machines."""
     harness.arm()
-    await harness.apply_machines(machine("m1"), machine("m2"))
+    await harness.apply_node_claims(machine("m1"), machine("m2"))
 
 
 def is_launched(harness: CrashHarness) -> bool:
     conditions = [
         condition["type"]
-        for machine_body in harness.all("Machine")
-        for condition in (machine_body.get("status") or {}).get("conditions") or ()
+        for claim_body in harness.all("Machine")
+        for condition in (claim_body.get("status") or {}).get("conditions") or ()
         if condition["status"] == "True"
     ]
     return all(conditions.count(kind) == 2 for kind in ("MachineInitialized", "Ready"))

@@ -29,7 +29,7 @@ BODY: JSON = {
     "data": {"key": "old"},
 }
 NEW: JSON = {"data": {"key": "new"}}
-REQUEST = LaunchRequest(token="t", cluster="c", machine="m")
+REQUEST = LaunchRequest(token="t", cluster="c", node_claim="m")
 
 
 def faulty_api(cluster: Cluster, **faults: Any) -> FaultyApi:

@@ -43,13 +43,13 @@ def node_just_became_full(harness: NominationHarness) -> None:
     harness.nominate_now(p="node/a")
 
 
-def spread_and_other_process_just_created_machine(harness: NominationHarness) -> None:
+def spread_and_other_process_just_created_node_claim(harness: NominationHarness) -> None:
     """The new Machine is another empty domain."""
     harness.node("a")
     harness.pod("q", on="a", app="web")
     harness.pod("p", app="web", **HOST_SPREAD)
     advance_time(harness)
-    harness.machine("m", writer="unmoor-b")
+    harness.node_claim("m", writer="unmoor-b")
     harness.nominate_now(p="node/a")
 
 
@@ -127,7 +127,7 @@ def host_anti_affinity_pod_just_bound(harness: NominationHarness) -> None:
     "case",
     [
         node_just_became_full,
-        spread_and_other_process_just_created_machine,
+        spread_and_other_process_just_created_node_claim,
         spread_and_matching_pod_just_bound,
         spread_and_node_just_added,
         affinity_target_just_deleted,
@@ -151,7 +151,7 @@ def full_node_with_unrelated_changes(harness: NominationHarness) -> None:
     advance_time(harness)
     harness.node("b", cpu="100m")
     add_unrelated_pod(harness)
-    harness.machine("m", writer="unmoor-b")
+    harness.node_claim("m", writer="unmoor-b")
     harness.nominate_now(p="node/a")
 
 

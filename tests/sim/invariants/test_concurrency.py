@@ -37,7 +37,7 @@ def test_the_limit_counts_commands_that_are_not_stalled(
     limit: int | None, status: dict[str, object], violations: int
 ) -> None:
     harness = InvariantHarness()
-    harness.provisioner()
+    harness.node_pool()
     harness.checker.tolerances.max_concurrent_commands = limit
     start_command(harness, "a", **status)
     start_command(harness, "b")

@@ -174,7 +174,7 @@ def test_user_deletion_is_not_checked() -> None:
 
 
 def set_budgets(harness: InvariantHarness, *budgets: JSON) -> None:
-    harness.provisioner()
+    harness.node_pool()
     metadata = {"annotations": {names.BUDGETS: json.dumps(budgets)}}
     harness.server.patch(PROVISIONERS.ref("default"), {"metadata": metadata})
     for name in "abcd":

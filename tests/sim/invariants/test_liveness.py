@@ -17,7 +17,7 @@ FAILED = "ReplacementFailed"
 
 def harness_with_overdue_node() -> InvariantHarness:
     harness = InvariantHarness()
-    harness.provisioner()
+    harness.node_pool()
     spec = {"spec": {"ttlSecondsAfterEmpty": 30}}
     harness.server.patch(PROVISIONERS.ref("default"), spec)
     create_ready_node(harness)

@@ -22,7 +22,7 @@ from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.runtime.trace import EffectOutcome, StepRecord
 from unmoor.sim.invariants.nominations import (
-    MACHINE_FITS_ITS_PODS,
+    NODE_CLAIM_FITS_ITS_PODS,
     NOMINATION_IS_FEASIBLE,
     NominationBatch,
     extract_nominations,
@@ -37,14 +37,14 @@ def fits_on_node(harness: NominationHarness) -> None:
     harness.nominate(p="node/a")
 
 
-def fits_on_machine(harness: NominationHarness) -> None:
-    harness.machine("m")
+def fits_on_node_claim(harness: NominationHarness) -> None:
+    harness.node_claim("m")
     harness.pod("p")
     harness.nominate("m", p="machine/m")
 
 
-def fits_on_registered_machine(harness: NominationHarness) -> None:
-    harness.machine("m")
+def fits_on_registered_node_claim(harness: NominationHarness) -> None:
+    harness.node_claim("m")
     harness.launched("m", cpu="4")
     harness.node("m")
     harness.pod("p")
@@ -58,23 +58,23 @@ def affinity_in_any_nomination_order(harness: NominationHarness) -> None:
     harness.nominate(follower="node/a", leader="node/a")
 
 
-def affinity_to_pod_of_failed_machine(harness: NominationHarness) -> None:
+def affinity_to_pod_of_failed_node_claim(harness: NominationHarness) -> None:
     """Effects fail individually; the plan itself was valid."""
-    harness.machine("m")
+    harness.node_claim("m")
     harness.pod("follower", **AFFINITY_TO_LEADER)
     harness.pod("leader")
     harness.nominate("m", failed=("n",), follower="machine/m", leader="machine/n")
 
 
-def launched_machine_fits_its_pods(harness: NominationHarness) -> None:
-    harness.machine("m")
+def launched_node_claim_fits_its_pods(harness: NominationHarness) -> None:
+    harness.node_claim("m")
     harness.pod("p", cpu="3")
     harness.nominate("m", p="machine/m")
     harness.launched("m", cpu="4")
 
 
-def small_machine_was_not_created_for_the_pod(harness: NominationHarness) -> None:
-    harness.machine("m")
+def small_node_claim_was_not_created_for_the_pod(harness: NominationHarness) -> None:
+    harness.node_claim("m")
     harness.pod("p", cpu="3")
     harness.nominate(p="machine/m")
     harness.launched("m", cpu="2")
@@ -83,7 +83,7 @@ def small_machine_was_not_created_for_the_pod(harness: NominationHarness) -> Non
 def daemon_set_added_during_launch(harness: NominationHarness) -> None:
     """The DaemonSet needs capacity that unmoor could not have known about."""
     harness.pod("p", cpu="1500m")
-    harness.machine("m")
+    harness.node_claim("m")
     harness.nominate("m", p="machine/m")
     harness.daemon_set("d", cpu="1")
     harness.launched("m", cpu="2")
@@ -91,7 +91,7 @@ def daemon_set_added_during_launch(harness: NominationHarness) -> None:
 
 def node_got_pods_before_launch_was_recorded(harness: NominationHarness) -> None:
     harness.pod("p", cpu="1500m")
-    harness.machine("m")
+    harness.node_claim("m")
     harness.nominate("m", p="machine/m")
     harness.node("m", cpu="2")
     harness.pod("q", on="m")
@@ -123,12 +123,12 @@ PASSING_CASES = [
     node_got_pods_before_launch_was_recorded,
     daemon_set_added_during_launch,
     fits_on_node,
-    fits_on_machine,
-    fits_on_registered_machine,
+    fits_on_node_claim,
+    fits_on_registered_node_claim,
     affinity_in_any_nomination_order,
-    affinity_to_pod_of_failed_machine,
-    launched_machine_fits_its_pods,
-    small_machine_was_not_created_for_the_pod,
+    affinity_to_pod_of_failed_node_claim,
+    launched_node_claim_fits_its_pods,
+    small_node_claim_was_not_created_for_the_pod,
 ]
 
 
@@ -215,8 +215,8 @@ def spread_violation(harness: NominationHarness) -> None:
     harness.nominate(p="node/a")
 
 
-def machine_types_too_small(harness: NominationHarness) -> None:
-    harness.machine("m", SMALL_TYPE)
+def node_claim_types_too_small(harness: NominationHarness) -> None:
+    harness.node_claim("m", SMALL_TYPE)
     harness.pod("p", cpu="3")
     harness.nominate("m", p="machine/m")
 
@@ -225,7 +225,7 @@ def insufficient_cpu_with_daemon_set(harness: NominationHarness) -> None:
     """The DaemonSet has existed for a long time."""
     harness.daemon_set("d", cpu="1")
     harness.pod("p", cpu="1500m")
-    harness.machine("m")
+    harness.node_claim("m")
     harness.nominate("m", p="machine/m")
     harness.launched("m", cpu="2")
 
@@ -238,7 +238,7 @@ def affinity_to_unnominated_pod(harness: NominationHarness) -> None:
     harness.nominate(follower="node/a")
 
 
-def affinity_to_failed_machine_elsewhere(harness: NominationHarness) -> None:
+def affinity_to_failed_node_claim_elsewhere(harness: NominationHarness) -> None:
     """The Machine was not created, and would not have satisfied the affinity anyway."""
     harness.node("a")
     harness.pod("follower", **AFFINITY_TO_LEADER)
@@ -246,8 +246,8 @@ def affinity_to_failed_machine_elsewhere(harness: NominationHarness) -> None:
     harness.nominate(failed=("n",), follower="node/a", leader="machine/n")
 
 
-def launched_machine_too_small(harness: NominationHarness) -> None:
-    harness.machine("m")
+def launched_node_claim_too_small(harness: NominationHarness) -> None:
+    harness.node_claim("m")
     harness.pod("p", cpu="3")
     harness.nominate("m", p="machine/m")
     harness.launched("m", cpu="2")
@@ -294,7 +294,7 @@ VIOLATIONS: dict[Case, tuple[str, str]] = {
         NOMINATION_IS_FEASIBLE,
         "unmoor-a: pod p was nominated to node/a: topology spread: ",
     ),
-    machine_types_too_small: (
+    node_claim_types_too_small: (
         NOMINATION_IS_FEASIBLE,
         "unmoor-a: pod p was nominated to machine/m: instance type: resources: ",
     ),
@@ -302,16 +302,16 @@ VIOLATIONS: dict[Case, tuple[str, str]] = {
         NOMINATION_IS_FEASIBLE,
         "unmoor-a: pod follower was nominated to node/a: pod affinity: ",
     ),
-    affinity_to_failed_machine_elsewhere: (
+    affinity_to_failed_node_claim_elsewhere: (
         NOMINATION_IS_FEASIBLE,
         "unmoor-a: pod follower was nominated to node/a: pod affinity: ",
     ),
     insufficient_cpu_with_daemon_set: (
-        MACHINE_FITS_ITS_PODS,
+        NODE_CLAIM_FITS_ITS_PODS,
         "machine m was created for pod p: resources: cpu: ",
     ),
-    launched_machine_too_small: (
-        MACHINE_FITS_ITS_PODS,
+    launched_node_claim_too_small: (
+        NODE_CLAIM_FITS_ITS_PODS,
         "machine m was created for pod p: resources: cpu: ",
     ),
 }

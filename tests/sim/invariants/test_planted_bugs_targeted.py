@@ -42,7 +42,7 @@ SLOW: dict[str, Any] = {"terminationGracePeriodSeconds": 60, "annotations": {STO
 Scenario = Callable[[CrashHarness], Awaitable[None]]
 
 
-async def patch_provisioner(harness: CrashHarness, **fields: object) -> None:
+async def patch_node_pool(harness: CrashHarness, **fields: object) -> None:
     await harness.env.api.patch(RED, {"spec": fields})
 
 
@@ -60,7 +60,7 @@ def node_ref(harness: CrashHarness, app: str) -> Ref:
 
 
 async def set_consolidation(harness: CrashHarness, *, is_on: bool = True) -> None:
-    await patch_provisioner(harness, consolidation={"enabled": is_on})
+    await patch_node_pool(harness, consolidation={"enabled": is_on})
 
 
 def commands(harness: CrashHarness, phase: str) -> list[JSON]:
@@ -119,7 +119,7 @@ async def budget_is_used_by_slow_drain(harness: CrashHarness) -> None:
     await annotate(harness, RED, names.BUDGETS, '[{"nodes": "1"}]')
     await delete(harness, node_ref(harness, "slow"))
     await harness.env.clock.sleep(PROPAGATION_S)
-    await patch_provisioner(harness, ttlSecondsAfterEmpty=1)
+    await patch_node_pool(harness, ttlSecondsAfterEmpty=1)
 
 
 async def pod_arrives_before_validation(harness: CrashHarness) -> None:
@@ -138,7 +138,7 @@ async def user_cordoned_candidate(harness: CrashHarness) -> None:
     [node] = harness.all("Node")
     cordon = {"spec": {"unschedulable": True}}
     await harness.env.api.patch(kinds.NODES.ref(node["metadata"]["name"]), cordon)
-    await patch_provisioner(harness, ttlSecondsAfterEmpty=1)
+    await patch_node_pool(harness, ttlSecondsAfterEmpty=1)
     await harness.until(lambda: bool(commands(harness, "Pending")))
     await harness.apply(objects.pod("late", namespace=POOL, tolerations=TOLERATE_ALL))
 
@@ -169,7 +169,7 @@ async def clock_jumps_during_termination(harness: CrashHarness) -> None:
     harness.process.clock.skew_s = 3600.0
 
 
-async def machine_is_deleted(harness: CrashHarness) -> None:
+async def node_claim_is_deleted(harness: CrashHarness) -> None:
     await harness.create_nodes(machine("m1"))
     await delete(harness, kinds.MACHINES.ref("m1"))
 
@@ -204,7 +204,7 @@ BUGS: list[tuple[type[Interceptor], Scenario, str]] = [
         "no-command-is-half-done",
     ),
     (planted_bugs.ClockTrusted, clock_jumps_during_termination, "no-machine-ended-under-a-pod"),
-    (planted_bugs.TerminationSkipped, machine_is_deleted, "no-instance-is-leaked"),
+    (planted_bugs.TerminationSkipped, node_claim_is_deleted, "no-instance-is-leaked"),
 ]
 """(bug, scenario, violated invariant)."""
 

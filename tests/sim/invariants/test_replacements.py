@@ -94,8 +94,8 @@ def test_unrequested_replacement_is_reported(case: Case) -> None:
 
 def test_r41_limits_exclude_the_replaced_node() -> None:
     harness = InvariantHarness()
-    harness.provisioner(cpu="4")
-    harness.user_machine("a", DEFAULT_TYPE)
+    harness.node_pool(cpu="4")
+    harness.user_node_claim("a", DEFAULT_TYPE)
     harness.launched("a", cpu="4")
     harness.node("a")
     create_command(harness)
@@ -110,7 +110,7 @@ def test_r41_limits_exclude_the_replaced_node() -> None:
 
 def start_replacement(harness: InvariantHarness) -> None:
     harness.node("a")
-    harness.user_machine("a", DEFAULT_TYPE)
+    harness.user_node_claim("a", DEFAULT_TYPE)
     harness.launched("a", cpu="4")
     create_instance(harness, "a")
     create_command(harness)

@@ -19,7 +19,7 @@ NODE, COMMAND = NODES.ref("m"), DISRUPTIONS.ref("emptiness-1")
 def harness() -> InvariantHarness:
     """A managed node with its Machine and a running instance."""
     harness = InvariantHarness()
-    harness.machine("m", DEFAULT_TYPE)
+    harness.node_claim("m", DEFAULT_TYPE)
     harness.launched("m", cpu="4")
     harness.node("m")
     spec = {"cluster": "harbour", "token": "m-1", "instanceType": DEFAULT_TYPE}

@@ -29,13 +29,13 @@ def no_spare_capacity(harness: InvariantHarness) -> None:
     harness.node("a", cpu="500m")
     advance_time(harness)
     harness.pending_pod("p")
-    harness.machine("m")
+    harness.node_claim("m")
 
 
 def node_just_added(harness: InvariantHarness) -> None:
     harness.node("a")
     harness.pending_pod("p")
-    harness.machine("m")
+    harness.node_claim("m")
 
 
 def pod_just_deleted(harness: InvariantHarness) -> None:
@@ -44,33 +44,33 @@ def pod_just_deleted(harness: InvariantHarness) -> None:
     advance_time(harness)
     harness.pending_pod("p")
     harness.server.delete(PODS.ref("q", "default"))
-    harness.machine("m")
+    harness.node_claim("m")
 
 
-def machine_just_created_by_other_process(harness: InvariantHarness) -> None:
+def node_claim_just_created_by_other_process(harness: InvariantHarness) -> None:
     harness.pending_pod("p")
-    harness.machine("m", writer="unmoor-b")
-    harness.machine("n")
+    harness.node_claim("m", writer="unmoor-b")
+    harness.node_claim("n")
 
 
-def earlier_machine_of_same_batch(harness: InvariantHarness) -> None:
+def earlier_node_claim_of_same_batch(harness: InvariantHarness) -> None:
     harness.pending_pod("p", "500m")
     harness.pending_pod("q", "500m")
-    harness.machine("m")
-    harness.machine("n")
+    harness.node_claim("m")
+    harness.node_claim("n")
 
 
-def in_flight_machine_may_launch_small(harness: InvariantHarness) -> None:
+def in_flight_node_claim_may_launch_small(harness: InvariantHarness) -> None:
     harness.truth.has_unlimited_capacity = False
-    create_in_flight_machine(harness, SMALL_TYPE, DEFAULT_TYPE)
+    create_in_flight_node_claim(harness, SMALL_TYPE, DEFAULT_TYPE)
     harness.pending_pod("p", "1500m")
-    harness.machine("n")
+    harness.node_claim("n")
 
 
 def capacity_is_nominated_to_others(harness: InvariantHarness) -> None:
-    create_in_flight_machine(harness, DEFAULT_TYPE)
+    create_in_flight_node_claim(harness, DEFAULT_TYPE)
     harness.pending_pod("p", "3")
-    harness.machine("n")
+    harness.node_claim("n")
 
 
 def nominations_were_forgotten(harness: InvariantHarness) -> None:
@@ -83,7 +83,7 @@ def nominations_were_forgotten(harness: InvariantHarness) -> None:
     harness.pending_pod("p", tolerations=[{"operator": "Exists"}])
     harness.nominate(p="node/a")
     harness.pending_pod("q")
-    harness.machine("m")
+    harness.node_claim("m")
 
 
 def recreated_pod_keeps_its_node(harness: InvariantHarness) -> None:
@@ -96,7 +96,7 @@ def recreated_pod_keeps_its_node(harness: InvariantHarness) -> None:
     harness.pending_pod("p", "3")
     harness.server.delete(PODS.ref("s", "default"), DeleteOptions(grace_s=0))
     harness.pod("s", "2", on="a")
-    harness.machine("m")
+    harness.node_claim("m")
 
 
 def constrained_pod_and_recent_change(harness: InvariantHarness) -> None:
@@ -104,7 +104,7 @@ def constrained_pod_and_recent_change(harness: InvariantHarness) -> None:
     advance_time(harness)
     harness.node("b", cpu="100m")
     harness.pending_pod("p", **HOST_SPREAD)
-    harness.machine("m")
+    harness.node_claim("m")
 
 
 def constrained_pod_and_pending_pod_deleted(harness: InvariantHarness) -> None:
@@ -113,20 +113,20 @@ def constrained_pod_and_pending_pod_deleted(harness: InvariantHarness) -> None:
     harness.pending_pod("p", **HOST_SPREAD)
     harness.pending_pod("q", **HOST_SPREAD)
     harness.server.delete(PODS.ref("q", "default"))
-    harness.machine("m")
+    harness.node_claim("m")
 
 
 def zone_spread_pod(harness: InvariantHarness) -> None:
     harness.node("a")
     advance_time(harness)
     harness.pending_pod("p", **ZONE_SPREAD)
-    harness.machine("m")
+    harness.node_claim("m")
 
 
-def create_in_flight_machine(harness: InvariantHarness, *types: str) -> None:
+def create_in_flight_node_claim(harness: InvariantHarness, *types: str) -> None:
     """Create an in-flight Machine with a nominated pod."""
     harness.pending_pod("w")
-    harness.machine("m", *types)
+    harness.node_claim("m", *types)
     harness.nominate("m", w="machine/m")
     advance_time(harness)
 
@@ -137,9 +137,9 @@ def create_in_flight_machine(harness: InvariantHarness, *types: str) -> None:
         no_spare_capacity,
         node_just_added,
         pod_just_deleted,
-        machine_just_created_by_other_process,
-        earlier_machine_of_same_batch,
-        in_flight_machine_may_launch_small,
+        node_claim_just_created_by_other_process,
+        earlier_node_claim_of_same_batch,
+        in_flight_node_claim_may_launch_small,
         capacity_is_nominated_to_others,
         nominations_were_forgotten,
         recreated_pod_keeps_its_node,
@@ -148,7 +148,7 @@ def create_in_flight_machine(harness: InvariantHarness, *types: str) -> None:
         zone_spread_pod,
     ],
 )
-def test_machine_without_certain_spare_capacity_is_not_reported(case: Case) -> None:
+def test_node_claim_without_certain_spare_capacity_is_not_reported(case: Case) -> None:
     harness = InvariantHarness()
     case(harness)
 
@@ -159,7 +159,7 @@ def fits_on_node(harness: InvariantHarness) -> None:
     harness.node("a")
     advance_time(harness)
     harness.pending_pod("p")
-    harness.machine("m")
+    harness.node_claim("m")
 
 
 def fits_despite_new_node(harness: InvariantHarness) -> None:
@@ -167,52 +167,52 @@ def fits_despite_new_node(harness: InvariantHarness) -> None:
     advance_time(harness)
     harness.node("b")
     harness.pending_pod("p")
-    harness.machine("m")
+    harness.node_claim("m")
 
 
 def fits_despite_other_process(harness: InvariantHarness) -> None:
     harness.node("a")
     advance_time(harness)
     harness.pending_pod("p")
-    harness.machine("m", writer="unmoor-b")
+    harness.node_claim("m", writer="unmoor-b")
     harness.time_s += STALENESS_S / 2
-    harness.machine("n")
+    harness.node_claim("n")
 
 
-def fits_on_machine_of_previous_batch(harness: InvariantHarness) -> None:
+def fits_on_node_claim_of_previous_batch(harness: InvariantHarness) -> None:
     harness.pending_pod("w")
-    harness.machine("m")
+    harness.node_claim("m")
     harness.nominate("m", w="machine/m")
     harness.pending_pod("p")
-    harness.machine("n")
+    harness.node_claim("n")
 
 
 def fits_on_smallest_type(harness: InvariantHarness) -> None:
     harness.truth.has_unlimited_capacity = False
-    create_in_flight_machine(harness, SMALL_TYPE, DEFAULT_TYPE)
+    create_in_flight_node_claim(harness, SMALL_TYPE, DEFAULT_TYPE)
     harness.pending_pod("p", "500m")
-    harness.machine("n")
+    harness.node_claim("n")
 
 
 def fits_on_only_type(harness: InvariantHarness) -> None:
     harness.truth.has_unlimited_capacity = False
-    create_in_flight_machine(harness, DEFAULT_TYPE)
+    create_in_flight_node_claim(harness, DEFAULT_TYPE)
     harness.pending_pod("p", "500m")
-    harness.machine("n")
+    harness.node_claim("n")
 
 
 def constrained_pod_fits(harness: InvariantHarness) -> None:
     harness.node("a")
     advance_time(harness)
     harness.pending_pod("p", **HOST_SPREAD)
-    harness.machine("m")
+    harness.node_claim("m")
 
 
 VIOLATIONS: dict[Case, str] = {
     fits_on_node: "p on a",
     fits_despite_new_node: "p on a",
     fits_despite_other_process: "p on a",
-    fits_on_machine_of_previous_batch: "p on m, w on m",
+    fits_on_node_claim_of_previous_batch: "p on m, w on m",
     fits_on_smallest_type: "p on m, w on m",
     fits_on_only_type: "p on m, w on m",
     constrained_pod_fits: "p on a",
@@ -220,7 +220,7 @@ VIOLATIONS: dict[Case, str] = {
 
 
 @pytest.mark.parametrize("case", VIOLATIONS)
-def test_machine_despite_spare_capacity_is_reported(case: Case) -> None:
+def test_node_claim_despite_spare_capacity_is_reported(case: Case) -> None:
     harness = InvariantHarness()
     case(harness)
 

@@ -56,7 +56,7 @@ class ShutdownCluster(Cluster):
             *all_components(InstanceController(self.ctx), self.kubelets, self.server.resources)
         ):
             request = LaunchRequest(
-                token="t", cluster="c", machine="m", requests={"cpu": 3000, "pods": 20}
+                token="t", cluster="c", node_claim="m", requests={"cpu": 3000, "pods": 20}
             )
             self.name = (await self.cloud.create(request)).provider_id.rpartition("/")[2]
             self.host = self.kubelets.hosts[self.name]

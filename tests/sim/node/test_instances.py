@@ -8,7 +8,7 @@ FIXED = InstanceDelays(launch_s=(5, 5), shut_down_s=(20, 20), forget_s=(100, 100
 
 async def launch(cluster: Cluster, number: int = 0) -> str:
     instance = await cluster.cloud.create(
-        LaunchRequest(token=f"t-{number}", cluster="c", machine="m")
+        LaunchRequest(token=f"t-{number}", cluster="c", node_claim="m")
     )
     return instance.provider_id
 

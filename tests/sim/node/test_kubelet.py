@@ -23,7 +23,7 @@ INSTANT_LAUNCH = InstanceDelays(launch_s=(0, 0), shut_down_s=(5, 5))
 
 async def boot(cluster: Cluster) -> str:
     instance = await cluster.cloud.create(
-        LaunchRequest(token="t", cluster="c", machine="m", labels={"team": "shop"})
+        LaunchRequest(token="t", cluster="c", node_claim="m", labels={"team": "shop"})
     )
     return instance.provider_id.rpartition("/")[2]
 

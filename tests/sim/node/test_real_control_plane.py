@@ -98,7 +98,7 @@ async def pods(api: Api, app: str) -> list[Any]:
 
 async def run_scenario(api: Api, cloud: SimulatedCloud, plane: controlplane.ControlPlane) -> None:
     instances = [
-        await cloud.create(LaunchRequest(token=f"t-{n}", cluster="real", machine=f"m-{n}"))
+        await cloud.create(LaunchRequest(token=f"t-{n}", cluster="real", node_claim=f"m-{n}"))
         for n in range(2)
     ]
 

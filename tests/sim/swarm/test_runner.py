@@ -85,7 +85,7 @@ def test_every_scenario_has_the_documented_size_and_fault_count() -> None:
     for seed in range(1, 201):
         scenario = generate_scenario(seed, sorted(planted_bugs.TYPES_BY_NAME))
 
-        assert 5 <= len(scenario.machines) <= 9
+        assert 5 <= len(scenario.node_claims) <= 9
         assert scenario.foreign_nodes >= 1
         assert len(scenario.faults) >= MIN_FAULTS
 
@@ -127,7 +127,7 @@ def test_a_third_of_seeds_cover_every_provisioning_variant() -> None:
         for shortage in scenario.provisioning.shortages
     }
     apps = {ref.name for scenario in provisioning for ref, _ in scenario.apps}
-    owners = {ref.name for scenario in provisioning for ref, _ in scenario.provisioners}
+    owners = {ref.name for scenario in provisioning for ref, _ in scenario.node_pools}
 
     assert 50 <= len(provisioning) <= 85
     assert constraints == set(POD_SPEC_MUTATORS)
@@ -159,7 +159,7 @@ def test_every_method_is_drawn_and_acts(method: str) -> None:
         for seed in METHOD_SEEDS
         if any(
             is_enabled(body)
-            for _, body in generate_scenario(seed, sorted(planted_bugs.TYPES_BY_NAME)).provisioners
+            for _, body in generate_scenario(seed, sorted(planted_bugs.TYPES_BY_NAME)).node_pools
         )
     ]
 

@@ -15,12 +15,12 @@ NODE_A, WEB = node("a"), pod("web-1", "a")
 SSD_SELECTOR = {"nodeSelector": {"disk": "ssd"}}
 
 
-def annotated_provisioner(key: str, value: str) -> Any:
+def annotated_node_pool(key: str, value: str) -> Any:
     return replace_fields(consolidating_pool(), metadata__annotations={key: value})
 
 
-def budgeted_provisioner(*entries: dict[str, Any]) -> Any:
-    return annotated_provisioner(names.BUDGETS, json.dumps(entries))
+def budgeted_node_pool(*entries: dict[str, Any]) -> Any:
+    return annotated_node_pool(names.BUDGETS, json.dumps(entries))
 
 
 SUCCEEDED_COMMAND = disruption(nodes=("old",), phase=DisruptionPhase.SUCCEEDED, finished_at=NOW)

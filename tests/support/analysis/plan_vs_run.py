@@ -56,7 +56,7 @@ def summarize_command(
     method: str, nodes: Iterable[str], replacements: Iterable[Any]
 ) -> CommandSummary:
     types = tuple(
-        (replacement.provisioner, frozenset(replacement.instance_types))
+        (replacement.node_pool, frozenset(replacement.instance_types))
         for replacement in replacements
     )
     return CommandSummary(method, frozenset(nodes), types)
@@ -120,7 +120,7 @@ class PlanTrial:
         self.plan: list[PlanCommand] = []
         self.scale_ups: list[PlanScaleUp] = []
         self.commands: dict[str, Disruption] = {}
-        self._node_by_machine: dict[str, str] = {}
+        self._node_by_node_claim: dict[str, str] = {}
         self._nodes: dict[str, Node] = {}
         self._dumped_view: View | None = None
 
@@ -186,7 +186,7 @@ class PlanTrial:
         elif kinds.stored_kind(resource.kind) == "NodeClaim" and (
             node := write.obj.get("status", {}).get("nodeName")
         ):
-            self._node_by_machine[name] = node
+            self._node_by_node_claim[name] = node
         elif resource.kind == "Node" and self._dumped_view and not self._dumped_view.node(name):
             self._nodes[name] = msgspec.convert(write.obj, Node)
 
@@ -194,10 +194,10 @@ class PlanTrial:
         """Map planned nodes to real ones: replacements by order, scale-ups by offering."""
         planned = (new.name for item in self.plan for new in item.replacements)
         real = (new.name for item in self.commands.values() for new in item.spec.replacements)
-        nodes = {a: self._node_by_machine.get(b, b) for a, b in zip(planned, real, strict=False)}
+        nodes = {a: self._node_by_node_claim.get(b, b) for a, b in zip(planned, real, strict=False)}
         others = [item for item in self._nodes.values() if item.name not in nodes.values()]
         for new in (launched for item in self.scale_ups for launched in item.launched):
-            offering = {new.instance_types[0], new.zone, new.capacity_type, new.provisioner}
+            offering = {new.instance_types[0], new.zone, new.capacity_type, new.node_pool}
             for node in [item for item in others if offering <= {*item.metadata.labels.values()}][
                 :1
             ]:

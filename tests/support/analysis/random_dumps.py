@@ -16,7 +16,7 @@ from unmoor.app.cli import main
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON
-from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.sim.clusters.objects import as_list
 from unmoor.sim.clusters.profile import ClusterProfile, hard_profile
@@ -53,9 +53,9 @@ def random_dump(seed: int, *, has_pending: bool = False) -> list[JSON]:
     items = generate_objects(mix)
     nodes = {obj["metadata"]["name"]: obj for obj in items if obj["kind"] == "Node"}
     pools = [obj for obj in items if obj["kind"] == "Provisioner"]
-    machines = [obj for obj in items if obj.get("status", {}).get("nodeName") in nodes]
+    node_claims = [obj for obj in items if obj.get("status", {}).get("nodeName") in nodes]
     sampled = {
-        obj["status"]["nodeName"]: obj for obj in rng.sample(machines, min(len(machines), 2))
+        obj["status"]["nodeName"]: obj for obj in rng.sample(node_claims, min(len(node_claims), 2))
     }
     families = sorted({obj["metadata"]["labels"][FAMILY] for obj in nodes.values()})
     for pool in pools:  # the full catalog would only be slower
@@ -68,14 +68,14 @@ def random_dump(seed: int, *, has_pending: bool = False) -> list[JSON]:
         case 0:
             for pool in pools:
                 pool["spec"]["ttlSecondsUntilExpired"] = LIFETIME_S
-            for name, machine in sampled.items():
+            for name, node_claim in sampled.items():
                 created = {"creationTimestamp": f"2025-11-{rng.randint(10, 30)}T{8:02}:00:00Z"}
-                machine["metadata"] |= created
+                node_claim["metadata"] |= created
                 nodes[name]["metadata"] |= created
         case 1:
-            for machine in sampled.values():
-                version = provisioner_hash(NodePool()).rpartition("-")[0]
-                _annotate(machine, names.PROVISIONER_HASH, f"{version}-{0:016}")
+            for node_claim in sampled.values():
+                version = node_pool_hash(NodePool()).rpartition("-")[0]
+                _annotate(node_claim, names.PROVISIONER_HASH, f"{version}-{0:016}")
             items.append(_drift_enabled_settings())
         case 2:
             pools[0]["spec"] |= {"consolidation": {"enabled": False}, "ttlSecondsAfterEmpty": 420}

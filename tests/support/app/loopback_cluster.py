@@ -73,12 +73,12 @@ class LoopbackCluster:
         body: dict[str, Any] = {"metadata": {"name": name, "labels": labels}}
         await self.api.create(Ref("Node", name), body)
 
-    async def create_machine(self, name: str, *, cluster_name: str) -> None:
+    async def create_node_claim(self, name: str, *, cluster_name: str) -> None:
         """Create a Machine, and the Provisioner "default" if it is missing."""
         if ("", "default") not in self.server.store.tables["Provisioner"].objects:
             spec: dict[str, Any] = {"providerRef": {"name": "any"}}
-            provisioner = {"metadata": {"name": "default"}, "spec": spec}
-            await self.api.create(Ref("Provisioner", "default"), provisioner)
+            node_pool = {"metadata": {"name": "default"}, "spec": spec}
+            await self.api.create(Ref("Provisioner", "default"), node_pool)
         types = {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["m5.large"]}
         meta = {
             "name": name,
@@ -146,11 +146,11 @@ async def serve_cluster(directory: Path, api: str = "v1alpha5") -> AsyncIterator
     context = ControllerContext(loopback.api, loopback.clock, Random(0))
     context.store.identity = OperatorIdentity(api=KarpenterApi(api))
     types = {instance_type.name: instance_type for instance_type in ec2_types()}
-    machines = InstanceController(
+    node_claims = InstanceController(
         context, InstanceDelays(launch_s=(0.1, 0.1), shut_down_s=(0.1, 0.1))
     )
     components = all_components(
-        machines, HollowKubelets(context, types, FAST_KUBELET_DELAYS), loopback.server.resources
+        node_claims, HollowKubelets(context, types, FAST_KUBELET_DELAYS), loopback.server.resources
     )
     async with HttpApiServer(loopback.server, before_request=loopback.intercept) as http_server:
         loopback.kubeconfig.write_text(json.dumps(http_server.kubeconfig()))

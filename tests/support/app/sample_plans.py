@@ -54,7 +54,7 @@ def plan_with_injection() -> plan_schema.PlanDocument:
 def _node(number: int, pods: int) -> plan_schema.PlanNode:
     return plan_schema.PlanNode(
         name=f"node-{number}",
-        provisioner="general",
+        node_pool="general",
         instance_type="m5.xlarge",
         zone="us-east-1a",
         capacity_type="on-demand",

@@ -114,7 +114,7 @@ def launch_request(attempt="uid-1", *, types=(), capacity_types=(names.ON_DEMAND
     requirements += [(names.INSTANCE_TYPE, "In", tuple(types))] if types else []
     defaults = {
         "cluster": CLUSTER,
-        "machine": "default-abc",
+        "node_claim": "default-abc",
         "requirements": tuple(requirements),
         "requests": {"cpu": 500, "pods": 1},
         "labels": {names.PROVISIONER_NAME: "default"},

@@ -176,7 +176,7 @@ def volume(
 
 
 def storage_class(
-    name: str, *, waits: bool = True, provisioner: str = "disks.example.com", zones: str = ""
+    name: str, *, waits: bool = True, node_pool: str = "disks.example.com", zones: str = ""
 ) -> JSON:
     """A StorageClass; ``zones`` are its allowed topologies, in one term."""
     allowed = [{"matchLabelExpressions": [{"key": ZONE, "values": zones.split()}]}]
@@ -184,7 +184,7 @@ def storage_class(
         "apiVersion": "storage.k8s.io/v1",
         "kind": "StorageClass",
         "metadata": {"name": name},
-        "provisioner": provisioner,
+        "provisioner": node_pool,
         "volumeBindingMode": "WaitForFirstConsumer" if waits else "Immediate",
         **({"allowedTopologies": allowed} if zones else {}),
     }

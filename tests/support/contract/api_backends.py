@@ -189,7 +189,7 @@ class ApiEnv:
         await self.create(CONFIG_MAPS, body)
         return self.ref(CONFIG_MAPS, name)
 
-    async def machine(self, stem: str = "machine", **parts: Any) -> Ref:
+    async def node_claim(self, stem: str = "machine", **parts: Any) -> Ref:
         meta = {"name": self.name(stem), "labels": self.labels, **parts.pop("metadata", {})}
         await self.create(MACHINES, {"metadata": meta, "spec": parts.pop("spec", {}), **parts})
         return MACHINES.ref(meta["name"])

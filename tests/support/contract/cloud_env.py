@@ -73,7 +73,7 @@ def request(
     return LaunchRequest(
         token=token or f"{env.cluster}-{next(_tokens)}",
         cluster=cluster or env.cluster,
-        machine="worker-1",
+        node_claim="worker-1",
         requirements=requirements,
         requests=requests,
         labels={"team": "shop"},

@@ -27,7 +27,7 @@ async def launches_requested_instance(env: CloudEnv) -> None:
     launch_request = request(env)
     instance = await env.cloud.create(launch_request)
 
-    assert (instance.token, instance.cluster, instance.machine) == (
+    assert (instance.token, instance.cluster, instance.node_claim) == (
         launch_request.token,
         env.cluster,
         "worker-1",

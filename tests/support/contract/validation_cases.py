@@ -36,7 +36,7 @@ def _device(**ebs: object) -> JSON:
     return {"blockDeviceMappings": [{"deviceName": "/dev/xvda", "ebs": ebs}]}
 
 
-VALID_PROVISIONERS: list[Case] = [
+VALID_NODE_POOLS: list[Case] = [
     ("minimal", {}),
     ("emptiness", {"ttlSecondsAfterEmpty": 0}),
     ("emptiness without consolidation", {"ttlSecondsAfterEmpty": 3, "consolidation": {}}),
@@ -84,7 +84,7 @@ VALID_PROVISIONERS: list[Case] = [
     ("pods", _kubelet(maxPods=0, podsPerCore=3, evictionMaxPodGracePeriod=0)),
     ("inline", {"providerRef": None, "provider": TEMPLATE}),
 ]
-INVALID_PROVISIONERS: list[Case] = [
+INVALID_NODE_POOLS: list[Case] = [
     ("negative emptiness TTL", {"ttlSecondsAfterEmpty": -1}),
     ("emptiness TTL overflows", {"ttlSecondsAfterEmpty": 9_223_372_037}),
     ("negative expiration TTL", {"ttlSecondsUntilExpired": -1}),

@@ -84,7 +84,7 @@ CLUSTERS: dict[str, Callable[[Path], AbstractContextManager[KubectlCluster]]] = 
 }
 
 
-def for_provisioner(name: str, manifest: dict[str, Any]) -> dict[str, Any]:
+def for_node_pool(name: str, manifest: dict[str, Any]) -> dict[str, Any]:
     """Assign a Machine to the named Provisioner, or rename a Provisioner."""
     if manifest["kind"] == "Provisioner":
         manifest["metadata"]["name"] = name
@@ -126,15 +126,15 @@ def set_up_idle_and_oversized_nodes(cluster: KubectlCluster) -> None:
     """Launch one empty and one oversized node, then stop unmoor."""
     if not cluster.kubectl("get", "namespace", "karpenter", "--ignore-not-found"):
         cluster.kubectl("create", "namespace", "karpenter")
-    large = for_provisioner("dear", machine("dear-1"))
+    large = for_node_pool("dear", machine("dear-1"))
     large["spec"]["requirements"] = [
         {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["m5.4xlarge"]},
         {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND]},
     ]
     cluster.apply(
-        settings(), for_provisioner("idle", provisioner()), for_provisioner("dear", provisioner())
+        settings(), for_node_pool("idle", provisioner()), for_node_pool("dear", provisioner())
     )
-    cluster.apply(for_provisioner("idle", machine("idle-1")), large, web_deployment())
+    cluster.apply(for_node_pool("idle", machine("idle-1")), large, web_deployment())
     log = cluster.directory / "before.log"
     with run_process(cluster.token_kubeconfig, log, *RUN, "--metrics-port=0"):
         for name in ("idle-1", "dear-1"):

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 
 from unmoor.engine.cluster_state import ClusterState, StateNode
 from unmoor.engine.pods.requests import pod_requests
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.model.core.pod import Pod
 from unmoor.model.quantity import QuantityError
 
@@ -23,8 +23,8 @@ def find_overcommit(state: ClusterState, plan: SchedulingResult, pods: Iterable[
     problems: list[str] = []
     for state_node in state.nodes:
         problems += _check_node(state_node, placed.get(state_node.name, []))
-    for machine in plan.machines:
-        problems += _check_machine(state, machine, placed[machine.name])
+    for node_claim in plan.node_claims:
+        problems += _check_node_claim(state, node_claim, placed[node_claim.name])
     return [*problems, *_check_limits(state, plan)]
 
 
@@ -39,9 +39,11 @@ def _check_node(state_node: StateNode, placed: list[Pod]) -> Iterator[str]:
             yield f"{state_node.name} has {available} of {name}, {total} is requested"
 
 
-def _check_machine(state: ClusterState, machine: NewMachine, placed: list[Pod]) -> Iterator[str]:
+def _check_node_claim(
+    state: ClusterState, machine: NewNodeClaim, placed: list[Pod]
+) -> Iterator[str]:
     (template,) = (
-        candidate for candidate in state.templates if candidate.provisioner == machine.provisioner
+        candidate for candidate in state.templates if candidate.node_pool == machine.node_pool
     )
     requested = [dict(template.daemon_overhead), *map(_requests, placed)]
     for kind in template.types:
@@ -62,12 +64,12 @@ def _check_limits(state: ClusterState, plan: SchedulingResult) -> Iterator[str]:
         capacity = {kind.name: kind.capacity for kind in template.types}
         for name, remaining in template.remaining.items():
             largest = [
-                max(capacity[kind].get(name, 0) for kind in machine.instance_types)
-                for machine in plan.machines
-                if machine.provisioner == template.provisioner
+                max(capacity[kind].get(name, 0) for kind in node_claim.instance_types)
+                for node_claim in plan.node_claims
+                if node_claim.node_pool == template.node_pool
             ]
             if largest and sum(largest) > remaining:
-                yield f"{template.provisioner} may use {remaining} of {name}, uses {sum(largest)}"
+                yield f"{template.node_pool} may use {remaining} of {name}, uses {sum(largest)}"
 
 
 def _requests(pod: Pod) -> dict[str, int]:

@@ -42,7 +42,7 @@ def assert_state_matches_reference(
     result = solve(state, pods)
 
     assert list(result.placements.items()) == list(expected.placements.items())
-    assert result.machines == expected.machines
+    assert result.node_claims == expected.node_claims
     assert result.relaxed == expected.relaxed
     assert dict(result.unschedulable) == dict(expected.unschedulable)
     return constraint_coverage.kinds_in(state, pods, expected)

@@ -63,7 +63,7 @@ BIN_PACKER_MUTATIONS: dict[str, tuple[Mutation, ...]] = {
             "True or not",
         ),
         Mutation(
-            "binpacking.machine_fit",
+            "binpacking.node_claim_fit",
             "if pod_class.pod_info.exclusive_resources and",
             "if False and",
         ),

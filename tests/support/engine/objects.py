@@ -127,11 +127,11 @@ def uninitialized(name: str = "a", **overrides: Any) -> Node:
     return builders.replace_fields(created, metadata__labels=labels)
 
 
-def with_spec(provisioner: NodePool, **fields: Any) -> NodePool:
+def with_spec(node_pool: NodePool, **fields: Any) -> NodePool:
     """The same provisioner with some fields of its spec changed."""
     if "limits" in fields:
         fields["limits"] = Limits(resources=fields["limits"])
-    return builders.replace_fields(provisioner, **{f"spec__{k}": v for k, v in fields.items()})
+    return builders.replace_fields(node_pool, **{f"spec__{k}": v for k, v in fields.items()})
 
 
 def make_view(*objects: Any) -> View:

@@ -26,9 +26,9 @@ from tests.support.engine.states import (
 from tests.support.engine.storage_objects import DRIVER, NAMESPACES, OBJECTS
 from unmoor.engine.cluster_state import (
     ClusterState,
-    InFlightMachine,
-    MachineTemplate,
-    ProvisionerHold,
+    InFlightNodeClaim,
+    NodeClaimTemplate,
+    NodePoolHold,
     StateNode,
 )
 from unmoor.engine.pods.exclusive_resources import HostPort
@@ -312,7 +312,7 @@ REQUIREMENTS: tuple[Any, ...] = (
 )
 
 
-def random_templates(rng: ByteChooser) -> list[MachineTemplate]:
+def random_templates(rng: ByteChooser) -> list[NodeClaimTemplate]:
     """Up to two provisioners."""
     templates = []
     for number in range(rng.number(2)):
@@ -329,8 +329,8 @@ def random_templates(rng: ByteChooser) -> list[MachineTemplate]:
                     None,
                     None,
                     None,
-                    ProvisionerHold("launches are paused"),
-                    ProvisionerHold("Machines are rejected", True),
+                    NodePoolHold("launches are paused"),
+                    NodePoolHold("Machines are rejected", True),
                 )
             ),
         }
@@ -342,13 +342,13 @@ def random_state(rng: ByteChooser) -> ClusterState:
     """Return nodes, provisioners, and sometimes an in-flight machine."""
     templates = random_templates(rng)
     base = make_state(*random_nodes(rng), *templates, objects=OBJECTS)
-    in_flight: tuple[InFlightMachine, ...] = ()
+    in_flight: tuple[InFlightNodeClaim, ...] = ()
     if templates and rng.one_in(4):
         first = templates[0]
         in_flight = (
-            InFlightMachine(
+            InFlightNodeClaim(
                 name="started-0",
-                provisioner=first.provisioner,
+                node_pool=first.node_pool,
                 requirements=first.requirements,
                 taints=first.taints,
                 types=first.types[:2],

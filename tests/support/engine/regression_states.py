@@ -52,8 +52,8 @@ def _lines(state: ClusterState, pods: Sequence[Pod]) -> Iterator[str]:
             "requirements": str(template.requirements),
         }
         yield f"template {attrs}"
-    for in_flight_machine in state.in_flight:
-        yield f"started {in_flight_machine.name} of {in_flight_machine.provisioner}"
+    for in_flight_node_claim in state.in_flight:
+        yield f"started {in_flight_node_claim.name} of {in_flight_node_claim.node_pool}"
     if state.nominations:
         yield f"promised {dict(state.nominations)}"
     for pending in pods:

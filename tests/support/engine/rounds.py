@@ -13,8 +13,8 @@ from typing import Any
 import msgspec
 
 from tests.support.engine.states import WEB, make_pods, make_state, solve
-from unmoor.engine.cluster_state import ClusterState, MachineTemplate, StateNode
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.cluster_state import ClusterState, NodeClaimTemplate, StateNode
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.engine.scheduling.instance_selection import cheapest_first
 from unmoor.model import names
 from unmoor.model.core.meta import Object
@@ -24,7 +24,9 @@ from unmoor.model.core.pod import Pod
 class Rounds:
     """A cluster state to which each plan is applied."""
 
-    def __init__(self, *parts: StateNode | MachineTemplate, objects: Iterable[Object] = ()) -> None:
+    def __init__(
+        self, *parts: StateNode | NodeClaimTemplate, objects: Iterable[Object] = ()
+    ) -> None:
         """Start with nodes and templates; ``objects`` are namespaces and storage."""
         self.state = make_state(*parts, objects=objects)
         self.number = 0
@@ -40,7 +42,7 @@ class Rounds:
         """Schedule ``count`` identical pods, named after this round."""
         return self.schedule(*make_pods(count, f"pod-{self.number}", **attrs))
 
-    def set_templates(self, *templates: MachineTemplate) -> None:
+    def set_templates(self, *templates: NodeClaimTemplate) -> None:
         """Replace the templates."""
         ordered = tuple(sorted(templates, key=lambda template: template.sort_key))
         self.state = msgspec.structs.replace(self.state, templates=ordered)
@@ -86,16 +88,18 @@ def _apply_plan(
         for node in state.nodes
     ]
     joined = [
-        _to_node(state, machine, f"{prefix}-{machine.name}", bound.get(machine.name, ()))
-        for machine in plan.machines
+        _to_node(state, node_claim, f"{prefix}-{node_claim.name}", bound.get(node_claim.name, ()))
+        for node_claim in plan.node_claims
     ]
     nodes = tuple(sorted((*existing, *joined), key=lambda node: node.sort_key))
     return msgspec.structs.replace(state, nodes=nodes)
 
 
-def _to_node(state: ClusterState, machine: NewMachine, name: str, pods: Iterable[Pod]) -> StateNode:
+def _to_node(
+    state: ClusterState, machine: NewNodeClaim, name: str, pods: Iterable[Pod]
+) -> StateNode:
     template = next(
-        candidate for candidate in state.templates if candidate.provisioner == machine.provisioner
+        candidate for candidate in state.templates if candidate.node_pool == machine.node_pool
     )
     cheapest = cheapest_first(template.types, machine.requirements, machine.requests)[0]
     first = {
@@ -120,7 +124,7 @@ def _to_node(state: ClusterState, machine: NewMachine, name: str, pods: Iterable
         daemon_reserved=template.daemon_overhead,
         pods=_running(pods, name),
         is_initialized=False,
-        provisioner=template.provisioner,
+        node_pool=template.node_pool,
     )
 
 

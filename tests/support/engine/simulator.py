@@ -31,7 +31,7 @@ def random_full_state(rng: ByteChooser) -> ClusterState:
             msgspec.structs.replace(
                 node,
                 pods=(*node.pods, *extra),
-                provisioner=rng.choice(("p0", "", "p1")),
+                node_pool=rng.choice(("p0", "", "p1")),
                 capacity=capacity,
             )
         )

@@ -15,7 +15,7 @@ import msgspec
 
 from tests.support.engine import feasibility
 from unmoor.engine.binpacking import scheduler
-from unmoor.engine.cluster_state import ClusterState, MachineTemplate, StateNode
+from unmoor.engine.cluster_state import ClusterState, NodeClaimTemplate, StateNode
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling import reference
 from unmoor.engine.scheduling.nodes import available_offerings, is_compatible
@@ -124,7 +124,7 @@ def make_state_node(name: str, zone: str = ZONES[0], *pods: Pod, **extra: Any) -
 
 def template(
     name: str = "default", types: Sequence[InstanceType] = TYPES, **extra: Any
-) -> MachineTemplate:
+) -> NodeClaimTemplate:
     """A template. ``extra``: fields, ``labels``, and ``wants`` [(key, operator, *values)]."""
     expressions = extra.pop("wants", ())
     labels = {names.PROVISIONER_NAME: name, **extra.pop("labels", {})}
@@ -132,8 +132,8 @@ def template(
         NodeSelectorRequirement(key=key, operator=operator, values=tuple(values))
         for key, operator, *values in expressions
     ).intersection(Requirements.from_labels(labels))
-    return MachineTemplate(
-        provisioner=name,
+    return NodeClaimTemplate(
+        node_pool=name,
         requirements=requirements,
         types=tuple(
             kind
@@ -144,7 +144,9 @@ def template(
     )
 
 
-def make_state(*parts: StateNode | MachineTemplate, objects: Iterable[Object] = ()) -> ClusterState:
+def make_state(
+    *parts: StateNode | NodeClaimTemplate, objects: Iterable[Object] = ()
+) -> ClusterState:
     """A state of these nodes and templates, sorted; ``objects`` are namespaces and storage."""
     return ClusterState(
         view=View.from_objects(*objects),
@@ -156,7 +158,7 @@ def make_state(*parts: StateNode | MachineTemplate, objects: Iterable[Object] = 
         ),
         templates=tuple(
             sorted(
-                (part for part in parts if isinstance(part, MachineTemplate)),
+                (part for part in parts if isinstance(part, NodeClaimTemplate)),
                 key=lambda part: part.sort_key,
             )
         ),
@@ -169,7 +171,7 @@ def solve(state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:
     plan = reference.solve(state, pending)
     packed = scheduler.solve(state, pending)
     assert list(packed.placements.items()) == list(plan.placements.items())
-    assert (packed.machines, packed.relaxed) == (plan.machines, plan.relaxed)
+    assert (packed.node_claims, packed.relaxed) == (plan.node_claims, plan.relaxed)
     assert dict(packed.unschedulable) == dict(plan.unschedulable)
     optimized = scheduler.solve(state, pending, optimize=True)
     assert feasibility.find_violations(state, optimized, pending) == []
@@ -214,9 +216,9 @@ def counts(plan: SchedulingResult, state: ClusterState, key: str = names.ZONE) -
     """Return the sorted pod counts by domain, omitting machines whose domain is open."""
     by_domain: Counter[str] = Counter()
     domains = {state_node.name: state_node.labels.get(key) for state_node in state.nodes}
-    for machine in plan.machines:
-        only = machine.requirements.get(key).only_value
-        domains[machine.name] = machine.name if key == names.HOSTNAME else only
+    for node_claim in plan.node_claims:
+        only = node_claim.requirements.get(key).only_value
+        domains[node_claim.name] = node_claim.name if key == names.HOSTNAME else only
     for target in plan.placements.values():
         domain = domains[target]
         if domain is not None:

@@ -15,7 +15,7 @@ from tests.support.engine.states import (
     spread,
     template,
 )
-from unmoor.engine.cluster_state import InFlightMachine
+from unmoor.engine.cluster_state import InFlightNodeClaim
 from unmoor.model.core.taint import Taint
 
 TYPES = (
@@ -40,9 +40,9 @@ HEAVY = template(
     taints=[Taint(key="dedicated", value="jobs", effect="NoSchedule")],
     remaining={"cpu": 6000},
 )
-IN_FLIGHT = InFlightMachine(
+IN_FLIGHT = InFlightNodeClaim(
     name="on-order",
-    provisioner="default",
+    node_pool="default",
     requirements=ORDINARY.requirements,
     types=ORDINARY.types,
 )

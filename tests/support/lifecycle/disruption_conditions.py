@@ -7,7 +7,7 @@ from typing import Any
 from tests.support.builders import condition, machine, provisioner
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import CONDITIONS
-from tests.support.lifecycle.scenarios import get_machine
+from tests.support.lifecycle.scenarios import get_node_claim
 from unmoor.model.core.meta import Condition
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, CLAIM_INITIALIZED
 
@@ -21,4 +21,4 @@ def make_env(*others: Any, ttl_s: int | None = 30, **fields: Any) -> FakeEnviron
 
 def empty_condition(env: FakeEnvironment) -> Condition | None:
     env.settle(CONDITIONS)
-    return get_machine(env).condition(CLAIM_EMPTY)
+    return get_node_claim(env).condition(CLAIM_EMPTY)

@@ -16,7 +16,7 @@ from unmoor.policy.verdict import Reason
 WITH_CONDITIONS = (DISRUPTION, TERMINATION, MACHINE, CONDITIONS)
 
 
-def empty_machine(name: str = "a", **fields: Any) -> NodeClaim:
+def empty_node_claim(name: str = "a", **fields: Any) -> NodeClaim:
     ready_conditions = tuple(condition(kind) for kind in LIFECYCLE_CONDITIONS)
     return machine(
         f"m-{name}",
@@ -33,7 +33,7 @@ def empty_nodes_env(
     return FakeEnvironment(
         provisioner(ttl_after_empty_s=30),
         *(node(name) for name in letters),
-        *(empty_machine(name) for name in letters),
+        *(empty_node_claim(name) for name in letters),
         *others,
         instances=[instance(name) for name in letters],
         settings=settings,

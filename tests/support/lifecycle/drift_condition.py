@@ -8,16 +8,16 @@ import msgspec
 
 from tests.support.builders import condition, instance, machine, node, replace_fields
 from tests.support.lifecycle.environment import FakeEnvironment
-from tests.support.lifecycle.node_template import SELECTION, template
+from tests.support.lifecycle.node_class import SELECTION, template
 from tests.support.lifecycle.pending_pods import provisioner
 from tests.support.lifecycle.reconcilers import CONDITIONS, NODE_TEMPLATE
-from tests.support.lifecycle.scenarios import get_machine, get_node
+from tests.support.lifecycle.scenarios import get_node, get_node_claim
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import CloudInstance
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Condition, Object
 from unmoor.model.karpenter.discovery import Selection
-from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_INITIALIZED, CLAIM_LAUNCHED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import AMI
@@ -38,11 +38,11 @@ AS_LAUNCHED = msgspec.structs.replace(
 )
 
 
-def hashed_provisioner(**spec: Any) -> NodePool:
+def hashed_node_pool(**spec: Any) -> NodePool:
     """A provisioner with its hash annotation, which references the node template."""
     base = provisioner("default", **{"providerRef": {"name": "default"}} | spec)
     meta = msgspec.structs.replace(
-        base.metadata, annotations={names.PROVISIONER_HASH: provisioner_hash(base)}
+        base.metadata, annotations={names.PROVISIONER_HASH: node_pool_hash(base)}
     )
     return replace_fields(base, metadata=meta)
 
@@ -60,7 +60,7 @@ def make_env(
     ``overrides`` also accepts ``node_labels`` and ``node_annotations``.
     """
     hashes = build_hash_annotations(
-        View.from_objects(template()), overrides.pop("before", hashed_provisioner())
+        View.from_objects(template()), overrides.pop("before", hashed_node_pool())
     )
     node_labels = LABELS | overrides.pop("node_labels", {})
     node_annotations = overrides.pop("node_annotations", {})
@@ -69,7 +69,7 @@ def make_env(
     launched = machine(annotations=annotations, **{"labels": LABELS} | overrides)
     ready_node = node(labels=node_labels, annotations=node_annotations)
     settings = Settings(drift_enabled=gate)
-    objects = [template(), now or hashed_provisioner(), launched, ready_node, *others]
+    objects = [template(), now or hashed_node_pool(), launched, ready_node, *others]
     env = FakeEnvironment(*objects, instances=[cloud], settings=settings)
     env.selection = selection
     return env
@@ -77,7 +77,7 @@ def make_env(
 
 def drift_condition(env: FakeEnvironment) -> Condition | None:
     env.settle(NODE_TEMPLATE, CONDITIONS)
-    return get_machine(env).condition(CLAIM_DRIFTED)
+    return get_node_claim(env).condition(CLAIM_DRIFTED)
 
 
 def drift_reason(env: FakeEnvironment) -> tuple[str, str]:

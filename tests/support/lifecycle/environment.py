@@ -338,7 +338,7 @@ class FakeEnvironment:
             launched = builders.instance(
                 f"i-{len(self.cloud)}",
                 token=token,
-                machine_name=effect.request.machine,
+                node_claim_name=effect.request.node_claim,
                 launched_at=self.moment.wall,
             )
             self.cloud[launched.provider_id] = launched

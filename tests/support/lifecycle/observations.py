@@ -20,6 +20,6 @@ def recorded_observations(
         case MarkUnavailable():
             return [(QueryKind.REGISTRATION_FAILURES, effect.subject, effect.count)]
         case AssumeConditions():
-            return [(QueryKind.ASSUMED_CONDITIONS, effect.machine.uid, effect.conditions)]
+            return [(QueryKind.ASSUMED_CONDITIONS, effect.node_claim.uid, effect.conditions)]
         case Publish():
             return []

@@ -92,8 +92,8 @@ def pending_env(
     *objects: Object, types: tuple[InstanceType, ...] = TYPES, **fields: Any
 ) -> FakeEnvironment:
     """An environment with these objects, and the ``default`` provisioner if they have none."""
-    has_provisioner = any(isinstance(obj, NodePool) for obj in objects)
-    env = FakeEnvironment(*objects, *(() if has_provisioner else (provisioner(),)), **fields)
+    has_node_pool = any(isinstance(obj, NodePool) for obj in objects)
+    env = FakeEnvironment(*objects, *(() if has_node_pool else (provisioner(),)), **fields)
     env.types = types
     return env
 
@@ -107,23 +107,23 @@ def provisioned_env(
     return env
 
 
-def launch_machines(env: FakeEnvironment) -> None:
+def launch_node_claims(env: FakeEnvironment) -> None:
     """Launch an instance for every Machine."""
     env.run(MACHINE, for_s=3)
 
 
-def list_machines(env: FakeEnvironment) -> list[NodeClaim]:
+def list_node_claims(env: FakeEnvironment) -> list[NodeClaim]:
     """All Machines, sorted by name."""
-    machines = (env.view.machine(name) for name in env.names("Machine"))
-    return [machine for machine in machines if machine is not None]
+    node_claims = (env.view.node_claim(name) for name in env.names("Machine"))
+    return [node_claim for node_claim in node_claims if node_claim is not None]
 
 
-def only_machine(env: FakeEnvironment) -> NodeClaim:
+def only_node_claim(env: FakeEnvironment) -> NodeClaim:
     """The only Machine that was created."""
     [effect] = env.effects_by_type(Create)
-    machine = env.view.machine(effect.ref.name)
-    assert machine is not None
-    return machine
+    node_claim = env.view.node_claim(effect.ref.name)
+    assert node_claim is not None
+    return node_claim
 
 
 def requirements_by_key(machine: NodeClaim) -> Mapping[str, NodeSelectorRequirement]:

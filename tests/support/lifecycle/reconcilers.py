@@ -4,38 +4,38 @@ from __future__ import annotations
 
 from tests.support.lifecycle.environment import FakeReconciler
 from unmoor.lifecycle.disruption import controller as disruption_controller
-from unmoor.lifecycle.machine import (
+from unmoor.lifecycle.node_claim import (
     consistency,
     disruption_conditions,
     garbage_collection,
     lease_gc,
 )
-from unmoor.lifecycle.machine import controller as machine_controller
+from unmoor.lifecycle.node_claim import controller as node_claim_controller
 from unmoor.lifecycle.provisioning import controller as provisioning_controller
-from unmoor.lifecycle.status import node_class, provisioner
+from unmoor.lifecycle.status import node_class, node_pool
 from unmoor.lifecycle.termination import controller as termination_controller
 from unmoor.model.kinds import LEASES, MACHINES, NODE_TEMPLATES, NODES, PROVISIONERS
 from unmoor.model.state.snapshot import View
 
 
-def _machines(view: View) -> list[str]:
+def _node_claims(view: View) -> list[str]:
     return [name for _, name in view.all(MACHINES)]
 
 
 TERMINATION = FakeReconciler(
     "termination", termination_controller.reconcile, lambda view: [n for _, n in view.all(NODES)]
 )
-MACHINE = FakeReconciler("machine", machine_controller.reconcile, _machines)
-CONDITIONS = FakeReconciler("disruption-conditions", disruption_conditions.reconcile, _machines)
+MACHINE = FakeReconciler("machine", node_claim_controller.reconcile, _node_claims)
+CONDITIONS = FakeReconciler("disruption-conditions", disruption_conditions.reconcile, _node_claims)
 DISRUPTION = FakeReconciler("deprovisioning", disruption_controller.reconcile, lambda _: ["all"])
 PROVISIONING = FakeReconciler("provisioning", provisioning_controller.reconcile, lambda _: ["all"])
 GARBAGE_COLLECTION = FakeReconciler("garbage", garbage_collection.reconcile, lambda _: ["all"])
 LEASE = FakeReconciler(
     "leases", lease_gc.reconcile, lambda view: [name for _, name in view.all(LEASES)]
 )
-CONSISTENCY = FakeReconciler("consistency", consistency.reconcile, _machines)
+CONSISTENCY = FakeReconciler("consistency", consistency.reconcile, _node_claims)
 PROVISIONER = FakeReconciler(
-    "provisioner", provisioner.reconcile, lambda view: [name for _, name in view.all(PROVISIONERS)]
+    "provisioner", node_pool.reconcile, lambda view: [name for _, name in view.all(PROVISIONERS)]
 )
 NODE_TEMPLATE = FakeReconciler(
     "node-template", node_class.reconcile, lambda view: [n for _, n in view.all(NODE_TEMPLATES)]

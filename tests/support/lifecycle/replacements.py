@@ -42,16 +42,16 @@ def last_command(env: FakeEnvironment) -> Disruption:
 
 def replacement(env: FakeEnvironment) -> NodeClaim | None:
     """The command's first replacement Machine, if it exists."""
-    return env.view.machine(last_command(env).spec.replacements[0].name)
+    return env.view.node_claim(last_command(env).spec.replacements[0].name)
 
 
 def register_replacement_node(env: FakeEnvironment, **overrides: Any) -> None:
     """Register a Ready node for the replacement."""
-    machine = replacement(env)
-    assert machine is not None
-    assert machine.provider_id
+    node_claim = replacement(env)
+    assert node_claim is not None
+    assert node_claim.provider_id
     overrides.setdefault("is_joined", False)
-    env.put(builders.node("new", provider_id=machine.provider_id, **overrides))
+    env.put(builders.node("new", provider_id=node_claim.provider_id, **overrides))
 
 
 def first_command(env: FakeEnvironment) -> Disruption:
@@ -70,7 +70,7 @@ def launching_env(for_s: int = VALIDATION_S + 5, **overrides: Any) -> FakeEnviro
     return env
 
 
-def is_machine_create(effect: AnyEffect) -> bool:
+def is_node_claim_create(effect: AnyEffect) -> bool:
     return isinstance(effect, Create) and effect.ref.kind == "Machine"
 
 

@@ -15,8 +15,8 @@ from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, CLAIM_REGISTERED, 
 LAUNCHED = (condition(CLAIM_LAUNCHED), condition(CLAIM_REGISTERED, "False", since=builders.NOW))
 
 
-def get_machine(env: FakeEnvironment, name: str = "m-a") -> NodeClaim:
-    current = env.view.machine(name)
+def get_node_claim(env: FakeEnvironment, name: str = "m-a") -> NodeClaim:
+    current = env.view.node_claim(name)
     assert current is not None
     return current
 
@@ -27,7 +27,7 @@ def get_node(env: FakeEnvironment, name: str = "a") -> Node:
     return current
 
 
-def new_machine_env(**fields: Any) -> FakeEnvironment:
+def new_node_claim_env(**fields: Any) -> FakeEnvironment:
     return FakeEnvironment(machine(is_new=True, **fields))
 
 

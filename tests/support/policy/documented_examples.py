@@ -17,10 +17,10 @@ from unmoor.model.cloudprovider.types import CloudInstance
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.karpenter.discovery import Selection, get_selectors
 from unmoor.model.karpenter.drift_fields import NODE_TEMPLATE, PROVISIONER
-from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.karpenter.node_pool import validate as validate_provisioner
+from unmoor.model.karpenter.node_pool import validate as validate_node_pool
 from unmoor.model.karpenter.node_template import AWSNodeTemplate, validate
 from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.karpenter.v1alpha5 import read_pool
@@ -41,7 +41,7 @@ LAUNCH_TEMPLATE = {"subnetSelector": {"team": "shop"}}
 class PoolObjects(msgspec.Struct, frozen=True):
     """A provisioner and its node templates at one point in time."""
 
-    provisioner: NodePool
+    node_pool: NodePool
     templates: tuple[AWSNodeTemplate, ...]
 
 
@@ -65,10 +65,10 @@ def build_objects(values: FieldValues) -> PoolObjects:
     body = {"metadata": {"name": "default", "uid": "p"}, "spec": specs[PROVISIONER]}
     bare = read_pool(msgspec.convert(body, Provisioner))
     meta = ObjectMeta(
-        name="default", uid="p", annotations={names.PROVISIONER_HASH: provisioner_hash(bare)}
+        name="default", uid="p", annotations={names.PROVISIONER_HASH: node_pool_hash(bare)}
     )
     hashed = msgspec.structs.replace(bare, metadata=meta)
-    assert validate_provisioner(hashed) == ()
+    assert validate_node_pool(hashed) == ()
     assert validate(templates[0]) == ()
     return PoolObjects(hashed, templates)
 
@@ -78,12 +78,12 @@ def resolve_selectors(template: AWSNodeTemplate, image: str = "") -> Selection:
     return discover_resources(account, get_selectors(to_core(template)), ZONES)
 
 
-def launch_machine(objects: PoolObjects) -> tuple[NodeClaim, CloudInstance]:
+def launch_node_claim(objects: PoolObjects) -> tuple[NodeClaim, CloudInstance]:
     """Return a machine launched from these objects, and its instance."""
     annotations = build_hash_annotations(
-        View.from_objects(objects.provisioner, *objects.templates), objects.provisioner
+        View.from_objects(objects.node_pool, *objects.templates), objects.node_pool
     )
-    machine = builders.machine(
+    node_claim = builders.machine(
         annotations=annotations, labels=dict(LABELS), conditions=(condition(CLAIM_LAUNCHED),)
     )
     selection = resolve_selectors(objects.templates[0])
@@ -93,22 +93,22 @@ def launch_machine(objects: PoolObjects) -> tuple[NodeClaim, CloudInstance]:
         subnet=selection.subnets[0].id,
         security_groups=tuple(group.id for group in selection.security_groups),
     )
-    return machine, as_launched
+    return node_claim, as_launched
 
 
 def detect(
     before: FieldValues, now: FieldValues, image: str = "", on_node: Mapping[str, str] = {}
 ) -> DriftResult:
     """Detect drift between two versions of the fields. ``image`` is a newly published one."""
-    machine, as_launched = launch_machine(build_objects(before))
+    node_claim, as_launched = launch_node_claim(build_objects(before))
     current = build_objects(now)
     observations: dict[tuple[QueryKind, str], Observation[Any]] = {
-        (QueryKind.INSTANCE, machine.provider_id): Observation(moment(), as_launched)
+        (QueryKind.INSTANCE, node_claim.provider_id): Observation(moment(), as_launched)
     }
     for template in current.templates:
         observation = Observation(moment(), resolve_selectors(template, image))
         observations[QueryKind.SELECTION, get_selectors(to_core(template)).subject] = observation
     node = builders.node(labels={**LABELS, **on_node})
-    objects = (current.provisioner, *current.templates, machine, node)
+    objects = (current.node_pool, *current.templates, node_claim, node)
     view = View.from_objects(*objects, identity=IDENTITY, observations=observations)
-    return detect_drift(view, machine, current.provisioner)
+    return detect_drift(view, node_claim, current.node_pool)

@@ -36,16 +36,16 @@ def node(name: str, of: InstanceType = LARGE, **overrides: Any) -> tuple[Object,
         names.CAPACITY_TYPE: overrides.pop("kind", names.ON_DEMAND),
         names.OS: "linux",
         names.ARCH: "amd64",
-        names.PROVISIONER_NAME: overrides.pop("provisioner", "default"),
+        names.PROVISIONER_NAME: overrides.pop("node_pool", "default"),
     }
     quantities: dict[str, str | int | float] = {
         "cpu": f"{of.allocatable['cpu']}m",
         "memory": str(of.allocatable["memory"]),
         "pods": str(of.allocatable["pods"]),
     }
-    machine = builders.machine(f"m-{name}", node_name=name, labels=labels)
+    node_claim = builders.machine(f"m-{name}", node_name=name, labels=labels)
     overrides["labels"] = labels | overrides.get("labels", {})
-    return builders.node(name, allocatable=quantities, capacity=quantities, **overrides), machine
+    return builders.node(name, allocatable=quantities, capacity=quantities, **overrides), node_claim
 
 
 def pod(name: str, on: str, cpu: str = "1", **overrides: Any) -> Pod:
@@ -97,7 +97,7 @@ def disrupted_nodes(proposal: Proposal) -> list[str]:
 def replacement_types(proposal: Proposal) -> list[tuple[str, ...]]:
     """Return the instance types of each replacement."""
     assert proposal.command is not None
-    return [machine.instance_types for machine in proposal.command.replacements]
+    return [node_claim.instance_types for node_claim in proposal.command.replacements]
 
 
 def get_verdict(proposal: Proposal, name: str) -> Verdict:

@@ -23,7 +23,7 @@ from unmoor.runtime.reconcile.interpreter import Interpreter
 from unmoor.runtime.trace import EffectOutcome
 from unmoor.sim.virtual_time import VirtualClock, run
 
-REQUEST = LaunchRequest(token="u-1", cluster="harbour", machine="m")
+REQUEST = LaunchRequest(token="u-1", cluster="harbour", node_claim="m")
 DELETING_META = {"deletionTimestamp": "2026-01-05T08:00:00Z"}
 
 

@@ -113,35 +113,37 @@ class ScenarioCluster:
         self, name: str, *, annotations: dict[str, str] | None = None, **spec: Any
     ) -> str:
         """Create a namespace and a Provisioner with the same name, and return the name."""
-        provisioner = objects.provisioner(name, annotations=annotations, **spec)
-        await self.apply(objects.namespace(name), provisioner)
+        node_pool = objects.provisioner(name, annotations=annotations, **spec)
+        await self.apply(objects.namespace(name), node_pool)
         await self.eventually(
             f"the default service account of {name}",
             lambda: self.find(Ref("Namespace", name)),
         )
         return name
 
-    async def create_nodes(self, pool: str, *machines: str, **machine: Any) -> list[str]:
+    async def create_nodes(self, pool: str, *node_claims: str, **node_claim: Any) -> list[str]:
         """Apply Machines and wait until each has an initialised node; return the nodes' names."""
-        for name in machines:
-            await self.apply(objects.machine(name, provisioner=pool, pool=pool, **machine))
-        return [await self.wait_for_node(name) for name in machines]
+        for name in node_claims:
+            await self.apply(objects.machine(name, node_pool=pool, pool=pool, **node_claim))
+        return [await self.wait_for_node(name) for name in node_claims]
 
     async def wait_for_node(self, machine: str) -> str:
         """Wait until a Machine is initialized, and return its node's name."""
 
         async def initialized() -> str:
-            current = await self.machine(machine)
+            current = await self.node_claim(machine)
             if current is None or not current.is_initialized:
                 return ""
             return current.status.node_name
 
         return await self.eventually(f"machine {machine} is initialized", initialized)
 
-    async def machine(self, name: str) -> NodeClaim | None:
+    async def node_claim(self, name: str) -> NodeClaim | None:
         """One machine."""
         matches = [
-            machine for machine in await self.list_objects(kinds.MACHINES) if machine.name == name
+            node_claim
+            for node_claim in await self.list_objects(kinds.MACHINES)
+            if node_claim.name == name
         ]
         return matches[0] if matches else None
 
@@ -212,18 +214,18 @@ class ScenarioCluster:
         label = current.metadata.labels.get(names.EXCLUDE_FROM_LOAD_BALANCERS)
         return current.is_deleting and current.is_cordoned and label == "karpenter"
 
-    async def instances(self, *machines: str) -> list[str]:
+    async def instances(self, *node_claims: str) -> list[str]:
         """Return the provider IDs of these Machines' live instances."""
         instances = await self.cloud.list(objects.CLUSTER)
         return [
             instance.provider_id
             for instance in instances
-            if instance.machine in machines and not instance.state.is_terminating
+            if instance.node_claim in node_claims and not instance.state.is_terminating
         ]
 
-    async def has_no_instance(self, *machines: str) -> bool:
+    async def has_no_instance(self, *node_claims: str) -> bool:
         """Return whether none of these Machines has a live instance."""
-        return not await self.instances(*machines)
+        return not await self.instances(*node_claims)
 
     async def events(self, reason: str, object_name: str) -> list[str]:
         """Return the messages of an object's events with this reason."""

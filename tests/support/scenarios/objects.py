@@ -31,7 +31,7 @@ def provisioner(
 def machine(
     name: str,
     *,
-    provisioner: str,
+    node_pool: str,
     pool: str = "",
     annotations: dict[str, str] | None = None,
     types: tuple[str, ...] = ("m5.large",),
@@ -47,7 +47,7 @@ def machine(
         "machineTemplateRef": {"name": "default"},
         **spec,
     }
-    labels = {names.PROVISIONER_NAME: provisioner, **({POOL_LABEL: pool} if pool else {})}
+    labels = {names.PROVISIONER_NAME: node_pool, **({POOL_LABEL: pool} if pool else {})}
     return _object(
         kinds.MACHINES,
         name,

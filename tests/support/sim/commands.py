@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.support.sim.invariant_harness import InvariantHarness
-from tests.support.sim.nomination_harness import DEFAULT_TYPE, machine_body
+from tests.support.sim.nomination_harness import DEFAULT_TYPE, node_claim_body
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import DISRUPTIONS, INSTANCES, MACHINES, NODES
@@ -27,7 +27,7 @@ def set_phase(harness: InvariantHarness, phase: str) -> None:
 
 def create_replacement(harness: InvariantHarness, name: str = "m", *types: str) -> None:
     """Create a replacement for command c as unmoor."""
-    ref, body = MACHINES.ref(name), machine_body(name, *types)
+    ref, body = MACHINES.ref(name), node_claim_body(name, *types)
     body["metadata"]["annotations"][names.REPLACEMENT_FOR] = "c"
     harness.write_as(
         "unmoor-a", ApiCall("create", ref, body=body), lambda: harness.server.create(ref, body)
@@ -67,5 +67,5 @@ def create_ready_node(
     harness.node(name)
     labels = {names.PROVISIONER_NAME: "default", names.INITIALIZED: names.TRUE}
     harness.server.patch(NODES.ref(name), {"metadata": {"labels": labels}})
-    harness.user_machine(name, DEFAULT_TYPE)
+    harness.user_node_claim(name, DEFAULT_TYPE)
     harness.launched(name, cpu="4")

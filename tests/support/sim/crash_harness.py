@@ -148,8 +148,8 @@ class CrashHarness:
             assert self.now_s() < end, f"not in time: {self.state()}"
             await self.env.clock.sleep(POLL_INTERVAL_S)
 
-    async def apply_machines(
-        self, *machines: tuple[Ref, JSON], ttl_s: int | None = None, **settings: str
+    async def apply_node_claims(
+        self, *node_claims: tuple[Ref, JSON], ttl_s: int | None = None, **settings: str
     ) -> None:
         """Create these Machines and their prerequisites.
 
@@ -163,13 +163,13 @@ class CrashHarness:
             objects.namespace(POOL),
             objects.settings(NAMESPACE, **SETTINGS | settings),
             objects.provisioner("red", **spec),
-            *machines,
+            *node_claims,
         )
 
-    async def create_nodes(self, *machines: tuple[Ref, JSON], **settings: str) -> None:
+    async def create_nodes(self, *node_claims: tuple[Ref, JSON], **settings: str) -> None:
         """Create these Machines and wait until their nodes are initialized."""
-        await self.apply_machines(*machines, ttl_s=None, **settings)
-        await self.until(lambda: self._initialized() == len(machines))
+        await self.apply_node_claims(*node_claims, ttl_s=None, **settings)
+        await self.until(lambda: self._initialized() == len(node_claims))
 
     def _initialized(self) -> int:
         labels = [node["metadata"].get("labels") or {} for node in self.all("Node")]
@@ -210,7 +210,7 @@ class CrashHarness:
 
 def machine(name: str) -> tuple[Ref, JSON]:
     """Build a Machine of the test Provisioner."""
-    return objects.machine(name, provisioner="red", pool=POOL)
+    return objects.machine(name, node_pool="red", pool=POOL)
 
 
 def _node_fingerprint(node: JSON) -> str:
@@ -287,7 +287,7 @@ async def create_node_with_pod(harness: CrashHarness, *types: str) -> None:
         objects.namespace(POOL),
         objects.settings(NAMESPACE, **SETTINGS),
         objects.provisioner("red", requirements=terms, labels={objects.POOL_LABEL: POOL}),
-        objects.machine("m1", provisioner="red", pool=POOL, types=types[:1]),
+        objects.machine("m1", node_pool="red", pool=POOL, types=types[:1]),
         objects.deployment("web", namespace=POOL, replicas=1),
     )
     await harness.until(lambda: len(harness.running()) == 1)

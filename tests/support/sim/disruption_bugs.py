@@ -82,11 +82,11 @@ class NodeBudgetIgnored(_ViewBug):
     """Ignores disruption budgets."""
 
     def overrides(self, view: View) -> dict[str, Any]:
-        def provisioner(name: str) -> Any:
-            actual = view.provisioner(name)
+        def node_pool(name: str) -> Any:
+            actual = view.node_pool(name)
             return None if actual is None else without_budgets(actual)
 
-        return {"provisioner": provisioner}
+        return {"node_pool": node_pool}
 
 
 class DisruptingNodesNotCounted(_ViewBug):
@@ -99,11 +99,11 @@ class DisruptingNodesNotCounted(_ViewBug):
                 return actual
             return {key: _not_deleting(obj) for key, obj in actual.items() if not obj.disruption}
 
-        def machine_for_node(node: Node) -> Any:
-            actual = view.machine_for_node(node)
+        def node_claim_for_node(node: Node) -> Any:
+            actual = view.node_claim_for_node(node)
             return None if actual is None else _not_deleting(actual)
 
-        return {"all": all_objects, "machine_for_node": machine_for_node}
+        return {"all": all_objects, "node_claim_for_node": node_claim_for_node}
 
 
 def _not_deleting(obj: Any) -> Any:

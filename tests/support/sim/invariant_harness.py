@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tests.support.sim.nomination_harness import STALENESS_S, NominationHarness, machine_body
+from tests.support.sim.nomination_harness import STALENESS_S, NominationHarness, node_claim_body
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import MACHINES, PODS, PROVISIONERS, Resource
 from unmoor.runtime.middleware import ApiCall
@@ -36,7 +36,7 @@ class InvariantHarness(NominationHarness):
         )
         return [message.partition(": ")[2] for message in messages]
 
-    def provisioner(self, **limits: str) -> None:
+    def node_pool(self, **limits: str) -> None:
         """Create the default Provisioner."""
         spec = {"limits": {"resources": limits}} if limits else {}
         ref = PROVISIONERS.ref("default")
@@ -49,17 +49,17 @@ class InvariantHarness(NominationHarness):
         ref = PODS.ref(name, "default")
         self.server.patch(ref, {"status": {"conditions": [condition]}}, subresource="status")
 
-    def machine(self, name: str, *types: str, writer: str = "unmoor-a") -> None:
+    def node_claim(self, name: str, *types: str, writer: str = "unmoor-a") -> None:
         """Create an unlaunched Machine as unmoor."""
         ref = MACHINES.ref(name)
-        body = machine_body(name, *types)
+        body = node_claim_body(name, *types)
         self.write_as(
             writer, ApiCall("create", ref, body=body), lambda: self.server.create(ref, body)
         )
 
-    def user_machine(self, name: str, *types: str) -> None:
+    def user_node_claim(self, name: str, *types: str) -> None:
         """Create a Machine as a user."""
-        self.server.create(MACHINES.ref(name), machine_body(name, *types))
+        self.server.create(MACHINES.ref(name), node_claim_body(name, *types))
 
     def launched(self, name: str, cpu: str) -> None:
         """Record a Machine's launch as unmoor."""

@@ -86,10 +86,10 @@ class NominationHarness:
         body = {"metadata": {"name": name}, "spec": spec}
         self.server.create(DAEMON_SETS.ref(name, "default"), body)
 
-    def machine(self, name: str, *types: str, writer: str = "unmoor-a") -> None:
+    def node_claim(self, name: str, *types: str, writer: str = "unmoor-a") -> None:
         """Create an unlaunched Machine as unmoor."""
         self.writer = writer
-        self.server.create(MACHINES.ref(name), machine_body(name, *types))
+        self.server.create(MACHINES.ref(name), node_claim_body(name, *types))
         self.writer = ""
 
     def launched(self, name: str, cpu: str) -> None:
@@ -110,12 +110,12 @@ class NominationHarness:
         pods_by_target: dict[str, tuple[Key, ...]] = {}
         for pod, target in targets.items():
             pods_by_target[target] = (*pods_by_target.get(target, ()), ("default", pod))
-        bodies = {name: machine_body(name) for name in failed}
+        bodies = {name: node_claim_body(name) for name in failed}
         batch = NominationBatch(writer, self.time_s, pods_by_target, frozenset(created), bodies)
         self.nomination_checker.check(batch, STALENESS_S)
 
 
-def machine_body(name: str, *types: str) -> JSON:
+def node_claim_body(name: str, *types: str) -> JSON:
     type_requirement = {
         "key": names.INSTANCE_TYPE,
         "operator": "In",

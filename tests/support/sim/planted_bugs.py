@@ -381,7 +381,7 @@ class RunningCommandForgotten(ReconcilerBug):
         return step(patched, key, memory, moment)
 
 
-class InFlightMachinesIgnored(ReconcilerBug):
+class InFlightNodeClaimsIgnored(ReconcilerBug):
     """Ignores in-flight Machines, so their pods get another one in each pass."""
 
     reconciler_names: tuple[str, ...] = ("provisioning",)
@@ -426,8 +426,7 @@ class LimitIgnored(ReconcilerBug):
             if resource.kind != "Provisioner":
                 return actual
             return [
-                replace(provisioner, spec=replace(provisioner.spec, limits={}))
-                for provisioner in actual
+                replace(node_pool, spec=replace(node_pool.spec, limits={})) for node_pool in actual
             ]
 
         replace = msgspec.structs.replace

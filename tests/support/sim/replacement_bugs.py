@@ -71,7 +71,7 @@ class ReplacementRecreated(EffectsBug):
         missing = [
             replacement
             for replacement in command.spec.replacements
-            if view.machine(replacement.name) is None
+            if view.node_claim(replacement.name) is None
         ]
         return next(iter(replacements.create(view, command, tuple(missing)).effects), effect)
 

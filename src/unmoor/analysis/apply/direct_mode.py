@@ -55,7 +55,7 @@ def select_first_node(ctx: DisruptionContext, nodes: Sequence[Node]) -> Node:
     for node in ordered:
         outcome = simulation.simulate_removal([node.name])
         prediction = predict_drain(cordoned, Drain([node.name], outcome.plan))
-        if outcome.is_feasible and not outcome.machines and prediction.deadlock is None:
+        if outcome.is_feasible and not outcome.node_claims and prediction.deadlock is None:
             return node
     raise PreconditionError(
         "its pods fit elsewhere only if its nodes are drained together, which requires a running "
@@ -127,11 +127,11 @@ def build_cleanup_patch(view: View, node: Node) -> JSON:
     return {"metadata": {"annotations": dict.fromkeys(stale)}} if stale else {}
 
 
-def check_deletion_blocked(node: Node, machine: NodeClaim, pods: Sequence[Pod] | None) -> str:
+def check_deletion_blocked(node: Node, node_claim: NodeClaim, pods: Sequence[Pod] | None) -> str:
     """Return why a drained node must not be deleted, or "". ``pods`` is None if unreadable."""
     if not node.is_cordoned:
         return f"node {node.name} was uncordoned"
-    if annotation := do_not_disrupt.get_node_protection(node, machine):
+    if annotation := do_not_disrupt.get_node_protection(node, node_claim):
         return f"node {node.name} is now protected by {annotation}"
     if pods is None or has_workload(pods):
         return f"node {node.name} was not deleted: a pod was scheduled to it after the drain"

@@ -95,7 +95,7 @@ class RemoveAction(msgspec.Struct, frozen=True):
     """Drain one node, wait for the ``moved`` workloads to recover, and delete the node."""
 
     node: Node
-    machine: NodeClaim
+    node_claim: NodeClaim
     moved: tuple[MovedOwner, ...]
 
 
@@ -214,8 +214,8 @@ def _check_handed_over(
     view: View, nodes: Sequence[Node], replacements: Sequence[PlanReplacement]
 ) -> None:
     """Raise PreconditionError unless a controller beside Karpenter may run the command."""
-    pool_names = [node.provisioner_name for node in nodes] + [r.provisioner for r in replacements]
-    for pool in map(view.provisioner, pool_names):
+    pool_names = [node.node_pool_name for node in nodes] + [r.node_pool for r in replacements]
+    for pool in map(view.node_pool, pool_names):
         if pool is None or pool.origin is not Origin.NODE_POOL:
             raise PreconditionError(
                 "unmoor does not manage these nodes; use --mode direct to delete them"
@@ -232,7 +232,7 @@ def _start_directly(
 ) -> ApplyAction:
     if plan.commands[progress.command_index].replacements:
         raise PreconditionError(NEEDS_CONTROLLER)
-    state = Projection(view, moment)  # no controller writes the Machine conditions
+    state = Projection(view, moment)  # no controller writes the NodeClaim conditions
     command = preconditions.validate_command(state, plan, progress.command_index, nodes, moment)
     ctx = DisruptionContext(state, moment)
     node = direct_mode.select_first_node(ctx, nodes)
@@ -243,5 +243,5 @@ def _start_directly(
         return CordonAction(tuple(nodes), stale)
     if uncordoned := tuple(node.name for node in nodes if not node.is_cordoned):
         raise PreconditionError(f"uncordoned during the run: {format_names(uncordoned)}")
-    machine = view.all(NODE_CLAIMS)["", first.machine]
-    return RemoveAction(node, machine, workload_recovery.record_baseline(view, [first], moment))
+    node_claim = view.all(NODE_CLAIMS)["", first.node_claim]
+    return RemoveAction(node, node_claim, workload_recovery.record_baseline(view, [first], moment))

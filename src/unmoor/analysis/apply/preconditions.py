@@ -107,23 +107,23 @@ def get_remaining_nodes(view: View, plan: PlanDocument, index: int) -> list[Node
 
 def find_overlapping_disruptions(view: View, plan: PlanDocument, index: int) -> list[Disruption]:
     """Return running or succeeded Disruptions that include any of the command's nodes."""
-    machine_uids = {ref.machine_uid for ref in _resolve_node_refs(view, plan, index)}
+    node_claim_uids = {ref.node_claim_uid for ref in _resolve_node_refs(view, plan, index)}
     return [
         disruption
         for disruption in view.sorted(DISRUPTIONS)
         if disruption.is_running or disruption.phase is DisruptionPhase.SUCCEEDED
-        if any(node.machine_uid in machine_uids for node in disruption.spec.nodes)
+        if any(node.node_claim_uid in node_claim_uids for node in disruption.spec.nodes)
     ]
 
 
 def find_matching_disruption(view: View, plan: PlanDocument, index: int) -> Disruption | None:
     """Return the latest running or succeeded Disruption with exactly the command's nodes."""
-    machine_uids = {ref.machine_uid for ref in _resolve_node_refs(view, plan, index)}
+    node_claim_uids = {ref.node_claim_uid for ref in _resolve_node_refs(view, plan, index)}
     matching = (
         disruption
         for disruption in view.sorted(DISRUPTIONS)
         if disruption.is_running or disruption.phase is DisruptionPhase.SUCCEEDED
-        if {node.machine_uid for node in disruption.spec.nodes} == machine_uids
+        if {node.node_claim_uid for node in disruption.spec.nodes} == node_claim_uids
         and len(disruption.spec.replacements) == len(plan.commands[index].replacements)
     )
     return max(matching, key=lambda disruption: disruption.sort_key, default=None)
@@ -151,9 +151,11 @@ def _resolve_node_refs(view: View, plan: PlanDocument, position: int) -> Iterato
         name = disruption.spec.replacements[index].name if disruption else ""
         if disruption is None or not (uid := disruption.status.launched.get(name)):
             raise PreconditionError(f"no Disruption records which node was launched as {ref.name}")
-        machine = view.machine(name)
+        node_claim = view.node_claim(name)
         nodes = (
-            view.nodes_by_provider_id(machine.provider_id) if machine and machine.uid == uid else ()
+            view.nodes_by_provider_id(node_claim.provider_id)
+            if node_claim and node_claim.uid == uid
+            else ()
         )
         identity = (nodes[0].name, nodes[0].uid) if nodes else ("", "")
         yield DisruptedNode(*identity, name, uid)
@@ -202,7 +204,7 @@ def validate_command(
     return command
 
 
-def check_drain_aborted(node: Node, machine: NodeClaim, view: View, moment: Moment) -> str:
+def check_drain_aborted(node: Node, node_claim: NodeClaim, view: View, moment: Moment) -> str:
     """Return why the drain of a validated node must stop, or "".
 
     ``view`` must contain the node and its pods.
@@ -213,11 +215,11 @@ def check_drain_aborted(node: Node, machine: NodeClaim, view: View, moment: Mome
         return f"node {node.name} was recreated"
     if not current.is_cordoned:
         return f"node {node.name} was uncordoned"
-    if annotation := do_not_disrupt.get_node_protection(current, machine):
+    if annotation := do_not_disrupt.get_node_protection(current, node_claim):
         return f"node {node.name} is now protected by {annotation}"
     timeouts = pods.get_stuck_timeouts(view)
     for pod in pods.filter_blocking(view.pods_on(node.name), moment, timeouts):
-        protected = do_not_disrupt.get_pod_protection(pod, moment, machine.origin)
+        protected = do_not_disrupt.get_pod_protection(pod, moment, node_claim.origin)
         if protected and not pod.is_deleting:
             return f"pod {pod.namespace}/{pod.name} is now protected by {protected.annotation}"
     return ""
@@ -267,7 +269,7 @@ def _simulate_placement(
     candidates: Sequence[Candidate],
     planned: Sequence[PlanReplacement],
 ) -> Placement:
-    if spec.is_rolling and (static := [c for c in candidates if c.provisioner.is_static]):
+    if spec.is_rolling and (static := [c for c in candidates if c.node_pool.is_static]):
         return _simulate_static(ctx, spec, static[0], planned if len(candidates) == 1 else ())
     if not planned and not any(candidate.pods for candidate in candidates):
         return Placement()
@@ -296,21 +298,19 @@ def _simulate_static(
     for outcome in (option for option in options if option.is_feasible):
         with suppress(PreconditionError):
             return _match_planned_replacements(ctx.simulation, outcome, planned)
-    raise PreconditionError(f"static {node.provisioner.display_name} needs another replacement")
+    raise PreconditionError(f"static {node.node_pool.display_name} needs another replacement")
 
 
 def _match_planned_replacements(
     simulation: SchedulingSimulation, outcome: SchedulingOutcome, planned: Sequence[PlanReplacement]
 ) -> Placement:
-    if len(outcome.machines) != len(planned):
-        needs = pluralize(len(outcome.machines), "new node")
+    if len(outcome.node_claims) != len(planned):
+        needs = pluralize(len(outcome.node_claims), "new node")
         raise PreconditionError(f"its pods now need {needs}, but the plan has {len(planned)}")
-    machines = []
-    for new, needed in zip(planned, outcome.machines, strict=True):
-        if new.provisioner != needed.provisioner:
-            raise PreconditionError(
-                f"{new.name} would now be launched by pool {needed.provisioner}"
-            )
+    node_claims = []
+    for new, needed in zip(planned, outcome.node_claims, strict=True):
+        if new.node_pool != needed.node_pool:
+            raise PreconditionError(f"{new.name} would now be launched by pool {needed.node_pool}")
         if unavailable := set(new.instance_types) - set(needed.compatible_types):
             raise PreconditionError(
                 f"{new.name} allows instance type {min(unavailable)}, which is no longer an option"
@@ -319,12 +319,12 @@ def _match_planned_replacements(
         if conflict := required.first_conflict(needed.requirements):
             raise PreconditionError(f"{new.name} no longer matches its pool or pods: {conflict}")
         required = required.intersection(needed.requirements)
-        types = simulation.get_instance_types(new.provisioner)
+        types = simulation.get_instance_types(new.node_pool)
         if not filter_available((types[name] for name in new.instance_types), required):
             raise PreconditionError(
                 f"no offering of the instanceTypes of {new.name} meets its requirements"
             )
-        machines.append(
+        node_claims.append(
             replace(
                 needed,
                 requirements=required,
@@ -333,4 +333,4 @@ def _match_planned_replacements(
                 price_usd_per_h=new.price_per_hour,
             )
         )
-    return replace(outcome.plan, machines=tuple(machines))
+    return replace(outcome.plan, node_claims=tuple(node_claims))

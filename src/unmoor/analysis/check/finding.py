@@ -114,16 +114,16 @@ class CheckContext:
         bound = (pod for pod in self.pods if pod.node_name)
         self.evictable = pods.filter_evictable(bound, moment, pods.get_stuck_timeouts(view))
         self.managed: dict[str, list[Candidate]] = {}
-        """Managed nodes that are not being deleted, by provisioner."""
+        """Managed nodes that are not being deleted, by NodePool."""
         for node in view.sorted(NODES):
-            machine = self.ctx.candidate_cache.get_machine(node)
-            provisioner = view.provisioner(node.provisioner_name)
-            if machine is not None and provisioner is not None and not node.is_deleting:
+            node_claim = self.ctx.candidate_cache.get_node_claim(node)
+            node_pool = view.node_pool(node.node_pool_name)
+            if node_claim is not None and node_pool is not None and not node.is_deleting:
                 blocking = pods.filter_blocking(
                     view.pods_on(node.name), moment, pods.get_stuck_timeouts(view)
                 )
-                candidate = Candidate(node, machine, provisioner, blocking)
-                self.managed.setdefault(provisioner.name, []).append(candidate)
+                candidate = Candidate(node, node_claim, node_pool, blocking)
+                self.managed.setdefault(node_pool.name, []).append(candidate)
         self._costs = NodePricer(view)
 
     def make_finding(

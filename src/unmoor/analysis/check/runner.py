@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 
-from unmoor.analysis.check import pdbs, provisioners, shutdowns, workloads
+from unmoor.analysis.check import node_pools, pdbs, shutdowns, workloads
 from unmoor.analysis.check.finding import CheckContext, Finding, Severity
 from unmoor.analysis.shutdown_preview import ShutdownOverrides
 from unmoor.model.moment import Moment
@@ -20,12 +20,12 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     workloads.check_protected_nodes,
     workloads.check_one_pod_per_node,
     workloads.check_daemon_sets,
-    provisioners.check_configuration,
-    provisioners.check_budget_gaps,
-    provisioners.check_launchable,
-    provisioners.check_overlap,
-    provisioners.check_expiry,
-    provisioners.check_rollouts,
+    node_pools.check_configuration,
+    node_pools.check_budget_gaps,
+    node_pools.check_launchable,
+    node_pools.check_overlap,
+    node_pools.check_expiry,
+    node_pools.check_rollouts,
     shutdowns.check_outages,
     shutdowns.check_leftover_pods,
 )

@@ -115,7 +115,7 @@ def _list_deadlines(cluster: CheckContext, node: Node) -> Iterator[tuple[float, 
 
 
 def check_protected_nodes(cluster: CheckContext) -> Iterator[Finding]:
-    """Find provisioners with half or more of their nodes protected indefinitely."""
+    """Find NodePools with half or more of their nodes protected indefinitely."""
     for nodes in cluster.managed.values():
         blocked, causes = [], set[str]()
         for candidate in nodes:
@@ -128,7 +128,9 @@ def check_protected_nodes(cluster: CheckContext) -> Iterator[Finding]:
                 if protected.until is None
                 for name in cluster.group_by_workload([protected.pod])
             ]
-            if annotation := do_not_disrupt.get_node_protection(candidate.node, candidate.machine):
+            if annotation := do_not_disrupt.get_node_protection(
+                candidate.node, candidate.node_claim
+            ):
                 node_causes.append(f"{annotation} on nodes")
             if node_causes:
                 blocked.append(candidate.node.name)
@@ -140,7 +142,7 @@ def check_protected_nodes(cluster: CheckContext) -> Iterator[Finding]:
             )
             fix = "use a PodDisruptionBudget instead, or give these workloads dedicated nodes"
             yield cluster.make_finding(
-                "do-not-evict-everywhere", nodes[0].provisioner.display_ref, message, fix, blocked
+                "do-not-evict-everywhere", nodes[0].node_pool.display_ref, message, fix, blocked
             )
 
 

@@ -114,8 +114,10 @@ def _member_gates(view: View, command: Disruption) -> Iterator[GateCheck]:
             state = "deleted" if node is None or node.uid != ref.uid else "still present"
             yield GateCheck("node", GateResult.INFO, f"{ref.name} is {state}")
     for spec in command.spec.replacements:
-        machine, state = view.machine(spec.name), "does not exist"
-        if machine is not None:
-            state = "is ready" if machine.is_initialized else "is starting"
-        type_name = (machine.instance_type if machine else "") or format_names(spec.instance_types)
+        node_claim, state = view.node_claim(spec.name), "does not exist"
+        if node_claim is not None:
+            state = "is ready" if node_claim.is_initialized else "is starting"
+        type_name = (node_claim.instance_type if node_claim else "") or format_names(
+            spec.instance_types
+        )
         yield GateCheck("replacement", GateResult.INFO, f"{spec.name} ({type_name}) {state}")

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import cached_property
 
-from unmoor.lifecycle.machine import disruption_conditions
+from unmoor.lifecycle.node_claim import disruption_conditions
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import format_names
@@ -59,15 +59,15 @@ class FocusedContext(DisruptionContext):
 
 
 class _CacheWithConditions(CandidateCache):
-    def get_machine(self, node: Node) -> NodeClaim | None:
-        """Return the machine with the conditions that a running controller would have written."""
-        machine = super().get_machine(node)
-        provisioner = self.view.provisioner(machine.provisioner_name) if machine else None
-        if machine is None or provisioner is None or self.get_errors(provisioner):
-            return machine
-        annotations = get_missing_annotations(self.view, machine, provisioner)
-        annotated = disruption_conditions.with_hashes(machine, provisioner, annotations)
+    def get_node_claim(self, node: Node) -> NodeClaim | None:
+        """Return the NodeClaim with the conditions that a running controller would have written."""
+        node_claim = super().get_node_claim(node)
+        node_pool = self.view.node_pool(node_claim.node_pool_name) if node_claim else None
+        if node_claim is None or node_pool is None or self.get_errors(node_pool):
+            return node_claim
+        annotations = get_missing_annotations(self.view, node_claim, node_pool)
+        annotated = disruption_conditions.with_hashes(node_claim, node_pool, annotations)
         updates = [
             compute(self.view, *annotated, self.moment) for compute in disruption_conditions.CHECKS
         ]
-        return disruption_conditions.apply_results(machine, updates, self.moment)
+        return disruption_conditions.apply_results(node_claim, updates, self.moment)

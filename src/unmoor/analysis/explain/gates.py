@@ -39,7 +39,7 @@ TRIGGER, PDBS, NODE_BUDGET = "trigger", "PDBs", "disruption budget"
 PLACEMENT, SAVING = "placement", "savings"
 
 ELIGIBILITY = (
-    GateSpec("managed", "it belongs to a {terms.noun}", (Reason.NOT_MANAGED, Reason.NO_MACHINE)),
+    GateSpec("managed", "it belongs to a {terms.noun}", (Reason.NOT_MANAGED, Reason.NO_NODE_CLAIM)),
     GateSpec("deletion", "it is not being removed", (Reason.BEING_DELETED, Reason.IN_DISRUPTION)),
     GateSpec("initialized", "it has finished starting", (Reason.NOT_INITIALIZED,)),
 )
@@ -51,7 +51,7 @@ PROTECTION = (
     GateSpec(
         "configuration",
         "its {terms.noun} is valid",
-        (Reason.PROVISIONER_MISSING, Reason.PROVISIONER_INVALID),
+        (Reason.NODE_POOL_MISSING, Reason.NODE_POOL_INVALID),
     ),
     GateSpec("shutdown", "it is not shutting down", (Reason.SHUTTING_DOWN,)),
     GateSpec("nomination", "no pending pod is nominated to it", (Reason.NOMINATED,)),
@@ -95,10 +95,10 @@ PER_METHOD = (
 """The gates that each method checks, in order, on an unprotected node that it wants to disrupt."""
 
 REMEDIES: Mapping[Reason, str] = {
-    Reason.NO_MACHINE: "exactly one NodeClaim or Machine must have the node's providerID",
+    Reason.NO_NODE_CLAIM: "exactly one NodeClaim or Machine must have the node's providerID",
     Reason.NOT_INITIALIZED: "it must be Ready, report its resources and lose its startup taints",
     Reason.LABEL_MISSING: "add the label with kubectl label node",
-    Reason.PROVISIONER_MISSING: (
+    Reason.NODE_POOL_MISSING: (
         "recreate the {terms.noun}, or remove the node with kubectl delete node"
     ),
     Reason.SHUTTING_DOWN: "wait until it is back; if it already is, start its agent",
@@ -120,12 +120,12 @@ def get_remedy(reason: Reason, terms: PoolTerms) -> str:
 
 def get_node_terms(ctx: DisruptionContext, node: Node) -> PoolTerms:
     """Return the wording for the node's kind of pool, even if the pool no longer exists."""
-    source = ctx.view.provisioner(node.provisioner_name) or ctx.view.machine_for_node(node)
+    source = ctx.view.node_pool(node.node_pool_name) or ctx.view.node_claim_for_node(node)
     return source.terms if source else ctx.view.identity.api.terms
 
 
 def _get_verdict_remedy(ctx: DisruptionContext, node: Node, verdict: Verdict) -> str:
-    pool = ctx.view.provisioner(node.provisioner_name)
+    pool = ctx.view.node_pool(node.node_pool_name)
     if verdict.reason is Reason.BUDGET_EXHAUSTED and pool is not None:
         return _get_budget_remedy(ctx, pool)
     if verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN:
@@ -213,15 +213,15 @@ def build_cluster_section(ctx: DisruptionContext) -> GateSection:
     return GateSection("Cluster", (*running, *breakers))
 
 
-def build_budget_gate(ctx: DisruptionContext, provisioner: NodePool, reason: str) -> GateCheck:
-    """Return a check of whether the provisioner's budgets allow disrupting another node for
+def build_budget_gate(ctx: DisruptionContext, node_pool: NodePool, reason: str) -> GateCheck:
+    """Return a check of whether the NodePool's budgets allow disrupting another node for
     ``reason``.
     """
-    nodes, disrupting = budget_accounting.get_budget_counts(ctx, provisioner.name)
+    nodes, disrupting = budget_accounting.get_budget_counts(ctx, node_pool.name)
     now = ctx.moment.wall
-    budget = budgets.get_allowed(provisioner, reason, nodes, now).message
+    budget = budgets.get_allowed(node_pool, reason, nodes, now).message
     message = f"{budget}; {disrupting} disrupted now" if budget else "no budget applies now"
-    until = budgets.get_next_allowed_time(provisioner, reason, nodes, disrupting, now)
+    until = budgets.get_next_allowed_time(node_pool, reason, nodes, disrupting, now)
     if until == now:
         return GateCheck(reason, GateResult.PASS, message)
     return GateCheck(
@@ -229,6 +229,6 @@ def build_budget_gate(ctx: DisruptionContext, provisioner: NodePool, reason: str
         GateResult.REFUSE,
         message,
         str(Reason.BUDGET_EXHAUSTED),
-        _get_budget_remedy(ctx, provisioner),
+        _get_budget_remedy(ctx, node_pool),
         until=until,
     )

@@ -149,7 +149,7 @@ def _explain_ineligible(ctx: DisruptionContext, node: Node, report: Explanation)
         return replace(
             report, outcome="leaving", answer=f"Node {node.name} is being removed{suffix}"
         )
-    if reasons & {Reason.NOT_MANAGED, Reason.NO_MACHINE}:
+    if reasons & {Reason.NOT_MANAGED, Reason.NO_NODE_CLAIM}:
         answer = f"Node {node.name} stays: unmoor does not manage it."
         return replace(report, outcome="unmanaged", answer=answer)
     return report
@@ -185,7 +185,7 @@ def _method_gates(
         not unlisted
         and _evaluate_node(ctx, node, spec.method, spec.should_disrupt).candidate is not None
     )
-    budget = gates.build_budget_gate(ctx, candidate.provisioner, spec.budget_reason(candidate))
+    budget = gates.build_budget_gate(ctx, candidate.node_pool, spec.budget_reason(candidate))
     passes = {gates.NODE_BUDGET: budget.message} | _get_pass_messages(ctx.view, proposal.command)
     specs = [
         gate._replace(pass_message=passes.get(gate.name, gate.pass_message))
@@ -223,11 +223,11 @@ def _get_pass_messages(view: View, command: Command | None) -> dict[str, str]:
 
 
 def _describe_plan(view: View, plan: SchedulingResult) -> str:
-    existing = len(plan.placements) - sum(len(machine.pods) for machine in plan.machines)
+    existing = len(plan.placements) - sum(len(node_claim.pods) for node_claim in plan.node_claims)
     parts = [f"{pluralize(existing, 'pod')} would move to existing nodes"] if existing else []
     parts += [
-        (f"{pluralize(len(m.pods), 'pod')} would need {placement.describe_machine(view, m)}")
-        for m in plan.machines
+        (f"{pluralize(len(m.pods), 'pod')} would need {placement.describe_node_claim(view, m)}")
+        for m in plan.node_claims
     ]
     return join_limited(parts) or "no pod would need rescheduling"
 
@@ -303,8 +303,8 @@ def _summarize(ctx: DisruptionContext, node: Node) -> dict[str, str]:
         allocatable = {}
     return {
         "instance": join_limited(filter(None, labels)) or "unknown",
-        "owner": f"{gates.get_node_terms(ctx, node).noun} {node.provisioner_name}"
-        if node.provisioner_name
+        "owner": f"{gates.get_node_terms(ctx, node).noun} {node.node_pool_name}"
+        if node.node_pool_name
         else "none",
         "state": ("Ready" if node.is_ready else "NotReady") + ", cordoned" * node.is_cordoned,
         "cost": format_cost(NodePricer(ctx.view).get_price(node)),

@@ -6,25 +6,29 @@ from collections import Counter
 
 from unmoor.analysis.explain.schema import RejectedDestination, UnmetConstraint, UnschedulablePod
 from unmoor.engine.reasons import FilterFailures, rank_failures, rank_limit_failures
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.model.core.meta import Key
 from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.state.snapshot import View
 
 MAX_DESTINATIONS = 3
-"""Number of nodes, and of provisioners, shown per pod."""
+"""Number of nodes, and of NodePools, shown per pod."""
 
 
-def describe_machine(view: View, machine: NewMachine) -> str:
-    price = format_usd_per_h(machine.price_usd_per_h)
-    noun = view.pool_terms(machine.provisioner).noun
-    return f"a new {machine.instance_types[0]} ({price}) of {noun} {machine.provisioner}"
+def describe_node_claim(view: View, node_claim: NewNodeClaim) -> str:
+    price = format_usd_per_h(node_claim.price_usd_per_h)
+    noun = view.pool_terms(node_claim.node_pool).noun
+    return f"a new {node_claim.instance_types[0]} ({price}) of {noun} {node_claim.node_pool}"
 
 
 def describe_moves(view: View, plan: SchedulingResult) -> dict[str, str]:
     """Map ``namespace/name`` of each placed pod to a description of its destination."""
-    new_machines = {machine.name: describe_machine(view, machine) for machine in plan.machines}
-    return {"/".join(key): new_machines.get(to, to) for key, to in sorted(plan.placements.items())}
+    new_node_claims = {
+        node_claim.name: describe_node_claim(view, node_claim) for node_claim in plan.node_claims
+    }
+    return {
+        "/".join(key): new_node_claims.get(to, to) for key, to in sorted(plan.placements.items())
+    }
 
 
 def explain_unschedulable(view: View, plan: SchedulingResult, key: Key) -> UnschedulablePod:

@@ -70,7 +70,7 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
             message = "it has no controller, so it is not recreated after eviction"
             checks.append(GateCheck(gates.PLACEMENT, GateResult.INFO, message))
         checks += _placement_gates(view, plan, pod)
-        needs_new_node = any(pod.key in machine.pods for machine in plan.machines)
+        needs_new_node = any(pod.key in node_claim.pods for node_claim in plan.node_claims)
         simulation = ctx.simulation if needs_new_node else None
         if simulation and (refusals := simulation.find_refusals(node.name, pod)):
             message = causes.describe_refusals(refusals)

@@ -14,7 +14,7 @@ from unmoor.analysis.explain.focus import has_details
 from unmoor.analysis.plan.projection import Projection
 from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.engine.reasons import Constraint, FilterFailure, FilterFailures, group_by_destination
-from unmoor.engine.results import NewMachine
+from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.nodes import is_compatible
 from unmoor.model import names, resources
 from unmoor.model.formatting import format_names, pluralize
@@ -96,7 +96,7 @@ def list_remedies(
     if fixes and all(fixes):
         more = len(pods) - len(fixes)
         yield "; ".join(fixes) + f"; likewise for {pluralize(more, 'more pod')}" * bool(more)
-    if not (is_cost_driven and outcome.is_feasible and len(outcome.machines) == 1):
+    if not (is_cost_driven and outcome.is_feasible and len(outcome.node_claims) == 1):
         return
     if isinstance(removal.evaluate_removal(ctx, [candidate]), removal.Removal):
         return
@@ -107,13 +107,13 @@ def list_remedies(
         result = removal.evaluate_outcome(changed, simulation, (candidate,), outcome)
         if isinstance(result, removal.Removal):
             yield remedy
-    yield from _suggest_types(ctx.view, simulation, candidate, outcome.machines[0])
+    yield from _suggest_types(ctx.view, simulation, candidate, outcome.node_claims[0])
 
 
 def _suggest_types(
-    view: View, simulation: SchedulingSimulation, candidate: Candidate, planned: NewMachine
+    view: View, simulation: SchedulingSimulation, candidate: Candidate, planned: NewNodeClaim
 ) -> Iterator[str]:
-    """Name the types that would be a cheaper replacement if the provisioner allowed them."""
+    """Name the types that would be a cheaper replacement if the NodePool allowed them."""
     price = removal.get_total_price([candidate], simulation) or 0.0
     max_price = price * (1 - view.settings.min_savings_ratio)
     kept = Requirements.all_of(req for req in planned.requirements if req.key in _KEPT_KEYS)
@@ -127,11 +127,11 @@ def _suggest_types(
         and (launch_price := removal.get_worst_launch_price(it, kept)) < max_price
         and all(any(is_compatible(it, alt) for alt in info.alternatives) for info in infos)
     )
-    template = simulation.get_template(planned.provisioner)
+    template = simulation.get_template(planned.node_pool)
     allowed = {it.name for it in template.types} if template else set()
     missing = [name for _, name in cheaper if name not in allowed]
     is_spot = cooldown.is_spot(candidate)
     if missing and len(cheaper) >= (removal.MIN_SPOT_TO_SPOT_TYPES if is_spot else 1):
-        pool = f"{view.pool_terms(planned.provisioner).noun} {planned.provisioner}"
+        pool = f"{view.pool_terms(planned.node_pool).noun} {planned.node_pool}"
         also = f" and {_SETTINGS[0][0]}" if is_spot and not view.settings.spot_to_spot else ""
         yield f"allow cheaper instance types ({format_names(missing)}) in {pool}{also}"

@@ -41,14 +41,14 @@ def get_start_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> date
         Reason.IN_DISRUPTION: command.metadata.creation_timestamp if command else None,
     }
     if candidate is not None:
-        machine = candidate.machine
-        since = machine.since(CLAIM_EMPTY)
+        node_claim = candidate.node_claim
+        since = node_claim.since(CLAIM_EMPTY)
         times |= {
             Reason.EXPIRED: _get_expiry(ctx, candidate),
-            Reason.DRIFTED: machine.since(CLAIM_DRIFTED),
+            Reason.DRIFTED: node_claim.since(CLAIM_DRIFTED),
             Reason.EMPTY_FOR_TTL: since,
             Reason.TTL_NOT_EXPIRED: since
-            or do_not_disrupt.get_last_pod_event(machine, candidate.pods),
+            or do_not_disrupt.get_last_pod_event(node_claim, candidate.pods),
         }
     return times.get(verdict.reason)
 
@@ -58,19 +58,19 @@ def get_end_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> dateti
     candidate = ctx.candidate_cache.candidates.get(node.name)
     if candidate is None or not verdict.is_blocking:
         return None
-    provisioner, empty_since = candidate.provisioner, candidate.machine.since(CLAIM_EMPTY)
+    node_pool, empty_since = candidate.node_pool, candidate.node_claim.since(CLAIM_EMPTY)
     match verdict.reason:
         case Reason.NOT_EXPIRED:
             return _get_expiry(ctx, candidate)
-        case Reason.TTL_NOT_EXPIRED if empty_since and provisioner.ttl_after_empty_s is not None:
-            return add_seconds(empty_since, provisioner.ttl_after_empty_s)
+        case Reason.TTL_NOT_EXPIRED if empty_since and node_pool.ttl_after_empty_s is not None:
+            return add_seconds(empty_since, node_pool.ttl_after_empty_s)
         case Reason.PAUSED:
             return _get_pause_end(ctx, candidate)
         case Reason.BUDGET_EXHAUSTED:
             spec = next(spec for spec in methods_registry.METHODS if spec.method is verdict.method)
-            nodes, disrupting = budget_accounting.get_budget_counts(ctx, provisioner.name)
+            nodes, disrupting = budget_accounting.get_budget_counts(ctx, node_pool.name)
             return budgets.get_next_allowed_time(
-                provisioner, spec.budget_reason(candidate), nodes, disrupting, ctx.moment.wall
+                node_pool, spec.budget_reason(candidate), nodes, disrupting, ctx.moment.wall
             )
         case _:
             until = verdict.evidence.get("until")
@@ -78,18 +78,18 @@ def get_end_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> dateti
 
 
 def _get_expiry(ctx: DisruptionContext, candidate: Candidate) -> datetime | None:
-    created_at = cost.get_creation_time(ctx.view, candidate.machine)
-    ttl_s = cost.get_ttl_s(candidate.machine, candidate.provisioner)
+    created_at = cost.get_creation_time(ctx.view, candidate.node_claim)
+    ttl_s = cost.get_ttl_s(candidate.node_claim, candidate.node_pool)
     return None if created_at is None or ttl_s is None else add_seconds(created_at, ttl_s)
 
 
 def _get_pause_end(ctx: DisruptionContext, candidate: Candidate) -> datetime | None:
-    """Return when the last of the node, provisioner and cluster pauses ends, or None if one is
+    """Return when the last of the node, NodePool and cluster pauses ends, or None if one is
     indefinite.
     """
     pauses = (
         pause.get_node_pause(candidate.node, ctx.moment),
-        pause.get_provisioner_pause(candidate.provisioner, ctx.moment),
+        pause.get_node_pool_pause(candidate.node_pool, ctx.moment),
         pause.get_cluster_pause(ctx.view, ctx.moment),
     )
     ends = [active.until for active in pauses if active is not None]

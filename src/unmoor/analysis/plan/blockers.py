@@ -64,7 +64,7 @@ BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
         "none needed: the cooldown expires; raise --wait to plan past it",
     ),
     cooldown.INSTANCE_TYPE_SETTING: (0.0, "none needed: the cooldown expires"),
-    budget_accounting.PROVISIONER_LIMIT_KEY: (None, "raise it"),
+    budget_accounting.NODE_POOL_LIMIT_KEY: (None, "raise it"),
     budget_accounting.CLUSTER_LIMIT_KEY: (None, "raise it"),
     pause.SETTING: ("", "remove it"),
     observe_mode.SETTING: ((), "remove it"),
@@ -237,18 +237,18 @@ def _collect_causes(
     edits: dict[_Cause, list[_Edit]] = {}
     timeouts = pods.get_stuck_timeouts(projection)
     for node in projection.sorted(kinds.NODES):
-        machine = projection.machine_for_node(node)
-        provisioner = projection.provisioner(node.provisioner_name)
-        if machine is None or provisioner is None or node.name not in by_node:
+        node_claim = projection.node_claim_for_node(node)
+        node_pool = projection.node_pool(node.node_pool_name)
+        if node_claim is None or node_pool is None or node.name not in by_node:
             continue
         blocking = pods.filter_blocking(projection.pods_on(node.name), projection.moment, timeouts)
-        candidate = Candidate(node, machine, provisioner, blocking)
+        candidate = Candidate(node, node_claim, node_pool, blocking)
         reasons = {verdict.reason for verdict in by_node[node.name]}
         for cause, edit in (
             *_pod_causes(projection, candidate),
             *_annotation_causes(projection, candidate),
             *_pool_limit_causes(projection, by_node[node.name]),
-            *_setting_causes(provisioner, by_node[node.name]),
+            *_setting_causes(node_pool, by_node[node.name]),
         ):
             if cause.reason in reasons:
                 blocked.setdefault(cause, {})[node.name] = None
@@ -289,17 +289,17 @@ def _pod_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause
 
 
 def _annotation_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Edit]]:
-    node, pool, moment = candidate.node, candidate.provisioner, view.moment
+    node, pool, moment = candidate.node, candidate.node_pool, view.moment
     for obj, reason, key, is_set in (
         (
             node,
             Reason.DO_NOT_DISRUPT,
-            do_not_disrupt.get_node_protection(node, candidate.machine),
+            do_not_disrupt.get_node_protection(node, candidate.node_claim),
             True,
         ),
         (node, Reason.DO_NOT_CONSOLIDATE, names.DO_NOT_CONSOLIDATE, True),
         (node, Reason.PAUSED, names.PAUSED, pause.get_node_pause(node, moment)),
-        (pool, Reason.PAUSED, names.PAUSED, pause.get_provisioner_pause(pool, moment)),
+        (pool, Reason.PAUSED, names.PAUSED, pause.get_node_pool_pause(pool, moment)),
         (pool, Reason.OBSERVED, names.OBSERVE, observe_mode.has_observe_annotation(pool)),
     ):
         if is_set:
@@ -337,7 +337,7 @@ def _pool_limit_causes(view: Projection, verdicts: list[Verdict]) -> Iterator[tu
     The pool may be the replacement's rather than the node's.
     """
     for evidence in (v.evidence for v in verdicts if v.reason is Reason.NODE_POOL_CONSTRAINT):
-        if pool := view.provisioner(str(evidence["pool"])):
+        if pool := view.node_pool(str(evidence["pool"])):
             key = str(evidence["bound"])
             cause = _Cause(
                 pool.terms.kind,
@@ -359,12 +359,12 @@ def _setting_causes(pool: NodePool, verdicts: list[Verdict]) -> Iterator[tuple[_
             yield _Cause(SETTING_KIND, key, verdict.reason, remedy), _override_setting(key, value)
 
 
-def _describe_consolidation_remedy(provisioner: NodePool) -> str:
-    if provisioner.origin is not Origin.PROVISIONER:
+def _describe_consolidation_remedy(node_pool: NodePool) -> str:
+    if node_pool.origin is not Origin.PROVISIONER:
         return (
             "set consolidationPolicy to WhenEmptyOrUnderutilized and consolidateAfter to a duration"
         )
-    also = "" if provisioner.ttl_after_empty_s is None else ", and remove spec.ttlSecondsAfterEmpty"
+    also = "" if node_pool.ttl_after_empty_s is None else ", and remove spec.ttlSecondsAfterEmpty"
     return f"set spec.consolidation.enabled to true{also}"
 
 
@@ -378,7 +378,7 @@ def _without_limit(bound: str, pool: NodePool) -> NodePool:
 
 
 def _edit_pool(pool: NodePool, change: Callable[[NodePool], NodePool]) -> _Edit:
-    return lambda projection: projection.put(change(projection.provisioner(pool.name) or pool))
+    return lambda projection: projection.put(change(projection.node_pool(pool.name) or pool))
 
 
 def _delete_object(obj: Object) -> _Edit:

@@ -189,7 +189,7 @@ def _build_node(
     usages = ((pod, usage_cache.for_pod(pod).used) for pod in pods if not pod.is_terminal)
     return schema.PlanNode(
         name=node.name,
-        provisioner=node.provisioner_name,
+        node_pool=node.node_pool_name,
         instance_type=labels.get(names.INSTANCE_TYPE, ""),
         zone=labels.get(names.ZONE, ""),
         capacity_type=names.get_capacity_type(labels),

@@ -41,7 +41,7 @@ from unmoor.policy.termination.eviction_waves import is_stateful
 from unmoor.policy.verdict import Method
 
 LAUNCH_S = 60
-"""Assumed time from creating a Machine until its node is initialized."""
+"""Assumed time from creating a NodeClaim until its node is initialized."""
 POD_START_S = 10
 """Assumed time from a pod's termination until its replacement is ready."""
 NODE_DELETE_S = 2
@@ -73,10 +73,10 @@ def execute_and_describe(
     }
     evicted = {pod.key: pod for group in pods_by_node.values() for pod in group}
     candidates = [
-        Candidate(node, machine, provisioner, pods_by_node[node.name])
+        Candidate(node, claim, pool, pods_by_node[node.name])
         for node in nodes
-        if (machine := projection.machine_for_node(node))
-        and (provisioner := projection.provisioner(node.provisioner_name))
+        if (claim := projection.node_claim_for_node(node))
+        and (pool := projection.node_pool(node.node_pool_name))
     ]
     budgets = (
         *_get_node_budget_use(projection, command, candidates),
@@ -123,7 +123,7 @@ def execute_and_describe(
 
 def _get_stage(view: Projection, command: Command) -> tuple[str | UnsetType, int | UnsetType]:
     """Return the command's stage in a rollout, and the bake time that follows it."""
-    pools = filter(None, map(view.provisioner, rollout.get_revisions(view, command)))
+    pools = filter(None, map(view.node_pool, rollout.get_revisions(view, command)))
     stages = {s.stage for pool in pools if (s := rollout.get_rollout(view, pool, view.moment))}
     if rollout.Stage.CANARY in stages:
         bake_s = ceil(view.settings.drift_bake_time_s) if command.replacements else UNSET
@@ -134,10 +134,10 @@ def _get_stage(view: Projection, command: Command) -> tuple[str | UnsetType, int
 def _describe_replacements(
     view: Projection, command: Command, launched: Mapping[str, Node]
 ) -> Iterator[schema.PlanReplacement]:
-    for machine in command.replacements:
-        node = launched[machine.name]
+    for node_claim in command.replacements:
+        node = launched[node_claim.name]
         yield describe_replacement(
-            view, node, machine.instance_types, machine.requirements, machine.requests
+            view, node, node_claim.instance_types, node_claim.requirements, node_claim.requests
         )
 
 
@@ -178,7 +178,7 @@ def describe_replacement(
     labels = node.metadata.labels
     return schema.PlanReplacement(
         name=node.name,
-        provisioner=node.provisioner_name,
+        node_pool=node.node_pool_name,
         instance_types=tuple(dict.fromkeys((labels[names.INSTANCE_TYPE], *types))),
         zone=labels[names.ZONE],
         capacity_type=labels[names.CAPACITY_TYPE],
@@ -192,7 +192,7 @@ def _get_node_budget_use(
     projection: Projection, command: Command, candidates: Sequence[Candidate]
 ) -> Iterator[BudgetUse]:
     for spec in select_methods({command.method}):
-        used = Counter(candidate.provisioner.name for candidate in candidates)
+        used = Counter(candidate.node_pool.name for candidate in candidates)
         remaining = budget_accounting.get_allowed_disruptions(
             DisruptionContext(projection, projection.moment), candidates, spec.budget_reason
         )

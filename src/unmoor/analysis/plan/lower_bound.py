@@ -2,9 +2,9 @@
 
 Nodes with a permanent blocker stay, with their pods; transient blockers (an exhausted budget, a
 nomination) are ignored. Other pods run wherever their selectors, node affinity, tolerations and
-volumes allow: on remaining nodes, or on the cheapest offerings of the Provisioners, less DaemonSet
+volumes allow: on remaining nodes, or on the cheapest offerings of the NodePools, less DaemonSet
 overhead. New capacity costs no more than the nodes that it replaces, and spot nodes are replaced
-only with ``unmoor.spotToSpot`` (R9). No plan that runs as planned ends below the bound. Machines
+only with ``unmoor.spotToSpot`` (R9). No plan that runs as planned ends below the bound. NodeClaims
 launched for unschedulable pods are not part of any plan.
 
 Topology spread, inter-pod affinity, host ports, limits and pending pods are ignored, since they can
@@ -36,10 +36,10 @@ from unmoor.policy.verdict import Reason
 PERMANENT_BLOCKERS = frozenset(
     {
         Reason.NOT_MANAGED,
-        Reason.NO_MACHINE,
+        Reason.NO_NODE_CLAIM,
         Reason.LABEL_MISSING,
-        Reason.PROVISIONER_MISSING,
-        Reason.PROVISIONER_INVALID,
+        Reason.NODE_POOL_MISSING,
+        Reason.NODE_POOL_INVALID,
         Reason.NOT_CONFIGURED,
         Reason.DO_NOT_CONSOLIDATE,
         Reason.DO_NOT_DISRUPT,
@@ -139,7 +139,7 @@ def _classify_node(
     prices: NodePrices,
     unremovable: Collection[str],
 ) -> NodeOptions:
-    """A machine without a node counts as removable, since it can be removed once it registers."""
+    """A NodeClaim without a node counts as removable, since it can be removed once it registers."""
     labels, node = state_node.labels, ctx.view.node(state_node.name)
     capacity_type = names.get_capacity_type(labels)
     price = prices.get(labels) or 0.0

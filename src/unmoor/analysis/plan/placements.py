@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from unmoor.analysis.plan.projection import Projection
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
-from unmoor.engine.results import NewMachine
+from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.snapshot.daemon_overhead import DaemonSetTracker
 from unmoor.engine.snapshot.state_node import NodeSources, build_state_node
 from unmoor.lifecycle.disruption import record
@@ -91,8 +91,8 @@ class PlacementPredictor:
         self.unschedulable, self.evict_first = prediction.unschedulable, prediction.evict_first
         if (placed := prediction.placed) is None:
             return command
-        machines = {node.name: name for name, node in launched.items()}
-        placements = {pod: machines.get(to, to) for pod, to in placed.placements.items()}
+        node_claims = {node.name: name for name, node in launched.items()}
+        placements = {pod: node_claims.get(to, to) for pod, to in placed.placements.items()}
         return replace(command, plan=replace(placed, placements=placements))
 
     def _apply_soft_taints(self, view: Projection, command: Command) -> None:
@@ -114,17 +114,17 @@ class PlacementPredictor:
 
 
 def _build_variants(
-    view: View, simulation: SchedulingSimulation, machine: NewMachine, node: Node
+    view: View, simulation: SchedulingSimulation, node_claim: NewNodeClaim, node: Node
 ) -> list[StateNode]:
-    """Return one empty node for each instance type that the cloud may launch for a machine.
+    """Return one empty node for each instance type that the cloud may launch for a NodeClaim.
 
     The expected type comes first.
     """
-    template, types = simulation.get_launch_options(machine.provisioner)
+    template, types = simulation.get_launch_options(node_claim.node_pool)
     expected, daemons = types[node.metadata.labels[names.INSTANCE_TYPE]], DaemonSetTracker(view).all
     common = {k: v for k, v in node.metadata.labels.items() if k not in expected.labels}
     variants = []
-    for name in dict.fromkeys((expected.name, *machine.instance_types)):
+    for name in dict.fromkeys((expected.name, *node_claim.instance_types)):
         labels = {**common, **types[name].labels, names.INSTANCE_TYPE: name}
         status = replace(node.status, allocatable=resources.render(types[name].allocatable))
         variant = with_meta(replace(node, status=status), labels=names.with_aliases(labels))

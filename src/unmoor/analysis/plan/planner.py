@@ -53,7 +53,7 @@ class PlanScope(msgspec.Struct, frozen=True, kw_only=True):
 
     steps: int | None = None
     methods: frozenset[str] = frozenset()
-    provisioners: frozenset[str] = frozenset()
+    node_pools: frozenset[str] = msgspec.field(default=frozenset(), name="provisioners")
     nodes: frozenset[str] = frozenset()
     wait_s: float = DEFAULT_WAIT_S
     deleted: tuple[str, ...] = ()
@@ -62,7 +62,7 @@ class PlanScope(msgspec.Struct, frozen=True, kw_only=True):
     def includes(self, node: Node) -> bool:
         """Return whether the plan may remove the node. Any node may receive pods."""
         is_named = not self.nodes or node.name in self.nodes
-        return is_named and (not self.provisioners or node.provisioner_name in self.provisioners)
+        return is_named and (not self.node_pools or node.node_pool_name in self.node_pools)
 
 
 class Planner:
@@ -201,9 +201,9 @@ class Planner:
         """
         nodes = []
         for node in filter(None, map(self.projection.node, self.scope.deleted)):
-            machine = self.projection.machine_for_node(node)
-            machine_ref = (machine.name, machine.uid) if machine else ()
-            nodes.append(DisruptedNode(node.name, node.uid, *machine_ref))
+            node_claim = self.projection.node_claim_for_node(node)
+            node_claim_ref = (node_claim.name, node_claim.uid) if node_claim else ()
+            nodes.append(DisruptedNode(node.name, node.uid, *node_claim_ref))
         ctx = self.new_context()
         simulation = ctx.simulation
         self._nominations = _get_nominations(ctx)
@@ -243,7 +243,7 @@ def _find_window_end(ctx: DisruptionContext, verdicts: tuple[Verdict, ...]) -> d
     for verdict in (v for v in verdicts if v.reason is Reason.BUDGET_EXHAUSTED):
         candidate = ctx.candidate_cache.candidates[verdict.subject.name]
         reason = specs[verdict.method].budget_reason(candidate)
-        pools[candidate.provisioner.name, reason] = candidate.provisioner
+        pools[candidate.node_pool.name, reason] = candidate.node_pool
     ends = (
         budgets.get_next_allowed_time(
             pool, reason, *budget_accounting.get_budget_counts(ctx, name), ctx.moment.wall

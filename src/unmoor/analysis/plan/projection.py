@@ -1,7 +1,7 @@
 """The projection: an editable copy of the cluster that shows its state after a plan's commands.
 
 As each command is applied, nodes are removed, replacements launch as the offering that the cloud
-would pick, pods move as planned, the history grows and time passes. Machines get the conditions
+would pick, pods move as planned, the history grows and time passes. NodeClaims get the conditions
 that a running controller would write. The source view is never modified.
 """
 
@@ -20,7 +20,7 @@ from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.engine.node_classes import ResolvedNodeClass
 from unmoor.engine.node_prices import NodePrices
 from unmoor.engine.pods.replacement import predict_replacement
-from unmoor.engine.results import NewMachine
+from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.instance_selection import predict_launch
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.engine.snapshot.new_node_overhead import read_agent_labels
@@ -29,8 +29,8 @@ from unmoor.engine.solver import Solver
 from unmoor.lifecycle import conditions
 from unmoor.lifecycle.disruption import record
 from unmoor.lifecycle.disruption.replacements import replaced_types
-from unmoor.lifecycle.machine import disruption_conditions
-from unmoor.lifecycle.provisioning import machine_template
+from unmoor.lifecycle.node_claim import disruption_conditions
+from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.lifecycle.provisioning.controller import Memory
 from unmoor.model import kinds, names, resources
 from unmoor.model.cloudprovider.types import InstanceType
@@ -39,7 +39,7 @@ from unmoor.model.core.node import Node, NodeSpec, NodeStatus
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import build_csi_node
 from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus, Health
-from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import LIFECYCLE_CONDITIONS, READY, NodeClaim
 from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.moment import Moment
@@ -50,7 +50,7 @@ from unmoor.policy.disruption import job_failure, rollout
 from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
-from unmoor.policy.ownership import is_managed_machine
+from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.termination import drain
 
@@ -94,12 +94,12 @@ class Projection(View):
         self._types = offerings.get_types_by_name(view)
         self._names = {name for _, name in (*view.all(kinds.NODES), *view.all(kinds.NODE_CLAIMS))}
         self._name_counters = Counter[str]()
-        self.created_machines: set[str] = set()
-        """Names of the Machines that are not in the input."""
+        self.created_node_claims: set[str] = set()
+        """Names of the NodeClaims that are not in the input."""
         if isinstance(view, Projection):
             self._names.update(view.launched)
             self.launched |= view.launched
-            self.created_machines |= view.created_machines
+            self.created_node_claims |= view.created_node_claims
         else:
             self._finish_running()
             self.backfill_hashes()
@@ -132,29 +132,31 @@ class Projection(View):
     def update_conditions(
         self, sources: Iterable[Callable[..., disruption_conditions.ConditionResult]]
     ) -> None:
-        """Update the conditions of the Machines that were in the input.
+        """Update the conditions of the NodeClaims that were in the input.
 
-        Machines that the plan launched are skipped. With a short TTL they would expire and be
+        NodeClaims that the plan launched are skipped. With a short TTL they would expire and be
         replaced again, and the plan would never end.
         """
         for pool in self.sorted(kinds.NODE_POOLS):
-            for machine in () if validate(pool) else self.list_original_machines(pool.name):
-                updates = [compute(self, machine, pool, self.moment) for compute in sources]
-                self.set_conditions(machine, updates)
+            for node_claim in () if validate(pool) else self.list_original_node_claims(pool.name):
+                updates = [compute(self, node_claim, pool, self.moment) for compute in sources]
+                self.set_conditions(node_claim, updates)
 
-    def list_original_machines(self, provisioner: str) -> list[NodeClaim]:
-        """Return a provisioner's managed machines, except those deleted or launched by the plan."""
+    def list_original_node_claims(self, node_pool: str) -> list[NodeClaim]:
+        """Return a NodePool's managed NodeClaims, except those deleted or launched by the plan."""
         return [
-            machine
-            for machine in self.machines_launched_by(provisioner)
-            if is_managed_machine(machine, self.identity)
-            and not (machine.is_deleting or machine.name in self.launched)
+            node_claim
+            for node_claim in self.node_claims_launched_by(node_pool)
+            if is_managed_node_claim(node_claim, self.identity)
+            and not (node_claim.is_deleting or node_claim.name in self.launched)
         ]
 
     def set_conditions(
-        self, machine: NodeClaim, updates: list[disruption_conditions.ConditionResult]
+        self, node_claim: NodeClaim, updates: list[disruption_conditions.ConditionResult]
     ) -> None:
-        if (after := disruption_conditions.apply_results(machine, updates, self.moment)) != machine:
+        if (
+            after := disruption_conditions.apply_results(node_claim, updates, self.moment)
+        ) != node_claim:
             self.put(after)
 
     def execute(self, command: Command, duration_s: float) -> dict[str, Node]:
@@ -163,7 +165,7 @@ class Projection(View):
             record.build_create_effect(self, command, self.moment).body, Disruption
         )
         disruption = with_meta(disruption, uid=disruption.name, creation_timestamp=self.moment.wall)
-        purpose = machine_template.MachinePurpose(
+        purpose = node_claim_template.NodeClaimPurpose(
             command.method, replaced_types=replaced_types(self, disruption)
         )
         launched = {new.name: self._launch(new, purpose) for new in command.replacements}
@@ -178,10 +180,10 @@ class Projection(View):
             for attachment in self.attachments_on(ref.name):
                 self.drop(attachment)
             self._drop(kinds.NODES.kind, ("", ref.name))
-            self._drop(kinds.NODE_CLAIMS.kind, ("", ref.machine))
-        for provisioner in self.sorted(kinds.NODE_POOLS):
-            if provisioner.status.resources:  # now stale; the scheduler computes usage itself
-                self.put(replace(provisioner, status=replace(provisioner.status, resources={})))
+            self._drop(kinds.NODE_CLAIMS.kind, ("", ref.node_claim))
+        for node_pool in self.sorted(kinds.NODE_POOLS):
+            if node_pool.status.resources:  # now stale; the scheduler computes usage itself
+                self.put(replace(node_pool, status=replace(node_pool.status, resources={})))
         self.advance_time(duration_s)
         if disruption.spec.revisions:  # A rollout judges the replacements, so it must find them.
             pairs = zip(disruption.spec.replacements, launched.values(), strict=True)
@@ -209,14 +211,14 @@ class Projection(View):
             self._mark_succeeded(disruption)
 
     def backfill_hashes(self) -> None:
-        """Add missing drift hashes to machines, so that a later edit counts as drift (R15)."""
-        for provisioner in self.sorted(kinds.NODE_POOLS):
-            if validate(provisioner):
+        """Add missing drift hashes to NodeClaims, so that a later edit counts as drift (R15)."""
+        for node_pool in self.sorted(kinds.NODE_POOLS):
+            if validate(node_pool):
                 continue
-            self.annotate(provisioner, {provisioner.terms.pool_hash: provisioner_hash(provisioner)})
-            for machine in self.list_original_machines(provisioner.name):
-                if is_drift_enabled(self.settings, machine) and machine.is_launched:
-                    self.annotate(machine, get_missing_annotations(self, machine, provisioner))
+            self.annotate(node_pool, {node_pool.terms.pool_hash: node_pool_hash(node_pool)})
+            for node_claim in self.list_original_node_claims(node_pool.name):
+                if is_drift_enabled(self.settings, node_claim) and node_claim.is_launched:
+                    self.annotate(node_claim, get_missing_annotations(self, node_claim, node_pool))
 
     def bind(self, pod: Pod, node: str) -> None:
         """Bind a pending pod to a node and make it ready."""
@@ -237,52 +239,54 @@ class Projection(View):
                 allowed = max(pdb.status.disruptions_allowed - 1, 0)
                 self.put(replace(pdb, status=replace(pdb.status, disruptions_allowed=allowed)))
 
-    def _launch(self, planned: NewMachine, purpose: machine_template.MachinePurpose) -> Node:
-        machine = self.create_machine(planned, "replacement", purpose)
-        return self.launch_node(machine, planned.instance_types, planned.requirements)
+    def _launch(self, planned: NewNodeClaim, purpose: node_claim_template.NodeClaimPurpose) -> Node:
+        node_claim = self.create_node_claim(planned, "replacement", purpose)
+        return self.launch_node(node_claim, planned.instance_types, planned.requirements)
 
-    def create_machine(
+    def create_node_claim(
         self,
-        planned: NewMachine,
+        planned: NewNodeClaim,
         prefix: str = NEW_PREFIX,
-        purpose: machine_template.MachinePurpose = machine_template.MachinePurpose(),
+        purpose: node_claim_template.NodeClaimPurpose = node_claim_template.NodeClaimPurpose(),
     ) -> NodeClaim:
-        """Create a Machine that is not launched yet, named ``<prefix>-<number>``."""
-        name, provisioner = self._next_name(prefix), self.provisioner(planned.provisioner)
-        assert provisioner is not None, planned.provisioner
-        types = node_classes.resolve_for_pool(self, provisioner.name)
-        body = machine_template.create(self, provisioner, planned, name, types, purpose).body
-        machine: NodeClaim = kinds.to_core(msgspec.convert(body, kinds.KINDS[body["kind"]].type))
-        machine = with_meta(machine, uid=name, creation_timestamp=self.moment.wall)
-        self.put(machine)
-        self.created_machines.add(name)
-        return machine
+        """Create a NodeClaim that is not launched yet, named ``<prefix>-<number>``."""
+        name, node_pool = self._next_name(prefix), self.node_pool(planned.node_pool)
+        assert node_pool is not None, planned.node_pool
+        types = node_classes.resolve_for_pool(self, node_pool.name)
+        body = node_claim_template.create(self, node_pool, planned, name, types, purpose).body
+        node_claim: NodeClaim = kinds.to_core(msgspec.convert(body, kinds.KINDS[body["kind"]].type))
+        node_claim = with_meta(node_claim, uid=name, creation_timestamp=self.moment.wall)
+        self.put(node_claim)
+        self.created_node_claims.add(name)
+        return node_claim
 
     def launch_node(
-        self, machine: NodeClaim, types: Iterable[str], requirements: Requirements
+        self, node_claim: NodeClaim, types: Iterable[str], requirements: Requirements
     ) -> Node:
-        """Give a machine an initialized node, using the offering that the cloud would pick."""
+        """Give a NodeClaim an initialized node, using the offering that the cloud would pick."""
         name = (
-            machine.name if machine.name in self.created_machines else self._next_name(NEW_PREFIX)
+            node_claim.name
+            if node_claim.name in self.created_node_claims
+            else self._next_name(NEW_PREFIX)
         )
-        resolved_class = node_classes.for_machine(self, machine)
+        resolved_class = node_classes.for_node_claim(self, node_claim)
         choice = predict_launch(resolved_class.resolve(self._types[n] for n in types), requirements)
-        self._add_csi_node(name, machine.provisioner_name, resolved_class, choice.type)
-        agent_labels = read_agent_labels(self, machine.provisioner_name).for_node(choice.type)
-        labels = {**agent_labels, **machine.metadata.labels, **choice.node_labels(name)}
-        provider_id = machine.provider_id or f"{self.identity.scheme}:///{name}"
+        self._add_csi_node(name, node_claim.node_pool_name, resolved_class, choice.type)
+        agent_labels = read_agent_labels(self, node_claim.node_pool_name).for_node(choice.type)
+        labels = {**agent_labels, **node_claim.metadata.labels, **choice.node_labels(name)}
+        provider_id = node_claim.provider_id or f"{self.identity.scheme}:///{name}"
         quantities: dict[str, Any] = {
             "capacity": resources.render(choice.type.capacity),
             "allocatable": resources.render(choice.type.allocatable),
         }
-        status = replace(machine.status, node_name=name, provider_id=provider_id, **quantities)
-        machine = with_meta(replace(machine, status=status), labels=labels)
+        status = replace(node_claim.status, node_name=name, provider_id=provider_id, **quantities)
+        node_claim = with_meta(replace(node_claim, status=status), labels=labels)
         node = Node(
-            metadata=replace(machine.metadata, name=name, uid=name, owner_references=()),
-            spec=NodeSpec(provider_id=provider_id, taints=machine.spec.taints),
+            metadata=replace(node_claim.metadata, name=name, uid=name, owner_references=()),
+            spec=NodeSpec(provider_id=provider_id, taints=node_claim.spec.taints),
             status=NodeStatus(**quantities),
         )
-        self.launched[name] = self.initialize(machine, node)
+        self.launched[name] = self.initialize(node_claim, node)
         return self.launched[name]
 
     def _add_csi_node(
@@ -291,39 +295,39 @@ class Projection(View):
         """Record a new node's volume limits, so that later commands respect them."""
         if not self.all(kinds.PVCS):
             return
-        nodes = [node for node in self.all(kinds.NODES).values() if node.provisioner_name == pool]
+        nodes = [node for node in self.all(kinds.NODES).values() if node.node_pool_name == pool]
         reported = node_classes.reported_volume_limits(self, nodes)
         limits = node_classes.volume_limits(resolved_class.node_class, reported).for_type(
             instance_type
         )
         self.put(build_csi_node(name, limits))
 
-    def initialize(self, machine: NodeClaim, node: Node) -> Node:
-        """Make a machine's node ready, with its labels and devices, without startup taints."""
+    def initialize(self, node_claim: NodeClaim, node: Node) -> Node:
+        """Make a NodeClaim's node ready, with its labels and devices, without startup taints."""
         transient = {
             *names.STARTING_NODE_TAINTS,
-            *(t.identity for t in machine.spec.startup_taints),
+            *(t.identity for t in node_claim.spec.startup_taints),
         }
         taints = tuple(taint for taint in node.spec.taints if taint.identity not in transient)
-        labels = names.with_aliases(machine.metadata.labels) | node.metadata.labels
+        labels = names.with_aliases(node_claim.metadata.labels) | node.metadata.labels
         labels |= names.LIFECYCLE_LABELS
         status = replace(node.status, conditions=(conditions.true(READY),))
         with suppress(QuantityError):
             reported = resources.parse_resources(status.allocatable)
             allocatable = fill_missing(
-                reported, resources.parse_resources(machine.status.allocatable)
+                reported, resources.parse_resources(node_claim.status.allocatable)
             )
             status = replace(status, allocatable=dict(resources.render(allocatable)))
         node = replace(
             with_meta(node, labels=labels), spec=replace(node.spec, taints=taints), status=status
         )
         self.put(node)
-        self.put(machine)
+        self.put(node_claim)
         updates = [
             disruption_conditions.ConditionResult(kind, conditions.true(kind))
             for kind in LIFECYCLE_CONDITIONS
         ]
-        self.set_conditions(machine, updates)
+        self.set_conditions(node_claim, updates)
         return node
 
     def _next_name(self, prefix: str) -> str:

@@ -17,7 +17,7 @@ from unmoor.policy.repack import estimate
 FACTORS = (0.0, 0.5, 1.0, 2.0, 4.0)
 """The options are these multiples of the current minimum saving per pod."""
 MIN_NODES = 10
-"""With fewer candidates, the sizes of single pods and machines matter too much for an estimate."""
+"""With fewer candidates, the sizes of single pods and claims matter too much for an estimate."""
 
 
 class RepackOptions(NamedTuple):
@@ -65,5 +65,5 @@ def estimate_repack(ctx: DisruptionContext) -> RepackOptions | None:
     setting = estimate.get_min_saving_per_pod(ctx.simulation)
     step = setting or estimate.get_default_min_saving_per_pod(ctx.simulation)
     best = {per_pod: find_best(per_pod) for per_pod in (step * factor for factor in FACTORS)}
-    is_enabled = any(estimate.is_enabled(ctx.view, candidate.provisioner) for candidate in nodes)
+    is_enabled = any(estimate.is_enabled(ctx.view, candidate.node_pool) for candidate in nodes)
     return RepackOptions(is_enabled, setting, best) if best[0.0].nodes else None

@@ -1,7 +1,7 @@
 """Simulates scale-up between the commands of a plan.
 
-In-flight machines become ready, pending pods are bound where they fit, and provisioning creates
-machines for the others. No node is removed and no bound pod is moved.
+In-flight NodeClaims become ready, pending pods are bound where they fit, and provisioning creates
+NodeClaims for the others. No node is removed and no bound pod is moved.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from unmoor.engine.kube_scheduler.schedule_one import (
 from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import ZONE_AND_CAPACITY_TYPE, filter_instance_types
-from unmoor.lifecycle.machine import disruption_conditions, registration
+from unmoor.lifecycle.node_claim import disruption_conditions, registration
 from unmoor.lifecycle.provisioning.controller import build_cluster_state, schedule_pods
 from unmoor.model import names, resources
 from unmoor.model.core.meta import Key, with_meta
@@ -38,19 +38,19 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.policy.disruption import pool_limits
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.ownership import is_managed_machine
+from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings, pending_pods
 
-STUCK_MACHINE_S = 300
-"""A machine that is not initialized at this age is assumed to be stuck."""
+STUCK_NODE_CLAIM_S = 300
+"""A NodeClaim that is not initialized at this age is assumed to be stuck."""
 MAX_LAUNCHES_PER_POD = 3
-"""Stops an endless loop of launching and removing machines for a pod that never binds."""
+"""Stops an endless loop of launching and removing NodeClaims for a pod that never binds."""
 
 
-def get_ready_at(machine: NodeClaim, moment: Moment) -> float | None:
-    """Return when a machine should be ready (monotonic), or None if it is ready or stuck."""
-    age_s = max(moment.since_s(machine.metadata.creation_timestamp), 0)
-    is_starting = not machine.is_initialized and age_s < STUCK_MACHINE_S
+def get_ready_at(node_claim: NodeClaim, moment: Moment) -> float | None:
+    """Return when a NodeClaim should be ready (monotonic), or None if it is ready or stuck."""
+    age_s = max(moment.since_s(node_claim.metadata.creation_timestamp), 0)
+    is_starting = not node_claim.is_initialized and age_s < STUCK_NODE_CLAIM_S
     return moment.after(commands.LAUNCH_S - age_s) if is_starting else None
 
 
@@ -69,42 +69,42 @@ class ScaleUpSimulator:
             for m in projection.sorted(NODE_CLAIMS)
             if (at := get_ready_at(m, projection.moment) or get_ready_at(m, projection.read_at))
             is not None
-            and is_managed_machine(m, projection.identity)
+            and is_managed_node_claim(m, projection.identity)
         }
 
     @property
     def next_ready_s(self) -> float:
-        """Seconds until the next machine is ready; infinite if none is in flight."""
+        """Seconds until the next NodeClaim is ready; infinite if none is in flight."""
         return min(self._ready_at.values(), default=inf) - self._projection.moment.mono
 
     def initialize_ready_nodes(self) -> None:
         """Initialize the nodes that are ready, as the controller does before its first pass."""
         ready = list(registration.ready_to_initialize(self._projection))
-        for machine, node in ready:
-            self._ready_at.pop(machine.name, None)
-            self._projection.initialize(machine, node)
+        for node_claim, node in ready:
+            self._ready_at.pop(node_claim.name, None)
+            self._projection.initialize(node_claim, node)
         if ready:
             self.scale_ups.append(PlanScaleUp(0, (), tuple(node.name for _, node in ready), ()))
             self._projection.advance_time(0)
 
     def sync(self, before_command: int) -> bool:
-        """Start the machines that are due, and provision for pending pods. Return whether a node or
-        pod changed.
+        """Start the NodeClaims that are due, and provision for pending pods. Return whether a node
+        or pod changed.
         """
         projection, launched, started = self._projection, list[PlanReplacement](), list[str]()
         for name in [name for name, at in self._ready_at.items() if at <= projection.moment.mono]:
             del self._ready_at[name]
-            if (machine := projection.machine(name)) is None or machine.is_deleting:
+            if (node_claim := projection.node_claim(name)) is None or node_claim.is_deleting:
                 continue
-            match projection.nodes_by_provider_id(machine.provider_id):
+            match projection.nodes_by_provider_id(node_claim.provider_id):
                 case []:
-                    launched += self._launch(machine)
+                    launched += self._launch(node_claim)
                 case [node] if not node.is_deleting:
-                    projection.initialize(machine, node)
+                    projection.initialize(node_claim, node)
                     started.append(node.name)
                 case _:
                     pass
-        if launched:  # Only launched machines can drift.
+        if launched:  # Only launched NodeClaims can drift.
             projection.backfill_hashes()
             projection.update_conditions(disruption_conditions.CHECKS)
         bound = tuple(self._provision())
@@ -114,31 +114,31 @@ class ScaleUpSimulator:
         projection.advance_time(0)
         return True
 
-    def _launch(self, machine: NodeClaim) -> Iterator[PlanReplacement]:
-        """Launch a machine, unless no known instance type matches it."""
+    def _launch(self, node_claim: NodeClaim) -> Iterator[PlanReplacement]:
+        """Launch a NodeClaim, unless no known instance type matches it."""
         projection = self._projection
         try:
-            requirements = reported = Requirements.from_api(machine.spec.requirements)
-            requests = resources.parse_resources(machine.spec.resources.requests)
+            requirements = reported = Requirements.from_api(node_claim.spec.requirements)
+            requests = resources.parse_resources(node_claim.spec.resources.requests)
         except (RequirementError, QuantityError):
             return
-        if machine.is_launched:
-            labels = machine.metadata.labels
+        if node_claim.is_launched:
+            labels = node_claim.metadata.labels
             offering_labels = {
                 key: labels.get(key, "") for key in (names.INSTANCE_TYPE, *ZONE_AND_CAPACITY_TYPE)
             }
             requirements, requests = Requirements.from_labels(offering_labels), {}
             reported = Requirements.from_labels(labels | offering_labels)
-        else:  # this annotation enables drift for the machine (R15)
-            annotations = {names.LAUNCH_ATTEMPT: "1", **machine.metadata.annotations}
-            machine = with_meta(machine, annotations=annotations)
-        resolved = node_classes.for_machine(projection, machine).resolve(self._types)
+        else:  # this annotation enables drift for the NodeClaim (R15)
+            annotations = {names.LAUNCH_ATTEMPT: "1", **node_claim.metadata.annotations}
+            node_claim = with_meta(node_claim, annotations=annotations)
+        resolved = node_classes.for_node_claim(projection, node_claim).resolve(self._types)
         if types := [it.name for it in filter_instance_types(resolved, requirements, requests)]:
-            node = projection.launch_node(machine, types, requirements)
+            node = projection.launch_node(node_claim, types, requirements)
             yield commands.describe_replacement(projection, node, (), reported, requests)
 
     def _provision(self) -> list[PlanBinding]:
-        """Bind the pending pods that fit, and create machines for the others."""
+        """Bind the pending pods that fit, and create NodeClaims for the others."""
         projection = self._projection
         pending_set = pending_pods.get_pending_pods(projection, projection.moment)
         if not (pending := pending_set.unschedulable):
@@ -150,24 +150,24 @@ class ScaleUpSimulator:
             plan = self._plan_provisioning()
             pending = tuple(pod for pod in pending if plan.placements.get(pod.key) in ready_nodes)
         bound = self._bind(pending, state) if pending else []
-        self._create_machines(self._plan_provisioning() if bound or plan is None else plan)
+        self._create_node_claims(self._plan_provisioning() if bound or plan is None else plan)
         return bound
 
-    def _create_machines(self, plan: SchedulingResult) -> None:
+    def _create_node_claims(self, plan: SchedulingResult) -> None:
         projection = self._projection
         waiting = {
             pod.key
             for pod in projection.pods_without_node()
             if self._launches_per_pod[pod.key] < MAX_LAUNCHES_PER_POD
         }
-        for planned in plan.machines:
+        for planned in plan.node_claims:
             violation = pool_limits.check_launch_limits(
                 DisruptionContext(projection, projection.moment), (), [planned]
             )
             if not (violation or waiting.isdisjoint(planned.pods)):
                 self._launches_per_pod.update(planned.pods)
-                self._ready_at[projection.create_machine(planned).name] = projection.moment.after(
-                    commands.LAUNCH_S
+                self._ready_at[projection.create_node_claim(planned).name] = (
+                    projection.moment.after(commands.LAUNCH_S)
                 )
 
     def _plan_provisioning(self) -> SchedulingResult:

@@ -26,15 +26,15 @@ class ReportStruct(msgspec.Struct, frozen=True, rename="camel"):
     """Base of all report structs. Every field is always encoded."""
 
 
-class PlanReplacement(ReportStruct):
-    """A machine that is ready before its command's nodes are removed, numbered per plan.
+class PlanReplacement(ReportStruct, kw_only=True):
+    """A NodeClaim that is ready before its command's nodes are removed, numbered per plan.
 
     The cloud may launch any of instanceTypes within requirements. The plan assumes the first, in
     zone and as capacityType, at pricePerHour.
     """
 
     name: str
-    provisioner: str
+    node_pool: str = msgspec.field(name="provisioner")
     instance_types: tuple[str, ...]
     zone: str
     capacity_type: str
@@ -66,8 +66,8 @@ class PlanBinding(ReportStruct):
 class PlanScaleUp(ReportStruct):
     """An estimated scale-up that happens after beforeCommand commands have finished.
 
-    In-flight machines, and those provisioned for pending pods, are launched as new-0, new-1 and so
-    on. Uninitialized nodes are started. Then pods are bound.
+    In-flight NodeClaims, and those provisioned for pending pods, are launched as new-0, new-1 and
+    so on. Uninitialized nodes are started. Then pods are bound.
     """
 
     before_command: int
@@ -77,7 +77,7 @@ class PlanScaleUp(ReportStruct):
 
 
 class BudgetUse(ReportStruct):
-    """A PodDisruptionBudget (in pods) or a Provisioner's budget (in nodes) that a command uses.
+    """A PodDisruptionBudget (in pods) or a NodePool's budget (in nodes) that a command uses.
 
     Up to allowed may be disrupted at once. If a PodDisruptionBudget allows fewer than are used, the
     drain evicts the pods in batches.
@@ -247,7 +247,7 @@ class PlanSkipReason(ReportStruct):
     constraints: str = ""
 
 
-class PlanNode(ReportStruct):
+class PlanNode(ReportStruct, kw_only=True):
     """A node with its allocatable CPU and memory, and its pods before any move.
 
     addedBy and removedBy are the indexes of the commands that launch and remove it. For a node from
@@ -256,7 +256,7 @@ class PlanNode(ReportStruct):
     """
 
     name: str
-    provisioner: str
+    node_pool: str = msgspec.field(name="provisioner")
     instance_type: str
     zone: str
     capacity_type: str

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.plan.projection import Projection
 from unmoor.lifecycle import conditions
-from unmoor.lifecycle.machine import disruption_conditions
+from unmoor.lifecycle.node_claim import disruption_conditions
 from unmoor.model import duration, kinds, names
 from unmoor.model.cluster import ConfigMap
 from unmoor.model.config import aliases, settings
@@ -195,7 +195,7 @@ def _with_pool_field(pool: NodePool, path: str, value: str, subject: str) -> Any
 
 
 def _with_provisioner_field(pool: NodePool, path: str, text: str, subject: str) -> Any:
-    """Edit a pool by the path of a Provisioner's field, keeping what a Provisioner lacks."""
+    """Edit a pool by the path of a NodePool's field, keeping what a NodePool lacks."""
     written = v1alpha5.write_pool(pool)
     before = v1alpha5.read_pool(written, pool.origin)
     after = v1alpha5.read_pool(with_field(written, path, text, subject), pool.origin)
@@ -266,9 +266,9 @@ def _check_fields(type_info: inspect.Type, value: Any) -> Any:
 
 
 def set_image(projection: Projection, text: str) -> list[str]:
-    """Apply ``[TEMPLATE=]IMAGE``: mark the machines of that template, or all, as drifted.
+    """Apply ``[TEMPLATE=]IMAGE``: mark the NodeClaims of that template, or all, as drifted.
 
-    Return warnings. No object records a machine's image, so none is assumed to have this one.
+    Return warnings. No object records a NodeClaim's image, so none is assumed to have this one.
     """
     template, _, image = text.rpartition("=")
     if not image:
@@ -279,13 +279,13 @@ def set_image(projection: Projection, text: str) -> list[str]:
     condition = conditions.true(CLAIM_DRIFTED, DriftReason.IMAGE, f"image -> {image}")
     drifted, exempt = [disruption_conditions.ConditionResult(CLAIM_DRIFTED, condition)], 0
     for name in (name for name, used in template_names.items() if template in {"", used}):
-        if (pool := projection.provisioner(name)) is not None:
+        if (pool := projection.node_pool(name)) is not None:
             # The image is a new revision, to which earlier results do not apply.
             for latest in rollout.list_history(projection, pool)[:1]:
                 projection.annotate(pool, {names.RESUME_ROLLOUT: latest.name})
-        for machine in projection.list_original_machines(name):
-            if is_drift_enabled(projection.settings, machine):
-                projection.set_conditions(machine, drifted)
+        for node_claim in projection.list_original_node_claims(name):
+            if is_drift_enabled(projection.settings, node_claim):
+                projection.set_conditions(node_claim, drifted)
             else:
                 exempt += 1
     remedy = "use --set settings.featureGates.driftEnabled=true to plan their replacement"

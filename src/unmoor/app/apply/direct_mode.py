@@ -108,7 +108,7 @@ class NodeRemover:
         except (PortError, Failure) as error:
             self._add_note(f"could not remove stale annotations from node {node.name}: {error}")
 
-    async def remove(self, node: Node, machine: NodeClaim, moved: Sequence[MovedOwner]) -> None:
+    async def remove(self, node: Node, node_claim: NodeClaim, moved: Sequence[MovedOwner]) -> None:
         """Drain and delete a node.
 
         ``moved`` lists the owners of the pods to evict. It is first recorded on the Node, so that a
@@ -123,11 +123,11 @@ class NodeRemover:
                 direct_mode.describe_skip_remedy(other),
             )
         wait_s = None if view is None else view.settings.last_replica_wait_s
-        await self._drain(node, machine, moved, wait_s)
+        await self._drain(node, node_claim, moved, wait_s)
         if moved:  # keep the node as a fallback until the moved pods are ready
             await self.wait_for_recovery(moved, direct_mode.describe_skip_remedy(node))
             await self._record_moved_owners(node, ())
-        await self._delete(node, machine)
+        await self._delete(node, node_claim)
 
     async def _record_moved_owners(self, node: Node, moved: Sequence[MovedOwner]) -> None:
         await self._retry_on_conflict(
@@ -135,7 +135,7 @@ class NodeRemover:
         )
 
     async def _drain(
-        self, node: Node, machine: NodeClaim, moved: Sequence[MovedOwner], wait_s: float | None
+        self, node: Node, node_claim: NodeClaim, moved: Sequence[MovedOwner], wait_s: float | None
     ) -> None:
         """Evict the pods, respecting PDBs, with no deadline; stop if the user intervenes.
 
@@ -145,7 +145,7 @@ class NodeRemover:
         recorder = EventRecorder(api, clock, component="unmoor-apply")
         recorder_task = asyncio.create_task(recorder.run())
         try:
-            abort_reason = partial(check_drain_aborted, node, machine)
+            abort_reason = partial(check_drain_aborted, node, node_claim)
             drainer = NodeDrainer(
                 DrainPorts(api, clock, recorder), node.name, self._report_drain_event, abort_reason
             )
@@ -162,13 +162,13 @@ class NodeRemover:
         if not result.is_drained:
             raise Failure(f"failed to drain node {node.name}", result.blockers)
 
-    async def _delete(self, node: Node, machine: NodeClaim) -> None:
+    async def _delete(self, node: Node, node_claim: NodeClaim) -> None:
         """Delete a drained node, unless it is uncordoned, protected or has pods again."""
 
         async def write(live: Node) -> None:
             page = await self._target.api.list(PODS, Query(fields=f"spec.nodeName={live.name}"))
             if reason := direct_mode.check_deletion_blocked(
-                live, machine, None if page.undecodable else page.items
+                live, node_claim, None if page.undecodable else page.items
             ):
                 raise Failure(reason)
             # Report first: the response may be lost, and only the Node identifies the instance.

@@ -176,8 +176,8 @@ class PlanRunner:
                             snapshot.store.settings.timing.cordon_propagation_delay_s
                         )
                         self._progress = replace(self._progress, has_cordoned=True)
-                    case RemoveAction(node, machine, moved):
-                        await remover.remove(node, machine, moved)
+                    case RemoveAction(node, node_claim, moved):
+                        await remover.remove(node, node_claim, moved)
                     case never:
                         assert_never(never)
                 state, self._progress = ApplyState.DONE, replace(self._progress, has_acted=True)

@@ -156,8 +156,8 @@ def _format_results(plan: PlanDocument, runner: PlanRunner) -> Iterator[str]:
     for number, (command, result) in enumerate(zip(plan.commands, runner.results, strict=True), 1):
         yield f"{number}. [{result.state}] {command.method}: {', '.join(command.nodes)}"
         if result.state in {ApplyState.READY, ApplyState.NOT_STARTED}:
-            machines = pluralize(len(command.replacements), "replacement")
-            yield f"   moves {pluralize(len(command.moves), 'pod')}, launches {machines}"
+            node_claims = pluralize(len(command.replacements), "replacement")
+            yield f"   moves {pluralize(len(command.moves), 'pod')}, launches {node_claims}"
             yield from (f"   risk: {risk.pod}: {risk.message}" for risk in command.risks)
         yield from (f"   {line}" for line in (*result.reasons, *result.notes))
     yield from (f"note: {line}" for line in runner.warnings)

@@ -187,8 +187,8 @@ def _print_summary(console: Console, result: DemoResult, *, is_verbose: bool) ->
         echo(str(result.consolidation))
     for summary in result.other_methods:
         echo(str(summary))
-    if result.unused_machines:
-        echo(f"launched but never used: {', '.join(result.unused_machines)}")
+    if result.unused_node_claims:
+        echo(f"launched but never used: {', '.join(result.unused_node_claims)}")
     _print_checks(console, result.checks)
 
 

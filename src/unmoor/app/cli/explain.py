@@ -1,4 +1,4 @@
-"""``unmoor explain``: explains the state of a node, pod, provisioner or disruption."""
+"""``unmoor explain``: explains the state of a node, pod, NodePool or disruption."""
 
 from __future__ import annotations
 
@@ -82,7 +82,9 @@ def explain(
             f"cannot explain {' '.join(target)!r}: expected node/NAME, pod/NAMESPACE/NAME, "
             "provisioner/NAME, nodepool/NAME, disruption/NAME or shutdown node/NAME"
         )
-    topic, extra_args = ("shutdown", [overrides]) if is_shutdown else (kind, [])
+    topic, extra_args = (
+        ("shutdown", [overrides]) if is_shutdown else (kind.replace("provisioner", "node_pool"), [])
+    )
     explain_subject = getattr(
         importlib.import_module(f"unmoor.analysis.explain.{topic}"), f"explain_{topic}"
     )
@@ -111,7 +113,7 @@ def _resolve_object(
             raise Failure(f"several pods are named {name}; use one of {format_names(choices)}")
         namespace = next(iter(namespaces), "")
     # A NodePool with the same name as a Provisioner is stored as NAME.nodepool.
-    if kind_arg.lower().startswith("nodepool") and (pool := view.provisioner(f"{name}.nodepool")):
+    if kind_arg.lower().startswith("nodepool") and (pool := view.node_pool(f"{name}.nodepool")):
         return pool
     if (obj := view.get(resource, name, namespace)) is not None:
         return obj

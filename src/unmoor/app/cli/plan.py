@@ -34,7 +34,7 @@ from unmoor.policy.methods.registry import METHODS
 class _PlanOptions(NamedTuple):
     steps: int | None
     methods: tuple[str, ...]
-    provisioners: tuple[str, ...]
+    node_pools: tuple[str, ...]
     nodes: tuple[str, ...]
     wait_s: float
     all_blockers: bool
@@ -76,7 +76,7 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     help="Plan this method only. May be repeated.",
 )
 @_repeatable_option(
-    "--provisioner", "provisioners", "NAME", "Remove nodes of this Provisioner or pool only."
+    "--provisioner", "node_pools", "NAME", "Remove nodes of this Provisioner or pool only."
 )
 @_repeatable_option("--node", "nodes", "NAME", "Remove this node only.")
 @click.option(
@@ -211,7 +211,7 @@ def _build_scope(projection: Projection, options: _PlanOptions) -> PlanScope:
     return PlanScope(
         steps=options.steps,
         methods=frozenset(options.methods),
-        provisioners=resolve_names(kinds.NODE_POOLS, options.provisioners),
+        node_pools=resolve_names(kinds.NODE_POOLS, options.node_pools),
         nodes=resolve_names(kinds.NODES, options.nodes),
         wait_s=options.wait_s,
         deleted=deleted,

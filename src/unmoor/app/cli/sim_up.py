@@ -251,9 +251,9 @@ def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
 
     all_objects, replaced = add_simulated_instances(objects, cluster=cluster)
     for cloud, count in sorted(replaced.items()):
-        machines = pluralize(count, infer_api(objects).terms.claim_noun)
+        node_claims = pluralize(count, infer_api(objects).terms.claim_noun)
         verb = "uses a simulated instance" if count == 1 else "use simulated instances"
-        click.echo(f"unmoor: {machines} {verb} instead of {cloud}", err=True)
+        click.echo(f"unmoor: {node_claims} {verb} instead of {cloud}", err=True)
     for kind in ("Machine", "NodeClaim"):
         metadata = [body["metadata"] for ref, body in objects if ref.kind == kind]
         if metadata and not any(names.MANAGED_BY in (m.get("annotations") or {}) for m in metadata):
@@ -357,7 +357,7 @@ class _TextPrinter:
         terms = info.api.terms
         echo(f"A simulated Kubernetes cluster is up: {info.server}\n")
         if not info.nodes:
-            waiting = pluralize(info.machines, terms.claim_kind) if info.machines else ""
+            waiting = pluralize(info.node_claims, terms.claim_kind) if info.node_claims else ""
             echo("  no nodes yet" + (f": {waiting} to be launched by unmoor" if waiting else ""))
         elif len(info.nodes) <= MAX_NODES_SHOWN:
             for node in info.nodes:
@@ -370,7 +370,7 @@ class _TextPrinter:
         path = shlex.quote(str(info.kubeconfig))
         echo(f"\n  [bold]export KUBECONFIG={path}[/bold]\n")
         if info.has_controller:
-            echo(f"unmoor manages {pluralize(info.machines, terms.claim_noun)}.")
+            echo(f"unmoor manages {pluralize(info.node_claims, terms.claim_noun)}.")
         else:
             echo(
                 "unmoor is not running. To start it, run in another terminal:\n\n  unmoor run "
@@ -403,8 +403,8 @@ class _TextPrinter:
             echo(f"{admitted} succeeded, {summary.blocked_evictions} blocked and retried")
         for line in summary.cost.format_lines("at startup", "spent:"):
             echo(line)
-        if summary.unused_machines:
-            echo(f"launched but never used: {', '.join(summary.unused_machines)}")
+        if summary.unused_node_claims:
+            echo(f"launched but never used: {', '.join(summary.unused_node_claims)}")
         if summary.crashes:
             echo(
                 f"[red]{pluralize(summary.crashes, 'controller step')} crashed: this is a bug[/red]"

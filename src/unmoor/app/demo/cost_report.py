@@ -19,11 +19,11 @@ from unmoor.model.formatting import (
 
 SECONDS_PER_HOUR = 3600.0
 MAX_UNPRICED_NAMES = 1_000
-"""All unpriced machines are counted, but only this many are named."""
+"""All unpriced NodeClaims are counted, but only this many are named."""
 
 
 class CostSum(msgspec.Struct, frozen=True):
-    """A total in ``usd``, and the number of ``unpriced`` machines that it excludes."""
+    """A total in ``usd``, and the number of ``unpriced`` NodeClaims that it excludes."""
 
     usd: float = 0.0
     unpriced: int = 0
@@ -34,7 +34,7 @@ class CostSum(msgspec.Struct, frozen=True):
         return None if self.unpriced and not self.usd else round_usd(self.usd)
 
     def describe(self, unit: str) -> str:
-        """Format the total, with the number of unpriced machines."""
+        """Format the total, with the number of unpriced NodeClaims."""
         if not self.unpriced:
             return f"{format_usd(self.usd)} {unit}"
         amount = f"at least {format_usd(self.usd)} {unit}" if self.usd else f"an {UNKNOWN} amount"
@@ -44,9 +44,9 @@ class CostSum(msgspec.Struct, frozen=True):
 class CostReport(msgspec.Struct, frozen=True, kw_only=True):
     """The hourly cost before and after a simulation, and the total spent.
 
-    ``prices`` names the source of the prices. Each sum covers the machines with a known price, and
-    is None if only machines without a price ran. The ``unpriced_*`` fields count the machines
-    without a price, and ``unpriced`` names up to ``MAX_UNPRICED_NAMES`` of them.
+    ``prices`` names the source of the prices. Each sum covers the NodeClaims with a known price,
+    and is None if only NodeClaims without a price ran. The ``unpriced_*`` fields count the
+    NodeClaims without a price, and ``unpriced`` names up to ``MAX_UNPRICED_NAMES`` of them.
     """
 
     prices: str
@@ -77,32 +77,32 @@ class CostReport(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CostTracker:
-    """Accumulates the cost of running machines."""
+    """Accumulates the cost of running NodeClaims."""
 
     def __init__(self) -> None:
         self.running: dict[str, tuple[float, float | None]] = {}
-        """The start time and hourly price of each running machine."""
+        """The start time and hourly price of each running NodeClaim."""
         self._spent_usd = 0.0
         self._unpriced: list[str] = []
         self._unpriced_spent = 0
 
-    def start(self, machine: str, at_s: float, usd_per_h: float | None) -> None:
-        if machine in self.running:
+    def start(self, node_claim: str, at_s: float, usd_per_h: float | None) -> None:
+        if node_claim in self.running:
             return
-        self.running[machine] = (at_s, usd_per_h)
+        self.running[node_claim] = (at_s, usd_per_h)
         if usd_per_h is None:
-            self._record_unpriced(machine)
+            self._record_unpriced(node_claim)
 
-    def stop(self, machine: str, at_s: float) -> None:
-        since, usd_per_h = self.running.pop(machine, (at_s, None))
+    def stop(self, node_claim: str, at_s: float) -> None:
+        since, usd_per_h = self.running.pop(node_claim, (at_s, None))
         self._spent_usd += (at_s - since) * (usd_per_h or 0.0) / SECONDS_PER_HOUR
 
     def reset(self, at_s: float) -> None:
         """Discard the cost accumulated so far."""
         running, self.running = self.running, {}
         self._spent_usd, self._unpriced, self._unpriced_spent = 0.0, [], 0
-        for machine, (_, usd_per_h) in running.items():
-            self.start(machine, at_s, usd_per_h)
+        for node_claim, (_, usd_per_h) in running.items():
+            self.start(node_claim, at_s, usd_per_h)
 
     def hourly_cost(self) -> CostSum:
         prices = [price for _, price in self.running.values()]
@@ -125,7 +125,7 @@ class CostTracker:
             unpriced=tuple(self._unpriced),
         )
 
-    def _record_unpriced(self, machine: str) -> None:
+    def _record_unpriced(self, node_claim: str) -> None:
         self._unpriced_spent += 1
         if len(self._unpriced) < MAX_UNPRICED_NAMES:
-            self._unpriced.append(machine)
+            self._unpriced.append(node_claim)

@@ -53,7 +53,7 @@ QUIET_S = 20.0
 """After this long without a change, the cluster is considered stable."""
 SPOT_INTERRUPTION = "sim.unmoor.dev/evening-spot-interruption"
 """Annotation that gives a Deployment's replica count in the spot interruption stage."""
-NO_MACHINES = (
+NO_NODE_CLAIMS = (
     "the manifests contain no NodePool or Provisioner, so there are no nodes to disrupt: add one, "
     "as in examples/shop/1-nodepools.yaml"
 )
@@ -85,7 +85,7 @@ class DemoCheck(msgspec.Struct, frozen=True):
 class DemoResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a demo. Times are in simulated seconds.
 
-    ``unused_machines`` were launched but never ran a pod.
+    ``unused_node_claims`` were launched but never ran a pod.
     """
 
     lines: list[TimelineEntry]
@@ -93,7 +93,7 @@ class DemoResult(msgspec.Struct, frozen=True, kw_only=True):
     cost: CostReport
     consolidation: stages.ConsolidationSummary = msgspec.field(name="saved")
     other_methods: tuple[stages.MethodSummary, ...] = msgspec.field(name="done")
-    unused_machines: list[str] = msgspec.field(name="unused")
+    unused_node_claims: list[str] = msgspec.field(name="unused")
     evictions: int
     blocked_evictions: int = msgspec.field(name="refusals")
     nodes_removed: list[str]
@@ -161,13 +161,13 @@ class Demo:
             "you", f"apply {pluralize(len(self._objects), 'manifest')} to an empty cluster"
         )
         await self._create_namespaces()
-        machines = await self._apply(is_workload=False)
-        await self._wait_until(lambda: self._are_initialized(machines), STARTUP_TIMEOUT_S)
+        node_claims = await self._apply(is_workload=False)
+        await self._wait_until(lambda: self._are_initialized(node_claims), STARTUP_TIMEOUT_S)
         await self._apply(is_workload=True)
-        if not machines and not any(
+        if not node_claims and not any(
             kinds.stored_kind(ref.kind) == "NodePool" for ref, _ in self._objects
         ):
-            raise Failure(NO_MACHINES)
+            raise Failure(NO_NODE_CLAIMS)
         await self._wait_for_scheduling()
         await self._wait_until_quiet()
         before = costs.hourly_cost()
@@ -184,7 +184,7 @@ class Demo:
             cost=costs.report(self._prices, before, timeline.at_s),
             consolidation=stages.summarize_consolidation(self._store),
             other_methods=stages.summarize_other_methods(self._store),
-            unused_machines=timeline.machine_usage.list_unused(),
+            unused_node_claims=timeline.node_claim_usage.list_unused(),
             evictions=timeline.counts["evictions"],
             blocked_evictions=timeline.counts["blocked evictions"],
             nodes_removed=sorted(timeline.removed_at),
@@ -212,7 +212,7 @@ class Demo:
                 await self._create(ref, body)
 
     async def _apply(self, *, is_workload: bool) -> list[str]:
-        """Apply either the workloads or the other manifests; return the Machine names."""
+        """Apply either the workloads or the other manifests; return the NodeClaim names."""
         for ref, body in self._objects:
             if (ref.kind not in INFRASTRUCTURE_KINDS) is is_workload:
                 await self._create(ref, body)
@@ -229,8 +229,8 @@ class Demo:
             ) from None
         self._timeline.add("you", f"kubectl apply: {ref}")
 
-    def _are_initialized(self, machines: list[str]) -> bool:
-        stored = [self._store.machine(name) for name in machines]
+    def _are_initialized(self, node_claims: list[str]) -> bool:
+        stored = [self._store.node_claim(name) for name in node_claims]
         return all(m is not None and m.is_initialized for m in stored)
 
     def _pending_pods(self) -> list[Pod]:
@@ -238,7 +238,9 @@ class Demo:
         return [pod for pod in pods if not (pod.node_name or pod.is_terminal)]
 
     def _are_all_initialized(self) -> bool:
-        return all(machine.is_initialized for machine in self._store.sorted(kinds.NODE_CLAIMS))
+        return all(
+            node_claim.is_initialized for node_claim in self._store.sorted(kinds.NODE_CLAIMS)
+        )
 
     async def _wait_for_scheduling(self) -> None:
         """Wait until every pod is scheduled or the cluster stops making progress."""
@@ -254,14 +256,16 @@ class Demo:
         return self._timeline.at_s - self._changed_at >= STUCK_S and self._are_all_initialized()
 
     def _check_scheduling(self) -> list[DemoCheck]:
-        """Check that every Machine is initialized and every pod is scheduled.
+        """Check that every NodeClaim is initialized and every pod is scheduled.
 
         This runs at the end of the demo, because a pod that is pending at first may be scheduled
         later.
         """
         pending = ", ".join("/".join(pod.key) for pod in self._pending_pods())
-        machines = self._store.sorted(kinds.NODE_CLAIMS)
-        missing = ", ".join(machine.name for machine in machines if not machine.is_initialized)
+        node_claims = self._store.sorted(kinds.NODE_CLAIMS)
+        missing = ", ".join(
+            node_claim.name for node_claim in node_claims if not node_claim.is_initialized
+        )
         return [
             DemoCheck(f"every {self._terms.claim_kind} is initialized", not missing, missing),
             DemoCheck("every pod is scheduled", not pending, pending),
@@ -314,7 +318,7 @@ class Demo:
             for node, since in sorted(timeline.empty_since.items())
             if node in timeline.deletion_requested_at
             and timeline.deletion_requested_at[node] - since
-            < (ttls.get(timeline.provisioner_by_node[node]) or 0)
+            < (ttls.get(timeline.node_pool_by_node[node]) or 0)
         ]
         emptied = sorted(timeline.empty_since)
         return [
@@ -328,7 +332,9 @@ class Demo:
             RUN_SECONDS in pod.metadata.annotations and not pod.is_terminal
             for pod in self._store.sorted(kinds.PODS)
         )
-        has_empty_nodes = any(machine.is_empty for machine in self._store.sorted(kinds.NODE_CLAIMS))
+        has_empty_nodes = any(
+            node_claim.is_empty for node_claim in self._store.sorted(kinds.NODE_CLAIMS)
+        )
         return self._is_idle() and not (has_finishing_pods or has_empty_nodes)
 
     def _is_idle(self) -> bool:
@@ -406,14 +412,14 @@ class Demo:
         spot = [m for m in store.sorted(kinds.NODE_CLAIMS) if m.capacity_type == names.SPOT]
         if not spot:
             return [DemoCheck("there is a spot node to interrupt", passed=False)]
-        machine = max(spot, key=lambda machine: len(store.pods_on(machine.node_name)))
-        ready, name = stages.count_ready_by_owner(store), machine.node_name
+        node_claim = max(spot, key=lambda node_claim: len(store.pods_on(node_claim.node_name)))
+        ready, name = stages.count_ready_by_owner(store), node_claim.node_name
         timeline.add(
             "cluster",
             f"spot interruption warning: {name} will be reclaimed in 2 minutes",
             is_warning=True,
         )
-        await self._env.machines.send_notice(instance_id(machine.provider_id), SPOT_WARNING)
+        await self._env.machines.send_notice(instance_id(node_claim.provider_id), SPOT_WARNING)
         is_in_time = await self._wait_until(
             lambda: store.node(name) is None and not stages.describe_unrecovered(store, ready),
             SPOT_NOTICE_S - POLL_INTERVAL_S,
@@ -441,7 +447,7 @@ class Demo:
             n for n in store.sorted(kinds.NODES) if names.CORDONED in n.metadata.annotations
         ]
         cordoned = [n.name for n in annotated if n.is_cordoned]
-        provider_ids = {machine.provider_id for machine in store.sorted(kinds.NODE_CLAIMS)}
+        provider_ids = {node_claim.provider_id for node_claim in store.sorted(kinds.NODE_CLAIMS)}
         leaked = [
             instance.name
             for instance in store.sorted(kinds.INSTANCES)

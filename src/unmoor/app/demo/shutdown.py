@@ -140,7 +140,7 @@ class ShutdownDemo:
         view = self._view
         return (
             bool(self._database_node())
-            and all(machine.is_initialized for machine in view.sorted(kinds.NODE_CLAIMS))
+            and all(node_claim.is_initialized for node_claim in view.sorted(kinds.NODE_CLAIMS))
             and not any(map(get_outage_state, view.sorted(kinds.NODES)))
             and all(pod.is_ready or pod.is_terminal for pod in view.sorted(kinds.PODS))
         )

@@ -17,10 +17,10 @@ import msgspec
 
 from unmoor.app.demo import stages
 from unmoor.app.demo.cost_report import CostTracker
-from unmoor.app.demo.unused_machines import UnusedMachineTracker
+from unmoor.app.demo.unused_node_claims import UnusedNodeClaimTracker
 from unmoor.app.observability.logging import Deduplicator
 from unmoor.lifecycle.effects import Create, Evict, Nominate
-from unmoor.lifecycle.machine.registration import STARTUP_TAINTS_EXIST
+from unmoor.lifecycle.node_claim.registration import STARTUP_TAINTS_EXIST
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import Instance
@@ -51,8 +51,8 @@ each.
 class TimelineEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """One event, ``at_s`` seconds after the start.
 
-    ``is_provisioning`` marks the creation or launch of a machine for pending pods. ``is_highlight``
-    marks what the demo prints without ``--verbose``, in addition to warnings.
+    ``is_provisioning`` marks the creation or launch of a NodeClaim for pending pods.
+    ``is_highlight`` marks what the demo prints without ``--verbose``, in addition to warnings.
     """
 
     at_s: float
@@ -84,12 +84,12 @@ class Timeline:
     ) -> None:
         """``on_entry`` receives each entry. The timeline starts at 0 on ``clock``."""
         self.costs = CostTracker()
-        self.machine_usage = UnusedMachineTracker()
+        self.node_claim_usage = UnusedNodeClaimTracker()
         self.counts: Counter[str] = Counter()
         self.empty_since: dict[str, float] = {}
         self.deletion_requested_at: dict[str, float] = {}
         self.removed_at: dict[str, float] = {}
-        self.provisioner_by_node: dict[str, str] = {}
+        self.node_pool_by_node: dict[str, str] = {}
         self._clock = clock
         self._types = types
         self._on_entry = on_entry
@@ -125,7 +125,7 @@ class Timeline:
             case Pod():
                 self._on_pod_change(old, new)
             case NodeClaim():
-                self._on_machine_change(old, new)
+                self._on_node_claim_change(old, new)
             case Disruption():
                 self._on_disruption_change(old, new)
             case Instance():
@@ -133,14 +133,14 @@ class Timeline:
             case _:
                 return
 
-    def _on_machine_change(self, old: NodeClaim | None, new: NodeClaim | None) -> None:
+    def _on_node_claim_change(self, old: NodeClaim | None, new: NodeClaim | None) -> None:
         if new is None:
             if old is not None:
-                self.machine_usage.machine_deleted(old.name)
+                self.node_claim_usage.node_claim_deleted(old.name)
             return
-        is_awaiting_pods = self.machine_usage.is_awaiting_pods(new.name)
+        is_awaiting_pods = self.node_claim_usage.is_awaiting_pods(new.name)
         if new.node_name and (old is None or not old.node_name):
-            self.machine_usage.machine_registered(new.name, new.node_name)
+            self.node_claim_usage.node_claim_registered(new.name, new.node_name)
         if new.provider_id and (old is None or not old.provider_id):
             self.counts["launches"] += 1
             price, book = self._look_up_price(new)
@@ -155,29 +155,29 @@ class Timeline:
             self.add("unmoor", f"{subject} has drifted, {drifted.reason}: {drifted.message}")
         if new.is_empty and (old is None or not old.is_empty):
             self.empty_since[new.node_name] = self.at_s
-            self.provisioner_by_node[new.node_name] = new.provisioner_name
-            detail = "" if self.machine_usage.is_used(new.node_name) else " (never used)"
+            self.node_pool_by_node[new.node_name] = new.node_pool_name
+            detail = "" if self.node_claim_usage.is_used(new.node_name) else " (never used)"
             timer = new.terms.empty_ttl
             self.add("unmoor", f"node {new.node_name} is empty{detail}; {timer} starts now")
         if old is not None and old.is_empty and not new.is_empty:
             self.empty_since.pop(new.node_name, None)
 
-    def _report_startup_taints(self, machine: NodeClaim) -> None:
-        """Warn that startup taints keep pods off the node, unless the machine is being deleted."""
-        if machine.is_deleting:
+    def _report_startup_taints(self, node_claim: NodeClaim) -> None:
+        """Warn that startup taints keep pods off the node, unless the claim is being deleted."""
+        if node_claim.is_deleting:
             return
-        condition = find_condition(machine.status.conditions, CLAIM_INITIALIZED)
+        condition = find_condition(node_claim.status.conditions, CLAIM_INITIALIZED)
         if condition is None or condition.reason != STARTUP_TAINTS_EXIST:
             return
-        if self._is_due((machine.name, condition.reason), condition.message):
-            text = f"{machine.name} is not initialized yet: {condition.message}"
+        if self._is_due((node_claim.name, condition.reason), condition.message):
+            text = f"{node_claim.name} is not initialized yet: {condition.message}"
             self.add("unmoor", text, is_warning=True)
 
     def _on_node_change(self, old: Node | None, new: Node | None) -> None:
         if new is None:
             if old is not None:
                 self._record_removal(old.name)
-                self.machine_usage.node_deleted(old.name)
+                self.node_claim_usage.node_deleted(old.name)
                 self.add("cluster", f"node {old.name} was removed")
             return
         if new.is_initialized and (old is None or not old.is_initialized):
@@ -215,7 +215,7 @@ class Timeline:
                 self.removed_at,
                 self.deletion_requested_at,
                 self.empty_since,
-                self.provisioner_by_node,
+                self.node_pool_by_node,
             ):
                 table.pop(oldest, None)
 
@@ -235,10 +235,10 @@ class Timeline:
             before = unschedulable_message(old) if old is not None else ""
             if not before:
                 self.report_unschedulable(new)
-            elif message != before and not self.machine_usage.is_nominated(new.key):
+            elif message != before and not self.node_claim_usage.is_nominated(new.key):
                 self._report_new_reason(new, message)
         if new is None or new.node_name:
-            self._report_unneeded_machines(pod, is_gone=new is None)
+            self._report_unneeded_node_claims(pod, is_gone=new is None)
 
     def report_unschedulable(self, pod: Pod) -> None:
         message = unschedulable_message(pod)
@@ -261,14 +261,14 @@ class Timeline:
             self._scheduling_failures.filter_new(key, parts, now_s=self.at_s, repeat_s=math.inf)
         )
 
-    def _report_unneeded_machines(self, pod: Pod, *, is_gone: bool) -> None:
-        """Report unused machines whose nominated pods are all bound elsewhere or deleted."""
-        usage = self.machine_usage
-        for machine in (
+    def _report_unneeded_node_claims(self, pod: Pod, *, is_gone: bool) -> None:
+        """Report unused NodeClaims whose nominated pods are all bound elsewhere or deleted."""
+        usage = self.node_claim_usage
+        for node_claim in (
             usage.pod_deleted(pod.key) if is_gone else usage.pod_bound(pod.key, pod.node_name)
         ):
             detail = "its pods were scheduled elsewhere or deleted"
-            self.add("unmoor", f"{machine} is no longer needed: {detail}")
+            self.add("unmoor", f"{node_claim} is no longer needed: {detail}")
 
     def _on_disruption_change(self, old: Disruption | None, new: Disruption | None) -> None:
         if new is None or (old is not None and old.phase == new.phase):
@@ -299,14 +299,17 @@ class Timeline:
             self.costs.stop(instance.provider_id, self.at_s)
             self.add("cluster", f"instance {instance.name} terminated unexpectedly")
 
-    def _look_up_price(self, machine: NodeClaim) -> tuple[float | None, str]:
+    def _look_up_price(self, node_claim: NodeClaim) -> tuple[float | None, str]:
         """Return the hourly price, if known, and the name of its price book."""
-        instance_type = self._types.get(machine.instance_type)
+        instance_type = self._types.get(node_claim.instance_type)
         if instance_type is None:
             return None, ""
-        book = instance_type.price_book_for(machine.capacity_type)
+        book = instance_type.price_book_for(node_claim.capacity_type)
         for offering in instance_type.offerings:
-            if (offering.zone, offering.capacity_type) == (machine.zone, machine.capacity_type):
+            if (offering.zone, offering.capacity_type) == (
+                node_claim.zone,
+                node_claim.capacity_type,
+            ):
                 return offering.price_usd_per_h, book
         return None, book
 
@@ -336,7 +339,9 @@ class Timeline:
 
     def _should_report(self, record: StepRecord, verdict: Verdict) -> bool:
         if verdict.subject.kind == "Pod" and verdict.method is Method.PROVISIONING:
-            self.machine_usage.clear_nomination((verdict.subject.namespace, verdict.subject.name))
+            self.node_claim_usage.clear_nomination(
+                (verdict.subject.namespace, verdict.subject.name)
+            )
         key = (record.reconciler, verdict.subject, verdict.reason, verdict.is_routine)
         return self._is_due(key, verdict.message)
 
@@ -354,11 +359,11 @@ class Timeline:
             and effect.ref.kind in {"Machine", "NodeClaim"}
             and not outcome.problem
         ):
-            self.machine_usage.machine_created(effect.ref.name)
+            self.node_claim_usage.node_claim_created(effect.ref.name)
             noun = "machine" if effect.ref.kind == "Machine" else effect.ref.kind
             self._add_provisioning(f"created {noun} {effect.ref.name} {effect.cause}")
         if isinstance(effect, Nominate):
-            self.machine_usage.set_nominations(effect.nominations)
+            self.node_claim_usage.set_nominations(effect.nominations)
         if isinstance(effect, Evict):
             ref, problem = effect.ref, outcome.problem
             self.report_eviction("unmoor", f"{ref.namespace}/{ref.name}", problem)

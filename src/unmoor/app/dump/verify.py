@@ -80,8 +80,8 @@ def _enable_consolidation(projection: Projection) -> None:
 
 
 def _expire_all_nodes(projection: Projection) -> None:
-    for provisioner in projection.sorted(kinds.NODE_POOLS):
-        expired = node_pool.with_claim_spec(provisioner, expire_after="1s")
+    for pool in projection.sorted(kinds.NODE_POOLS):
+        expired = node_pool.with_claim_spec(pool, expire_after="1s")
         projection.put(node_pool.without_budgets(expired))
     projection.advance_time(2)
 

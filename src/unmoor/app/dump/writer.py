@@ -23,14 +23,14 @@ from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON, Ref, without_nulls
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.model.karpenter.hash import node_class_hash, provisioner_hash
+from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
 from unmoor.runtime.ports import Undecodable
 
 WITHHELD = "not used when the dump was taken; the details are withheld"
 _HASH_FUNCTIONS: dict[str, Callable[[Any], str]] = {
-    kinds.PROVISIONERS.kind: lambda provisioner: provisioner_hash(kinds.to_core(provisioner)),
+    kinds.PROVISIONERS.kind: lambda node_pool: node_pool_hash(kinds.to_core(node_pool)),
     kinds.NODE_TEMPLATES.kind: lambda template: node_class_hash(kinds.to_core(template)),
-    kinds.NODE_POOLS.kind: provisioner_hash,
+    kinds.NODE_POOLS.kind: node_pool_hash,
     kinds.NODE_CLASSES.kind: node_class_hash,
 }
 

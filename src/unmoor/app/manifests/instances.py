@@ -1,8 +1,8 @@
-"""Adds simulated Instances for the Machines of a dump, which has no cloud state.
+"""Adds simulated Instances for the NodeClaims of a dump, which has no cloud state.
 
-Each launched Machine without an Instance gets a running one that matches its labels. A provider ID
-of another cloud is replaced on the Machine and its Node, so that the simulated cloud can terminate
-it. Machines that are not launched yet are left unchanged.
+Each launched NodeClaim without an Instance gets a running one that matches its labels. A provider
+ID of another cloud is replaced on the NodeClaim and its Node, so that the simulated cloud can
+terminate it. NodeClaims that are not launched yet are left unchanged.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from unmoor.model.core.meta import JSON, Ref
 from unmoor.policy.ownership import get_scheme
 
 FALLBACK_ZONE = "nowhere"
-"""Used for a Machine without a zone label, because a provider ID must contain a zone."""
+"""Used for a NodeClaim without a zone label, because a provider ID must contain a zone."""
 UNKNOWN_CLOUD = "an unknown cloud"
 
 
@@ -28,7 +28,7 @@ def add_simulated_instances(
 ) -> tuple[ManifestList, Counter[str]]:
     """Return the objects with Instances added, and the number of replaced IDs per cloud.
 
-    ``cluster`` owns the Instances of Machines that have no managed-by annotation.
+    ``cluster`` owns the Instances of NodeClaims that have no managed-by annotation.
     """
     instances = {ref.name for ref, _ in objects if ref.kind == kinds.INSTANCES.kind}
     nodes = {
@@ -61,9 +61,9 @@ def _get_dict(body: JSON | None, field: str) -> JSON:
 
 
 def _provider_id(ref: Ref, body: JSON) -> str:
-    """Return the provider ID of a launched Machine, or "" for any other object.
+    """Return the provider ID of a launched NodeClaim, or "" for any other object.
 
-    A Machine without a UID does not count as launched, because its status is dropped on loading.
+    A NodeClaim without a UID does not count as launched, because its status is dropped on loading.
     """
     if kinds.stored_kind(ref.kind) != kinds.NODE_CLAIMS.kind or not body["metadata"].get("uid"):
         return ""
@@ -79,24 +79,24 @@ def _merge_labels(*bodies: JSON | None) -> dict[str, str]:
     return labels
 
 
-def _zone_and_name(ref: Ref, machine: JSON, node: JSON | None) -> tuple[str, str]:
-    """Return the zone and name of a Machine's simulated instance.
+def _zone_and_name(ref: Ref, node_claim: JSON, node: JSON | None) -> tuple[str, str]:
+    """Return the zone and name of a NodeClaim's simulated instance.
 
     The instance is named after its node, because the simulated kubelet runs on it.
     """
-    scheme, _, path = _provider_id(ref, machine).partition(":///")
+    scheme, _, path = _provider_id(ref, node_claim).partition(":///")
     zone, _, name = path.partition("/")
     if scheme == SIMULATED_SCHEME and zone and name and "/" not in name:
         return zone, name
-    labelled_zone = _merge_labels(machine, node).get(names.ZONE) or FALLBACK_ZONE
+    labelled_zone = _merge_labels(node_claim, node).get(names.ZONE) or FALLBACK_ZONE
     return labelled_zone, str(_get_dict(node, "metadata").get("name") or ref.name)
 
 
 def _build_instance(
-    name: str, zone: str, machine: JSON, node: JSON | None, cluster: str
+    name: str, zone: str, node_claim: JSON, node: JSON | None, cluster: str
 ) -> tuple[Ref, JSON]:
-    meta = machine["metadata"]
-    labels = _merge_labels(machine, node)
+    meta = node_claim["metadata"]
+    labels = _merge_labels(node_claim, node)
     owner = str(_get_dict(meta, "annotations").get(names.MANAGED_BY) or cluster)
     created_at = meta.get("creationTimestamp")
     body: dict[str, Any] = {
@@ -114,7 +114,7 @@ def _build_instance(
             "instanceType": labels.get(names.INSTANCE_TYPE, ""),
             "zone": zone,
             "capacityType": names.get_capacity_type(labels),
-            "labels": _merge_labels(machine),
+            "labels": _merge_labels(node_claim),
         },
         "status": {"phase": "Running", "nodeName": name},
     }

@@ -53,7 +53,7 @@ LIST = "List"
 
 
 def infer_cluster_name(objects: ManifestList, default: str) -> str:
-    """Return the most common managed-by annotation of the Machines, or ``default``."""
+    """Return the most common managed-by annotation of the NodeClaims, or ``default``."""
     counts = Counter(
         str((body["metadata"].get("annotations") or {}).get(names.MANAGED_BY, ""))
         for ref, body in objects

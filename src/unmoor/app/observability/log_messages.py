@@ -117,7 +117,7 @@ def _format_success(effect: AnyEffect, view: View | None) -> LogLine | None:
         case Evict():
             return "info", "evicted pod", _object_fields(effect, effect.ref)
         case Launch():
-            fields = {"token": effect.request.token, **_object_fields(effect, effect.machine)}
+            fields = {"token": effect.request.token, **_object_fields(effect, effect.node_claim)}
             return "debug", "requested instance launch", fields
         case Terminate():
             return (
@@ -126,8 +126,8 @@ def _format_success(effect: AnyEffect, view: View | None) -> LogLine | None:
                 {
                     "provider-id": effect.provider_id,
                     **(
-                        _object_fields(effect, effect.machine)
-                        if effect.machine
+                        _object_fields(effect, effect.node_claim)
+                        if effect.node_claim
                         else _reason_field(effect)
                     ),
                 },
@@ -159,11 +159,11 @@ def _format_patch(effect: Patch, view: View | None) -> LogLine:
     spec, meta = effect.body.get("spec") or {}, effect.body.get("metadata") or {}
     sample_names = {sample.name for sample in effect.metrics}
     if "machines_launched" in sample_names:
-        machine = view.machine(effect.ref.name) if view is not None else None
+        node_claim = view.node_claim(effect.ref.name) if view is not None else None
         return (
             "info",
             f"launched {kind}",
-            {kind: effect.ref.name, **_launch_fields(effect, machine)},
+            {kind: effect.ref.name, **_launch_fields(effect, node_claim)},
         )
     for sample_name, message in _MILESTONES.items():
         if sample_name in sample_names:
@@ -186,9 +186,9 @@ _MILESTONES = {
 """The log message for a patch that carries one of these metrics, instead of a generic message."""
 
 
-def _launch_fields(effect: Patch, machine: NodeClaim | None) -> Fields:
+def _launch_fields(effect: Patch, node_claim: NodeClaim | None) -> Fields:
     status = effect.body.get("status") or {}
-    labels = {} if machine is None else machine.metadata.labels
+    labels = {} if node_claim is None else node_claim.metadata.labels
     return {
         "provider-id": status.get("providerID"),
         "instance-type": labels.get(names.INSTANCE_TYPE),

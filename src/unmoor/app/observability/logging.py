@@ -292,7 +292,7 @@ def _effect_key(effect: AnyEffect) -> tuple[str, str, str]:
         case Create() | Delete() | Evict():
             return effect_type, f"{effect.ref} {effect.ref.uid}", ""
         case Launch() | AssumeConditions():
-            return effect_type, str(effect.machine), ""
+            return effect_type, str(effect.node_claim), ""
         case Terminate():
             return effect_type, effect.provider_id, ""
         case Observe():

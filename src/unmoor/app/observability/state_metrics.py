@@ -80,7 +80,7 @@ def sum_node_costs(view: View) -> tuple[dict[tuple[str, str], float], int]:
         if (price := pricer.get_price(node)) is None:
             unpriced += 1
         else:
-            key = (node.provisioner_name, node.metadata.labels.get(names.CAPACITY_TYPE, ""))
+            key = (node.node_pool_name, node.metadata.labels.get(names.CAPACITY_TYPE, ""))
             costs[key] = costs.get(key, 0.0) + price
     return costs, unpriced
 
@@ -104,7 +104,7 @@ def _node_samples(view: View, limit: int) -> Iterator[tuple[str, _LabelValues, f
 def _node_labels(node: Node) -> _LabelValues:
     node_labels = node.metadata.labels
     well_known = {name: node_labels.get(key, "") for name, key in NODE_LABEL_KEYS.items()}
-    return {"node_name": node.name, "provisioner": node.provisioner_name, **well_known}
+    return {"node_name": node.name, "provisioner": node.node_pool_name, **well_known}
 
 
 def _node_resources(node: Node, pods: Iterable[Pod]) -> dict[str, Resources]:

@@ -154,7 +154,7 @@ class KarpenterCatalog:
     def _prepare_pool(self, pool: NodePool) -> NodePool:
         """Return the pool as a plan sees it. ``written`` keeps the template for new claims."""
         template = pool.as_written.spec.template
-        known = self._store.provisioner(pool.name)
+        known = self._store.node_pool(pool.name)
         written = known.written if known is not None and known.uid == pool.uid else None
         if written is None or written.template != template:
             written = WrittenTemplate(template, self._clock.now().mono)

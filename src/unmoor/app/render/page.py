@@ -109,7 +109,7 @@ def _node_data(node: PlanNode) -> dict[str, object]:
     """Describe a node for the script, in which step n is the cluster after n commands."""
     return {
         "name": node.name,
-        "group": node.provisioner,
+        "group": node.node_pool,
         "type": node.instance_type,
         "zone": node.zone,
         "capacityType": node.capacity_type,

@@ -51,8 +51,8 @@ def prepare_objects(snapshot: ClusterSnapshot, overrides: Mapping[str, str]) -> 
         elif ref.kind == "Node" and kinds.INSTANCES.ref(ref.name) not in objects:
             meta["labels"] = {**meta.get("labels", {}), HOLLOW_LABEL: names.TRUE}
         elif ref.kind == "Instance":
-            machine = view.get(kinds.NODE_CLAIMS, body.get("spec", {}).get("machine", ""))
-            if machine and (drift := machine.condition(CLAIM_DRIFTED)) and drift.is_true:
+            node_claim = view.get(kinds.NODE_CLAIMS, body.get("spec", {}).get("machine", ""))
+            if node_claim and (drift := node_claim.condition(CLAIM_DRIFTED)) and drift.is_true:
                 body["spec"] |= _DRIFTED_SPECS.get(drift.reason, {})
     config = view.get(kinds.CONFIG_MAPS, identity.settings_name, identity.namespace)
     data = override(

@@ -82,8 +82,8 @@ class ViolationWatcher:
 
     def _check_removal(self, pod: Pod, *, is_eviction: bool) -> Iterator[tuple[ViolationKind, str]]:
         view, owner = self._view, pod.metadata.controller
-        machine = view.machine_for_node(node) if (node := view.node(pod.node_name)) else None
-        origin = machine.origin if machine else Origin.PROVISIONER
+        node_claim = view.node_claim_for_node(node) if (node := view.node(pod.node_name)) else None
+        origin = node_claim.origin if node_claim else Origin.PROVISIONER
         if blocker := do_not_disrupt.get_pod_protection(pod, self._env.clock.now(), origin):
             yield ViolationKind.PROTECTED_POD, f"it is annotated {blocker.annotation}"
         for pdb in () if is_eviction else drain.get_pdbs(view, pod):

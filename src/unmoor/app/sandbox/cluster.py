@@ -112,14 +112,14 @@ class SandboxNode(msgspec.Struct, frozen=True):
 
 
 class SandboxInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """The cluster at startup. ``machines`` counts the managed Machines."""
+    """The cluster at startup. ``node_claims`` counts the managed NodeClaims."""
 
     server: str
     kubeconfig: Path
     cluster: str
     nodes: tuple[SandboxNode, ...]
     pods: int
-    machines: int
+    node_claims: int = msgspec.field(name="machines")
     api: KarpenterApi
     prices: str
     speed: float
@@ -129,8 +129,8 @@ class SandboxInfo(msgspec.Struct, frozen=True, kw_only=True):
 class SandboxSummary(msgspec.Struct, frozen=True, kw_only=True):
     """Totals since the cluster was announced. Times are in simulated seconds.
 
-    ``nodes_removed`` names the most recent of the ``removed_count`` nodes. ``unused_machines`` were
-    launched but never ran a pod.
+    ``nodes_removed`` names the most recent of the ``removed_count`` nodes. ``unused_node_claims``
+    were launched but never ran a pod.
     """
 
     duration_s: float = msgspec.field(name="lasted_s")
@@ -141,7 +141,7 @@ class SandboxSummary(msgspec.Struct, frozen=True, kw_only=True):
     blocked_evictions: int = msgspec.field(name="refusals")
     crashes: int
     cost: CostReport
-    unused_machines: tuple[str, ...] = msgspec.field(name="unused")
+    unused_node_claims: tuple[str, ...] = msgspec.field(name="unused")
     faults: dict[str, int]
 
 
@@ -303,7 +303,7 @@ class Sandbox:
                 ),
                 pods=len(self._store.sorted(kinds.PODS)),
                 api=self._options.api,
-                machines=sum(
+                node_claims=sum(
                     m.metadata.annotations.get(names.MANAGED_BY) == self._options.cluster
                     for m in self._store.sorted(kinds.NODE_CLAIMS)
                 ),
@@ -329,7 +329,7 @@ class Sandbox:
             blocked_evictions=timeline.counts["blocked evictions"],
             crashes=timeline.counts["crashes"],
             cost=costs.report(self._options.catalog.prices, self._initial_cost, timeline.at_s),
-            unused_machines=tuple(timeline.machine_usage.list_unused()),
+            unused_node_claims=tuple(timeline.node_claim_usage.list_unused()),
             faults=self._faults.counts(),
         )
 

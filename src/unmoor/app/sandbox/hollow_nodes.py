@@ -107,7 +107,7 @@ def _instance_state(instance: Instance | None) -> tuple[str, str]:
     if instance is None:
         return "gone", ""
     spec = instance.spec
-    detail = f"{spec.instance_type} {spec.zone} {spec.capacity_type}, for {spec.machine}"
+    detail = f"{spec.instance_type} {spec.zone} {spec.capacity_type}, for {spec.node_claim}"
     return instance.status.phase or "Pending", detail
 
 

@@ -72,7 +72,7 @@ def _expected_kinds(inventory: Inventory) -> Iterator[str]:
     for node in inventory.objects["Node"].values():
         if names.NODE_POOL in node.metadata.labels:
             yield from ("NodePool", "NodeClaim")
-        elif node.provisioner_name:
+        elif node.node_pool_name:
             yield from ("Provisioner", "Machine")
     yield from (p.node_class_ref.kind for p in inventory.sorted(NODE_POOLS) if p.node_class_ref)
     for pod in inventory.objects["Pod"].values():

@@ -21,7 +21,7 @@ def describe(view: View, types: Sequence[InstanceType]) -> Iterator[str]:
             "billed whether or not it is used"
         )
     for pool in view.sorted(kinds.NODE_POOLS):
-        size = sum(not claim.is_deleting for claim in view.machines_launched_by(pool.name))
+        size = sum(not claim.is_deleting for claim in view.node_claims_launched_by(pool.name))
         if pool.is_static and size != pool.spec.replicas:
             yield (
                 f"{pool.display_name} has {pluralize(size, 'node')} and spec.replicas is "

@@ -23,7 +23,7 @@ def choose_api(snapshot: ClusterSnapshot) -> KarpenterApi:
 
 
 def export_objects(snapshot: ClusterSnapshot) -> ManifestList:
-    """Return the store's objects, edits included, and a simulated Instance per Machine.
+    """Return the store's objects, edits included, and a simulated Instance per NodeClaim.
 
     The snapshot must have been read with ``keeps_raw``. Load the result under the cluster name
     ``snapshot.store.identity.cluster`` into an environment with the instance types
@@ -37,7 +37,7 @@ def export_objects(snapshot: ClusterSnapshot) -> ManifestList:
     objects: ManifestList = []
     for resource, obj in stored:
         if resource is kinds.NODE_TEMPLATES and obj.api is KarpenterApi.V1:
-            continue  # No Provisioner uses an EC2NodeClass.
+            continue  # No NodePool uses an EC2NodeClass.
         body = _export_object(snapshot, resource, obj)
         meta = body["metadata"]
         meta.setdefault("creationTimestamp", rfc3339(snapshot.moment.wall))

@@ -191,8 +191,8 @@ def _convert(
     inventory: Inventory, store: Store, types: Sequence[InstanceType], *, has_pools: bool
 ) -> list[str]:
     if not has_pools:
-        for machine in store.sorted(kinds.NODE_CLAIMS):
-            store.drop(kinds.NODE_CLAIMS, machine)
+        for node_claim in store.sorted(kinds.NODE_CLAIMS):
+            store.drop(kinds.NODE_CLAIMS, node_claim)
         return [node_groups.convert(inventory, store)]
     if not inventory.objects["Provisioner"]:
         store.identity = msgspec.structs.replace(store.identity, api=KarpenterApi.V1)
@@ -224,7 +224,7 @@ def _detect_autoscaler(inventory: Inventory) -> NodeAutoscaler:
     nodes = objects["Node"].values()
     if _find_managed_api(inventory):
         return NodeAutoscaler.UNMOOR
-    is_labelled = any(node.provisioner_name for node in nodes)
+    is_labelled = any(node.node_pool_name for node in nodes)
     if is_labelled or objects["NodePool"] or objects["Provisioner"]:
         return NodeAutoscaler.KARPENTER
     signs = (
@@ -249,13 +249,13 @@ def _build_store(inventory: Inventory, cluster_name: str) -> Store:
             inventory.report(config, str(error).removeprefix(f"{error.object}: "))
     # The v1 objects of a cluster that unmoor does not manage are added later.
     api = _find_managed_api(inventory) or KarpenterApi.V1ALPHA5
-    machines = list(map(kinds.to_core, objects[kinds.served_as("NodeClaim", api).kind].values()))
-    owner = _most_common(machine.managed_by for machine in machines)
+    node_claims = list(map(kinds.to_core, objects[kinds.served_as("NodeClaim", api).kind].values()))
+    owner = _most_common(node_claim.managed_by for node_claim in node_claims)
     cluster = cluster_name or parsed.aws.cluster_name or owner or DEFAULT_CLUSTER
-    managed = [machine for machine in machines if machine.managed_by == cluster]
-    claims = managed or [*machines, *objects["NodeClaim"].values()]
+    managed = [node_claim for node_claim in node_claims if node_claim.managed_by == cluster]
+    claims = managed or [*node_claims, *objects["NodeClaim"].values()]
     scheme = (
-        _most_common(get_scheme(machine.status.provider_id) for machine in claims)
+        _most_common(get_scheme(node_claim.status.provider_id) for node_claim in claims)
         or _most_common(get_scheme(node.provider_id) for node in objects["Node"].values())
         or SIMULATED_SCHEME
     )

@@ -13,7 +13,7 @@ from unmoor.app.snapshot.conversion import adoption, node_classes
 from unmoor.app.snapshot.conversion.karpenter_v1 import convert_node_pool
 from unmoor.app.snapshot.loader import consolidation_hint
 from unmoor.app.snapshot.types import ClusterSnapshot
-from unmoor.lifecycle.machine import disruption_conditions
+from unmoor.lifecycle.node_claim import disruption_conditions
 from unmoor.model import kinds
 from unmoor.model.core.meta import with_meta
 from unmoor.model.karpenter import node_pool

@@ -38,7 +38,7 @@ def update_converted(inventory: Inventory, store: Store) -> None:
     changed = {
         old: get_revision(store, pool)
         for name, old in get_revisions(obj for _, obj in list_templates(inventory)).items()
-        if (pool := store.provisioner(name))
+        if (pool := store.node_pool(name))
     }
     for command in store.sorted(kinds.DISRUPTIONS):
         revisions = {name: changed.get(old, old) for name, old in command.spec.revisions.items()}

@@ -1,4 +1,4 @@
-"""Builds the CreateFleet requests for one Machine. Pure: nothing is sent from here."""
+"""Builds the CreateFleet requests for one NodeClaim. Pure: nothing is sent from here."""
 
 from __future__ import annotations
 
@@ -123,10 +123,10 @@ def _build(inputs: LaunchInputs, choices: Sequence[OfferingChoice]) -> FleetRequ
             override["Priority"] = float(rank)
         overrides[option.name] = override
         by_template.setdefault(name, []).append(override)
-    own_tags = {tags.MACHINE: request.machine, tags.LAUNCH_TOKEN: request.token}
+    own_tags = {tags.MACHINE: request.node_claim, tags.LAUNCH_TOKEN: request.token}
     if request.node_class.kind == EC2_NODE_CLASS:
-        own_tags[names.NODE_CLAIM_TAG] = request.machine
-    instance_tags = {"Name": request.machine} | _shared_tags(inputs) | own_tags
+        own_tags[names.NODE_CLAIM_TAG] = request.node_claim
+    instance_tags = {"Name": request.node_claim} | _shared_tags(inputs) | own_tags
     _check_tags(instance_tags, request.node_class.subject)
     parameters = {
         "Type": "instant",

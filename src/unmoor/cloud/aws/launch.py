@@ -9,7 +9,7 @@ only after EC2 has reported that fleet n launched nothing. A restarted process s
 either the earlier response or a parameter mismatch.
 * A rejected call does not advance n: EC2 has no record of it, so a retry may still launch.
 * A mismatch means that an earlier call reached EC2. Only the tag is checked from then on.
-* After any other error except insufficient capacity, the Machine keeps its launch token.
+* After any other error except insufficient capacity, the NodeClaim keeps its launch token.
 """
 
 from __future__ import annotations
@@ -147,7 +147,9 @@ class Launcher:
                 raise _fleet_error(failures)
             if _codes(failures) - errors.INSUFFICIENT_CAPACITY:
                 problem = _fleet_error(failures).message
-                log.warning("fleet launched no instance", machine=request.machine, problem=problem)
+                log.warning(
+                    "fleet launched no instance", machine=request.node_claim, problem=problem
+                )
         message = _fleet_error(failures).message
         raise CloudError("insufficient-capacity", message, sold_out=tuple(unavailable))
 
@@ -218,7 +220,7 @@ class Launcher:
             capacity_type=offering.capacity_type,
             cluster=request.cluster,
             token=request.token,
-            machine=request.machine,
+            node_claim=request.node_claim,
             image=override.get("ImageId", ""),
             subnet=override["SubnetId"],
             security_groups=fleet.security_groups,

@@ -137,7 +137,7 @@ class AwsCloud:
         if selectors is None:
             raise CloudError(
                 "invalid",
-                f"machine/{request.machine} has no node template; set spec.providerRef of its "
+                f"machine/{request.node_claim} has no node template; set spec.providerRef of its "
                 "Provisioner, or nodeClassRef of its NodePool, to one that exists",
             )
         if fields := ", ".join(node_class.unsupported_fields):

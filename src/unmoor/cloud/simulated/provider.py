@@ -301,7 +301,7 @@ class SimulatedCloud:
             capacity_type=spec.capacity_type,
             cluster=spec.cluster,
             token=spec.token,
-            machine=spec.machine,
+            node_claim=spec.node_claim,
             image=spec.image,
             subnet=spec.subnet,
             security_groups=spec.security_groups,
@@ -361,7 +361,7 @@ def _build_body(
     spec: dict[str, Any] = {
         "cluster": request.cluster,
         "token": request.token,
-        "machine": request.machine,
+        "machine": request.node_claim,
         "instanceType": chosen.type.name,
         "zone": chosen.offering.zone,
         "capacityType": chosen.offering.capacity_type,

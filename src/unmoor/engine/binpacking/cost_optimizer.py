@@ -1,9 +1,9 @@
-"""Lowers the cost of new machines by swapping pods that differ only in size.
+"""Lowers the cost of new NodeClaims by swapping pods that differ only in size.
 
 Such pods are interchangeable for every topology constraint, so the greedy result stays feasible as
 long as the requests fit. For each set of interchangeable pods and each pair of sizes, the pods with
-the largest gain are swapped while the two machines get cheaper in total. The cost never rises, and
-in-flight machines are not changed.
+the largest gain are swapped while the two NodeClaims get cheaper in total. The cost never rises,
+and in-flight NodeClaims are not changed.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from unmoor.engine.binpacking.instance_types import (
     PriceIndex,
     PriceList,
 )
-from unmoor.engine.binpacking.new_machines import NewMachines, PackedMachine
-from unmoor.engine.cluster_state import MachineTemplate
+from unmoor.engine.binpacking.new_node_claims import NewNodeClaims, PackedNodeClaim
+from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.pods.affinity_terms import content_key
 from unmoor.model.core.meta import Key
 
@@ -42,59 +42,59 @@ _FINITE = np.finfo(np.float64).max
 
 
 class PodSlot(NamedTuple):
-    """The position of a pod: the ``number``-th pod of a machine."""
+    """The position of a pod: the ``number``-th pod of a NodeClaim."""
 
-    machine: int
+    node_claim: int
     number: int
 
 
 class CostOptimizer:
-    """Tracks the requests and costs of new machines while pods are swapped."""
+    """Tracks the requests and costs of new NodeClaims while pods are swapped."""
 
-    def __init__(self, pending: NewMachines, prices: PriceIndex) -> None:
-        machines = self.machines = [m for m in pending.all if not m.is_in_flight]
-        self._all_machines = pending
+    def __init__(self, pending: NewNodeClaims, prices: PriceIndex) -> None:
+        node_claims = self.node_claims = [m for m in pending.all if not m.is_in_flight]
+        self._all_node_claims = pending
         self._prices = prices
-        self.requests: Amounts = np.array([m.requests for m in machines], dtype=np.int64)
+        self.requests: Amounts = np.array([m.requests for m in node_claims], dtype=np.int64)
         self._allowed_cache: dict[Hashable, Flags] = {}
-        self._allowed = [self._find_allowed_types(machine) for machine in machines]
+        self._allowed = [self._find_allowed_types(node_claim) for node_claim in node_claims]
         self._price_lists: list[PriceList] = []
         self._groups = self._group_by_price_list()
-        self.costs = self.cost(np.arange(len(machines)), self.requests)
+        self.costs = self.cost(np.arange(len(node_claims)), self.requests)
 
-    def _find_allowed_types(self, machine: PackedMachine) -> Flags:
-        """Return the types that the machine may use without reaching a new topology domain."""
+    def _find_allowed_types(self, node_claim: PackedNodeClaim) -> Flags:
+        """Return the types that the NodeClaim may use without reaching a new topology domain."""
         cache_key = (
-            machine.req_group.number,
-            machine.allowed_types.tobytes(),
-            *machine.domains.items(),
+            node_claim.req_group.number,
+            node_claim.allowed_types.tobytes(),
+            *node_claim.domains.items(),
         )
         allowed = self._allowed_cache.get(cache_key)
         if allowed is None:
-            allowed = machine.allowed_types & machine.req_group.types
-            for key, domain_ids in machine.domains.items():
-                allowed &= machine.req_group.types_confined_to(
-                    self._all_machines.domains(key), domain_ids
+            allowed = node_claim.allowed_types & node_claim.req_group.types
+            for key, domain_ids in node_claim.domains.items():
+                allowed &= node_claim.req_group.types_confined_to(
+                    self._all_node_claims.domains(key), domain_ids
                 )
             self._allowed_cache[cache_key] = allowed
         return allowed
 
     def _group_by_price_list(self) -> Numbers:
-        """Give machines with the same allowed types a shared price list."""
+        """Give NodeClaims with the same allowed types a shared price list."""
         numbers: dict[tuple[int, bytes], int] = {}
         group_ids = []
-        for machine, flags in zip(self.machines, self._allowed, strict=True):
-            key = (machine.req_group.number, flags.tobytes())
+        for node_claim, flags in zip(self.node_claims, self._allowed, strict=True):
+            key = (node_claim.req_group.number, flags.tobytes())
             if key not in numbers:
                 numbers[key] = len(numbers)
-                self._price_lists.append(self._prices.build_price_list(machine.req_group, flags))
+                self._price_lists.append(self._prices.build_price_list(node_claim.req_group, flags))
             group_ids.append(numbers[key])
         return np.array(group_ids, dtype=np.int64)
 
-    def cost(self, machines: Numbers, requests: Amounts) -> Costs:
-        """Return the cost of the machines with these requests; infinite if no type fits."""
-        costs = np.full(len(machines), np.inf)
-        groups = self._groups[machines]
+    def cost(self, node_claims: Numbers, requests: Amounts) -> Costs:
+        """Return the cost of the NodeClaims with these requests; infinite if no type fits."""
+        costs = np.full(len(node_claims), np.inf)
+        groups = self._groups[node_claims]
         for group in sorted(set(groups.tolist())):
             members = np.flatnonzero(groups == group)
             costs[members] = self._price_lists[group].lookup(requests[members])
@@ -102,7 +102,7 @@ class CostOptimizer:
 
     def run(self) -> bool:
         """Swap pods until nothing is gained; return whether the cost dropped."""
-        groups = sorted(_find_swap_groups(self.machines), key=len, reverse=True)
+        groups = sorted(_find_swap_groups(self.node_claims), key=len, reverse=True)
         pods = sum(map(len, groups))
         pairs_left, is_improved = min(MIN_PAIRS + pods // PODS_PER_PAIR, MAX_PAIRS), False
         for _ in range(MAX_ROUNDS):
@@ -119,18 +119,18 @@ class CostOptimizer:
         return is_improved
 
     def swap(self, swaps: list[tuple[PodSlot, PodSlot]], change: Amounts) -> Numbers:
-        """Swap pods between machines, each machine at most once; return the machines' indices.
+        """Swap pods between claims, each claim at most once; return the claims' indices.
 
-        ``change`` is the increase in requests on the first machine of each swap.
+        ``change`` is the increase in requests on the first NodeClaim of each swap.
         """
         for source, target in swaps:
-            first, second = self.machines[source.machine], self.machines[target.machine]
+            first, second = self.node_claims[source.node_claim], self.node_claims[target.node_claim]
             pod_class, pod = first.pod_classes[source.number], first.pods[source.number]
             first.pod_classes[source.number] = second.pod_classes[target.number]
             first.pods[source.number] = second.pods[target.number]
             second.pod_classes[target.number], second.pods[target.number] = pod_class, pod
-        firsts = [source.machine for source, _ in swaps]
-        seconds = [target.machine for _, target in swaps]
+        firsts = [source.node_claim for source, _ in swaps]
+        seconds = [target.node_claim for _, target in swaps]
         self.requests[firsts] += change
         self.requests[seconds] -= change
         both = np.array(firsts + seconds)
@@ -138,14 +138,16 @@ class CostOptimizer:
         return both
 
     def commit(self) -> None:
-        """Write the final requests and instance types back to the machines."""
-        for machine, req, flags in zip(self.machines, self.requests, self._allowed, strict=True):
-            machine.requests = req
-            machine.flags = flags & self._prices.types.fit(req)
+        """Write the final requests and instance types back to the NodeClaims."""
+        for node_claim, req, flags in zip(
+            self.node_claims, self.requests, self._allowed, strict=True
+        ):
+            node_claim.requests = req
+            node_claim.flags = flags & self._prices.types.fit(req)
 
 
 class SwapGroup:
-    """Pods that differ only in size, with the cost of each one's machine for every size.
+    """Pods that differ only in size, with the cost of each one's NodeClaim for every size.
 
     ``pairs`` is the number of size pairs examined.
     """
@@ -154,7 +156,8 @@ class SwapGroup:
         """Collect the distinct sizes; if the table would be too large, only the most common."""
         self._optimizer = optimizer
         requests = [
-            optimizer.machines[slot.machine].pod_classes[slot.number].requests for slot in slots
+            optimizer.node_claims[slot.node_claim].pod_classes[slot.number].requests
+            for slot in slots
         ]
         names = [request.tobytes() for request in requests]
         by_name = dict(zip(names, requests, strict=True))
@@ -163,7 +166,7 @@ class SwapGroup:
         numbers = {name: index for index, name in enumerate(sorted(kept))}
         self._sizes: Amounts = np.array([by_name[name] for name in numbers])
         self._slots = [slot for slot, name in zip(slots, names, strict=True) if name in numbers]
-        self._machines: Numbers = np.array([slot.machine for slot in self._slots])
+        self._node_claims: Numbers = np.array([slot.node_claim for slot in self._slots])
         self._current: Numbers = np.array([numbers[name] for name in names if name in numbers])
         self._cost_deltas: Costs = np.empty((len(self._slots), len(numbers)))
         self.pairs = 0
@@ -187,15 +190,15 @@ class SwapGroup:
             index += 1
 
     def _update_deltas(self, slots: Numbers) -> None:
-        """Recompute how the machine's cost would change if each of these pods had each size.
+        """Recompute how the NodeClaim's cost would change if each of these pods had each size.
 
         The change is infinite if a cost is unknown.
         """
-        machines, count = self._machines[slots], len(self._sizes)
-        without_pod = self._optimizer.requests[machines] - self._sizes[self._current[slots]]
+        node_claims, count = self._node_claims[slots], len(self._sizes)
+        without_pod = self._optimizer.requests[node_claims] - self._sizes[self._current[slots]]
         requests = (without_pod[:, None, :] + self._sizes).reshape(len(slots) * count, -1)
-        after = self._optimizer.cost(np.repeat(machines, count), requests).reshape(-1, count)
-        before = self._optimizer.costs[machines][:, None]
+        after = self._optimizer.cost(np.repeat(node_claims, count), requests).reshape(-1, count)
+        before = self._optimizer.costs[node_claims][:, None]
         self._cost_deltas[slots] = np.where(
             before < np.inf, after - np.minimum(before, _FINITE), np.inf
         )
@@ -209,7 +212,7 @@ class SwapGroup:
         return deltas
 
     def _exchange(self, first_size: int, second_size: int) -> bool:
-        """Swap pods of two sizes wherever the two machines get cheaper in total."""
+        """Swap pods of two sizes wherever the two NodeClaims get cheaper in total."""
         firsts, seconds = (
             np.flatnonzero(self._current == size) for size in (first_size, second_size)
         )
@@ -221,7 +224,7 @@ class SwapGroup:
             if deltas[0][first] + deltas[1][second] > -MIN_GAIN_USD_PER_H:
                 break
             source, target = int(firsts[first]), int(seconds[second])
-            pairing = {self._slots[source].machine, self._slots[target].machine}
+            pairing = {self._slots[source].node_claim, self._slots[target].node_claim}
             if touched & pairing or len(pairing) == 1:
                 continue
             touched |= pairing
@@ -229,21 +232,23 @@ class SwapGroup:
         if not pairs:
             return False
         swaps = [(self._slots[source], self._slots[target]) for source, target in pairs]
-        machines = self._optimizer.swap(swaps, self._sizes[second_size] - self._sizes[first_size])
+        node_claims = self._optimizer.swap(
+            swaps, self._sizes[second_size] - self._sizes[first_size]
+        )
         self._current[[source for source, _ in pairs]] = second_size
         self._current[[target for _, target in pairs]] = first_size
-        self._update_deltas(np.flatnonzero(np.isin(self._machines, machines)))
+        self._update_deltas(np.flatnonzero(np.isin(self._node_claims, node_claims)))
         return True
 
 
-def _find_swap_groups(machines: list[PackedMachine]) -> Iterator[list[PodSlot]]:
+def _find_swap_groups(node_claims: list[PackedNodeClaim]) -> Iterator[list[PodSlot]]:
     """Yield groups of swappable pods, leaving out those with volumes or exclusive resources."""
     groups: dict[Hashable, list[PodSlot]] = {}
     keys: dict[int, Hashable] = {}
-    for index, machine in enumerate(machines):
-        if isinstance(machine.base, MachineTemplate) and machine.base.min_values:
+    for index, node_claim in enumerate(node_claims):
+        if isinstance(node_claim.base, NodeClaimTemplate) and node_claim.base.min_values:
             continue  # A larger pod could leave it too few types.
-        for number, pod_class in enumerate(machine.pod_classes):
+        for number, pod_class in enumerate(node_claim.pod_classes):
             if pod_class.pod_info.exclusive_resources or pod_class.pod_info.volumes:
                 continue
             if pod_class.profile_id not in keys:
@@ -281,20 +286,20 @@ def _swap_key(pod_class: EquivalenceClass) -> Hashable:
 
 
 def optimize_costs(
-    pending: NewMachines, prices: PriceIndex, placements: dict[Key, str]
+    pending: NewNodeClaims, prices: PriceIndex, placements: dict[Key, str]
 ) -> dict[Key, str]:
-    """Make the new machines cheaper; return the updated placements in creation order.
+    """Make the new NodeClaims cheaper; return the updated placements in creation order.
 
     A swapped pod takes its counterpart's position in the order.
     """
     optimizer = CostOptimizer(pending, prices)
     slots = [
-        (pod.key, machine, number)
-        for machine in optimizer.machines
-        for number, pod in enumerate(machine.pods)
+        (pod.key, node_claim, number)
+        for node_claim in optimizer.node_claims
+        for number, pod in enumerate(node_claim.pods)
     ]
     if not optimizer.run():
         return placements
     optimizer.commit()
-    swapped = {key: machine.pods[number].key for key, machine, number in slots}
+    swapped = {key: node_claim.pods[number].key for key, node_claim, number in slots}
     return {swapped.get(key, key): destination for key, destination in placements.items()}

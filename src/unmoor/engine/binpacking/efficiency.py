@@ -1,7 +1,7 @@
-"""Prices pods by the instance type that runs them for the least money, and sizes machines by it.
+"""Prices pods by the instance type that runs them for the least money, and sizes NodeClaims by it.
 
-The bin packer fills a new machine up to its largest type, which may cost much more per pod than a
-smaller one. Repacking limits each machine to the most efficient type instead.
+The bin packer fills a new NodeClaim up to its largest type, which may cost much more per pod than a
+smaller one. Repacking limits each NodeClaim to the most efficient type instead.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from unmoor.engine.binpacking.instance_types import (
     RequirementGroup,
     to_array,
 )
-from unmoor.engine.binpacking.new_machines import PackedMachine
+from unmoor.engine.binpacking.new_node_claims import PackedNodeClaim
 from unmoor.engine.pods.size_class import BYTES_PER_MILLICORE
 from unmoor.model import resources
 from unmoor.model.core.pod import Pod
@@ -34,10 +34,10 @@ REFERENCE_CORE = {resources.CPU: 1000, resources.MEMORY: 1000 * BYTES_PER_MILLIC
 
 
 class PodPricer:
-    """Estimates what pods would cost on perfectly filled new machines, in USD per hour.
+    """Estimates what pods would cost on perfectly filled new NodeClaims, in USD per hour.
 
     Only node selectors, node affinity, tolerations and volume zones are considered. The cost is
-    infinite if no machine with a known price can be launched for a pod.
+    infinite if no NodeClaim with a known price can be launched for a pod.
     """
 
     def __init__(self, packer: BinPacker, prices: PriceIndex) -> None:
@@ -88,8 +88,8 @@ class PodPricer:
         return self._id_by_class[pod_class.number]
 
 
-class MachineSizer:
-    """Limits new machines to the type that runs the most of some pods per dollar."""
+class NodeClaimSizer:
+    """Limits new NodeClaims to the type that runs the most of some pods per dollar."""
 
     def __init__(self, packer: BinPacker, prices: PriceIndex, pods: Iterable[Pod]) -> None:
         self._packer, self._prices = packer, prices
@@ -97,10 +97,10 @@ class MachineSizer:
         requests = [packer.classes.get(pod, 0).requests[self._columns] for pod in pods]
         self._demand = np.maximum(np.sum(requests, axis=0, dtype=np.float64), 1.0)
 
-    def restrict(self, machine: PackedMachine, fit: tuple[RequirementGroup, Flags]) -> Flags:
+    def restrict(self, node_claim: PackedNodeClaim, fit: tuple[RequirementGroup, Flags]) -> Flags:
         """Return the types in ``fit`` that are no larger than the most efficient one of them.
 
-        ``machine`` has no pods yet, and ``fit`` is what its first pod leaves of its choices.
+        ``node_claim`` has no pods yet, and ``fit`` is what its first pod leaves of its choices.
         """
         types, (req_group, flags) = self._packer.types, fit
         prices = self._prices.rank(req_group)[1]
@@ -108,7 +108,7 @@ class MachineSizer:
         priced = (ordinary if ordinary.any() else flags) & (prices > 0) & (prices < inf)
         if not priced.any():
             return flags
-        usable = (types.allocatable - machine.requests)[:, self._columns]
+        usable = (types.allocatable - node_claim.requests)[:, self._columns]
         served = np.minimum((usable / self._demand).min(axis=1), 1.0)
         best = int(np.where(priced, served / np.where(priced, prices, 1.0), -inf).argmax())
         smaller: Flags = priced & (prices <= prices[best]) & (usable <= usable[best]).all(axis=1)

@@ -15,7 +15,12 @@ import msgspec
 
 from unmoor.engine.binpacking.instance_types import Amounts, to_array
 from unmoor.engine.binpacking.interning import Interner
-from unmoor.engine.cluster_state import ClusterState, InFlightMachine, MachineTemplate, StateNode
+from unmoor.engine.cluster_state import (
+    ClusterState,
+    InFlightNodeClaim,
+    NodeClaimTemplate,
+    StateNode,
+)
 from unmoor.engine.pods.affinity_terms import content_key
 from unmoor.engine.pods.pod_info import SIZE_FIELDS, PodInfo, build_base_info, with_size
 from unmoor.engine.pods.replacement import predict_replacement
@@ -208,7 +213,7 @@ def collect_resource_names(
         with suppress(QuantityError):
             requests_cache.get(pod)
     resource_names = {resources.CPU, resources.MEMORY, resources.PODS} | requests_cache.names
-    bases: list[MachineTemplate | InFlightMachine] = [*state.templates, *state.in_flight]
+    bases: list[NodeClaimTemplate | InFlightNodeClaim] = [*state.templates, *state.in_flight]
     for base in bases:
         resource_names |= base.daemon_overhead.keys()
     return tuple(sorted(resource_names))

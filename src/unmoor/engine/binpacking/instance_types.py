@@ -14,7 +14,7 @@ import numpy as np
 import numpy.typing as npt
 
 from unmoor.engine.binpacking.interning import Interner, TopologyDomains
-from unmoor.engine.cluster_state import InFlightMachine, MachineTemplate
+from unmoor.engine.cluster_state import InFlightNodeClaim, NodeClaimTemplate
 from unmoor.engine.node_classes import VolumeLimits
 from unmoor.engine.scheduling.instance_selection import MAX_INSTANCE_TYPES, get_size, is_exotic
 from unmoor.engine.scheduling.nodes import (
@@ -169,9 +169,9 @@ class InstanceTypeCache:
         self._types: InstanceTypeTable | None = None
 
     def get_table(
-        self, bases: Iterable[MachineTemplate | InFlightMachine], columns: Sequence[str]
+        self, bases: Iterable[NodeClaimTemplate | InFlightNodeClaim], columns: Sequence[str]
     ) -> InstanceTypeTable:
-        """Return the table of all types that these templates and machines can use."""
+        """Return the table of all types that these templates and NodeClaims can use."""
         groups = [base.types for base in bases]
         if self._types is None or not self._types.is_built_from(groups, columns):
             self._types = InstanceTypeTable(groups, columns)
@@ -205,13 +205,13 @@ class RequirementGroup:
     def adds_custom_labels(self, other: RequirementGroup) -> bool:
         """Check whether this group has a requirement on a custom label that ``other`` lacks.
 
-        Only such a label can make a machine fit pods that did not fit it before.
+        Only such a label can make a NodeClaim fit pods that did not fit it before.
         """
         extra_keys = self.requirements.by_key.keys() - other.requirements.by_key.keys()
         return not extra_keys <= names.PROVIDER_LABELS
 
     def domains(self, domains: TopologyDomains, flags: Flags) -> tuple[int, ...]:
-        """Return the sorted ids of the domains that a machine of the flagged types can be in."""
+        """Return the sorted ids of the domains that a NodeClaim of the flagged types can be in."""
         cache_key = (domains.key, flags.tobytes())
         cached = self._domains.get(cache_key)
         if cached is None:
@@ -220,7 +220,7 @@ class RequirementGroup:
         return cached
 
     def types_confined_to(self, domains: TopologyDomains, domain_ids: tuple[int, ...]) -> Flags:
-        """Return the types whose machines can only be in these domains."""
+        """Return the types whose NodeClaims can only be in these domains."""
         elsewhere = self._get_table(domains).copy()
         elsewhere[:, list(domain_ids)] = False
         mask: Flags = ~np.any(elsewhere, axis=1)
@@ -322,7 +322,7 @@ class RequirementGroups:
         return self._intersections[cache_key]
 
     def overlaps(self, req_group: RequirementGroup, number: int, alternative: Requirements) -> bool:
-        """Check whether a machine of this group could satisfy the pod's requirements."""
+        """Check whether a NodeClaim of this group could satisfy the pod's requirements."""
         cache_key = (req_group.number, number)
         if cache_key not in self._overlaps:
             self._overlaps[cache_key] = req_group.requirements.has_intersection(alternative)

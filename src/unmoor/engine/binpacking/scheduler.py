@@ -1,8 +1,8 @@
 """The bin packer: the reference scheduler's algorithm, scaled to whole clusters.
 
-It has the same queue, node order and machine narrowing, and no rules of its own. Identical pods are
-handled as one class, nodes are filtered as arrays, and an unschedulable class is retried only after
-a machine is added or a relevant count changes.
+It has the same queue, node order and NodeClaim narrowing, and no rules of its own. Identical pods
+are handled as one class, nodes are filtered as arrays, and an unschedulable class is retried only
+after a NodeClaim is added or a relevant count changes.
 
 Failure reasons are computed lazily, by running the reference scheduler on the final state. That
 scans every pod, so identical pods share a diagnosis and the total work is capped.
@@ -18,7 +18,7 @@ import numpy as np
 
 from unmoor.engine.binpacking import cost_optimizer
 from unmoor.engine.binpacking.approximate_scoring import ApproximateScorer
-from unmoor.engine.binpacking.efficiency import MachineSizer
+from unmoor.engine.binpacking.efficiency import NodeClaimSizer
 from unmoor.engine.binpacking.equivalence_classes import (
     EquivalenceClass,
     EquivalenceClasses,
@@ -36,17 +36,17 @@ from unmoor.engine.binpacking.instance_types import (
     to_array,
 )
 from unmoor.engine.binpacking.interning import MemoizedPredicate, index_by_name
-from unmoor.engine.binpacking.machine_fit import MachineFitter
-from unmoor.engine.binpacking.new_machines import NewMachines, PackedMachine
+from unmoor.engine.binpacking.new_node_claims import NewNodeClaims, PackedNodeClaim
+from unmoor.engine.binpacking.node_claim_fit import NodeClaimFitter
 from unmoor.engine.binpacking.topology import TopologyTracker
 from unmoor.engine.binpacking.topology_filter import TopologyFilter
-from unmoor.engine.cluster_state import ClusterState, InFlightMachine, MachineTemplate
+from unmoor.engine.cluster_state import ClusterState, InFlightNodeClaim, NodeClaimTemplate
 from unmoor.engine.pods.affinity_terms import AffinityTerm
 from unmoor.engine.pods.pod_info import PodInfo, max_relaxation
 from unmoor.engine.pods.replacement import get_template_resource_names
 from unmoor.engine.pods.volumes import count_by_driver, get_claim_names
 from unmoor.engine.reasons import FilterFailure, FilterFailures
-from unmoor.engine.results import NewMachine, SchedulingResult, placeholder_name
+from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_name
 from unmoor.engine.scheduling import diagnosis, filters, reference
 from unmoor.engine.scheduling.diagnosis import without_type_defaults
 from unmoor.engine.scheduling.instance_selection import cheapest_offering
@@ -63,8 +63,8 @@ MAX_DIAGNOSIS_COST = 500_000
 """Caps the pod, node and type checks (about 7 us each) spent on explaining the unschedulable pods
 of one result. The first pod is always explained.
 """
-PROVISIONER_DIAGNOSIS_COST = 10
-"""The cost of diagnosing one provisioner, excluding its types."""
+NODE_POOL_DIAGNOSIS_COST = 10
+"""The cost of diagnosing one NodePool, excluding its types."""
 
 
 class Diagnoser:
@@ -97,17 +97,17 @@ class Diagnoser:
         return self._by_class[pod_class.number]
 
     def destinations(self, key: Key) -> tuple[list[FilterFailures], list[FilterFailures]]:
-        """Return the failures of each node and of each provisioner.
+        """Return the failures of each node and of each NodePool.
 
         If the pod is invalid or there are no destinations, the second list holds the pod's own
         failures.
         """
         if key not in self._unplaced:
             return [], [self._invalid[key]]
-        nodes, provisioners = self._reference.destinations(self._get_class(key).pod_info)
-        if not nodes and not provisioners:
+        nodes, node_pools = self._reference.destinations(self._get_class(key).pod_info)
+        if not nodes and not node_pools:
             return [], [self.diagnose(key)]
-        return [f for f in nodes if f], [f for f in provisioners if f]
+        return [f for f in nodes if f], [f for f in node_pools if f]
 
     def _get_class(self, key: Key) -> EquivalenceClass:
         return self._packer.classes.get(*self._unplaced[key])
@@ -191,21 +191,21 @@ def _estimate_cost(scheduler: reference.ReferenceScheduler, pod_class: Equivalen
     return cost + sum(_estimate_template_cost(template, info) for template in templates)
 
 
-def _estimate_template_cost(template: MachineTemplate, pod_info: PodInfo) -> int:
-    """Estimate the checks for one provisioner, including the types that its defaults exclude."""
+def _estimate_template_cost(template: NodeClaimTemplate, pod_info: PodInfo) -> int:
+    """Estimate the checks for one NodePool, including the types that its defaults exclude."""
     wider = without_type_defaults(template) or template
     undefined = names.PROVIDER_LABELS
     alternatives = sum(
         wider.requirements.is_compatible(alt, undefined=undefined) for alt in pod_info.alternatives
     )
-    return PROVISIONER_DIAGNOSIS_COST + alternatives * len(wider.types)
+    return NODE_POOL_DIAGNOSIS_COST + alternatives * len(wider.types)
 
 
 def _to_reference(packer: BinPacker) -> reference.ReferenceScheduler:
     scheduler = reference.ReferenceScheduler(
         packer.state, [packer.existing.get_node(index) for index in range(packer.existing.count)]
     )
-    scheduler.machines = [m.to_pending_machine(packer.types) for m in packer.machines.all]
+    scheduler.node_claims = [m.to_pending_node_claim(packer.types) for m in packer.node_claims.all]
     scheduler.remaining |= packer.remaining
     scheduler.watched = packer.watched
     return scheduler
@@ -221,9 +221,9 @@ def build_result(
     invalid = [key for key in packer.invalid if key not in unplaced]
     return SchedulingResult(
         placements=packer.placements,
-        machines=tuple(
-            _to_new_machine(m, packer.columns, prices)
-            for m in packer.machines.all
+        node_claims=tuple(
+            _to_new_node_claim(m, packer.columns, prices)
+            for m in packer.node_claims.all
             if not m.is_in_flight
         ),
         unschedulable=LazyFailures([*invalid, *unplaced], get_diagnoser),
@@ -231,29 +231,29 @@ def build_result(
     )
 
 
-def _to_new_machine(
-    machine: PackedMachine, columns: Sequence[str], prices: PriceIndex
-) -> NewMachine:
-    _, cheapest = prices.rank(machine.req_group)
-    indices, overflow_types = prices.select_for_launch(machine.req_group, machine.flags)
+def _to_new_node_claim(
+    node_claim: PackedNodeClaim, columns: Sequence[str], prices: PriceIndex
+) -> NewNodeClaim:
+    _, cheapest = prices.rank(node_claim.req_group)
+    indices, overflow_types = prices.select_for_launch(node_claim.req_group, node_claim.flags)
     chosen = indices.tolist()
     price = float(cheapest[chosen[0]])
-    requested = set(machine.base.daemon_overhead)
-    for pod_class in machine.pod_classes:
+    requested = set(node_claim.base.daemon_overhead)
+    for pod_class in node_claim.pod_classes:
         requested |= pod_class.pod_info.requests.keys()
-    amounts = dict(zip(columns, machine.requests.tolist(), strict=True))
+    amounts = dict(zip(columns, node_claim.requests.tolist(), strict=True))
     requests = {name: amounts[name] for name in columns if name in requested}
     type_names = tuple(prices.names[index] for index in chosen)
-    assert isinstance(machine.base, MachineTemplate), machine.name
-    return NewMachine(
-        name=machine.name,
-        provisioner=machine.base.provisioner,
-        requirements=machine.req_group.requirements,
+    assert isinstance(node_claim.base, NodeClaimTemplate), node_claim.name
+    return NewNodeClaim(
+        name=node_claim.name,
+        node_pool=node_claim.base.node_pool,
+        requirements=node_claim.req_group.requirements,
         instance_types=type_names,
-        requests=machine.base.add_extra_overhead(requests, type_names),
-        pods=tuple(pod.key for pod in machine.pods),
+        requests=node_claim.base.add_extra_overhead(requests, type_names),
+        pods=tuple(pod.key for pod in node_claim.pods),
         price_usd_per_h=None if price == inf else price,
-        price_book=_find_price_book(prices.types.all[chosen[0]], machine.req_group.requirements),
+        price_book=_find_price_book(prices.types.all[chosen[0]], node_claim.req_group.requirements),
         overflow_types=overflow_types,
     )
 
@@ -268,7 +268,7 @@ def _find_price_book(instance_type: InstanceType, requirements: Requirements) ->
 
 
 PotentialDomainIds = tuple[tuple[str, tuple[int, ...]], ...]
-"""By label, the sorted domains in which new machines could be launched."""
+"""By label, the sorted domains in which new NodeClaims could be launched."""
 
 
 def solve(
@@ -290,7 +290,7 @@ def solve(
     prices = PriceIndex(packer.types)
     if optimize:
         packer.placements = cost_optimizer.optimize_costs(
-            packer.machines, prices, packer.placements
+            packer.node_claims, prices, packer.placements
         )
     return build_result(packer, prices)
 
@@ -316,14 +316,14 @@ class BinPacker:
             state.view, self.columns, usage, has_soft_taints=self.has_soft_taints
         )
         self.existing = ExistingNodes(node_usages, self.columns, self.classes, usage)
-        bases: list[MachineTemplate | InFlightMachine] = [*state.templates, *state.in_flight]
+        bases: list[NodeClaimTemplate | InFlightNodeClaim] = [*state.templates, *state.in_flight]
         self.types = (type_cache or InstanceTypeCache()).get_table(bases, self.columns)
         self.req_groups = RequirementGroups(self.types)
-        self.machines = NewMachines(self.types, len(self.columns))
-        self.tracker = TopologyTracker(self.existing, self.req_groups, self.machines)
-        self.fitter = MachineFitter(self.req_groups, self.tracker)
+        self.node_claims = NewNodeClaims(self.types, len(self.columns))
+        self.tracker = TopologyTracker(self.existing, self.req_groups, self.node_claims)
+        self.fitter = NodeClaimFitter(self.req_groups, self.tracker)
         self.first_fit = FirstFit(self.existing)
-        self.templates = [template for template in state.templates if template.max_machines != 0]
+        self.templates = [template for template in state.templates if template.max_node_claims != 0]
         self.flags = {id(base): self.types.flags(base.types) for base in bases}
         self.daemon_overhead = {
             id(base): to_array([base.daemon_overhead], self.columns)[0] for base in bases
@@ -334,40 +334,40 @@ class BinPacker:
         self._capacity: dict[str, Amounts] = {}
         self._pod_failures: dict[int, tuple[FilterFailure, ...]] = {}
         self._spread_terms: dict[int, tuple[tuple[Hashable, AffinityTerm], ...]] = {}
-        for machine in state.in_flight:
-            self.machines.add(self._new_machine(machine, machine.name))
+        for node_claim in state.in_flight:
+            self.node_claims.add(self._new_node_claim(node_claim, node_claim.name))
 
     def begin(
         self,
         pods: Iterable[Pod],
         removed: Collection[str] = (),
         scorer: ApproximateScorer | None = None,
-        sizer: MachineSizer | None = None,
+        sizer: NodeClaimSizer | None = None,
     ) -> None:
-        """Start a simulation without the ``removed`` in-flight machines.
+        """Start a simulation without the ``removed`` in-flight NodeClaims.
 
-        ``scorer`` picks nodes, and ``sizer`` limits the types of new machines.
+        ``scorer`` picks nodes, and ``sizer`` limits the types of new NodeClaims.
         """
         self.scorer, self._sizer = scorer, sizer
-        self.machines.remove(removed)
+        self.node_claims.remove(removed)
         self.invalid: dict[Key, tuple[FilterFailure, ...]] = {}
         ordered = self._sort_valid(pods)
         self.queue = deque((pod, 0) for pod, _ in ordered)
         self.watched = self._collect_watched(pod_class for _, pod_class in ordered)
         self.tracker.begin(self.watched)
-        self.remaining = {t.provisioner: dict(t.remaining) for t in self.templates}
-        self._machine_counts: Counter[str] = Counter()
+        self.remaining = {t.node_pool: dict(t.remaining) for t in self.templates}
+        self._node_claim_counts: Counter[str] = Counter()
         self._label_additions = 0
         self.attempts: list[tuple[EquivalenceClass, int]] = []
         self.placements: dict[Key, str] = {}
         self.relaxed: dict[Key, tuple[str, ...]] = {}
         self._active_filters: dict[int, tuple[int, TopologyFilter]] = {}
-        self._machine_filters: dict[int, tuple[TopologyFilter, TopologyFilter]] = {}
+        self._node_claim_filters: dict[int, tuple[TopologyFilter, TopologyFilter]] = {}
 
     def undo(self) -> None:
         self.tracker.undo()
         self.first_fit.undo()
-        self.machines.undo()
+        self.node_claims.undo()
         self.existing.undo()
 
     def run(self) -> None:
@@ -398,7 +398,7 @@ class BinPacker:
         """
         nominations = self.state.nominations
         node_indices = index_by_name(state_node.name for state_node in self.existing.state_nodes)
-        machine_indices = index_by_name(machine.name for machine in self.machines.all)
+        node_claim_indices = index_by_name(node_claim.name for node_claim in self.node_claims.all)
         pods = {pod.key: pod for pod, _ in self.queue}
         waiting = [pods[key] for key in nominated_pods_in_order(pods, nominations)]
         for _ in range(reference.MAX_NOMINATION_ROUNDS):
@@ -406,16 +406,20 @@ class BinPacker:
             waiting = [
                 pod
                 for pod, name in targets
-                if not self._try_nomination(pod, node_indices.get(name), machine_indices.get(name))
+                if not self._try_nomination(
+                    pod, node_indices.get(name), node_claim_indices.get(name)
+                )
             ]
         self.queue = deque(entry for entry in self.queue if entry[0].key not in self.placements)
 
-    def _try_nomination(self, pod: Pod, node_index: int | None, machine_index: int | None) -> bool:
+    def _try_nomination(
+        self, pod: Pod, node_index: int | None, node_claim_index: int | None
+    ) -> bool:
         """Place the pod where it is nominated, dropping as few preferences as possible.
 
-        If a node and a machine both have the nominated name, the node is used.
+        If a node and a NodeClaim both have the nominated name, the node is used.
         """
-        if node_index is None and machine_index is None:
+        if node_index is None and node_claim_index is None:
             return False
         for relaxation in range(max_relaxation(pod, has_soft_taints=self.has_soft_taints) + 1):
             pod_class = self.classes.get(pod, relaxation)
@@ -425,8 +429,8 @@ class BinPacker:
             if node_index is not None:
                 if self.first_fit.fits(node_index, pod_class, topology):
                     return self._add_to_node(node_index, pod_class, pod)
-            elif machine_index is not None and self._try_machine(
-                machine_index, pod_class, pod, self._with_watched(pod_class, topology)
+            elif node_claim_index is not None and self._try_node_claim(
+                node_claim_index, pod_class, pod, self._with_watched(pod_class, topology)
             ):
                 return True
         return False
@@ -463,7 +467,7 @@ class BinPacker:
     def _retry_key(self, pod_class: EquivalenceClass) -> tuple[int, int, int]:
         """Return a value that must change before a class that did not fit is worth retrying."""
         return (
-            len(self.machines) + self._label_additions,
+            len(self.node_claims) + self._label_additions,
             self.tracker.anti_affinity_count,
             self.get_topology(pod_class).version,
         )
@@ -493,19 +497,19 @@ class BinPacker:
     ) -> TopologyFilter:
         """Extend the filter with the pending pods' spread selectors that match this class.
 
-        A pending machine that takes such a pod is pinned to one domain, so that the pod can be
+        A pending NodeClaim that takes such a pod is pinned to one domain, so that the pod can be
         counted.
         """
-        cached = self._machine_filters.get(id(topology))
+        cached = self._node_claim_filters.get(id(topology))
         if cached is None or cached[0] is not topology:
             watched = self.tracker.get_watched_terms(pod_class)
             extended = self.tracker.with_watched(topology, watched) if watched else topology
             self.tracker.activate(extended)
-            cached = self._machine_filters[id(topology)] = (topology, extended)
+            cached = self._node_claim_filters[id(topology)] = (topology, extended)
         return cached[1]
 
     def _find_potential_domains(self, pod_class: EquivalenceClass) -> PotentialDomainIds:
-        """Return the domains where a machine for this class could be launched, by spread key."""
+        """Return the domains where a NodeClaim for this class could be launched, by spread key."""
         keys = sorted({spread.key for spread in pod_class.pod_info.spreads})
         by_key: dict[str, set[int]] = {}
         for req_group, flags in self.launch_options(pod_class) if keys else ():
@@ -518,7 +522,7 @@ class BinPacker:
     def launch_options(
         self, pod_class: EquivalenceClass
     ) -> Iterator[tuple[RequirementGroup, Flags]]:
-        """Yield the requirements and types of each possible new machine, ignoring limits."""
+        """Yield the requirements and types of each possible new NodeClaim, ignoring limits."""
         for template in () if pod_class.is_too_large else self.templates:
             base = self.req_groups.intern(template.requirements)
             requests = self.daemon_overhead[id(template)] + pod_class.requests
@@ -557,8 +561,8 @@ class BinPacker:
             self.existing.is_claimed(namespace, claim)
             or any(
                 pod.namespace == namespace and claim in get_claim_names(pod)
-                for machine in self.machines.all
-                for pod in machine.pods
+                for node_claim in self.node_claims.all
+                for pod in node_claim.pods
             )
             for claim in claims
         )
@@ -583,35 +587,35 @@ class BinPacker:
     def _place_on_pending(
         self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
     ) -> bool:
-        count = len(self.machines)
+        count = len(self.node_claims)
         if not count:
             return False
-        mask = self.machines.may_fit(pod_class)
+        mask = self.node_claims.may_fit(pod_class)
         if not self.fitter.is_unconstrained(pod_class):
-            mask &= self.compatible_machines(pod_class)
+            mask &= self.compatible_node_claims(pod_class)
         for domains in topology.domains:
             allowed = topology.allowed(domains)
             if domains.key == names.HOSTNAME:
-                mask &= allowed[self.machines.host_ids[:count]]
+                mask &= allowed[self.node_claims.host_ids[:count]]
                 continue
             or_unlabeled = not topology.requires_label(domains.key)
-            mask &= self.machines.match_domains(domains, allowed, or_unlabeled=or_unlabeled)
+            mask &= self.node_claims.match_domains(domains, allowed, or_unlabeled=or_unlabeled)
         return any(
-            self._try_machine(index, pod_class, pod, topology)
-            for index in self.machines.emptiest_first(mask)
+            self._try_node_claim(index, pod_class, pod, topology)
+            for index in self.node_claims.emptiest_first(mask)
         )
 
-    def _try_machine(
+    def _try_node_claim(
         self, index: int, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
     ) -> bool:
-        fit = self.fitter.fit(pod_class, topology, self.machines.all[index])
+        fit = self.fitter.fit(pod_class, topology, self.node_claims.all[index])
         if fit is None:
             return False
-        machine = self.machines.get_mutable(index)
-        self._add_to_machine(index, machine, pod_class, pod, fit)
-        return self._record_placement(pod_class, pod, machine.name)
+        node_claim = self.node_claims.get_mutable(index)
+        self._add_to_node_claim(index, node_claim, pod_class, pod, fit)
+        return self._record_placement(pod_class, pod, node_claim.name)
 
-    def compatible_machines(self, pod_class: EquivalenceClass) -> Flags:
+    def compatible_node_claims(self, pod_class: EquivalenceClass) -> Flags:
         predicate = self._compatibility.get(pod_class.node_filter_id)
         if predicate is None:
 
@@ -626,36 +630,40 @@ class BinPacker:
             predicate = self._compatibility[pod_class.node_filter_id] = MemoizedPredicate(
                 is_compatible
             )
-        return predicate.test_all(self.machines.req_group_ids[: len(self.machines)])
+        return predicate.test_all(self.node_claims.req_group_ids[: len(self.node_claims)])
 
     def _place_on_new(
         self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
     ) -> bool:
         for template in self.templates:
-            is_at_max = self._machine_counts[template.provisioner] == template.max_machines
+            is_at_max = self._node_claim_counts[template.node_pool] == template.max_node_claims
             if is_at_max or not self.fitter.tolerates(pod_class, template):
                 continue
-            machine = self._new_machine(template, placeholder_name(self.machines.new_count))
-            fit = self.fitter.fit(pod_class, topology, machine)
+            node_claim = self._new_node_claim(
+                template, placeholder_name(self.node_claims.new_count)
+            )
+            fit = self.fitter.fit(pod_class, topology, node_claim)
             if fit is not None:
                 if self._sizer is not None:
-                    fit = fit[0], self._sizer.restrict(machine, fit)
-                index = self.machines.add(machine)
-                self._add_to_machine(index, machine, pod_class, pod, fit)
-                self._subtract_limits(template, machine.flags)
-                self._machine_counts[template.provisioner] += 1
-                return self._record_placement(pod_class, pod, machine.name)
+                    fit = fit[0], self._sizer.restrict(node_claim, fit)
+                index = self.node_claims.add(node_claim)
+                self._add_to_node_claim(index, node_claim, pod_class, pod, fit)
+                self._subtract_limits(template, node_claim.flags)
+                self._node_claim_counts[template.node_pool] += 1
+                return self._record_placement(pod_class, pod, node_claim.name)
         return False
 
-    def _new_machine(self, base: MachineTemplate | InFlightMachine, name: str) -> PackedMachine:
+    def _new_node_claim(
+        self, base: NodeClaimTemplate | InFlightNodeClaim, name: str
+    ) -> PackedNodeClaim:
         flags = self.flags[id(base)].copy()
-        if isinstance(base, MachineTemplate):
-            for resource, remaining in self.remaining[base.provisioner].items():
+        if isinstance(base, NodeClaimTemplate):
+            for resource, remaining in self.remaining[base.node_pool].items():
                 flags &= self._get_capacities(resource) <= remaining
         req_group = self.req_groups.intern(base.requirements)
-        machine = PackedMachine(name, base, req_group, flags, self.daemon_overhead[id(base)])
-        machine.host_id = self.tracker.domains(names.HOSTNAME).intern(name)
-        return machine
+        node_claim = PackedNodeClaim(name, base, req_group, flags, self.daemon_overhead[id(base)])
+        node_claim.host_id = self.tracker.domains(names.HOSTNAME).intern(name)
+        return node_claim
 
     def _get_capacities(self, resource: str) -> Amounts:
         if (cached := self._capacity.get(resource)) is None:
@@ -663,37 +671,39 @@ class BinPacker:
             cached = self._capacity[resource] = np.array(capacities, dtype=np.int64)
         return cached
 
-    def _subtract_limits(self, template: MachineTemplate, flags: Flags) -> None:
-        limits = self.remaining[template.provisioner]
+    def _subtract_limits(self, template: NodeClaimTemplate, flags: Flags) -> None:
+        limits = self.remaining[template.node_pool]
         for name in limits:
             largest = int(self._get_capacities(name)[flags].max())
             limits[name] = resources.subtract({name: limits[name]}, {name: largest})[name]
 
-    def _add_to_machine(
+    def _add_to_node_claim(
         self,
         index: int,
-        machine: PackedMachine,
+        node_claim: PackedNodeClaim,
         pod_class: EquivalenceClass,
         pod: Pod,
         fit: tuple[RequirementGroup, Flags],
     ) -> None:
-        is_changed = fit[0] is not machine.req_group
-        self._label_additions += is_changed and fit[0].adds_custom_labels(machine.req_group)
-        machine.req_group, machine.flags = fit
+        is_changed = fit[0] is not node_claim.req_group
+        self._label_additions += is_changed and fit[0].adds_custom_labels(node_claim.req_group)
+        node_claim.req_group, node_claim.flags = fit
         # Limits are charged for the types that remain after the first pod.
-        if not machine.pods and self.remaining.get(machine.base.provisioner):
-            machine.allowed_types = machine.flags
+        if not node_claim.pods and self.remaining.get(node_claim.base.node_pool):
+            node_claim.allowed_types = node_claim.flags
         if pod_class.pod_info.volumes:
-            machine.volumes += pod_class.pod_info.volumes
-            limits, counts = machine.base.volume_limits, count_by_driver(machine.volumes)
-            machine.allowed_types = machine.allowed_types & self.types.can_attach(limits, counts)
-        machine.requests = machine.requests + pod_class.requests
-        machine.pod_classes.append(pod_class)
-        machine.pods.append(pod)
-        machine.exclusive_resources += pod_class.pod_info.exclusive_resources
-        narrowed = self.machines.refresh(index)
-        self.tracker.record_on_machine(
-            machine, pod_class.signature, narrowed, requirements_changed=is_changed
+            node_claim.volumes += pod_class.pod_info.volumes
+            limits, counts = node_claim.base.volume_limits, count_by_driver(node_claim.volumes)
+            node_claim.allowed_types = node_claim.allowed_types & self.types.can_attach(
+                limits, counts
+            )
+        node_claim.requests = node_claim.requests + pod_class.requests
+        node_claim.pod_classes.append(pod_class)
+        node_claim.pods.append(pod)
+        node_claim.exclusive_resources += pod_class.pod_info.exclusive_resources
+        narrowed = self.node_claims.refresh(index)
+        self.tracker.record_on_node_claim(
+            node_claim, pod_class.signature, narrowed, requirements_changed=is_changed
         )
 
     def _record_placement(self, pod_class: EquivalenceClass, pod: Pod, destination: str) -> bool:

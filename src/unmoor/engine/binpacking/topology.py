@@ -11,7 +11,7 @@ from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
 from unmoor.engine.binpacking.existing_nodes import ExistingNodes, match_tolerations
 from unmoor.engine.binpacking.instance_types import Flags, RequirementGroups
 from unmoor.engine.binpacking.interning import TopologyDomains
-from unmoor.engine.binpacking.new_machines import NewMachines, PackedMachine
+from unmoor.engine.binpacking.new_node_claims import NewNodeClaims, PackedNodeClaim
 from unmoor.engine.binpacking.selector_index import (
     IndexKey,
     SelectorIndex,
@@ -24,7 +24,7 @@ from unmoor.engine.binpacking.topology_counts import (
     NO_CONTRIBUTION,
     Contribution,
     Counts,
-    MachinePresence,
+    NodeClaimPresence,
     TopologyGroup,
     TopologyGroups,
     WeightFunc,
@@ -42,12 +42,12 @@ class TopologyTracker:
     """The topology groups of one simulation."""
 
     def __init__(
-        self, existing: ExistingNodes, req_groups: RequirementGroups, machines: NewMachines
+        self, existing: ExistingNodes, req_groups: RequirementGroups, node_claims: NewNodeClaims
     ) -> None:
         """Register the signatures on the existing nodes, with their anti-affinity terms."""
         self._existing = existing
         self._req_groups = req_groups
-        self._machines = machines
+        self._node_claims = node_claims
         self._groups = TopologyGroups()
         self._domains: dict[str, TopologyDomains] = {}
         self._all_nodes: Flags = np.ones(existing.count, dtype=bool)
@@ -79,11 +79,11 @@ class TopologyTracker:
             for signature, count in signatures:
                 self._removed_pods.setdefault(signature.number, {})[index] = count
         self._placed_on_nodes: dict[int, dict[int, int]] = {}
-        self._placed_on_machines: dict[int, dict[PackedMachine, int]] = {}
+        self._placed_on_node_claims: dict[int, dict[PackedNodeClaim, int]] = {}
 
     def undo(self) -> None:
-        for machine, _ in self._machines.changed():
-            for number, contribution in machine.contributions.items():
+        for node_claim, _ in self._node_claims.changed():
+            for number, contribution in node_claim.contributions.items():
                 self._groups.all[number].replace(contribution, NO_CONTRIBUTION)
         for group in self.active:
             self._count_placed(group, -1)
@@ -180,7 +180,7 @@ class TopologyTracker:
     def with_watched(
         self, topology: TopologyFilter, watched: Iterable[AffinityTerm]
     ) -> TopologyFilter:
-        """Extend a filter with the pending pods' spread selectors, for use on pending machines."""
+        """Extend a filter with the pending pods' spread selectors, for use on pending claims."""
         return topology.with_watched(self._affinity_group((term,), term) for term in watched)
 
     def get_watched_terms(self, pod_class: EquivalenceClass) -> tuple[AffinityTerm, ...]:
@@ -256,7 +256,7 @@ class TopologyTracker:
 
     def _build_presence(
         self, info: PodInfo, spread: SpreadConstraint, keys: Iterable[str]
-    ) -> MachinePresence:
+    ) -> NodeClaimPresence:
         alternatives = [
             (self._req_groups.intern_alternative(alt), alt) for alt in info.spread_alternatives
         ]
@@ -268,7 +268,7 @@ class TopologyTracker:
                 for index, alt in alternatives
             )
 
-        return MachinePresence(
+        return NodeClaimPresence(
             self.domains(spread.key),
             [self.domains(key) for key in keys],
             (lambda base: taint.tolerates_all(info.tolerations, base.taints))
@@ -309,7 +309,7 @@ class TopologyTracker:
             eligible = self._eligible_nodes[group.number]
             group.count_existing(domain_ids, eligible, signatures)
             for key in sorted(group.keys - {names.HOSTNAME}):
-                self._machines.domain_table(self.domains(key))
+                self._node_claims.domain_table(self.domains(key))
         return group
 
     def _activate_group(self, group: TopologyGroup) -> None:
@@ -317,17 +317,17 @@ class TopologyTracker:
         group.is_active = True
         self.active.append(group)
         if group.presence is not None:
-            group.presence.begin(self._machines)
+            group.presence.begin(self._node_claims)
         self._count_removed(group, -1)
         self._count_placed(group, 1)
-        machines: dict[PackedMachine, None] = {}
-        for number in self._filter_counted(self._placed_on_machines, group):
-            for machine, count in self._placed_on_machines[number].items():
-                counted = machine.pod_counts.get(group.number, 0)
-                machine.pod_counts[group.number] = counted + group.signatures[number][1] * count
-                machines[machine] = None
-        for machine in machines:
-            self._update(machine, group)
+        node_claims: dict[PackedNodeClaim, None] = {}
+        for number in self._filter_counted(self._placed_on_node_claims, group):
+            for node_claim, count in self._placed_on_node_claims[number].items():
+                counted = node_claim.pod_counts.get(group.number, 0)
+                node_claim.pod_counts[group.number] = counted + group.signatures[number][1] * count
+                node_claims[node_claim] = None
+        for node_claim in node_claims:
+            self._update(node_claim, group)
 
     def _filter_counted(self, signature_ids: Collection[int], group: TopologyGroup) -> list[int]:
         """Return the signature ids that the group counts, iterating over the smaller collection."""
@@ -358,26 +358,30 @@ class TopologyTracker:
                 if eligible[index] and (domain := domain_ids.item(index)) >= 0:
                     group.add(domain, weight * count)
 
-    def _machine_domains(self, machine: PackedMachine, key: str) -> tuple[int, ...]:
+    def _node_claim_domains(self, node_claim: PackedNodeClaim, key: str) -> tuple[int, ...]:
         if key == names.HOSTNAME:
-            return (machine.host_id,)
-        cached = machine.domains.get(key)
+            return (node_claim.host_id,)
+        cached = node_claim.domains.get(key)
         return (
-            machine.req_group.domains(self.domains(key), machine.flags)
+            node_claim.req_group.domains(self.domains(key), node_claim.flags)
             if cached is None
             else cached
         )
 
-    def _update(self, machine: PackedMachine, group: TopologyGroup) -> None:
+    def _update(self, node_claim: PackedNodeClaim, group: TopologyGroup) -> None:
         contribution: Contribution = NO_CONTRIBUTION
-        pods = machine.pod_counts[group.number]
-        domain_ids = self._machine_domains(machine, group.domains.key)
-        if pods and domain_ids and (group.presence is None or group.presence.is_eligible(machine)):
+        pods = node_claim.pod_counts[group.number]
+        domain_ids = self._node_claim_domains(node_claim, group.domains.key)
+        if (
+            pods
+            and domain_ids
+            and (group.presence is None or group.presence.is_eligible(node_claim))
+        ):
             contribution = (domain_ids, pods)
-        before = machine.contributions.get(group.number, NO_CONTRIBUTION)
+        before = node_claim.contributions.get(group.number, NO_CONTRIBUTION)
         if contribution != before:
             group.replace(before, contribution)
-            machine.contributions[group.number] = contribution
+            node_claim.contributions[group.number] = contribution
 
     def record_on_node(self, index: int, signature: PodSignature) -> None:
         self.register(signature)
@@ -388,32 +392,32 @@ class TopologyTracker:
             if domain >= 0 and self._eligible_nodes[group.number][index]:
                 group.add(domain, group.weight(signature))
 
-    def record_on_machine(
+    def record_on_node_claim(
         self,
-        machine: PackedMachine,
+        node_claim: PackedNodeClaim,
         signature: PodSignature,
         narrowed: Collection[str],
         *,
         requirements_changed: bool,
     ) -> None:
-        """Count a pod on a machine, and recount the machine's other pods if its options have
+        """Count a pod on a NodeClaim, and recount the NodeClaim's other pods if its options have
         shrunk.
 
         ``narrowed`` names the labels that may now have fewer possible values.
         """
         self.register(signature)
-        machines = self._placed_on_machines.setdefault(signature.number, {})
-        machines[machine] = machines.get(machine, 0) + 1
+        node_claims = self._placed_on_node_claims.setdefault(signature.number, {})
+        node_claims[node_claim] = node_claims.get(node_claim, 0) + 1
         for group in self._active_groups(signature):
-            counted = machine.pod_counts.get(group.number, 0)
-            machine.pod_counts[group.number] = counted + group.weight(signature)
-            self._update(machine, group)
-        for number in machine.pod_counts if narrowed or requirements_changed else ():
+            counted = node_claim.pod_counts.get(group.number, 0)
+            node_claim.pod_counts[group.number] = counted + group.weight(signature)
+            self._update(node_claim, group)
+        for number in node_claim.pod_counts if narrowed or requirements_changed else ():
             group = self._groups.all[number]
             if (
                 requirements_changed and group.depends_on_requirements
             ) or not group.keys.isdisjoint(narrowed):
-                self._update(machine, group)
+                self._update(node_claim, group)
 
     def _active_groups(self, signature: PodSignature) -> Iterable[TopologyGroup]:
         return [group for group in self._groups_by_signature[signature.number] if group.is_active]
@@ -427,7 +431,7 @@ class _GroupSpec(msgspec.Struct, frozen=True):
     weight: WeightFunc
     index_key: IndexKey
     eligible_nodes: Callable[[], Flags] | None = None
-    presence: Callable[[], MachinePresence | None] = lambda: None
+    presence: Callable[[], NodeClaimPresence | None] = lambda: None
     keys: frozenset[str] = frozenset()
 
 

@@ -1,11 +1,11 @@
 """Incremental pod counts per topology domain, with one group per distinct constraint.
 
 A group counts the nodes in each domain, the pods that are certainly in it, and the pods that may
-end up in it because their machine is not launched yet. What a machine adds to the counts is stored,
-so that it can be subtracted when the machine's possible domains shrink.
+end up in it because their NodeClaim is not launched yet. What a NodeClaim adds to the counts is
+stored, so that it can be subtracted when the NodeClaim's possible domains shrink.
 
-The domains of pending machines are computed lazily, for all machines at once. They are rarely
-needed: if a machine could be launched in an empty domain, the global minimum is already zero.
+The domains of pending NodeClaims are computed lazily, for all NodeClaims at once. They are rarely
+needed: if a NodeClaim could be launched in an empty domain, the global minimum is already zero.
 """
 
 from __future__ import annotations
@@ -18,29 +18,29 @@ import numpy.typing as npt
 
 from unmoor.engine.binpacking.instance_types import Flags
 from unmoor.engine.binpacking.interning import MemoizedPredicate, TopologyDomains, pad_zeros
-from unmoor.engine.cluster_state import InFlightMachine, MachineTemplate
+from unmoor.engine.cluster_state import InFlightNodeClaim, NodeClaimTemplate
 from unmoor.engine.scheduling.pod_signatures import PodSignature
 from unmoor.model import names
 
 if TYPE_CHECKING:
-    from unmoor.engine.binpacking.new_machines import NewMachines, PackedMachine
+    from unmoor.engine.binpacking.new_node_claims import NewNodeClaims, PackedNodeClaim
 
 _EPOCH = 2**40
 """Larger than the number of changes in one simulation, so that versions never repeat."""
 
 
-class MachinePresence:
-    """The pending machines that are eligible for one spread constraint."""
+class NodeClaimPresence:
+    """The pending NodeClaims that are eligible for one spread constraint."""
 
     def __init__(
         self,
         domains: TopologyDomains,
         required_labels: Iterable[TopologyDomains],
-        matches_base: Callable[[MachineTemplate | InFlightMachine], bool] | None,
+        matches_base: Callable[[NodeClaimTemplate | InFlightNodeClaim], bool] | None,
         matches_req_group: Callable[[int], bool] | None,
         matches_domain: Callable[[str], bool],
     ) -> None:
-        """An eligible machine has all ``required_labels`` and passes each predicate that is not
+        """An eligible NodeClaim has all ``required_labels`` and passes each predicate that is not
         None.
         """
         self._in_domain = MemoizedPredicate(lambda number: matches_domain(domains.names[number]))
@@ -53,57 +53,60 @@ class MachinePresence:
         self._by_req_group = (
             None if matches_req_group is None else MemoizedPredicate(matches_req_group)
         )
-        self._machines: NewMachines
+        self._node_claims: NewNodeClaims
         self._epoch = 0
         self._cached: tuple[int, Flags] = (-1, np.zeros(0, dtype=bool))
 
-    def begin(self, machines: NewMachines) -> None:
-        self._machines = machines
-        self._epoch = machines.generation * _EPOCH
+    def begin(self, node_claims: NewNodeClaims) -> None:
+        self._node_claims = node_claims
+        self._epoch = node_claims.generation * _EPOCH
         matches = self._matches_base
         if matches is not None and self._by_base is None:
-            self._by_base = MemoizedPredicate(lambda number: matches(machines.bases[number]))
+            self._by_base = MemoizedPredicate(lambda number: matches(node_claims.bases[number]))
 
     @property
     def depends_on_requirements(self) -> bool:
-        """Whether eligibility also depends on a machine's other requirements."""
+        """Whether eligibility also depends on a NodeClaim's other requirements."""
         return self._by_req_group is not None
 
     @property
-    def has_machines(self) -> bool:
-        return bool(self._machines.all)
+    def has_node_claims(self) -> bool:
+        return bool(self._node_claims.all)
 
     @property
     def version(self) -> int:
         """A value that changes whenever a result may have changed."""
-        machines = self._machines
-        total = self._epoch + len(machines.all)
+        node_claims = self._node_claims
+        total = self._epoch + len(node_claims.all)
         for label in self._required_labels:
-            total += machines.domain_changes[label.key]
-        return total if self._by_req_group is None else total + machines.requirement_changes
+            total += node_claims.domain_changes[label.key]
+        return total if self._by_req_group is None else total + node_claims.requirement_changes
 
-    def is_eligible(self, machine: PackedMachine) -> bool:
+    def is_eligible(self, node_claim: PackedNodeClaim) -> bool:
         return (
-            all(machine.domains[label.key] for label in self._required_labels)
-            and (self._by_base is None or self._by_base.test(self._machines.get_base_id(machine)))
-            and (self._by_req_group is None or self._by_req_group.test(machine.req_group.number))
+            all(node_claim.domains[label.key] for label in self._required_labels)
+            and (
+                self._by_base is None
+                or self._by_base.test(self._node_claims.get_base_id(node_claim))
+            )
+            and (self._by_req_group is None or self._by_req_group.test(node_claim.req_group.number))
         )
 
     def occupied_domains(self) -> Flags:
-        """Return the domains that an eligible machine can be in."""
+        """Return the domains that an eligible NodeClaim can be in."""
         version = self.version + self._domains.capacity
         if self._cached[0] != version:
             self._cached = (version, self._find_occupied())
         return self._cached[1]
 
     def count_by_domain(self) -> npt.NDArray[np.int64]:
-        """Return the number of eligible machines that can be in each domain."""
-        machines, eligible = self._machines, self._eligible_machines()
+        """Return the number of eligible NodeClaims that can be in each domain."""
+        node_claims, eligible = self._node_claims, self._eligible_node_claims()
         if self._domains.key == names.HOSTNAME:
             return np.bincount(
-                machines.host_ids[: len(machines)][eligible], minlength=self._domains.capacity
+                node_claims.host_ids[: len(node_claims)][eligible], minlength=self._domains.capacity
             )
-        table = machines.domain_table(self._domains)
+        table = node_claims.domain_table(self._domains)
         counts = np.zeros(self._domains.capacity, dtype=np.int64)
         counts[: table.shape[1]] = np.count_nonzero(table[eligible], axis=0)
         occupied = np.flatnonzero(counts)
@@ -113,16 +116,16 @@ class MachinePresence:
     def _find_occupied(self) -> Flags:
         return np.asarray(self.count_by_domain() > 0)
 
-    def _eligible_machines(self) -> Flags:
-        machines, count = self._machines, len(self._machines)
+    def _eligible_node_claims(self) -> Flags:
+        node_claims, count = self._node_claims, len(self._node_claims)
         mask: Flags = np.ones(count, dtype=bool)
-        mask[machines.removed] = False
+        mask[node_claims.removed] = False
         for label in self._required_labels:
-            mask &= np.any(machines.domain_table(label), axis=1)
+            mask &= np.any(node_claims.domain_table(label), axis=1)
         if self._by_base is not None:
-            mask &= self._by_base.test_all(machines.base_ids[:count])
+            mask &= self._by_base.test_all(node_claims.base_ids[:count])
         if self._by_req_group is not None:
-            mask &= self._by_req_group.test_all(machines.req_group_ids[:count])
+            mask &= self._by_req_group.test_all(node_claims.req_group_ids[:count])
         return mask
 
 
@@ -130,7 +133,7 @@ Counts = npt.NDArray[np.int64]
 WeightFunc = Callable[[PodSignature], int]
 """Returns how many times a pod counts: 0 or 1, or more if it repeats an anti-affinity term."""
 Contribution = tuple[tuple[int, ...], int]
-"""A machine's possible domains (empty if it is not eligible) and its pod count."""
+"""A NodeClaim's possible domains (empty if it is not eligible) and its pod count."""
 NO_CONTRIBUTION: Contribution = ((), 0)
 
 
@@ -142,9 +145,9 @@ class TopologyGroup:
         number: int,
         domains: TopologyDomains,
         weight: WeightFunc,
-        presence: MachinePresence | None,
+        presence: NodeClaimPresence | None,
     ) -> None:
-        """Without ``presence``, pods count on every machine, and domains without pods are not
+        """Without ``presence``, pods count on every NodeClaim, and domains without pods are not
         tracked.
         """
         self.number = number
@@ -163,13 +166,13 @@ class TopologyGroup:
         self.total = 0
         self.version = 0
         self.keys: frozenset[str] = frozenset((domains.key,))
-        """The labels that decide whether and where a machine counts."""
+        """The labels that decide whether and where a NodeClaim counts."""
         self.is_active = False
         """Whether the running simulation keeps this group current."""
 
     @property
     def depends_on_requirements(self) -> bool:
-        """Whether a machine's eligibility also depends on its other requirements."""
+        """Whether a NodeClaim's eligibility also depends on its other requirements."""
         return self.presence is not None and self.presence.depends_on_requirements
 
     def weight(self, signature: PodSignature) -> int:
@@ -186,9 +189,9 @@ class TopologyGroup:
             self.node_counts = _grow_counts(self.node_counts, capacity)
 
     def present_domains(self) -> Flags:
-        """Return the domains that have an eligible node or machine, with or without pods."""
+        """Return the domains that have an eligible node or NodeClaim, with or without pods."""
         mask: Flags = self.node_counts > 0
-        if self.presence is not None and self.presence.has_machines:
+        if self.presence is not None and self.presence.has_node_claims:
             mask |= self.presence.occupied_domains()
         return mask
 

@@ -19,7 +19,7 @@ from unmoor.engine.reasons import Constraint
 
 
 class SpreadState(msgspec.Struct, frozen=True):
-    """A spread constraint and its counts. New machines can be in the ``potential`` domains."""
+    """A spread constraint and its counts. New NodeClaims can be in the ``potential`` domains."""
 
     spread: SpreadConstraint
     group: TopologyGroup
@@ -83,7 +83,7 @@ class TopologyFilter:
         self._min_count_cache: dict[int, tuple[int, int]] = {}
 
     def with_watched(self, watched: Iterable[TopologyGroup]) -> TopologyFilter:
-        """Return the filter for pending machines; ``watched`` does not affect existing nodes."""
+        """Return the filter for pending NodeClaims; ``watched`` does not affect existing nodes."""
         return TopologyFilter(self.spreads, self.pod_affinity, self.pod_anti_affinity, watched)
 
     @property
@@ -100,7 +100,7 @@ class TopologyFilter:
         return key in self._required_keys
 
     def must_pin(self, key: str) -> bool:
-        """Check whether a machine must be pinned to a single domain to take the pod."""
+        """Check whether a NodeClaim must be pinned to a single domain to take the pod."""
         if key in self._pinned_keys:
             return True
         return any(

@@ -12,7 +12,12 @@ from math import log2
 
 import msgspec
 
-from unmoor.engine.cluster_state import ClusterState, InFlightMachine, MachineTemplate, StateNode
+from unmoor.engine.cluster_state import (
+    ClusterState,
+    InFlightNodeClaim,
+    NodeClaimTemplate,
+    StateNode,
+)
 from unmoor.engine.lower_bound.relaxation import (
     AllowedDestinations,
     Relaxation,
@@ -64,7 +69,7 @@ def build_relaxation(
         )
         for node, state_node in zip(nodes, state.nodes, strict=True)
     ]
-    grouped += [_relax_in_flight(machine, node_groups) for machine in state.in_flight]
+    grouped += [_relax_in_flight(node_claim, node_groups) for node_claim in state.in_flight]
     offerings, allowed = _build_offerings(state.templates, pod_groups.pod_infos)
     return Relaxation(
         constraints=tuple(
@@ -108,15 +113,15 @@ def _relax_node(
     )
 
 
-def _relax_in_flight(machine: InFlightMachine, node_groups: _NodeGroups) -> RelaxedNode:
-    """Model an in-flight machine optimistically: largest size, lowest price, open to all pods."""
+def _relax_in_flight(node_claim: InFlightNodeClaim, node_groups: _NodeGroups) -> RelaxedNode:
+    """Model an in-flight NodeClaim optimistically: largest size, lowest price, open to all pods."""
     capacities = [
-        resources.subtract(it.allocatable, machine.daemon_overhead) for it in machine.types
+        resources.subtract(it.allocatable, node_claim.daemon_overhead) for it in node_claim.types
     ]
     offered = (
         offering
-        for it in machine.types
-        for offering in available_offerings(it, machine.requirements)
+        for it in node_claim.types
+        for offering in available_offerings(it, node_claim.requirements)
     )
     prices = (offering.price_usd_per_h or 0.0 for offering in offered)
     capacity = resources.max_resources(*capacities) if capacities else {}
@@ -242,7 +247,7 @@ def _ratio_bucket(free: Resources) -> int:
 
 
 def _build_offerings(
-    templates: Iterable[MachineTemplate], pod_infos: list[PodInfo]
+    templates: Iterable[NodeClaimTemplate], pod_infos: list[PodInfo]
 ) -> tuple[tuple[RelaxedOffering, ...], list[frozenset[int]]]:
     """Return the launchable offerings, and those allowed for each set of pod constraints."""
     offerings: list[RelaxedOffering] = []
@@ -266,9 +271,9 @@ def _build_offerings(
 
 
 def _allowed_offerings(
-    template: MachineTemplate, info: PodInfo, numbers: Mapping[tuple[str, str, str], int]
+    template: NodeClaimTemplate, info: PodInfo, numbers: Mapping[tuple[str, str, str], int]
 ) -> Iterator[int]:
-    if filters.prefilter_pod(info) or filters.filter_machine_base(info, template):
+    if filters.prefilter_pod(info) or filters.filter_node_claim_base(info, template):
         return
     for alternative in info.strict_alternatives:
         if not template.requirements.is_compatible(alternative, undefined=names.PROVIDER_LABELS):

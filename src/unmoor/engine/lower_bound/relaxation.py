@@ -39,7 +39,7 @@ class RelaxedPodGroup(msgspec.Struct, frozen=True):
 class RelaxedNode(msgspec.Struct, frozen=True, kw_only=True):
     """A node. ``pods`` counts its reschedulable pods by group id.
 
-    ``free`` is the capacity left for other pods. ``is_replaceable`` allows launching a machine in
+    ``free`` is the capacity left for other pods. ``is_replaceable`` allows launching a NodeClaim in
     its place, and requires ``is_removable``.
     """
 
@@ -59,7 +59,7 @@ class RelaxedOffering(msgspec.Struct, frozen=True):
 
 
 class Relaxation(msgspec.Struct, frozen=True, kw_only=True):
-    """The relaxed problem. New machines cost no more than the nodes that they replace."""
+    """The relaxed problem. New NodeClaims cost no more than the nodes that they replace."""
 
     constraints: tuple[AllowedDestinations, ...]
     groups: tuple[RelaxedPodGroup, ...]
@@ -73,7 +73,7 @@ class Relaxation(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def without_offerings(self) -> Relaxation:
-        """The same problem with no machines to launch."""
+        """The same problem with no NodeClaims to launch."""
         constraints = tuple(AllowedDestinations(c.node_groups) for c in self.constraints)
         return msgspec.structs.replace(self, constraints=constraints, offerings=())
 

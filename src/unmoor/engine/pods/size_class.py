@@ -1,6 +1,6 @@
 """Size classes that rank how hard a pod is to place.
 
-Each class is twice as large as the previous, by cpu or memory, whichever takes more of a machine.
+Each class is twice as large as the previous, by cpu or memory, whichever takes more of a NodeClaim.
 Within a class, pods with node constraints rank higher. All small pods rank equally, since they fit
 almost anywhere.
 """

@@ -21,7 +21,7 @@ from unmoor.engine.binpacking.approximate_scoring import (
     OwnerPodCounts,
     count_pods_by_owner,
 )
-from unmoor.engine.binpacking.efficiency import MachineSizer, PodPricer
+from unmoor.engine.binpacking.efficiency import NodeClaimSizer, PodPricer
 from unmoor.engine.binpacking.instance_types import InstanceTypeCache, PriceIndex
 from unmoor.engine.binpacking.scheduler import (
     BinPacker,
@@ -109,11 +109,11 @@ class RemovalSimulator:
             self.usage_cache = PodUsageCache()  # Most cached pods no longer exist.
         self._removed_pods: list[Pod] = []
         self._pending_pods: dict[int, Pod] = {}
-        # A starting machine may have the same name as another machine's node.
+        # A starting NodeClaim may have the same name as another NodeClaim's node.
         self._indices: dict[str, list[int]] = {}
         for index, node in enumerate(state.nodes):
             self._indices.setdefault(node.name, []).append(index)
-        self._in_flight = {machine.name: machine for machine in state.in_flight}
+        self._in_flight = {node_claim.name: node_claim for node_claim in state.in_flight}
         # A template has no name, so it is never removed.
         self._soft_tainted = {getattr(target, "name", "") for target in state.iter_soft_tainted()}
 
@@ -128,8 +128,8 @@ class RemovalSimulator:
         if compiled is None or indices is None:
             self._reset(state)
             return
-        # The caches are keyed by identity, so equal templates and machines keep their old objects,
-        # and removed pods must stay alive.
+        # The caches are keyed by identity, so equal templates and NodeClaims keep their old
+        # objects, and removed pods must stay alive.
         self._set_state(replace(state, in_flight=before.in_flight, templates=before.templates))
         deltas = result_cache.diff_pods(before, state, indices)
         self._removed_pods += [pod for delta in deltas for pod in delta.removed]
@@ -163,7 +163,7 @@ class RemovalSimulator:
         return [pod for index in indices for pod in self._pods_by_index[index]]
 
     def simulate_removal(self, removed: Collection[str]) -> SchedulingResult:
-        """Remove these nodes and in-flight machines, and reschedule their pods.
+        """Remove these nodes and in-flight NodeClaims, and reschedule their pods.
 
         Unknown names are ignored. Never raises for the content of an API object. The same query
         returns the same result object.
@@ -214,7 +214,7 @@ class RemovalSimulator:
         self, removed: Collection[str], batches: Mapping[str, int], seed: int
     ) -> SchedulingResult:
         """Like ``simulate_removal_with_scoring``, but place pods by the ``batches`` of their owners
-        and limit new machines to efficient types. ``seed`` orders equal pods. Not cached.
+        and limit new NodeClaims to efficient types. ``seed`` orders equal pods. Not cached.
         """
         key = self._filter_known(removed)
         pods = self.pods_to_reschedule(key)
@@ -224,7 +224,7 @@ class RemovalSimulator:
             existing, first_fit = packer.existing, packer.first_fit
             scorer = BatchScorer(existing, first_fit, packer.columns, self._owner_counts)
             scorer.set_order(batches, seed)
-            sizer = MachineSizer(packer, prices, pods)
+            sizer = NodeClaimSizer(packer, prices, pods)
             result = self._run(packer, prices, key, pods, (scorer, sizer))
             packer.undo()
         return result
@@ -279,7 +279,7 @@ class RemovalSimulator:
         return self._refusals[key, pod.key]
 
     def explain_launch(self, pod: Pod) -> FilterFailures:
-        """Return why the closest provisioner has no node for the pod, whatever else is running."""
+        """Return why the closest NodePool has no node for the pod, whatever else is running."""
         with self._checkout() as (packer, *_, cache):
             number = packer.classes.get_id(pod)
             if number not in cache and self.state.templates:
@@ -355,17 +355,17 @@ class RemovalSimulator:
         prices: PriceIndex,
         removed: frozenset[str],
         pods: list[Pod],
-        strategy: tuple[ApproximateScorer | None, MachineSizer | None] = (None, None),
+        strategy: tuple[ApproximateScorer | None, NodeClaimSizer | None] = (None, None),
     ) -> SchedulingResult:
         """Run one simulation, which the caller has to undo."""
         indices = self._get_indices(removed)
         packer.existing.remove(indices)
         packer.begin(pods, removed, *strategy)
         for node in (self.state.nodes[index] for index in indices):
-            self._release_limits(packer, node.provisioner, node.capacity)
+            self._release_limits(packer, node.node_pool, node.capacity)
         for name in sorted(removed & self._in_flight.keys()):
             self._release_limits(
-                packer, self._in_flight[name].provisioner, self._in_flight[name].capacity
+                packer, self._in_flight[name].node_pool, self._in_flight[name].capacity
             )
         packer.run()
         return build_result(packer, prices, partial(self._get_diagnoser, self.state, removed, pods))
@@ -384,8 +384,8 @@ class RemovalSimulator:
         return cached[1]
 
     def _release_limits(
-        self, packer: BinPacker, provisioner: str, capacity: Mapping[str, int]
+        self, packer: BinPacker, node_pool: str, capacity: Mapping[str, int]
     ) -> None:
-        remaining = packer.remaining.get(provisioner)
+        remaining = packer.remaining.get(node_pool)
         if remaining:
-            packer.remaining[provisioner] = release_capacity(remaining, [capacity])
+            packer.remaining[node_pool] = release_capacity(remaining, [capacity])

@@ -1,7 +1,7 @@
 """Finds the nodes that certainly cannot be emptied, for all nodes at once.
 
 A node is unremovable if one of its pods fits nowhere, wherever the others go: the pod is invalid,
-no other node or new machine fits it, or every domain with capacity would exceed maxSkew. The skew
+no other node or new NodeClaim fits it, or every domain with capacity would exceed maxSkew. The skew
 check assumes that each other moved pod raises the global minimum by one, which is the best case. A
 node that is not reported may still be unremovable.
 """
@@ -210,7 +210,8 @@ class _Evaluator:
         head = self._packer.first_fit.get_head(pod_class)
         without_node = [index for index in indices if set(head[:MIN_FEASIBLE_NODES]) <= {index}]
         failures = dict.fromkeys(
-            [] if without_node and self._fits_machine(pod_class) else without_node, NO_DESTINATION
+            [] if without_node and self._fits_node_claim(pod_class) else without_node,
+            NO_DESTINATION,
         )
         remaining = np.array([index for index in indices if index not in failures], dtype=np.int64)
         for spread in self._spreads(pod_class) if len(remaining) else ():
@@ -252,46 +253,46 @@ class _Evaluator:
         is_same = not (spread.spread.honors_taints and self._packer.has_soft_taints)
         return spread.spread.is_hard and is_same and spread.group.domains.capacity <= MAX_DOMAINS
 
-    def _fits_machine(self, pod_class: EquivalenceClass) -> bool:
+    def _fits_node_claim(self, pod_class: EquivalenceClass) -> bool:
         packer = self._packer
         return any(True for _ in packer.launch_options(pod_class)) or bool(
             self._match_in_flight(pod_class).any()
         )
 
     def _in_flight_domains(self, pod_class: EquivalenceClass, domains: TopologyDomains) -> set[int]:
-        """Return the possible domains of the in-flight machines that may fit the class."""
+        """Return the possible domains of the in-flight NodeClaims that may fit the class."""
         req_groups = self._packer.req_groups
         domain_ids: set[int] = set()
         seen: set[tuple[int, int, bytes]] = set()
         is_host = domains.key == names.HOSTNAME
         for index in np.flatnonzero(self._match_in_flight(pod_class)).tolist():
-            machine = self._packer.machines.all[index]
+            node_claim = self._packer.node_claims.all[index]
             key = (
-                machine.host_id if is_host else -1,
-                machine.req_group.number,
-                machine.flags.tobytes(),
+                node_claim.host_id if is_host else -1,
+                node_claim.req_group.number,
+                node_claim.flags.tobytes(),
             )
             for alt in pod_class.pod_info.strict_alternatives if key not in seen else ():
                 req_group = req_groups.intersect(
-                    machine.req_group, req_groups.intern_alternative(alt), alt
+                    node_claim.req_group, req_groups.intern_alternative(alt), alt
                 )
                 if req_group is not None:
-                    flags = machine.flags & req_group.types
+                    flags = node_claim.flags & req_group.types
                     domain_ids.update(
-                        (machine.host_id,) if is_host else req_group.domains(domains, flags)
+                        (node_claim.host_id,) if is_host else req_group.domains(domains, flags)
                     )
             seen.add(key)
         return domain_ids
 
     def _match_in_flight(self, pod_class: EquivalenceClass) -> Flags:
-        """Return which in-flight machines may fit the class; there are no false negatives."""
+        """Return which in-flight NodeClaims may fit the class; there are no false negatives."""
         packer = self._packer
-        if not len(packer.machines):
+        if not len(packer.node_claims):
             return np.zeros(0, dtype=bool)
-        tolerated = [packer.fitter.tolerates(pod_class, m.base) for m in packer.machines.all]
+        tolerated = [packer.fitter.tolerates(pod_class, m.base) for m in packer.node_claims.all]
         mask: Flags = (
-            packer.machines.may_fit(pod_class)
-            & packer.compatible_machines(pod_class)
+            packer.node_claims.may_fit(pod_class)
+            & packer.compatible_node_claims(pod_class)
             & np.array(tolerated)
         )
         return mask
@@ -313,9 +314,9 @@ class _Evaluator:
         node_counts = np.repeat(group.node_counts[None, :size], len(indices), axis=0)
         node_counts[index, own_domain] -= is_counted
         present = node_counts > 0
-        if group.presence is not None and len(self._packer.machines):
-            # An in-flight machine loses a possible domain only when it gets a pod. A domain
-            # therefore stays present if it has more such machines than there are moved pods.
+        if group.presence is not None and len(self._packer.node_claims):
+            # An in-flight NodeClaim loses a possible domain only when it gets a pod. A domain
+            # therefore stays present if it has more such NodeClaims than there are moved pods.
             pod_counts = np.array([self._pod_counts[node_index] for node_index in indices.tolist()])
             present |= group.presence.count_by_domain()[None, :size] > pod_counts[:, None]
         present[:, list(spread.potential)] = True

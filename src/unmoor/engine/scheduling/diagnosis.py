@@ -4,7 +4,7 @@ A requirement whose values no type offers is reported first, with the closest ex
 it is usually a typo. Otherwise the one or two requirements whose removal leaves a type are
 reported. Unavailable offerings count as offered.
 
-If a provisioner's default requirement is the cause, the message names it and the fix. If size is
+If a NodePool's default requirement is the cause, the message names it and the fix. If size is
 the cause, it names the largest type.
 """
 
@@ -16,7 +16,7 @@ from itertools import combinations
 
 import msgspec
 
-from unmoor.engine.cluster_state import MachineTemplate
+from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.pods.pod_info import PodInfo
 from unmoor.engine.reasons import Constraint, FilterFailure, FilterFailures
 from unmoor.engine.scheduling.nodes import (
@@ -91,36 +91,36 @@ def explain_requirements(
     return "no instance type satisfies all requirements"
 
 
-def check_provisioner_exists(
-    info: PodInfo, provisioners: Collection[str], terms: PoolTerms
+def check_node_pool_exists(
+    info: PodInfo, node_pools: Collection[str], terms: PoolTerms
 ) -> FilterFailure | None:
-    """Return a failure if the pod selects only provisioners that do not exist."""
+    """Return a failure if the pod selects only NodePools that do not exist."""
     requirements = [alt.get(terms.name_label) for alt in info.alternatives]
     requested = sorted({value for req in requirements for value in req.values})
     if (
         not requested
         or any(req.is_complement for req in requirements)
-        or set(requested) & set(provisioners)
+        or set(requested) & set(node_pools)
     ):
         return None
-    suggestions = _suggest(requested, provisioners)
+    suggestions = _suggest(requested, node_pools)
     hint = (
         f"did you mean {format_names(tuple(suggestions))}?"
         if suggestions
-        else _format_options(provisioners)
+        else _format_options(node_pools)
     )
     message = f"{terms.noun} {format_names(tuple(requested))} not found; {hint}"
     return FilterFailure(Constraint.REQUIREMENTS, terms.name_label, message)
 
 
 def filter_selected_templates(
-    info: PodInfo, templates: Sequence[MachineTemplate]
-) -> Sequence[MachineTemplate]:
+    info: PodInfo, templates: Sequence[NodeClaimTemplate]
+) -> Sequence[NodeClaimTemplate]:
     """Return the templates that the pod does not exclude by name; all if it excludes all."""
     selected = [
         t
         for t in templates
-        if any(alt.get(t.terms.name_label).allows(t.provisioner) for alt in info.alternatives)
+        if any(alt.get(t.terms.name_label).allows(t.node_pool) for alt in info.alternatives)
     ]
     return selected or templates
 
@@ -241,7 +241,7 @@ def no_instance_type_failure(
     return FilterFailure(Constraint.INSTANCE_TYPE, "requirements", message, summary=summary)
 
 
-def without_type_defaults(template: MachineTemplate) -> MachineTemplate | None:
+def without_type_defaults(template: NodeClaimTemplate) -> NodeClaimTemplate | None:
     """Return the template without the defaults that exclude types; None if none are excluded."""
     if not template.excluded_types:
         return None
@@ -259,9 +259,9 @@ def without_type_defaults(template: MachineTemplate) -> MachineTemplate | None:
 
 
 def explain_defaults(
-    failures: FilterFailures, template: MachineTemplate, info: PodInfo, residual: FilterFailures
+    failures: FilterFailures, template: NodeClaimTemplate, info: PodInfo, residual: FilterFailures
 ) -> FilterFailures:
-    """Return the failures, naming the provisioner's default requirement wherever it is the cause.
+    """Return the failures, naming the NodePool's default requirement wherever it is the cause.
 
     ``residual`` are the failures that would remain without the default instance type requirements.
     """
@@ -269,7 +269,7 @@ def explain_defaults(
 
 
 def _explain_failure(
-    failure: FilterFailure, template: MachineTemplate, info: PodInfo, residual: FilterFailures
+    failure: FilterFailure, template: NodeClaimTemplate, info: PodInfo, residual: FilterFailures
 ) -> FilterFailure:
     if failure.constraint is Constraint.REQUIREMENTS and failure.subject == names.HOSTNAME:
         return _explain_pinned_pod(info) or failure
@@ -302,7 +302,7 @@ def _explain_pinned_pod(info: PodInfo) -> FilterFailure | None:
 
 
 def _explain_type_failure(
-    failure: FilterFailure, template: MachineTemplate, info: PodInfo, residual: FilterFailures
+    failure: FilterFailure, template: NodeClaimTemplate, info: PodInfo, residual: FilterFailures
 ) -> FilterFailure:
     """Add the cause to the message, if it is known, in place of the full list of requirements."""
     cause = _explain_excluded_types(template, info, residual)
@@ -317,7 +317,7 @@ def _explain_type_failure(
 
 
 def _explain_excluded_types(
-    template: MachineTemplate, info: PodInfo, residual: FilterFailures
+    template: NodeClaimTemplate, info: PodInfo, residual: FilterFailures
 ) -> str:
     """Name the types that only the defaults exclude, and the fix."""
     excluded = _fitting_types(template.excluded_types, template, info)
@@ -326,19 +326,19 @@ def _explain_excluded_types(
     remedy = f"even with these: {residual[0]}" if residual else _remedy(excluded, template)
     return (
         f"{format_names(tuple(it.name for it in excluded))} would fit, but provisioner "
-        f"{template.provisioner} has no instance type requirement and defaults to "
+        f"{template.node_pool} has no instance type requirement and defaults to "
         f"{_format_defaults(template)}: {remedy}"
     )
 
 
-def _explain_blocking_requirement(template: MachineTemplate, info: PodInfo) -> str:
+def _explain_blocking_requirement(template: NodeClaimTemplate, info: PodInfo) -> str:
     """Name the requirement that excludes all types regardless of size; "" if there is none."""
     combined = (template.requirements.intersection(alt) for alt in info.alternatives)
     messages = [explain_requirements(reqs, template.types, template.defaults) for reqs in combined]
     return messages[0] if messages and all(messages) else ""
 
 
-def _explain_size(template: MachineTemplate, info: PodInfo) -> str:
+def _explain_size(template: NodeClaimTemplate, info: PodInfo) -> str:
     requests = resources.add(template.daemon_overhead, info.requests)
     combined = [template.requirements.intersection(alt) for alt in info.alternatives]
     compatible = [
@@ -351,14 +351,14 @@ def _explain_size(template: MachineTemplate, info: PodInfo) -> str:
 
 
 def _fitting_types(
-    types: Iterable[InstanceType], template: MachineTemplate, info: PodInfo
+    types: Iterable[InstanceType], template: NodeClaimTemplate, info: PodInfo
 ) -> list[InstanceType]:
     requests = resources.add(template.daemon_overhead, info.requests)
     large_enough = [it for it in types if resources.fits(requests, it.allocatable)]
     return [it for it in large_enough if any(is_compatible(it, alt) for alt in info.alternatives)]
 
 
-def _remedy(types: list[InstanceType], template: MachineTemplate) -> str:
+def _remedy(types: list[InstanceType], template: NodeClaimTemplate) -> str:
     allowed = template.requirements.get(names.INSTANCE_CATEGORY)
     missing = [category for category in _categories(types) if not allowed.allows(category)]
     if not missing:
@@ -366,7 +366,7 @@ def _remedy(types: list[InstanceType], template: MachineTemplate) -> str:
     return f"allow {' or '.join(missing)} with a requirement on {names.INSTANCE_CATEGORY}"
 
 
-def _format_defaults(template: MachineTemplate) -> str:
+def _format_defaults(template: NodeClaimTemplate) -> str:
     chosen = sorted(template.defaults & INSTANCE_TYPE_KEYS)
     return " and ".join(str(template.requirements.get(key)) for key in chosen)
 

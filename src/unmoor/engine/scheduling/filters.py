@@ -12,7 +12,7 @@ from collections.abc import Set as AbstractSet
 
 import msgspec
 
-from unmoor.engine.cluster_state import InFlightMachine, MachineTemplate, StateNode
+from unmoor.engine.cluster_state import InFlightNodeClaim, NodeClaimTemplate, StateNode
 from unmoor.engine.pods.pod_info import PodInfo
 from unmoor.engine.pods.volumes import VolumeRequirement
 from unmoor.engine.reasons import Constraint, FilterFailure
@@ -55,11 +55,11 @@ def filter_node(info: PodInfo, node: StateNode) -> tuple[FilterFailure, ...]:
     return tuple(failure for f in NODE_FILTERS for failure in f.check(info, node))
 
 
-def filter_machine_base(
-    info: PodInfo, base: MachineTemplate | InFlightMachine
+def filter_node_claim_base(
+    info: PodInfo, base: NodeClaimTemplate | InFlightNodeClaim
 ) -> tuple[FilterFailure, ...]:
-    """Return the failures on a pending machine that do not depend on its requirements."""
-    return tuple(failure for f in NODE_FILTERS for failure in f.check_machine(info, base))
+    """Return the failures on a pending NodeClaim that do not depend on its requirements."""
+    return tuple(failure for f in NODE_FILTERS for failure in f.check_node_claim(info, base))
 
 
 def matches_node_affinity(info: PodInfo, node: StateNode) -> bool:
@@ -214,15 +214,15 @@ class NodeFilter(msgspec.Struct, frozen=True, kw_only=True):
     ``pod_inputs``: what it reads of the pod.
     ``node_inputs``: what it reads of the node, except labels and name.
     ``label_keys``: the node labels that it reads; FIELD_NAME for the name.
-    ``check_machine``: the same filter for a pending machine, beyond its requirements.
+    ``check_node_claim``: the same filter for a pending NodeClaim, beyond its requirements.
     """
 
     check: Callable[[PodInfo, StateNode], Iterable[FilterFailure]]
     pod_inputs: Callable[[PodInfo], object]
     node_inputs: Callable[[StateNode], Hashable] = _nothing
     label_keys: Callable[[PodInfo], Iterable[str]] = _nothing
-    check_machine: Callable[
-        [PodInfo, MachineTemplate | InFlightMachine], Iterable[FilterFailure]
+    check_node_claim: Callable[
+        [PodInfo, NodeClaimTemplate | InFlightNodeClaim], Iterable[FilterFailure]
     ] = _nothing
 
 
@@ -249,7 +249,7 @@ NODE_FILTERS: tuple[NodeFilter, ...] = (
         check=lambda info, node: _filter_node_taints(info.tolerations, node, ALL_EFFECTS),
         pod_inputs=lambda info: info.tolerations,
         node_inputs=lambda node: node.taints,
-        check_machine=lambda info, base: filter_taints(info.tolerations, base.taints),
+        check_node_claim=lambda info, base: filter_taints(info.tolerations, base.taints),
     ),
     NodeFilter(
         check=lambda info, node: _filter_node_selector(info.pod.spec.node_selector, node),

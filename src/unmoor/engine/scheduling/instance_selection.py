@@ -1,4 +1,4 @@
-"""Selects and orders the instance types of a new machine, cheapest first.
+"""Selects and orders the instance types of a new NodeClaim, cheapest first.
 
 A type is priced by its cheapest allowed, available offering. Types with an unknown price come last,
 smallest first (R34).
@@ -76,7 +76,7 @@ def cheapest_first(
     requests: Resources = NO_REQUESTS,
     limit: int | None = MAX_INSTANCE_TYPES,
 ) -> tuple[OfferingChoice, ...]:
-    """Return the types to request for a machine, each with its cheapest allowed offering.
+    """Return the types to request for a NodeClaim, each with its cheapest allowed offering.
 
     All fit ``requests`` (cpu in millicores, the rest in whole units). Bare metal, GPU and
     accelerator types are dropped if any other remains. At most ``limit`` are returned.

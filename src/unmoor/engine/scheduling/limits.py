@@ -1,8 +1,8 @@
-"""Provisioner limits: what remains of them, and which machines would exceed them.
+"""NodePool limits: what remains of them, and which NodeClaims would exceed them.
 
-A limit caps the total capacity of a provisioner's machines in one resource. It may be reached but
-not exceeded, so a limit of zero allows only machines without that resource. Once any limit is
-exceeded, nothing is launched. A machine that is not launched yet counts as its largest possible
+A limit caps the total capacity of a NodePool's NodeClaims in one resource. It may be reached but
+not exceeded, so a limit of zero allows only NodeClaims without that resource. Once any limit is
+exceeded, nothing is launched. A NodeClaim that is not launched yet counts as its largest possible
 type. Unparsable or negative limits allow nothing.
 """
 
@@ -22,14 +22,14 @@ IN_FLIGHT_NOTE = "an unlaunched node counts as its largest possible type"
 
 
 class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """What remains of a provisioner's limits.
+    """What remains of a NodePool's limits.
 
     ``amounts``: by limited resource, in the units of ``model.resources``; negative if exceeded.
-    ``has_in_flight``: the usage includes machines that are not launched yet.
+    ``has_in_flight``: the usage includes NodeClaims that are not launched yet.
     ``problem``: the field, value and fix if the limits are invalid, otherwise "".
     """
 
-    provisioner: str
+    node_pool: str
     amounts: Resources
     limits: Resources = {}
     has_in_flight: bool = False
@@ -37,12 +37,12 @@ class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
     terms: PoolTerms = DEFAULT_TERMS
 
     def check(self, capacity: Resources) -> tuple[FilterFailure, ...]:
-        """Return a failure for each limit that a machine of this capacity would exceed."""
+        """Return a failure for each limit that a NodeClaim of this capacity would exceed."""
         if self.problem:
             subject = self.terms.limits
             return (
                 FilterFailure(
-                    Constraint.PROVISIONER, subject, self.problem, destination=self.provisioner
+                    Constraint.PROVISIONER, subject, self.problem, destination=self.node_pool
                 ),
             )
         return tuple(
@@ -57,7 +57,7 @@ class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
             name, limit, limit - remaining, amount
         )
         message = (
-            f"{self.terms.noun} {self.provisioner} is limited to {limit_text} "
+            f"{self.terms.noun} {self.node_pool} is limited to {limit_text} "
             f"({self.terms.limits}), {used} "
         )
         message += "already in use" if remaining < 0 else "in use"
@@ -65,21 +65,21 @@ class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
             message += f" or in flight ({IN_FLIGHT_NOTE})"
         if remaining >= 0:
             message += f", this node needs {needed}"
-        return FilterFailure(Constraint.LIMITS, name, message, amount - remaining, self.provisioner)
+        return FilterFailure(Constraint.LIMITS, name, message, amount - remaining, self.node_pool)
 
 
-def compute_remaining(provisioner: NodePool, used: Resources) -> RemainingLimits:
+def compute_remaining(node_pool: NodePool, used: Resources) -> RemainingLimits:
     """Return the limits that remain after ``used``. Never raises."""
-    findings = ErrorList(provisioner.display_ref)
-    findings.check_amounts(provisioner.terms.limits, provisioner.limits)
+    findings = ErrorList(node_pool.display_ref)
+    findings.check_amounts(node_pool.terms.limits, node_pool.limits)
     if findings.errors:
         problem = str(findings.errors[0])
         return RemainingLimits(
-            provisioner=provisioner.name, amounts={}, problem=problem, terms=provisioner.terms
+            node_pool=node_pool.name, amounts={}, problem=problem, terms=node_pool.terms
         )
-    limits = resources.parse_resources(provisioner.limits)
+    limits = resources.parse_resources(node_pool.limits)
     counted = {name: used.get(name, 0) for name in limits}
     amounts = resources.subtract(limits, counted)
     return RemainingLimits(
-        provisioner=provisioner.name, amounts=amounts, limits=limits, terms=provisioner.terms
+        node_pool=node_pool.name, amounts=amounts, limits=limits, terms=node_pool.terms
     )

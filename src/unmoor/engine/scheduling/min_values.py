@@ -1,4 +1,4 @@
-"""``minValues``: how many values of a label the instance types of a new machine must offer."""
+"""``minValues``: how many values of a label the instance types of a new NodeClaim must offer."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""The places where pods can be scheduled: existing nodes and pending machines.
+"""The places where pods can be scheduled: existing nodes and pending NodeClaims.
 
-An existing node is in one topology domain per label. A pending machine may end up in any of several
-until its requirements are narrowed, so its pods count as possibly in each of them and certainly in
-none.
+An existing node is in one topology domain per label. A pending NodeClaim may end up in any of
+several until its requirements are narrowed, so its pods count as possibly in each of them and
+certainly in none.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Self
 
 import msgspec
 
-from unmoor.engine.cluster_state import InFlightMachine, MachineTemplate, StateNode
+from unmoor.engine.cluster_state import InFlightNodeClaim, NodeClaimTemplate, StateNode
 from unmoor.engine.pods import volumes
 from unmoor.engine.pods.exclusive_resources import ExclusiveResource, get_exclusive_resources
 from unmoor.engine.pods.pod_info import PodInfo, build_required_pod_info
@@ -30,7 +30,7 @@ from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 
 ZONE_AND_CAPACITY_TYPE = (names.ZONE, names.CAPACITY_TYPE)
-"""The machine labels that the instance type does not determine."""
+"""The NodeClaim labels that the instance type does not determine."""
 OFFERING_KEYS = (*ZONE_AND_CAPACITY_TYPE, names.ZONE_ID)
 """Every label that follows from the offering, in the order of :func:`offering_values`."""
 NON_TYPE_LABELS = frozenset((names.PROVISIONER_NAME, names.NODE_POOL, names.HOSTNAME))
@@ -206,19 +206,22 @@ def _accumulate(used: dict[str, int], part: Resources, sign: int) -> None:
         used[name] = used.get(name, 0) + sign * amount
 
 
-class PendingMachine:
-    """A new or in-flight machine during a solve: its remaining options and its pods."""
+class PendingNodeClaim:
+    """A new or in-flight NodeClaim during a solve: its remaining options and its pods."""
 
     def __init__(
-        self, name: str, base: MachineTemplate | InFlightMachine, types: tuple[InstanceType, ...]
+        self,
+        name: str,
+        base: NodeClaimTemplate | InFlightNodeClaim,
+        types: tuple[InstanceType, ...],
     ) -> None:
         self.name = name
         self.base = base
-        self.provisioner = base.provisioner
+        self.node_pool = base.node_pool
         self.requirements = base.requirements
         self.types = types
         self.requests = base.daemon_overhead
-        self.is_in_flight = isinstance(base, InFlightMachine)
+        self.is_in_flight = isinstance(base, InFlightNodeClaim)
         self.pods: list[Pod] = []
         self.exclusive_resources: list[ExclusiveResource] = list(base.exclusive_resources)
         self.volumes: tuple[volumes.VolumeRequirement, ...] = ()
@@ -231,7 +234,7 @@ class PendingMachine:
     def add_pod(
         self, pod_info: PodInfo, narrowed: Requirements, types: tuple[InstanceType, ...]
     ) -> None:
-        """Add a pod, and narrow the machine's requirements and types."""
+        """Add a pod, and narrow the NodeClaim's requirements and types."""
         self.pods.append(pod_info.pod)
         self.exclusive_resources += pod_info.exclusive_resources
         self.volumes += pod_info.volumes
@@ -243,7 +246,7 @@ class PendingMachine:
 def possible_label_values(
     key: str, requirements: Requirements, types: Iterable[InstanceType]
 ) -> frozenset[str]:
-    """Return the values that the label ``key`` can have on a machine of these types.
+    """Return the values that the label ``key`` can have on a NodeClaim of these types.
 
     For a label that the types lack, the values come from the requirements.
     """
@@ -283,7 +286,7 @@ def _bounds(requirement: Requirement) -> tuple[int, int]:
 
 
 def type_label(instance_type: InstanceType, key: str) -> str | None:
-    """Return the label's value on every machine of this type, or None."""
+    """Return the label's value on every NodeClaim of this type, or None."""
     if key == names.INSTANCE_TYPE:
         return instance_type.name
     return instance_type.arch if key == names.ARCH else instance_type.labels.get(key)
@@ -329,7 +332,7 @@ def offering_filter(requirements: Requirements) -> Callable[[str, str, str], boo
 def is_compatible(instance_type: InstanceType, requirements: Requirements) -> bool:
     """Check whether a type can satisfy the requirements, ignoring offerings.
 
-    A well-known label that the type lacks is absent on the machine too.
+    A well-known label that the type lacks is absent on the NodeClaim too.
     """
     return all(_type_satisfies(instance_type, requirement) for requirement in requirements)
 

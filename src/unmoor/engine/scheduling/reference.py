@@ -1,10 +1,10 @@
 """The reference scheduler: simple, slow, and the specification of the bin packer.
 
-Pods that an earlier plan nominated to a node or machine go there first, if they still fit. The rest
-go largest first: to the first feasible existing node, else to the pending machine with the fewest
-pods, else to a new machine of the highest-weight provisioner that fits. A pod that does not fit
-drops one preference and is requeued. Once every queued pod has failed with no preference left to
-drop, and none was placed in between, those pods are unschedulable.
+Pods that an earlier plan nominated to a node or NodeClaim go there first, if they still fit. The
+rest go largest first: to the first feasible existing node, else to the pending NodeClaim with the
+fewest pods, else to a new NodeClaim of the highest-weight NodePool that fits. A pod that does not
+fit drops one preference and is requeued. Once every queued pod has failed with no preference left
+to drop, and none was placed in between, those pods are unschedulable.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from itertools import chain
 
 import msgspec
 
-from unmoor.engine.cluster_state import ClusterState, MachineTemplate
+from unmoor.engine.cluster_state import ClusterState, NodeClaimTemplate
 from unmoor.engine.pods.affinity_terms import AffinityTerm
 from unmoor.engine.pods.exclusive_resources import find_conflicts
 from unmoor.engine.pods.pod_info import PodInfo, build_pod_info, max_relaxation
@@ -29,10 +29,10 @@ from unmoor.engine.reasons import (
     FilterFailures,
     rank_failures,
     rank_limit_failures,
-    rank_provisioner_failures,
+    rank_node_pool_failures,
     with_destination,
 )
-from unmoor.engine.results import NewMachine, SchedulingResult, placeholder_name
+from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_name
 from unmoor.engine.scheduling import diagnosis, filters, topology
 from unmoor.engine.scheduling.diagnosis import (
     explain_defaults,
@@ -44,7 +44,7 @@ from unmoor.engine.scheduling.limits import RemainingLimits
 from unmoor.engine.scheduling.min_values import check_min_values
 from unmoor.engine.scheduling.nodes import (
     ExistingNode,
-    PendingMachine,
+    PendingNodeClaim,
     filter_instance_types,
     possible_label_values,
 )
@@ -86,8 +86,8 @@ MAX_NOMINATION_ROUNDS = 3
 """How often each nomination is tried, since placing a later pod may unblock an earlier one."""
 
 
-class MachineFit(msgspec.Struct, frozen=True):
-    """A machine's requirements and types after it takes a pod."""
+class NodeClaimFit(msgspec.Struct, frozen=True):
+    """A NodeClaim's requirements and types after it takes a pod."""
 
     requirements: Requirements
     types: tuple[InstanceType, ...]
@@ -121,52 +121,52 @@ def filter_ignoring_topology(info: PodInfo, node: ExistingNode) -> FilterFailure
     )
 
 
-def fit_machine(
-    info: PodInfo, topo: Topology, machine: PendingMachine
-) -> MachineFit | FilterFailures:
-    """Return the narrowed machine if it can take the pod, otherwise the failures."""
+def fit_node_claim(
+    info: PodInfo, topo: Topology, node_claim: PendingNodeClaim
+) -> NodeClaimFit | FilterFailures:
+    """Return the narrowed NodeClaim if it can take the pod, otherwise the failures."""
     failures = (
-        *filters.filter_machine_base(info, machine.base),
-        *find_conflicts(info.exclusive_resources, machine.exclusive_resources),
+        *filters.filter_node_claim_base(info, node_claim.base),
+        *find_conflicts(info.exclusive_resources, node_claim.exclusive_resources),
         *topo.claim_conflicts,
     )
     if failures:
         return failures
     first_failures: FilterFailures = info.new_node_failures
     for alternative in info.alternatives:
-        fit = _fit_alternative(info, topo, machine, alternative)
-        if isinstance(fit, MachineFit):
+        fit = _fit_alternative(info, topo, node_claim, alternative)
+        if isinstance(fit, NodeClaimFit):
             return fit
         first_failures = first_failures or fit
     return first_failures
 
 
 def _fit_alternative(
-    info: PodInfo, topo: Topology, machine: PendingMachine, alternative: Requirements
-) -> MachineFit | FilterFailures:
-    conflict = machine.requirements.first_incompatibility(
+    info: PodInfo, topo: Topology, node_claim: PendingNodeClaim, alternative: Requirements
+) -> NodeClaimFit | FilterFailures:
+    conflict = node_claim.requirements.first_incompatibility(
         alternative, undefined=names.PROVIDER_LABELS
     )
     if conflict is not None:
         return (FilterFailure(Constraint.REQUIREMENTS, conflict.key, str(conflict)),)
-    requests = resources.add(machine.requests, info.requests)
-    requirements = machine.requirements.intersection(alternative)
-    types = filter_instance_types(machine.types, requirements, requests)
+    requests = resources.add(node_claim.requests, info.requests)
+    requirements = node_claim.requirements.intersection(alternative)
+    types = filter_instance_types(node_claim.types, requirements, requests)
     if not types:
-        return (no_instance_type_failure(machine.types, requirements, requests),)
+        return (no_instance_type_failure(node_claim.types, requirements, requests),)
     if info.volumes:
-        limits = machine.base.volume_limits
-        counts = count_by_driver((*machine.volumes, *info.volumes))
+        limits = node_claim.base.volume_limits
+        counts = count_by_driver((*node_claim.volumes, *info.volumes))
         attaching = tuple(it for it in types if limits.allows(it, counts))
         if not attaching:
             return _volume_limit_failures([limits.for_type(it) for it in types], counts)
         types = attaching
-    fit: MachineFit | FilterFailures = MachineFit(requirements, types)
+    fit: NodeClaimFit | FilterFailures = NodeClaimFit(requirements, types)
     for key in topo.keys:
-        if isinstance(fit, MachineFit):
-            fit = _narrow_to_domains(topo, machine, fit, key, requests)
-    minimums = machine.base.min_values if isinstance(machine.base, MachineTemplate) else ()
-    if minimums and isinstance(fit, MachineFit):
+        if isinstance(fit, NodeClaimFit):
+            fit = _narrow_to_domains(topo, node_claim, fit, key, requests)
+    minimums = node_claim.base.min_values if isinstance(node_claim.base, NodeClaimTemplate) else ()
+    if minimums and isinstance(fit, NodeClaimFit):
         return (failure,) if (failure := check_min_values(minimums, fit.types)) else fit
     return fit
 
@@ -192,12 +192,18 @@ def _volume_limit_failures(limits: list[dict[str, int]], counts: dict[str, int])
 
 
 def _narrow_to_domains(
-    topo: Topology, machine: PendingMachine, current: MachineFit, key: str, requests: Resources
-) -> MachineFit | FilterFailures:
-    """Narrow a machine to the domains of ``key`` that satisfy the pod's topology."""
+    topo: Topology,
+    node_claim: PendingNodeClaim,
+    current: NodeClaimFit,
+    key: str,
+    requests: Resources,
+) -> NodeClaimFit | FilterFailures:
+    """Narrow a NodeClaim to the domains of ``key`` that satisfy the pod's topology."""
     is_host = key == names.HOSTNAME
     requirements, types = current.requirements, current.types
-    domains = machine.domains(key) if is_host else possible_label_values(key, requirements, types)
+    domains = (
+        node_claim.domains(key) if is_host else possible_label_values(key, requirements, types)
+    )
     if not domains:
         if not topo.requires_label(key):
             return current
@@ -213,7 +219,7 @@ def _narrow_to_domains(
         narrowed = requirements.intersection(_one_of(key, *choice))
         remaining = filter_instance_types(types, narrowed, requests)
         if remaining:
-            return MachineFit(narrowed, remaining)
+            return NodeClaimFit(narrowed, remaining)
     return (no_instance_type_failure(types, requirements, requests),)
 
 
@@ -228,8 +234,8 @@ class ReferenceScheduler:
         """Start from ``state``, or with ``existing`` in place of its nodes."""
         self.state = state
         self.existing = existing or [ExistingNode(node, state.view) for node in state.nodes]
-        self.machines = [PendingMachine(m.name, m, m.types) for m in state.in_flight]
-        self.remaining = {template.provisioner: template.remaining for template in state.templates}
+        self.node_claims = [PendingNodeClaim(m.name, m, m.types) for m in state.in_flight]
+        self.remaining = {template.node_pool: template.remaining for template in state.templates}
         self.has_soft_taints = state.has_soft_taints
         self.watched: tuple[AffinityTerm, ...] = ()
         self.placements: dict[Key, str] = {}
@@ -259,7 +265,7 @@ class ReferenceScheduler:
         unschedulable |= {info.pod.key: self.explain(info) for info in queue}
         return SchedulingResult(
             placements=self.placements,
-            machines=tuple(self._build_new_machines()),
+            node_claims=tuple(self._build_new_node_claims()),
             unschedulable=unschedulable,
             relaxed=self.relaxed,
         )
@@ -278,10 +284,10 @@ class ReferenceScheduler:
 
     def _try_nomination(self, info: PodInfo) -> bool:
         """Place the pod where it is nominated, dropping preferences rather than launching a
-        machine.
+        NodeClaim.
         """
         name = self.state.nominations[info.pod.key]
-        nodes: Iterator[ExistingNode | PendingMachine] = chain(self.existing, self.machines)
+        nodes: Iterator[ExistingNode | PendingNodeClaim] = chain(self.existing, self.node_claims)
         node = next((candidate for candidate in nodes if candidate.name == name), None)
         levels = range(max_relaxation(info.pod, has_soft_taints=self.has_soft_taints) + 1)
         infos = (self.get_pod_info(info.pod, relaxation) for relaxation in levels)
@@ -303,7 +309,7 @@ class ReferenceScheduler:
 
     @property
     def nodes(self) -> list[SchedulingNode]:
-        return [*self.existing, *self.machines]
+        return [*self.existing, *self.node_claims]
 
     def get_topology(self, info: PodInfo) -> Topology:
         """Count the pod's topology constraints on the current placements."""
@@ -311,7 +317,7 @@ class ReferenceScheduler:
         return topology.build_topology(info, self.state.view, self.nodes, potential, self.watched)
 
     def _find_potential_domains(self, info: PodInfo) -> PotentialDomains:
-        """Return the domains where a machine for this pod could be launched, by spread key."""
+        """Return the domains where a NodeClaim for this pod could be launched, by spread key."""
         keys = {spread.key for spread in info.spreads}
         by_key: dict[str, frozenset[str]] = {}
         for template in self.state.templates if keys else ():
@@ -331,46 +337,50 @@ class ReferenceScheduler:
                     by_key[key] = by_key.get(key, frozenset()) | values
         return by_key
 
-    def _can_launch_for(self, template: MachineTemplate, info: PodInfo) -> bool:
+    def _can_launch_for(self, template: NodeClaimTemplate, info: PodInfo) -> bool:
         failures = find_conflicts(
             info.exclusive_resources, template.exclusive_resources
-        ) or filters.filter_machine_base(info, template)
-        return template.max_machines != 0 and not failures
+        ) or filters.filter_node_claim_base(info, template)
+        return template.max_node_claims != 0 and not failures
 
-    def can_add_machine(self, template: MachineTemplate) -> bool:
-        """Check the template's ``max_machines``, ignoring resource limits."""
-        max_machines = template.max_machines
-        new_machines = (m for m in self.machines if not m.is_in_flight)
+    def can_add_node_claim(self, template: NodeClaimTemplate) -> bool:
+        """Check the template's ``max_node_claims``, ignoring resource limits."""
+        max_node_claims = template.max_node_claims
+        new_node_claims = (m for m in self.node_claims if not m.is_in_flight)
         return (
-            max_machines is None
-            or sum(m.provisioner == template.provisioner for m in new_machines) < max_machines
+            max_node_claims is None
+            or sum(m.node_pool == template.node_pool for m in new_node_claims) < max_node_claims
         )
 
     def _place(self, info: PodInfo) -> bool:
         topo = self.get_topology(info)
-        order = sorted(range(len(self.machines)), key=lambda i: (len(self.machines[i].pods), i))
-        machines = (self.machines[index] for index in order)
-        nodes: Iterator[ExistingNode | PendingMachine] = chain(self.existing, machines)
+        order = sorted(
+            range(len(self.node_claims)), key=lambda i: (len(self.node_claims[i].pods), i)
+        )
+        node_claims = (self.node_claims[index] for index in order)
+        nodes: Iterator[ExistingNode | PendingNodeClaim] = chain(self.existing, node_claims)
         if any(self._try_add(info, topo, node) for node in nodes):
             return True
-        for template in filter(self.can_add_machine, self.state.templates):
-            machine = self.next_machine(template)
-            fit = fit_machine(info, topo, machine)
-            if isinstance(fit, MachineFit):
-                machine.add_pod(info, fit.requirements, fit.types)
-                self.machines.append(machine)
+        for template in filter(self.can_add_node_claim, self.state.templates):
+            node_claim = self.next_node_claim(template)
+            fit = fit_node_claim(info, topo, node_claim)
+            if isinstance(fit, NodeClaimFit):
+                node_claim.add_pod(info, fit.requirements, fit.types)
+                self.node_claims.append(node_claim)
                 self._subtract_limits(template, fit.types)
-                return self._record_placement(info, machine.name)
+                return self._record_placement(info, node_claim.name)
         return False
 
-    def _try_add(self, info: PodInfo, topo: Topology, node: ExistingNode | PendingMachine) -> bool:
+    def _try_add(
+        self, info: PodInfo, topo: Topology, node: ExistingNode | PendingNodeClaim
+    ) -> bool:
         if isinstance(node, ExistingNode):
             if filter_existing_node(info, topo, node):
                 return False
             node.add_pod(info)
             return self._record_placement(info, node.name)
-        fit = fit_machine(info, topo, node)
-        if not isinstance(fit, MachineFit):
+        fit = fit_node_claim(info, topo, node)
+        if not isinstance(fit, NodeClaimFit):
             return False
         node.add_pod(info, fit.requirements, fit.types)
         return self._record_placement(info, node.name)
@@ -381,8 +391,8 @@ class ReferenceScheduler:
             self.relaxed[info.pod.key] = info.relaxed
         return True
 
-    def next_machine(self, template: MachineTemplate) -> PendingMachine:
-        remaining = self.remaining[template.provisioner]
+    def next_node_claim(self, template: NodeClaimTemplate) -> PendingNodeClaim:
+        remaining = self.remaining[template.node_pool]
         types = (
             instance_type
             for instance_type in template.types
@@ -390,76 +400,76 @@ class ReferenceScheduler:
                 instance_type.capacity.get(name, 0) <= limit for name, limit in remaining.items()
             )
         )
-        return PendingMachine(self._next_name(), template, tuple(types))
+        return PendingNodeClaim(self._next_name(), template, tuple(types))
 
     def _next_name(self) -> str:
-        return placeholder_name(sum(not machine.is_in_flight for machine in self.machines))
+        return placeholder_name(sum(not node_claim.is_in_flight for node_claim in self.node_claims))
 
-    def _subtract_limits(self, template: MachineTemplate, types: Iterable[InstanceType]) -> None:
-        """Charge the machine's largest possible capacity against the limits."""
+    def _subtract_limits(self, template: NodeClaimTemplate, types: Iterable[InstanceType]) -> None:
+        """Charge the NodeClaim's largest possible capacity against the limits."""
         largest = resources.max_resources(*(instance_type.capacity for instance_type in types))
-        limits = self.remaining[template.provisioner]
+        limits = self.remaining[template.node_pool]
         spent = {name: largest.get(name, 0) for name in limits}
-        self.remaining[template.provisioner] = resources.subtract(limits, spent)
+        self.remaining[template.node_pool] = resources.subtract(limits, spent)
 
     def explain(self, info: PodInfo) -> FilterFailures:
-        """Return why the pod is unschedulable: each provisioner's failures, closest to fitting
+        """Return why the pod is unschedulable: each NodePool's failures, closest to fitting
         first.
 
-        Those of a node or machine come first if it comes closer than any provisioner.
+        Those of a node or NodeClaim come first if it comes closer than any NodePool.
         """
-        by_node, by_provisioner = self.destinations(info)
+        by_node, by_node_pool = self.destinations(info)
         nearest = min(by_node, key=rank_failures, default=None)
         if nearest is not None and (
-            not by_provisioner or rank_failures(nearest) < min(map(rank_failures, by_provisioner))
+            not by_node_pool or rank_failures(nearest) < min(map(rank_failures, by_node_pool))
         ):
-            by_provisioner.insert(0, nearest)
-        if not by_provisioner:
+            by_node_pool.insert(0, nearest)
+        if not by_node_pool:
             message = "no nodes, and no pool to launch one"
             return (FilterFailure(Constraint.PROVISIONER, "", message),)
-        return tuple(chain.from_iterable(by_provisioner))
+        return tuple(chain.from_iterable(by_node_pool))
 
     def destinations(self, info: PodInfo) -> tuple[list[FilterFailures], list[FilterFailures]]:
-        """Return the failures of each node or machine, and those of each provisioner.
+        """Return the failures of each node or NodeClaim, and those of each NodePool.
 
-        The provisioner that comes closest to fitting the pod is first.
+        The NodePool that comes closest to fitting the pod is first.
         """
         topo = self.get_topology(info)
-        by_provisioner = sorted(
-            self._provisioner_failures(info, topo), key=rank_provisioner_failures
-        )
-        return list(self._node_failures(info, topo)), by_provisioner
+        by_node_pool = sorted(self._node_pool_failures(info, topo), key=rank_node_pool_failures)
+        return list(self._node_failures(info, topo)), by_node_pool
 
-    def _provisioner_failures(self, info: PodInfo, topo: Topology) -> list[FilterFailures]:
-        """Return the failures of each provisioner that the pod does not exclude by name."""
-        provisioners = [template.provisioner for template in self.state.templates]
-        if provisioners:
+    def _node_pool_failures(self, info: PodInfo, topo: Topology) -> list[FilterFailures]:
+        """Return the failures of each NodePool that the pod does not exclude by name."""
+        node_pools = [template.node_pool for template in self.state.templates]
+        if node_pools:
             terms = self.state.templates[0].terms
-            if unknown := diagnosis.check_provisioner_exists(info, provisioners, terms):
+            if unknown := diagnosis.check_node_pool_exists(info, node_pools, terms):
                 return [(unknown,)]
         return [
-            with_destination(template.provisioner, self._template_failures(info, topo, template))
+            with_destination(template.node_pool, self._template_failures(info, topo, template))
             for template in diagnosis.filter_selected_templates(info, self.state.templates)
         ]
 
     def _node_failures(self, info: PodInfo, topo: Topology) -> Iterator[FilterFailures]:
-        for machine in self.machines:
-            fit = fit_machine(info, topo, machine)
-            if not isinstance(fit, MachineFit):  # The cost optimizer may have freed capacity on it.
-                yield with_destination(machine.name, fit)
+        for node_claim in self.node_claims:
+            fit = fit_node_claim(info, topo, node_claim)
+            if not isinstance(
+                fit, NodeClaimFit
+            ):  # The cost optimizer may have freed capacity on it.
+                yield with_destination(node_claim.name, fit)
         for node in self.existing:
             yield with_destination(node.name, filter_existing_node(info, topo, node))
 
     def _template_failures(
-        self, info: PodInfo, topo: Topology, template: MachineTemplate
+        self, info: PodInfo, topo: Topology, template: NodeClaimTemplate
     ) -> FilterFailures:
         if template.problem:
-            subject = INSUFFICIENT_CAPACITY if template.is_config_valid else template.provisioner
+            subject = INSUFFICIENT_CAPACITY if template.is_config_valid else template.node_pool
             return (FilterFailure(Constraint.PROVISIONER, subject, template.problem),)
         # Report other failures before limits, since raising a limit would not fix them.
-        machine = PendingMachine(self._next_name(), template, template.types)
-        fit = fit_machine(info, topo, machine)
-        if not isinstance(fit, MachineFit):
+        node_claim = PendingNodeClaim(self._next_name(), template, template.types)
+        fit = fit_node_claim(info, topo, node_claim)
+        if not isinstance(fit, NodeClaimFit):
             if any(failure.constraint is Constraint.TAINT for failure in fit):
                 # A toleration helps only if nothing else fails, so report the rest too.
                 untainted = msgspec.structs.replace(template, taints=())
@@ -468,31 +478,31 @@ class ReferenceScheduler:
             wider = without_type_defaults(template)
             residual = () if wider is None else self._template_failures(info, topo, wider)
             return explain_defaults(fit, template, info, residual)
-        if template.hold is not None and not self.can_add_machine(template):
-            return (FilterFailure(Constraint.ON_HOLD, template.provisioner, template.hold.message),)
+        if template.hold is not None and not self.can_add_node_claim(template):
+            return (FilterFailure(Constraint.ON_HOLD, template.node_pool, template.hold.message),)
         limits = RemainingLimits(
-            provisioner=template.provisioner,
-            amounts=self.remaining[template.provisioner],
+            node_pool=template.node_pool,
+            amounts=self.remaining[template.node_pool],
             limits=template.limits,
             terms=template.terms,
-            has_in_flight=any(m.provisioner == template.provisioner for m in self.machines),
+            has_in_flight=any(m.node_pool == template.node_pool for m in self.node_claims),
         )
         return min((limits.check(it.capacity) for it in fit.types), key=rank_limit_failures)
 
-    def _build_new_machines(self) -> Iterator[NewMachine]:
-        for machine in self.machines:
-            if not isinstance(machine.base, MachineTemplate):
+    def _build_new_node_claims(self) -> Iterator[NewNodeClaim]:
+        for node_claim in self.node_claims:
+            if not isinstance(node_claim.base, NodeClaimTemplate):
                 continue
-            ranked = cheapest_first(machine.types, machine.requirements, limit=None)
+            ranked = cheapest_first(node_claim.types, node_claim.requirements, limit=None)
             compatible = tuple(choice.type.name for choice in ranked)
             type_names = compatible[:MAX_INSTANCE_TYPES]
-            yield NewMachine(
-                name=machine.name,
-                provisioner=machine.provisioner,
-                requirements=machine.requirements,
+            yield NewNodeClaim(
+                name=node_claim.name,
+                node_pool=node_claim.node_pool,
+                requirements=node_claim.requirements,
                 instance_types=type_names,
-                requests=machine.base.add_extra_overhead(machine.requests, type_names),
-                pods=tuple(pod.key for pod in machine.pods),
+                requests=node_claim.base.add_extra_overhead(node_claim.requests, type_names),
+                pods=tuple(pod.key for pod in node_claim.pods),
                 price_usd_per_h=ranked[0].offering.price_usd_per_h,
                 price_book=ranked[0].price_book,
                 overflow_types=compatible[MAX_INSTANCE_TYPES:],

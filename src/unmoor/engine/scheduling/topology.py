@@ -1,6 +1,6 @@
 """Topology spread and inter-pod affinity, counted over all nodes for one pod.
 
-Counting follows kube-scheduler, with two additions for future nodes. A pod on a machine that may
+Counting follows kube-scheduler, with two additions for future nodes. A pod on a NodeClaim that may
 end up in one of several domains counts as ``possible`` in each and as ``certain`` in none: upper
 bounds include both counts, lower bounds only the certain one. A domain where a node could be
 launched counts as present and empty, so a placement cannot violate maxSkew once that node exists.
@@ -19,18 +19,18 @@ from unmoor.engine.pods.pod_info import PodInfo, SpreadConstraint, required_anti
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.engine.scheduling import filters
-from unmoor.engine.scheduling.nodes import ExistingNode, PendingMachine
+from unmoor.engine.scheduling.nodes import ExistingNode, PendingNodeClaim
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.state.snapshot import View
 
-SchedulingNode: TypeAlias = ExistingNode | PendingMachine
+SchedulingNode: TypeAlias = ExistingNode | PendingNodeClaim
 NEW_HOST = "a new node"
-"""The placeholder hostname of a machine that is not added yet."""
+"""The placeholder hostname of a NodeClaim that is not added yet."""
 PotentialDomains: TypeAlias = dict[str, frozenset[str]]
-"""By label key, the domains where a machine for this pod could be launched."""
+"""By label key, the domains where a NodeClaim for this pod could be launched."""
 
 
 class DomainCounts:
@@ -101,7 +101,7 @@ class Topology(msgspec.Struct, frozen=True):
         )
 
     def must_pin(self, key: str) -> bool:
-        """Check whether a machine must be pinned to a single domain of ``key`` to take the pod."""
+        """Check whether a claim must be pinned to a single domain of ``key`` to take the pod."""
         if any(spread.key == key for spread, _ in self.spreads):
             return True
         return any(other == key for other, _ in self.watched) or any(
@@ -223,9 +223,9 @@ def is_node_eligible(info: PodInfo, spread: SpreadConstraint, node: SchedulingNo
 
 
 def is_domain_eligible(info: PodInfo, spread: SpreadConstraint, domain: str) -> bool:
-    """Check whether a pending machine would be eligible in this domain.
+    """Check whether a pending NodeClaim would be eligible in this domain.
 
-    A domain that the pod's node affinity excludes counts neither for nodes nor for machines.
+    A domain that the pod's node affinity excludes counts neither for nodes nor for NodeClaims.
     """
     if not spread.honors_affinity or spread.key == names.HOSTNAME:
         return True

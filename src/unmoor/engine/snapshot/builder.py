@@ -1,8 +1,8 @@
 """Builds a ClusterState from a view, incrementally.
 
 Invalid input affects only its own object: a node with unparsable quantities has no capacity, a
-machine with invalid requirements is omitted, and an unusable provisioner has
-``MachineTemplate.problem``. Nothing here raises for the content of an API object.
+NodeClaim with invalid requirements is omitted, and an unusable NodePool has
+``NodeClaimTemplate.problem``. Nothing here raises for the content of an API object.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def build_cluster_state(
 ) -> ClusterState:
     """Build the state for a simulation. ``types`` are the cloud's current instance types.
 
-    The state omits the nodes and machines named in ``without``, with their pods. It also omits
+    The state omits the nodes and NodeClaims named in ``without``, with their pods. It also omits
     deleting nodes, unless something other than unmoor drains them. Pods in ``rescheduling`` count
     on no node.
     """
@@ -116,18 +116,20 @@ class ClusterStateBuilder:
             view, types, daemon_sets.all, node_cache.volume_limits(), node_cache.agent_labels()
         )
         in_flight = builder.build_in_flight(view, unlaunched)
-        lost = [machine for machine in tracker.lost.values() if machine.name not in removed]
+        lost = [
+            node_claim for node_claim in tracker.lost.values() if node_claim.name not in removed
+        ]
         nodes = builder.complete_starting(node_cache.list_nodes(removed))
-        provisioners = [p for p in view.sorted(NODE_POOLS) if not p.is_deleting]
+        node_pools = [p for p in view.sorted(NODE_POOLS) if not p.is_deleting]
         used = _sum_limited_capacity(
-            frozenset(provisioner.name for provisioner in provisioners if provisioner.limits),
+            frozenset(node_pool.name for node_pool in node_pools if node_pool.limits),
             [
                 *node_cache.capacity(removed).items(),
-                *((machine.provisioner, machine.capacity) for machine in in_flight),
-                *((m.provisioner_name, effective_capacity(None, m)) for m in lost),
+                *((node_claim.node_pool, node_claim.capacity) for node_claim in in_flight),
+                *((m.node_pool_name, effective_capacity(None, m)) for m in lost),
             ],
         )
-        templates = builder.build_templates(provisioners, used, exclusions)
+        templates = builder.build_templates(node_pools, used, exclusions)
         self._last, self._nodes, self._templates = (view, tracker, daemon_sets), node_cache, builder
         return ClusterState(
             view=view,
@@ -140,8 +142,8 @@ class ClusterStateBuilder:
 def _sum_limited_capacity(
     limited: frozenset[str], parts: Iterable[tuple[str, Resources]]
 ) -> dict[str, Resources]:
-    by_provisioner: dict[str, list[Resources]] = {name: [] for name in sorted(limited)}
-    for provisioner, capacity in parts:
-        if provisioner in by_provisioner:
-            by_provisioner[provisioner].append(capacity)
-    return {name: resources.total(parts) for name, parts in by_provisioner.items()}
+    by_node_pool: dict[str, list[Resources]] = {name: [] for name in sorted(limited)}
+    for node_pool, capacity in parts:
+        if node_pool in by_node_pool:
+            by_node_pool[node_pool].append(capacity)
+    return {name: resources.total(parts) for name, parts in by_node_pool.items()}

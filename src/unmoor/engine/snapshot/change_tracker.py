@@ -27,7 +27,7 @@ from unmoor.model.state.snapshot import View
 
 T = TypeVar("T", bound=Object)
 StateNodeKey: TypeAlias = tuple[bool, str]
-"""A flag that is true for a node and false for a machine, and the object's name."""
+"""A flag that is true for a node and false for a NodeClaim, and the object's name."""
 
 _KEY: Callable[[Pod], Key] = attrgetter("key")
 _UNCLAIMED = Taint(key=names.UNINITIALIZED, effect=taint.NO_SCHEDULE)
@@ -48,7 +48,7 @@ class ChangeTracker:
         self.sources: dict[StateNodeKey, NodeSources] = {}
         self.unlaunched: dict[Key, NodeClaim] = {}
         self.lost: dict[Key, NodeClaim] = {}
-        """Machines whose node is gone; the instance may still exist."""
+        """NodeClaims whose node is gone; the instance may still exist."""
         self._pods: dict[str, tuple[Pod, ...]] = {}
         self._overridden: frozenset[str] = frozenset()
 
@@ -72,30 +72,30 @@ class ChangeTracker:
         Returns None, with nothing updated, if the views cannot be diffed.
         """
         pods, nodes = _diff(last, view, PODS), _diff(last, view, NODES)
-        machines, csi_nodes = _diff(last, view, NODE_CLAIMS), view.changed_since(last, CSI_NODES)
-        if pods is None or nodes is None or machines is None or csi_nodes is None:
+        node_claims, csi_nodes = _diff(last, view, NODE_CLAIMS), view.changed_since(last, CSI_NODES)
+        if pods is None or nodes is None or node_claims is None or csi_nodes is None:
             return None
         with_pod_changes = self._update_pods(*pods)
         reader = _ViewReader(view, self._pods, rescheduling, exclusions)
         dirty_nodes: dict[Key, None] = dict.fromkeys(csi_nodes)
-        dirty_machines: dict[Key, None] = {}
+        dirty_node_claims: dict[Key, None] = {}
         for node in (node for version in nodes for node in version):
             dirty_nodes[node.key] = None
-        for machine in (machine for version in machines for machine in version):
-            dirty_machines[machine.key] = None
+        for node_claim in (node_claim for version in node_claims for node_claim in version):
+            dirty_node_claims[node_claim.key] = None
         for provider_id in dict.fromkeys(
-            obj.provider_id for version in (*nodes, *machines) for obj in version
+            obj.provider_id for version in (*nodes, *node_claims) for obj in version
         ):
             dirty_nodes |= dict.fromkeys(n.key for n in view.nodes_by_provider_id(provider_id))
-            dirty_machines |= dict.fromkeys(
-                m.key for m in view.machines_by_provider_id(provider_id)
+            dirty_node_claims |= dict.fromkeys(
+                m.key for m in view.node_claims_by_provider_id(provider_id)
             )
         dirty_nodes |= {("", name): None for name in sorted(reader.overridden | self._overridden)}
         dirty_nodes |= {
             ("", p.nominated_to): None for version in pods for p in version if p.nominated_to
         }
-        dirty_machines |= {key: None for key in dirty_nodes if key in reader.machines}
-        node_keys = self._refresh(reader, dirty_nodes, dirty_machines)
+        dirty_node_claims |= {key: None for key in dirty_nodes if key in reader.node_claims}
+        node_keys = self._refresh(reader, dirty_nodes, dirty_node_claims)
         node_keys += self._refresh_pods(
             name for name in with_pod_changes if ("", name) not in dirty_nodes
         )
@@ -121,19 +121,21 @@ class ChangeTracker:
         return list(touched)
 
     def _refresh(
-        self, reader: _ViewReader, nodes: Iterable[Key], machines: Iterable[Key]
+        self, reader: _ViewReader, nodes: Iterable[Key], node_claims: Iterable[Key]
     ) -> list[StateNodeKey]:
         changed: list[StateNodeKey] = []
         for key in nodes:
             node_key = (True, key[1])
             _set_or_remove(self.sources, node_key, reader.node_sources(key))
             changed.append(node_key)
-        for key in machines:
-            machine = reader.get_machine(key)
+        for key in node_claims:
+            node_claim = reader.get_node_claim(key)
             node_key = (False, key[1])
-            _set_or_remove(self.sources, node_key, reader.machine_sources(machine))
-            _set_or_remove(self.unlaunched, key, machine if reader.is_unlaunched(machine) else None)
-            _set_or_remove(self.lost, key, machine if reader.is_lost(machine) else None)
+            _set_or_remove(self.sources, node_key, reader.node_claim_sources(node_claim))
+            _set_or_remove(
+                self.unlaunched, key, node_claim if reader.is_unlaunched(node_claim) else None
+            )
+            _set_or_remove(self.lost, key, node_claim if reader.is_lost(node_claim) else None)
             changed.append(node_key)
         return changed
 
@@ -146,7 +148,7 @@ class ChangeTracker:
                 node_pods = self._pods.get(name, ())
                 self.sources[node_key] = NodeSources(
                     before.node,
-                    before.machine,
+                    before.node_claim,
                     node_pods,
                     before.csi_node,
                     nominated=before.nominated,
@@ -171,7 +173,7 @@ class _ViewReader:
         exclusions: Exclusions,
     ) -> None:
         self._view = view
-        self._nodes, self.machines = view.all(NODES), view.all(NODE_CLAIMS)
+        self._nodes, self.node_claims = view.all(NODES), view.all(NODE_CLAIMS)
         self._csi_nodes = view.all(CSI_NODES)
         self._pods_by_node = pods_by_node
         self._rescheduling = frozenset(rescheduling)
@@ -186,10 +188,10 @@ class _ViewReader:
             (*self._losing_pods, *self._unreadable, *self._overdue, *self._externally_drained)
         )
 
-    def get_machine(self, key: Key) -> NodeClaim | None:
-        """Return the machine unless it is being deleted."""
-        machine = self.machines.get(key)
-        return None if machine is None or machine.is_deleting else machine
+    def get_node_claim(self, key: Key) -> NodeClaim | None:
+        """Return the NodeClaim unless it is being deleted."""
+        node_claim = self.node_claims.get(key)
+        return None if node_claim is None or node_claim.is_deleting else node_claim
 
     def node_sources(self, key: Key) -> NodeSources | None:
         """Return a node's sources, or None if it is not part of the state."""
@@ -197,8 +199,8 @@ class _ViewReader:
         if node is None or _is_unclaimed(node):
             return None
         name = node.name
-        machines = self._view.machines_by_provider_id(node.provider_id)
-        is_deleting = node.is_deleting or any(machine.is_deleting for machine in machines)
+        node_claims = self._view.node_claims_by_provider_id(node.provider_id)
+        is_deleting = node.is_deleting or any(node_claim.is_deleting for node_claim in node_claims)
         if is_deleting and name not in self._externally_drained:
             return None
         node_pods = self._pods_by_node.get(name, ())
@@ -206,7 +208,7 @@ class _ViewReader:
             node_pods = tuple(pod for pod in node_pods if pod.key not in self._rescheduling)
         return NodeSources(
             node=node,
-            machine=machines[0] if len(machines) == 1 else None,
+            node_claim=node_claims[0] if len(node_claims) == 1 else None,
             pods=node_pods,
             csi_node=self._csi_nodes.get(("", name)),
             has_unreadable_pods=name in self._unreadable,
@@ -215,38 +217,40 @@ class _ViewReader:
             nominated=get_nominated_pods(self._view, name),
         )
 
-    def machine_sources(self, machine: NodeClaim | None) -> NodeSources | None:
-        """Return the sources of a launched machine that has no node, otherwise None.
+    def node_claim_sources(self, node_claim: NodeClaim | None) -> NodeSources | None:
+        """Return the sources of a launched NodeClaim that has no node, otherwise None.
 
-        If several Machines refer to one instance, only the first counts.
+        If several NodeClaims refer to one instance, only the first counts.
         """
-        if machine is None or not machine.provider_id or machine.node_name:
+        if node_claim is None or not node_claim.provider_id or node_claim.node_name:
             return None
-        if self._has_joined(machine):
+        if self._has_joined(node_claim):
             return None
-        if self._view.machines_by_provider_id(machine.provider_id)[0] is not machine:
+        if self._view.node_claims_by_provider_id(node_claim.provider_id)[0] is not node_claim:
             return None
-        has_name_conflict = machine.key in self._nodes
-        return NodeSources(node=None, machine=machine, pods=(), has_name_conflict=has_name_conflict)
+        has_name_conflict = node_claim.key in self._nodes
+        return NodeSources(
+            node=None, node_claim=node_claim, pods=(), has_name_conflict=has_name_conflict
+        )
 
-    def is_unlaunched(self, machine: NodeClaim | None) -> bool:
-        return machine is not None and not machine.provider_id
+    def is_unlaunched(self, node_claim: NodeClaim | None) -> bool:
+        return node_claim is not None and not node_claim.provider_id
 
-    def is_lost(self, machine: NodeClaim | None) -> bool:
-        """Check whether the machine had a node that is now gone."""
-        if machine is None or not machine.provider_id or not machine.node_name:
+    def is_lost(self, node_claim: NodeClaim | None) -> bool:
+        """Check whether the NodeClaim had a node that is now gone."""
+        if node_claim is None or not node_claim.provider_id or not node_claim.node_name:
             return False
-        return not self._has_joined(machine)
+        return not self._has_joined(node_claim)
 
-    def _has_joined(self, machine: NodeClaim) -> bool:
-        return bool(self._view.nodes_by_provider_id(machine.provider_id))
+    def _has_joined(self, node_claim: NodeClaim) -> bool:
+        return bool(self._view.nodes_by_provider_id(node_claim.provider_id))
 
 
 def _is_unclaimed(node: Node) -> bool:
-    """Check for a managed node that has no provider ID yet; its Machine stands in for it."""
+    """Check for a managed node that has no provider ID yet; its NodeClaim stands in for it."""
     if node.provider_id:
         return False
-    return bool(node.provisioner_name) or taint.has(node.spec.taints, _UNCLAIMED)
+    return bool(node.node_pool_name) or taint.has(node.spec.taints, _UNCLAIMED)
 
 
 def _diff(last: View, view: View, kind: Resource[T]) -> tuple[list[T], list[T]] | None:

@@ -92,13 +92,13 @@ class AgentLabels(msgspec.Struct, frozen=True):
         return {key: min(values) for key, values in self.for_type(instance_type).items()}
 
 
-def read_agent_labels(view: View, provisioner: str) -> AgentLabels:
+def read_agent_labels(view: View, node_pool: str) -> AgentLabels:
     """Return one pool's agent labels, without building a cluster state."""
     keys = agent_label_keys(DaemonSetTracker(view).all)
     nodes = (
         (node.metadata.labels, effective_capacity(node, None))
         for node in (view.all(NODES).values() if keys else ())
-        if node.provisioner_name == provisioner and node.is_initialized
+        if node.node_pool_name == node_pool and node.is_initialized
     )
     return AgentLabels.from_nodes(keys, nodes)
 

@@ -14,7 +14,7 @@ from unmoor.model import names, resources
 from unmoor.model.resources import Resources
 
 ReportedLimits = dict[str, dict[str, dict[str, int]]]
-"""Volume limits by provisioner, instance type and CSI driver."""
+"""Volume limits by NodePool, instance type and CSI driver."""
 
 
 class StateNodeCache:
@@ -89,13 +89,13 @@ class StateNodeCache:
             self._agent_labels = None
 
     def agent_labels(self) -> Mapping[str, AgentLabels]:
-        """Return, by provisioner, the labels that agents are expected to add to its new nodes."""
+        """Return, by NodePool, the labels that agents are expected to add to its new nodes."""
         if self._agent_labels is None:
             keys = agent_label_keys(self._daemons)
             by_pool: dict[str, list[tuple[Mapping[str, str], Resources]]] = {}
             for node in (entry.state_node for entry in self.entries.values()) if keys else ():
-                if node.is_initialized and node.provisioner:
-                    by_pool.setdefault(node.provisioner, []).append((node.labels, node.capacity))
+                if node.is_initialized and node.node_pool:
+                    by_pool.setdefault(node.node_pool, []).append((node.labels, node.capacity))
             self._agent_labels = {
                 pool: AgentLabels.from_nodes(keys, nodes) for pool, nodes in by_pool.items()
             }
@@ -115,9 +115,9 @@ class StateNodeCache:
         return self._volume_limits
 
     def list_nodes(self, without: frozenset[str]) -> tuple[StateNode, ...]:
-        """Return the nodes in order, except the nodes and machines named in ``without``."""
+        """Return the nodes in order, except the nodes and NodeClaims named in ``without``."""
         if not self._positions:
-            # A node sorts before a machine of the same name.
+            # A node sorts before a NodeClaim of the same name.
             ordered = sorted(
                 self.entries.items(), key=lambda item: (item[1].state_node.sort_key, not item[0][0])
             )
@@ -131,24 +131,24 @@ class StateNodeCache:
         )
 
     def capacity(self, without: frozenset[str]) -> Mapping[str, Resources]:
-        """Return the exact sum of what counts against limits, by provisioner."""
+        """Return the exact sum of what counts against limits, by NodePool."""
         if without:
-            return _sum_by_provisioner(self.list_nodes(without))
+            return _sum_by_node_pool(self.list_nodes(without))
         if self._capacity is None:
-            self._capacity = _sum_by_provisioner(self.list_nodes(without))
+            self._capacity = _sum_by_node_pool(self.list_nodes(without))
         return self._capacity
 
 
 def _volume_limit_key(node: StateNode) -> tuple[str, str, dict[str, int]]:
-    return (node.provisioner, node.labels.get(names.INSTANCE_TYPE, ""), node.volume_limits)
+    return (node.node_pool, node.labels.get(names.INSTANCE_TYPE, ""), node.volume_limits)
 
 
 def _capacity_key(node: StateNode) -> tuple[str, Resources]:
-    return (node.provisioner, node.capacity)
+    return (node.node_pool, node.capacity)
 
 
-def _sum_by_provisioner(nodes: Iterable[StateNode]) -> dict[str, Resources]:
-    by_provisioner: dict[str, list[Resources]] = {}
+def _sum_by_node_pool(nodes: Iterable[StateNode]) -> dict[str, Resources]:
+    by_node_pool: dict[str, list[Resources]] = {}
     for node in nodes:
-        by_provisioner.setdefault(node.provisioner, []).append(node.capacity)
-    return {name: resources.exact_total(parts) for name, parts in by_provisioner.items()}
+        by_node_pool.setdefault(node.node_pool, []).append(node.capacity)
+    return {name: resources.exact_total(parts) for name, parts in by_node_pool.items()}

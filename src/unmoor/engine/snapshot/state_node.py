@@ -1,7 +1,7 @@
-"""Builds a StateNode: the effective labels, taints and resources of a node or machine.
+"""Builds a StateNode: the effective labels, taints and resources of a node or NodeClaim.
 
-Until a node is registered, its machine's labels and taints apply. Until it is initialized, the
-machine fills in resources that the kubelet has not reported, and startup taints are ignored.
+Until a node is registered, its NodeClaim's labels and taints apply. Until it is initialized, the
+NodeClaim fills in resources that the kubelet has not reported, and startup taints are ignored.
 Ephemeral taints such as not-ready are ignored unless they have stayed too long.
 
 A node with unparsable quantities, or with an undecodable pod, has no allocatable capacity.
@@ -40,10 +40,10 @@ _STARTING = tuple(Taint(key=key, effect=effect) for key, effect in names.STARTIN
 
 
 class NodeSources(msgspec.Struct, frozen=True):
-    """The inputs of a StateNode, except DaemonSets: a node, a machine, or both."""
+    """The inputs of a StateNode, except DaemonSets: a node, a NodeClaim, or both."""
 
     node: Node | None
-    machine: NodeClaim | None
+    node_claim: NodeClaim | None
     pods: tuple[Pod, ...]
     csi_node: CSINode | None = None
     has_unreadable_pods: bool = False
@@ -57,7 +57,7 @@ class NodeSources(msgspec.Struct, frozen=True):
         """Check by identity that the two differ at most in their pods."""
         return (
             self.node is other.node
-            and self.machine is other.machine
+            and self.node_claim is other.node_claim
             and self.csi_node is other.csi_node
             and self.has_unreadable_pods == other.has_unreadable_pods
             and self.has_overdue_taints == other.has_overdue_taints
@@ -67,7 +67,9 @@ class NodeSources(msgspec.Struct, frozen=True):
         )
 
     def is_named(self, candidates: Collection[str]) -> bool:
-        return any(obj is not None and obj.name in candidates for obj in (self.node, self.machine))
+        return any(
+            obj is not None and obj.name in candidates for obj in (self.node, self.node_claim)
+        )
 
 
 class CachedStateNode(msgspec.Struct, frozen=True):
@@ -106,40 +108,40 @@ def build_state_node(
 
 
 def _without_pods(sources: NodeSources) -> StateNode:
-    node, machine = sources.node, sources.machine
-    state_node = _from_node(sources, node) if node is not None else _from_machine(sources)
+    node, node_claim = sources.node, sources.node_claim
+    state_node = _from_node(sources, node) if node is not None else _from_node_claim(sources)
     return msgspec.structs.replace(
         state_node,
         nominated=sources.nominated,
         volume_limits=get_volume_limits(sources.csi_node),
         allocatable={} if sources.has_unreadable_pods else state_node.allocatable,
         # A deleting node counts against no limit (R36).
-        capacity={} if sources.is_externally_drained else effective_capacity(node, machine),
-        replacement_since=machine.replacement_since if machine else 0.0,
+        capacity={} if sources.is_externally_drained else effective_capacity(node, node_claim),
+        replacement_since=node_claim.replacement_since if node_claim else 0.0,
     )
 
 
 def _from_node(sources: NodeSources, node: Node) -> StateNode:
-    machine = sources.machine
-    is_managed = machine is not None or bool(node.provisioner_name)
+    node_claim = sources.node_claim
+    is_managed = node_claim is not None or bool(node.node_pool_name)
     is_initialized = node.is_initialized or not is_managed
     is_registered = is_initialized or node.metadata.labels.get(names.REGISTERED) == names.TRUE
     ephemeral = _EPHEMERAL if is_initialized else _STARTING
     labels, taints, ignored_taints = node.metadata.labels, node.spec.taints, ephemeral
-    if machine is not None and not is_registered:
+    if node_claim is not None and not is_registered:
         # The labels and taints that it will have after registration.
-        labels, taints = {**labels, **_machine_labels(machine)}, machine.spec.taints
-    if machine is not None and not is_initialized:
-        ignored_taints = (*ignored_taints, *machine.spec.startup_taints)
+        labels, taints = {**labels, **_node_claim_labels(node_claim)}, node_claim.spec.taints
+    if node_claim is not None and not is_initialized:
+        ignored_taints = (*ignored_taints, *node_claim.spec.startup_taints)
         labels = {**names.with_aliases(labels), **labels}  # A CSI driver sets its own labels late.
-    # Ignore unmoor's PreferNoSchedule taint on likely disruption candidates, so that no machine is
-    # launched to avoid it.
+    # Ignore unmoor's PreferNoSchedule taint on likely disruption candidates, so that no NodeClaim
+    # is launched to avoid it.
     taints = tuple(t for t in taint.without(taints, ignored_taints) if not taint.is_soft_taint(t))
     if sources.has_overdue_taints:
         taints += tuple(t for t in node.spec.taints if taint.has(ephemeral, t))
     allocatable = _try_parse(node.status.allocatable)
-    if machine is not None and not is_initialized and allocatable is not None:
-        allocatable = fill_missing(allocatable, _try_parse(machine.status.allocatable))
+    if node_claim is not None and not is_initialized and allocatable is not None:
+        allocatable = fill_missing(allocatable, _try_parse(node_claim.status.allocatable))
     return StateNode(
         name=node.name,
         labels=labels,
@@ -150,39 +152,39 @@ def _from_node(sources: NodeSources, node: Node) -> StateNode:
         is_initialized=is_initialized,
         is_ready=node.is_ready,
         # A node without a claim may belong to Karpenter's NodePool of the same name.
-        provisioner=names.get_pool_name(labels)
-        if machine
+        node_pool=names.get_pool_name(labels)
+        if node_claim
         else labels.get(names.PROVISIONER_NAME, ""),
     )
 
 
-def _from_machine(sources: NodeSources) -> StateNode:
-    machine = sources.machine
-    assert machine is not None, "a StateNode needs a node or a machine"
-    name = to_state_name(machine.name, has_name_conflict=sources.has_name_conflict)
+def _from_node_claim(sources: NodeSources) -> StateNode:
+    node_claim = sources.node_claim
+    assert node_claim is not None, "a StateNode needs a node or a machine"
+    name = to_state_name(node_claim.name, has_name_conflict=sources.has_name_conflict)
     return StateNode(
         name=name,
-        labels={**names.with_aliases(_machine_labels(machine)), names.HOSTNAME: name},
-        taints=taint.without(machine.spec.taints, _EPHEMERAL),
-        allocatable=_try_parse(machine.status.allocatable) or {},
+        labels={**names.with_aliases(_node_claim_labels(node_claim)), names.HOSTNAME: name},
+        taints=taint.without(node_claim.spec.taints, _EPHEMERAL),
+        allocatable=_try_parse(node_claim.status.allocatable) or {},
         is_initialized=False,
         is_ready=False,
         is_node=False,
-        provisioner=machine.provisioner_name,
+        node_pool=node_claim.node_pool_name,
     )
 
 
-def _machine_labels(machine: NodeClaim) -> dict[str, str]:
-    """Return the node's future labels: the machine's, plus single-valued requirements."""
+def _node_claim_labels(node_claim: NodeClaim) -> dict[str, str]:
+    """Return the node's future labels: the NodeClaim's, plus single-valued requirements."""
     certain = {}
-    for expression in machine.spec.requirements:
+    for expression in node_claim.spec.requirements:
         try:
             requirement = Requirement.parse(expression.key, expression.operator, expression.values)
         except RequirementError:
             continue
         if requirement.only_value is not None:
             certain[requirement.key] = requirement.only_value
-    labels = {**certain, **machine.metadata.labels}
+    labels = {**certain, **node_claim.metadata.labels}
     labels.pop(names.HOSTNAME, None)
     return labels
 
@@ -196,19 +198,19 @@ def _try_parse(quantities: Quantities) -> dict[str, int] | None:
 
 
 def fill_missing(reported: dict[str, int], expected: Resources | None) -> dict[str, int]:
-    """Fill the node's missing or zero resources from its machine's."""
+    """Fill the node's missing or zero resources from its NodeClaim's."""
     return {**(expected or {}), **{name: amount for name, amount in reported.items() if amount}}
 
 
-def effective_capacity(node: Node | None, machine: NodeClaim | None) -> dict[str, int]:
-    """Return the capacity that counts against a provisioner's limits and in its status.
+def effective_capacity(node: Node | None, node_claim: NodeClaim | None) -> dict[str, int]:
+    """Return the capacity that counts against a NodePool's limits and in its status.
 
-    Unparsable node values come from the machine, as do missing or zero ones until the node is
+    Unparsable node values come from the NodeClaim, as do missing or zero ones until the node is
     initialized. Values that are negative or unparsable on both count as zero.
     """
     quantities = node.status.capacity if node is not None else {}
     reported, unreadable = _parse_valid(quantities)
-    expected, _ = _parse_valid(machine.status.capacity if machine is not None else {})
+    expected, _ = _parse_valid(node_claim.status.capacity if node_claim is not None else {})
     if node is not None and node.is_initialized:
         expected = {name: expected[name] for name in unreadable if name in expected}
     return {name: amount for name, amount in fill_missing(reported, expected).items() if amount > 0}

@@ -1,6 +1,6 @@
-"""Builds the in-flight machines and the machine template of each provisioner.
+"""Builds the in-flight NodeClaims and the NodeClaim template of each NodePool.
 
-A machine with invalid requirements is omitted, since it will never launch. An unusable provisioner
+A NodeClaim with invalid requirements is omitted, since it will never launch. An unusable NodePool
 gets a template with a ``problem``.
 """
 
@@ -17,8 +17,8 @@ from unmoor.engine import node_classes
 from unmoor.engine.cluster_state import (
     STATIC_HOLD,
     Exclusions,
-    InFlightMachine,
-    MachineTemplate,
+    InFlightNodeClaim,
+    NodeClaimTemplate,
     StateNode,
     to_state_name,
 )
@@ -54,14 +54,14 @@ _NO_POOL_LIMITS = VolumeLimits()
 
 
 class _ExcludedOfferings(NamedTuple):
-    """Offerings that a provisioner avoids or that have no capacity, with formatted end times."""
+    """Offerings that a NodePool avoids or that have no capacity, with formatted end times."""
 
     avoided: Mapping[str, str]
     unavailable: Mapping[str, str]
 
 
 class _LaunchOptions(msgspec.Struct, frozen=True):
-    """What an unlaunched machine can become; shared by equal machines."""
+    """What an unlaunched NodeClaim can become; shared by equal NodeClaims."""
 
     requirements: Requirements
     types: tuple[InstanceType, ...]
@@ -85,7 +85,7 @@ class _Pool:
 
 
 class TemplateBuilder:
-    """Builds templates and in-flight machines, cached while their inputs are unchanged."""
+    """Builds templates and in-flight NodeClaims, cached while their inputs are unchanged."""
 
     def __init__(self) -> None:
         self._types: tuple[InstanceType, ...] = ()
@@ -94,7 +94,7 @@ class TemplateBuilder:
         self._volume_limits: dict[str, VolumeLimits] = {}
         self._launch_options: dict[object, _LaunchOptions | None] = {}
         self._forced_available: dict[int, tuple[InstanceType, InstanceType]] = {}
-        self._templates: dict[str, tuple[object, _ExcludedOfferings, _Pool, MachineTemplate]] = {}
+        self._templates: dict[str, tuple[object, _ExcludedOfferings, _Pool, NodeClaimTemplate]] = {}
         self._starting: dict[str, tuple[object, StateNode]] = {}
 
     def update(
@@ -114,8 +114,8 @@ class TemplateBuilder:
             self._templates = {}
         pools, limits = self._pools, self._volume_limits
         self._pools, self._volume_limits = {}, {}
-        for provisioner in view.all(NODE_POOLS).values():
-            name, resolved_class = provisioner.name, node_classes.for_provisioner(view, provisioner)
+        for node_pool in view.all(NODE_POOLS).values():
+            name, resolved_class = node_pool.name, node_classes.for_node_pool(view, node_pool)
             pool = pools.get(name)
             labels = agent_labels.get(name, AgentLabels())
             if pool is None or (pool.resolved_class, pool.overhead.agent_labels) != (
@@ -138,10 +138,10 @@ class TemplateBuilder:
         starting = list(takewhile(lambda node: not node.is_initialized, reversed(nodes)))
         for index, node in enumerate(starting):
             labels, limits = dict(names.LIFECYCLE_LABELS), node.volume_limits
-            pool = self._pools.get(node.provisioner)
+            pool = self._pools.get(node.node_pool)
             if pool and (it := pool.by_name.get(node.labels.get(names.INSTANCE_TYPE, ""))):
                 labels = pool.overhead.agent_labels.for_node(it) | it.labels | labels
-                limits = limits or self._volume_limits[node.provisioner].for_type(it)
+                limits = limits or self._volume_limits[node.node_pool].for_type(it)
             inputs, cached = (node, labels, limits, self._daemons), before.get(node.name)
             if cached is None or cached[0] != inputs:
                 final = with_final_labels(node, self._daemons, labels)
@@ -150,19 +150,21 @@ class TemplateBuilder:
             self._starting[node.name], starting[index] = cached, cached[1]
         return (*nodes[: -len(starting)], *reversed(starting)) if self._starting else nodes
 
-    def build_in_flight(self, view: View, machines: Iterable[NodeClaim]) -> list[InFlightMachine]:
-        """Return the in-flight state of these machines.
+    def build_in_flight(
+        self, view: View, node_claims: Iterable[NodeClaim]
+    ) -> list[InFlightNodeClaim]:
+        """Return the in-flight state of these NodeClaims.
 
-        A machine whose types are all unavailable keeps them all: capacity may return before the
-        launch, and dropping it would provision a second machine for its pods.
+        A NodeClaim whose types are all unavailable keeps them all: capacity may return before the
+        launch, and dropping it would provision a second NodeClaim for its pods.
         """
         before, self._launch_options = self._launch_options, {}
         in_flight = []
-        for machine in machines:
-            spec, labels = machine.spec, machine.metadata.labels
-            pool = self._pools.get(machine.provisioner_name)
-            resolved_class = node_classes.for_machine(
-                view, machine, pool.resolved_class if pool else None
+        for node_claim in node_claims:
+            spec, labels = node_claim.spec, node_claim.metadata.labels
+            pool = self._pools.get(node_claim.node_pool_name)
+            resolved_class = node_classes.for_node_claim(
+                view, node_claim, pool.resolved_class if pool else None
             )
             is_shared = pool is not None and resolved_class is pool.resolved_class
             kubelet_key = (
@@ -174,26 +176,28 @@ class TemplateBuilder:
                     overhead = (
                         pool.overhead if pool else OverheadCalculator(self._daemons, AgentLabels())
                     )
-                    machine_pool = (
+                    node_claim_pool = (
                         pool if pool and is_shared else _Pool(resolved_class, self._types, overhead)
                     )
                     before[cache_key] = self._ensure_available(
-                        _build_launch_options(machine, machine_pool)
+                        _build_launch_options(node_claim, node_claim_pool)
                     )
                 self._launch_options[cache_key] = before[cache_key]
             options = self._launch_options[cache_key]
             if options is None:
                 continue
-            entry = InFlightMachine(
-                name=to_state_name(machine.name, has_name_conflict=machine.key in view.all(NODES)),
-                provisioner=machine.provisioner_name,
+            entry = InFlightNodeClaim(
+                name=to_state_name(
+                    node_claim.name, has_name_conflict=node_claim.key in view.all(NODES)
+                ),
+                node_pool=node_claim.node_pool_name,
                 requirements=options.requirements,
                 taints=spec.taints,
                 types=options.types,
                 daemon_overhead=options.daemon_overhead,
                 exclusive_resources=options.exclusive_resources,
                 capacity=options.capacity,
-                volume_limits=self._volume_limits.get(machine.provisioner_name, _NO_POOL_LIMITS),
+                volume_limits=self._volume_limits.get(node_claim.node_pool_name, _NO_POOL_LIMITS),
             )
             in_flight.append(entry)
         return in_flight
@@ -210,45 +214,45 @@ class TemplateBuilder:
 
     def build_templates(
         self,
-        provisioners: Iterable[NodePool],
+        node_pools: Iterable[NodePool],
         used: Mapping[str, Resources],
         exclusions: Exclusions,
-    ) -> list[MachineTemplate]:
-        """Return each provisioner's template. Never raises; errors go into ``problem``.
+    ) -> list[NodeClaimTemplate]:
+        """Return each NodePool's template. Never raises; errors go into ``problem``.
 
-        ``used`` is the capacity that counts against each provisioner's limits.
+        ``used`` is the capacity that counts against each NodePool's limits.
         """
         before, self._templates = self._templates, {}
         templates = []
-        for provisioner in provisioners:
-            cached = before.get(provisioner.name)
+        for node_pool in node_pools:
+            cached = before.get(node_pool.name)
             excluded = _ExcludedOfferings(
-                exclusions.avoided.get(provisioner.name, {}), exclusions.unavailable
+                exclusions.avoided.get(node_pool.name, {}), exclusions.unavailable
             )
-            pool = self._pools[provisioner.name]
-            if cached is None or cached[:3] != (provisioner.definition, excluded, pool):
+            pool = self._pools[node_pool.name]
+            if cached is None or cached[:3] != (node_pool.definition, excluded, pool):
                 cached = (
-                    provisioner.definition,
+                    node_pool.definition,
                     excluded,
                     pool,
-                    _build_template(provisioner, pool, excluded),
+                    _build_template(node_pool, pool, excluded),
                 )
-            self._templates[provisioner.name] = cached
+            self._templates[node_pool.name] = cached
             template = cached[3]
-            if template.volume_limits != (volume_limits := self._volume_limits[provisioner.name]):
+            if template.volume_limits != (volume_limits := self._volume_limits[node_pool.name]):
                 template = msgspec.structs.replace(template, volume_limits=volume_limits)
-            if provisioner.limits and template.requirements:  # An invalid provisioner has none.
-                remaining = compute_remaining(provisioner, used.get(provisioner.name, {}))
+            if node_pool.limits and template.requirements:  # An invalid NodePool has none.
+                remaining = compute_remaining(node_pool, used.get(node_pool.name, {}))
                 template = msgspec.structs.replace(
                     template, limits=remaining.limits, remaining=remaining.amounts
                 )
-            templates.append(_with_hold(template, provisioner, exclusions))
+            templates.append(_with_hold(template, node_pool, exclusions))
         return templates
 
 
 def _with_hold(
-    template: MachineTemplate, pool: NodePool, exclusions: Exclusions
-) -> MachineTemplate:
+    template: NodeClaimTemplate, pool: NodePool, exclusions: Exclusions
+) -> NodeClaimTemplate:
     """Add what keeps a valid pool from launching: its Ready condition, or a hold."""
     if not template.problem and (cause := pool.readiness_problem):
         remedy = "see its conditions"
@@ -262,18 +266,18 @@ def _with_hold(
     return msgspec.structs.replace(template, hold=hold) if hold else template
 
 
-def _build_launch_options(machine: NodeClaim, pool: _Pool) -> _LaunchOptions | None:
-    """Return what an unlaunched machine can become, or None if its requirements are invalid.
+def _build_launch_options(node_claim: NodeClaim, pool: _Pool) -> _LaunchOptions | None:
+    """Return what an unlaunched NodeClaim can become, or None if its requirements are invalid.
 
-    Unavailable types count toward the capacity. The machine's labels override its requirements,
+    Unavailable types count toward the capacity. The NodeClaim's labels override its requirements,
     since they record what the cloud launched. An instance type label that names an unknown type is
     ignored.
     """
     try:
-        declared = Requirements.from_api(machine.spec.requirements)
+        declared = Requirements.from_api(node_claim.spec.requirements)
     except RequirementError:
         return None
-    labels, by_name = dict(machine.metadata.labels), pool.by_name
+    labels, by_name = dict(node_claim.metadata.labels), pool.by_name
     if labels.get(names.INSTANCE_TYPE, "") not in by_name:
         labels.pop(names.INSTANCE_TYPE, None)
     from_labels = Requirements.from_labels(labels)
@@ -286,7 +290,7 @@ def _build_launch_options(machine: NodeClaim, pool: _Pool) -> _LaunchOptions | N
         _compatible_types((by_name[name] for name in type_names), requirements), from_labels
     )
     types = filter_available(compatible, requirements) or compatible
-    overhead = pool.overhead.compute(requirements, machine.spec.taints, types)
+    overhead = pool.overhead.compute(requirements, node_claim.spec.taints, types)
     return _LaunchOptions(
         requirements=requirements,
         types=pool.overhead.reduce(types, overhead),
@@ -299,7 +303,7 @@ def _build_launch_options(machine: NodeClaim, pool: _Pool) -> _LaunchOptions | N
 def _with_reported_offering(
     types: tuple[InstanceType, ...], labels: Requirements
 ) -> tuple[InstanceType, ...]:
-    """Give the types the machine's reported zone and capacity type if none offers it."""
+    """Give the types the NodeClaim's reported zone and capacity type if none offers it."""
     zone, capacity_type = (labels.get(key).only_value for key in ZONE_AND_CAPACITY_TYPE)
     if zone is None or capacity_type is None:
         return types
@@ -316,24 +320,24 @@ def _with_reported_offering(
 
 
 def _build_template(
-    provisioner: NodePool, pool: _Pool, excluded: _ExcludedOfferings
-) -> MachineTemplate:
+    node_pool: NodePool, pool: _Pool, excluded: _ExcludedOfferings
+) -> NodeClaimTemplate:
     """Build the template, without limits."""
     build = partial(
-        MachineTemplate,
-        provisioner=provisioner.name,
-        weight=provisioner.weight,
-        terms=provisioner.terms,
+        NodeClaimTemplate,
+        node_pool=node_pool.name,
+        weight=node_pool.weight,
+        terms=node_pool.terms,
     )
-    if errors := validate(provisioner):
+    if errors := validate(node_pool):
         more = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
         return build(requirements=Requirements({}), problem=f"{errors[0]}{more}")
-    requirements, types = node_requirements(provisioner), pool.types
+    requirements, types = node_requirements(node_pool), pool.types
     if problem := pool.resolved_class.explain_unusable(types, pool.base):
         return build(
             requirements=requirements,
-            taints=provisioner.spec.template.spec.taints,
-            problem=f"{provisioner.display_ref}: {problem[0]}; {problem[1]}",
+            taints=node_pool.spec.template.spec.taints,
+            problem=f"{node_pool.display_ref}: {problem[0]}; {problem[1]}",
             cause=problem[0],
             remedy=problem[1],
         )
@@ -346,25 +350,25 @@ def _build_template(
     if not available and _is_reserved_only(requirements, types):
         cause = "it launches only reserved capacity, and unmoor cannot see whether any is free"
     elif not available:
-        fault = _explain_invalid_requirements(provisioner, requirements, types, compatible)
+        fault = _explain_invalid_requirements(node_pool, requirements, types, compatible)
         cause, retry_at = (
             (fault, "") if fault else _explain_unavailable(requirements, compatible, excluded)
         )
-        cause = f"{provisioner.terms.requirements}: {cause}"
-    others = _excluded_by_defaults(provisioner, requirements, types, available)
+        cause = f"{node_pool.terms.requirements}: {cause}"
+    others = _excluded_by_defaults(node_pool, requirements, types, available)
     overhead = pool.overhead.compute(
-        requirements, provisioner.spec.template.spec.taints, available, others
+        requirements, node_pool.spec.template.spec.taints, available, others
     )
     return build(
         requirements=requirements,
-        taints=provisioner.spec.template.spec.taints,
+        taints=node_pool.spec.template.spec.taints,
         types=pool.overhead.reduce(available, overhead),
         daemon_overhead=overhead.common,
         extra_overhead=overhead.extra,
         exclusive_resources=overhead.exclusive_resources,
-        defaults=provisioner.defaulted_keys,
+        defaults=node_pool.defaulted_keys,
         excluded_types=pool.overhead.reduce(others, overhead),
-        problem=cause and f"{provisioner.display_ref}: {cause}",
+        problem=cause and f"{node_pool.display_ref}: {cause}",
         cause=cause,
         retry_at=retry_at,
         is_config_valid=not fault,
@@ -380,13 +384,13 @@ def _is_reserved_only(requirements: Requirements, types: tuple[InstanceType, ...
 
 
 def _excluded_by_defaults(
-    provisioner: NodePool,
+    node_pool: NodePool,
     requirements: Requirements,
     types: tuple[InstanceType, ...],
     available: tuple[InstanceType, ...],
 ) -> tuple[InstanceType, ...]:
-    """Return the types that only the provisioner's defaults exclude."""
-    chosen = provisioner.defaulted_keys & INSTANCE_TYPE_KEYS
+    """Return the types that only the NodePool's defaults exclude."""
+    chosen = node_pool.defaulted_keys & INSTANCE_TYPE_KEYS
     if not chosen:
         return ()
     others = Requirements.all_of(req for req in requirements if req.key not in chosen)
@@ -396,7 +400,7 @@ def _excluded_by_defaults(
 
 
 def _explain_invalid_requirements(
-    provisioner: NodePool,
+    node_pool: NodePool,
     requirements: Requirements,
     types: tuple[InstanceType, ...],
     compatible: tuple[InstanceType, ...],
@@ -405,7 +409,7 @@ def _explain_invalid_requirements(
     for req in requirements:
         if req.is_unsatisfiable:
             return f"{req}, because they contradict each other; change one of them"
-    if cause := diagnosis.explain_requirements(requirements, types, provisioner.defaulted_keys, 1):
+    if cause := diagnosis.explain_requirements(requirements, types, node_pool.defaulted_keys, 1):
         return cause
     return "" if compatible else "no instance type satisfies them; relax them"
 

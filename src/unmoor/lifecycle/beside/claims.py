@@ -15,12 +15,12 @@ from msgspec.structs import replace
 
 from unmoor.engine import node_classes
 from unmoor.engine.node_prices import NodePrices
-from unmoor.engine.results import NewMachine
+from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.nodes import available_offerings, pick_label_value
 from unmoor.lifecycle.disruption import record
 from unmoor.lifecycle.effects import Create
-from unmoor.lifecycle.provisioning import machine_template
-from unmoor.lifecycle.provisioning.machine_template import MachinePurpose
+from unmoor.lifecycle.provisioning import node_claim_template
+from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
 from unmoor.lifecycle.step import Step
 from unmoor.model import names, requirement, resources
 from unmoor.model.cloudprovider.types import InstanceType
@@ -51,18 +51,20 @@ def create(
     view: View,
     command: Disruption,
     pending: Sequence[ReplacementSpec],
-    purpose: MachinePurpose,
+    purpose: NodeClaimPurpose,
     moment: Moment,
 ) -> Step[Any]:
     """Create the claims, once Karpenter has had time to hash the current template of each pool."""
-    pools = [pool for spec in pending if (pool := view.provisioner(spec.provisioner))]
+    pools = [pool for spec in pending if (pool := view.node_pool(spec.node_pool))]
     seen_at = (pool.written.seen_at for pool in pools if pool.written)
     due_at = max((at + view.settings.timing.node_pool_hash_delay_s for at in seen_at), default=0)
     if moment.mono < due_at:
         return Step(wake_at=due_at)
     fitting, effects = limits.fit_types(view, pending), []
     for spec, pool in zip(pending, pools, strict=True):
-        planned = record.to_new_machine(command, replace(spec, instance_types=fitting[spec.name]))
+        planned = record.to_new_node_claim(
+            command, replace(spec, instance_types=fitting[spec.name])
+        )
         types = node_classes.resolve_for_pool(view, pool.name)
         if narrowed := _narrow(planned, pool, types, _list_capacity_types(view, command)):
             effects.append(_build_create(view, pool, narrowed, types, purpose))
@@ -72,7 +74,7 @@ def create(
 def check_creatable(view: View, command: Disruption, spec: ReplacementSpec, pool: NodePool) -> str:
     """Return why the planned claim no longer suits its pool, or ""."""
     types = node_classes.resolve_for_pool(view, pool.name)
-    planned = record.to_new_machine(command, spec)
+    planned = record.to_new_node_claim(command, spec)
     if not types or _narrow(planned, pool, types, CAPACITY_TYPE_ORDER):
         return ""
     return f"{pool.display_name} allows no available offering of its instance types any more"
@@ -95,8 +97,8 @@ def _is_cost_driven(command: Disruption) -> bool:
 
 
 def _narrow(
-    planned: NewMachine, pool: NodePool, types: Mapping[str, InstanceType], order: Sequence[str]
-) -> NewMachine | None:
+    planned: NewNodeClaim, pool: NodePool, types: Mapping[str, InstanceType], order: Sequence[str]
+) -> NewNodeClaim | None:
     """Restrict the claim to the offerings of the first capacity type in ``order`` that has any."""
     allowed = planned.requirements.intersection(node_requirements(pool))
     if any(req.is_unsatisfiable for req in allowed):
@@ -125,9 +127,9 @@ def _narrow(
 def _build_create(
     view: View,
     pool: NodePool,
-    planned: NewMachine,
+    planned: NewNodeClaim,
     types: Mapping[str, InstanceType],
-    purpose: MachinePurpose,
+    purpose: NodeClaimPurpose,
 ) -> Create:
     written = pool.as_written
     template = written.spec.template
@@ -144,7 +146,7 @@ def _build_create(
     )
     hashes = {key: pool.metadata.annotations[key] for key in names.KARPENTER_POOL_HASHES}
     annotations = template.metadata.annotations | hashes | purpose.annotations
-    effect = machine_template.create(view, pool, planned, planned.name, types, purpose)
+    effect = node_claim_template.create(view, pool, planned, planned.name, types, purpose)
     # Karpenter adds the finalizer. Without managed-by, no standalone unmoor takes the claim.
     metadata = {key: effect.body["metadata"][key] for key in ("name", "ownerReferences")}
     metadata |= {"labels": labels, "annotations": annotations}
@@ -215,7 +217,7 @@ def _check_price(view: View, command: Disruption) -> str:
     before = NodePricer(view).get_total_price(nodes)
     if before is None or len(nodes) < len(command.spec.nodes):
         return ""
-    claims = filter(None, (view.machine(spec.name) for spec in command.spec.replacements))
+    claims = filter(None, (view.node_claim(spec.name) for spec in command.spec.replacements))
     prices = NodePrices(view, offerings.get_types_by_name(view))
     after = sum(prices.get(c.metadata.labels) or 0 for c in claims if c.is_launched)
     if after < before:

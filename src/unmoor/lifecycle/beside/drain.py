@@ -39,7 +39,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         return Step()
     if ownership.is_being_removed(view, node):
         return Step(effects=_report_early_deletion(view, command, node, moment))
-    claim = view.machine_for_node(node)
+    claim = view.node_claim_for_node(node)
     is_listed = any(recorded.uid == node.uid for recorded in command.nodes)
     if claim is None or not is_listed or get_draining_command(view, node) is None:
         return Step()
@@ -69,7 +69,7 @@ def _must_stop(view: View, command: Disruption, node: Node, moment: Moment) -> b
 
 
 def _delete_claim(view: View, command: Disruption, node: Node, claim: NodeClaim) -> Step[Memory]:
-    labels = {"reason": command.action, "provisioner": claim.provisioner_name}
+    labels = {"reason": command.action, "provisioner": claim.node_pool_name}
     delete = Delete(
         ref=object_ref(claim),
         cause=f"{command.name}: {command.spec.reason}",
@@ -114,9 +114,9 @@ def check_node(view: View, command: Disruption, node: Node, moment: Moment) -> V
 
 def _list_objections(view: View, command: Disruption, node: Node, moment: Moment) -> Iterator[str]:
     yield permission.check_karpenter(view, moment)
-    pool, claim = view.provisioner(node.provisioner_name), view.machine_for_node(node)
+    pool, claim = view.node_pool(node.node_pool_name), view.node_claim_for_node(node)
     if pool is None or pool.is_deleting:
-        yield f"NodePool {node.provisioner_name} was deleted"
+        yield f"NodePool {node.node_pool_name} was deleted"
         return
     if claim is None or not ownership.is_managed_node(view, node):
         yield "it does not have exactly one NodeClaim of Karpenter's"

@@ -16,7 +16,7 @@ SETTLE_S = 15.0
 
 def reconcile(view: View, key: str, memory: float | None, moment: Moment) -> Step[float]:
     """``memory`` is the monotonic time at which the pool's problem is reported."""
-    pool = view.provisioner(key)
+    pool = view.node_pool(key)
     if pool is None or names.ADOPTED not in pool.metadata.annotations:
         return Step()
     if not (problem := permission.check_launch(view, pool)):
@@ -27,7 +27,7 @@ def reconcile(view: View, key: str, memory: float | None, moment: Moment) -> Ste
     verdict = Verdict(
         subject=object_ref(pool),
         method=Method.LIFECYCLE,
-        reason=Reason.PROVISIONER_SKIPPED,
+        reason=Reason.NODE_POOL_SKIPPED,
         message=f"unmoor launches no replacements here: {problem}",
         event="ReplacementsBlocked",
         is_warning=True,

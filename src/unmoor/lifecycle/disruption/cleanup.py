@@ -90,7 +90,7 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     the circuit breaker still depends on are kept regardless of the limit.
     """
     finished = [command for command in view.sorted(DISRUPTIONS) if command.phase.is_final]
-    # A replacement Machine's cleanup depends on the outcome of its command.
+    # A replacement NodeClaim's cleanup depends on the outcome of its command.
     referenced = {m.replacement_for for m in replacement_cleanup.find_replacements(view)}
     needed = set(rollout.find_needed_history(view))
     finished = [c for c in finished if not c.is_deleting and c.name not in referenced]

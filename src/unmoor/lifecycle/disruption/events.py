@@ -45,8 +45,8 @@ def recovery_verdict(command: Disruption, owners: Sequence[UnrecoveredWorkload])
     return _command_verdict(command, Reason.WORKLOADS_RECOVERING, message, "DeprovisioningWaiting")
 
 
-def launching_verdict(command: Disruption, machines: Sequence[NodeClaim]) -> Verdict:
-    message = f"waiting for {pluralize(len(machines), 'replacement')}: {machines[0].name}"
+def launching_verdict(command: Disruption, node_claims: Sequence[NodeClaim]) -> Verdict:
+    message = f"waiting for {pluralize(len(node_claims), 'replacement')}: {node_claims[0].name}"
     return _command_verdict(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
 
 
@@ -179,8 +179,8 @@ def terminating_events(
 ) -> list[Publish]:
     msg = f"deprovisioning by {command.spec.method}: {command.spec.reason} ({command.name})"
     refs = [object_ref(node)]
-    if identity.machine:
-        refs.append(view.claim_ref(identity.machine, identity.machine_uid))
+    if identity.node_claim:
+        refs.append(view.claim_ref(identity.node_claim, identity.node_claim_uid))
     return [Publish(regarding=ref, reason="DeprovisioningTerminating", message=msg) for ref in refs]
 
 

@@ -4,7 +4,7 @@ Each is a ``Disruption`` with ``observed: true``. It stays in phase Observed as 
 still be proposed, assuming that the earlier ones had run, and is then Cancelled with a message. So
 each decision is recorded only once.
 
-No node, pod or Machine is written; :func:`drop_writes` enforces that for a whole process.
+No node, pod or NodeClaim is written; :func:`drop_writes` enforces that for a whole process.
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ def observed_events(command: Command) -> tuple[Publish, ...]:
 def drop_writes(step: Step[M]) -> Step[M]:
     """Remove the effects that an observe-only process must not perform.
 
-    Machine conditions are recorded in the view instead, since the methods depend on them.
+    NodeClaim conditions are recorded in the view instead, since the methods depend on them.
     """
     kept = (_filter_effect(effect) for effect in step.effects)
     return msgspec.structs.replace(step, effects=tuple(e for e in kept if e is not None))
@@ -127,7 +127,7 @@ def _filter_effect(effect: AnyEffect) -> AnyEffect | None:
             conditions = msgspec.convert(written, tuple[Condition, ...])
             if effect.ref.kind != NODE_CLAIMS.kind:
                 conditions = v1alpha5.rename_conditions(conditions)
-            return AssumeConditions(machine=effect.ref, conditions=conditions)
+            return AssumeConditions(node_claim=effect.ref, conditions=conditions)
         case Create() | Patch() | Delete():
             return effect if effect.ref.kind == DISRUPTIONS.kind else None
         case _:

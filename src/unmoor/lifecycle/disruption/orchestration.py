@@ -169,12 +169,12 @@ def _reconcile_replacements(
         case CreatingReplacements(new):
             return replacements.create(view, command, new, moment)
         case RecordingReplacements(created):
-            launched = {machine.name: machine.uid for machine in created}
+            launched = {node_claim.name: node_claim.uid for node_claim in created}
             patch = _patch_status(command, command.phase, moment, launched=launched)
             return Step(effects=(patch, *replacements.launch_events(command, created)))
-        case AwaitingReplacements(machines):
-            verdict = events.launching_verdict(command, machines)
-            event_step = Step[Memory](effects=replacements.waiting_events(command, machines))
+        case AwaitingReplacements(node_claims):
+            verdict = events.launching_verdict(command, node_claims)
+            event_step = Step[Memory](effects=replacements.waiting_events(command, node_claims))
             return join(report_step(verdict, wake_at=requeue_at), event_step)
         case TemporarilyBlocked(verdicts):
             progress = events.progress_verdict(
@@ -289,9 +289,9 @@ def _fail(
     errors = failed.errors
     verdict = events.replacement_failed_verdict(command, errors)
     health = {
-        r.provisioner: Health(HealthResult.NODE_NOT_READY, f"{r.name} was {errors[r.name]}")
+        r.node_pool: Health(HealthResult.NODE_NOT_READY, f"{r.name} was {errors[r.name]}")
         for r in command.spec.replacements
-        if failed.never_ready and r.name in errors and r.provisioner in command.spec.revisions
+        if failed.never_ready and r.name in errors and r.node_pool in command.spec.revisions
     }
     patch = _patch_status(
         command,
@@ -370,7 +370,7 @@ def _delete_nodes(
 
 
 def _delete_effect(node: Node, cluster: str, command: Disruption) -> AnyEffect:
-    labels = {"reason": command.action, "provisioner": node.provisioner_name}
+    labels = {"reason": command.action, "provisioner": node.node_pool_name}
     count = (MetricSample("machines_terminated", labels),)
     return delete_node(node, cluster, cause=f"{command.name}: {command.spec.reason}", metrics=count)
 

@@ -405,7 +405,7 @@ def _exclude_unwritable(
     if moment.mono < state.writing_since + view.settings.timing.rejected_write_timeout_s:
         return phase
     deletes_claims = view.identity.is_beside and isinstance(phase, DeletingNodes)
-    written = ((n, view.machine_for_node(n) if deletes_claims else n) for n in phase.pending)
+    written = ((n, view.node_claim_for_node(n) if deletes_claims else n) for n in phase.pending)
     writes = ((node, view.observation(QueryKind.WRITE, obj.uid)) for node, obj in written if obj)
     rejected = tuple(
         events.write_rejected_verdict(command, node, obs.problem)

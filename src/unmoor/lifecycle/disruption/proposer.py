@@ -11,7 +11,7 @@ from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.disruption import observe_mode as disruption_observe_mode
 from unmoor.lifecycle.disruption.record import build_create_effect
 from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish, publish_all
-from unmoor.lifecycle.machine import disruption_conditions, registration
+from unmoor.lifecycle.node_claim import disruption_conditions, registration
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.kinds import CONFIG_MAPS
@@ -47,7 +47,7 @@ def circuit_breaker_gauges(
 
 
 CONDITIONS_WAIT_S = 30.0
-"""How long after startup the first command may wait for Machine conditions."""
+"""How long after startup the first command may wait for NodeClaim conditions."""
 MAX_EVENTS_PER_PASS = 100
 
 
@@ -115,7 +115,7 @@ def _next_pass_at(view: View, moment: Moment) -> float:
 
 
 def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:
-    """Check whether, just after startup, Machine conditions are still being updated.
+    """Check whether, just after startup, NodeClaim conditions are still being updated.
 
     Searching before then could let a lower-priority method run first.
     """

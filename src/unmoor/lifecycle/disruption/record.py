@@ -1,7 +1,7 @@
 """Stores a command as a ``Disruption`` object, whose creation starts the command.
 
 The name is derived from the nodes, so retrying after a lost response creates no duplicate.
-Replacement names are derived from that name, and the spec holds enough to create their Machines
+Replacement names are derived from that name, and the spec holds enough to create their NodeClaims
 after a restart.
 """
 
@@ -14,10 +14,10 @@ from typing import Any
 
 import msgspec
 
-from unmoor.engine.cluster_state import to_machine_name
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.cluster_state import to_node_claim_name
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.lifecycle.effects import Create, MetricSample
-from unmoor.lifecycle.provisioning import machine_template
+from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.model import names, resources
 from unmoor.model.core.meta import Ref, parse_key
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionSpec, ReplacementSpec
@@ -30,7 +30,7 @@ from unmoor.policy import observe_mode
 from unmoor.policy.disruption import concurrency, rollout, workload_recovery
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
-from unmoor.policy.provisioning.reservations import MACHINE_PREFIX
+from unmoor.policy.provisioning.reservations import NODE_CLAIM_PREFIX
 
 HASH_CHARS = 10
 MAX_RECORDED_MOVES = 2_000
@@ -89,15 +89,15 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
 
 def _is_observed(view: View, command: Command, recorded: DisruptedNode) -> bool:
     node = view.node(recorded.name)
-    provisioner = view.provisioner(node.provisioner_name) if node is not None else None
-    if provisioner is None:
+    node_pool = view.node_pool(node.node_pool_name) if node is not None else None
+    if node_pool is None:
         return view.identity.is_observing
-    return bool(observe_mode.get_observe_reason(view, command.method, provisioner))
+    return bool(observe_mode.get_observe_reason(view, command.method, node_pool))
 
 
 def _is_concurrent(view: View, recorded: DisruptedNode) -> bool:
     node = view.node(recorded.name)
-    pool = view.provisioner(node.provisioner_name) if node is not None else None
+    pool = view.node_pool(node.node_pool_name) if node is not None else None
     return pool is not None and concurrency.allows_concurrency(view, pool)
 
 
@@ -124,27 +124,27 @@ def _is_name_taken(view: View, name: str) -> bool:
     return ("", name) in view.decode_errors(DISRUPTIONS)
 
 
-def replacement_names(view: View, command: str, planned: Iterable[NewMachine]) -> dict[str, str]:
-    """Map each replacement's name in the plan to the name of its Machine."""
-    machine_names: dict[str, str] = {}
-    for number, machine in enumerate(planned):
+def replacement_names(view: View, command: str, planned: Iterable[NewNodeClaim]) -> dict[str, str]:
+    """Map each replacement's name in the plan to the name of its NodeClaim."""
+    node_claim_names: dict[str, str] = {}
+    for number, node_claim in enumerate(planned):
         purpose = f"{command}/{number}"
-        machine_names[machine.name] = machine_template.generate_name(
-            view, machine.provisioner, purpose, machine_names.values()
+        node_claim_names[node_claim.name] = node_claim_template.generate_name(
+            view, node_claim.node_pool, purpose, node_claim_names.values()
         )
-    return machine_names
+    return node_claim_names
 
 
-def to_new_machine(command: Disruption, replacement: ReplacementSpec) -> NewMachine:
-    """Rebuild the planned machine from the spec.
+def to_new_node_claim(command: Disruption, replacement: ReplacementSpec) -> NewNodeClaim:
+    """Rebuild the planned NodeClaim from the spec.
 
     Raises RequirementError or QuantityError if the spec is malformed.
     """
     price = replacement.price_usd_per_hour
-    pods = command.spec.moves.get(f"{MACHINE_PREFIX}{replacement.name}", ())
-    return NewMachine(
+    pods = command.spec.moves.get(f"{NODE_CLAIM_PREFIX}{replacement.name}", ())
+    return NewNodeClaim(
         name=replacement.name,
-        provisioner=replacement.provisioner,
+        node_pool=replacement.node_pool,
         requirements=Requirements.from_api(replacement.requirements),
         instance_types=replacement.instance_types,
         requests=resources.parse_resources(replacement.requests),
@@ -154,16 +154,16 @@ def to_new_machine(command: Disruption, replacement: ReplacementSpec) -> NewMach
     )
 
 
-def _to_replacement(machine: NewMachine, name: str) -> ReplacementSpec:
-    price = machine.price_usd_per_h
+def _to_replacement(node_claim: NewNodeClaim, name: str) -> ReplacementSpec:
+    price = node_claim.price_usd_per_h
     return ReplacementSpec(
         name=name,
-        provisioner=machine.provisioner,
-        requirements=machine.requirements.to_api(),
-        instance_types=machine.instance_types,
-        requests=dict(resources.render(machine.requests)),
+        node_pool=node_claim.node_pool,
+        requirements=node_claim.requirements.to_api(),
+        instance_types=node_claim.instance_types,
+        requests=dict(resources.render(node_claim.requests)),
         price_usd_per_hour="" if price is None else format_usd(price),
-        price_book=machine.price_book,
+        price_book=node_claim.price_book,
     )
 
 
@@ -181,16 +181,16 @@ def _format_signed(amount: float | None) -> str:
     return format_usd(amount) if amount >= 0 else f"-{format_usd(-amount)}"
 
 
-def _summarize_replacements(planned: Sequence[NewMachine]) -> str:
+def _summarize_replacements(planned: Sequence[NewNodeClaim]) -> str:
     """Return text like ``m5.large or 11 more``, prefixed with the count if there are several."""
-    parts = [_summarize_types(machine) for machine in planned[:MAX_SUMMARIZED_REPLACEMENTS]]
+    parts = [_summarize_types(node_claim) for node_claim in planned[:MAX_SUMMARIZED_REPLACEMENTS]]
     more = len(planned) - len(parts)
     text = ", ".join(parts) + (f" and {more} more" if more > 0 else "")
     return f"{len(planned)}: {text}" if len(planned) > 1 else text
 
 
-def _summarize_types(machine: NewMachine) -> str:
-    first, *others = machine.instance_types or ("any type",)
+def _summarize_types(node_claim: NewNodeClaim) -> str:
+    first, *others = node_claim.instance_types or ("any type",)
     return f"{first} or {len(others)} more" if others else first
 
 
@@ -210,8 +210,10 @@ def _moves(
     return moves
 
 
-def _destination(view: View, target: str, machine_names: Mapping[str, str]) -> str:
-    if target in machine_names:
-        return f"{MACHINE_PREFIX}{machine_names[target]}"
+def _destination(view: View, target: str, node_claim_names: Mapping[str, str]) -> str:
+    if target in node_claim_names:
+        return f"{NODE_CLAIM_PREFIX}{node_claim_names[target]}"
     is_node = view.node(target) is not None
-    return f"{NODE_PREFIX}{target}" if is_node else f"{MACHINE_PREFIX}{to_machine_name(target)}"
+    return (
+        f"{NODE_PREFIX}{target}" if is_node else f"{NODE_CLAIM_PREFIX}{to_node_claim_name(target)}"
+    )

@@ -1,9 +1,9 @@
-"""Cleans up replacement Machines after their command has ended.
+"""Cleans up replacement NodeClaims after their command has ended.
 
 If the command succeeded, the replacement annotation is removed. If it was cancelled or deleted, the
-Machine is deleted unless it is in use: a pod is bound or nominated to it, or its node is annotated
-do-not-disrupt. The pods, and a missing Disruption, are confirmed with live reads first. The
-annotation is only on the Machine, so a user who removes it keeps the Machine.
+NodeClaim is deleted unless it is in use: a pod is bound or nominated to it, or its node is
+annotated do-not-disrupt. The pods, and a missing Disruption, are confirmed with live reads first.
+The annotation is only on the NodeClaim, so a user who removes it keeps the NodeClaim.
 """
 
 from __future__ import annotations
@@ -31,26 +31,30 @@ from unmoor.policy import ownership, pods
 from unmoor.policy.provisioning import nomination
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-MAX_MACHINES_PER_STEP = 1_000
+MAX_NODE_CLAIMS_PER_STEP = 1_000
 MAX_EVENTS_PER_STEP = 20
 METRIC_REASON = "replacement_not_needed"
 """The ``reason`` label of ``machines_terminated``."""
 
 
 def find_replacements(view: View) -> list[NodeClaim]:
-    annotated = [machine for machine in view.all(NODE_CLAIMS).values() if machine.replacement_for]
-    managed = [
-        m for m in annotated if not m.is_deleting and ownership.is_managed_machine(m, view.identity)
+    annotated = [
+        node_claim for node_claim in view.all(NODE_CLAIMS).values() if node_claim.replacement_for
     ]
-    return sorted(managed, key=lambda machine: machine.name)
+    managed = [
+        m
+        for m in annotated
+        if not m.is_deleting and ownership.is_managed_node_claim(m, view.identity)
+    ]
+    return sorted(managed, key=lambda node_claim: node_claim.name)
 
 
 def clean_up(view: View, moment: Moment) -> Step[Any]:
     effects: list[AnyEffect] = []
     verdicts: list[Verdict] = []
     wake_times: list[float] = []
-    for machine in find_replacements(view)[:MAX_MACHINES_PER_STEP]:
-        step = _clean_up_machine(view, machine, moment)
+    for node_claim in find_replacements(view)[:MAX_NODE_CLAIMS_PER_STEP]:
+        step = _clean_up_node_claim(view, node_claim, moment)
         effects += step.effects
         verdicts += step.verdicts
         wake_times += [step.wake_at] if step.wake_at is not None else []
@@ -59,22 +63,24 @@ def clean_up(view: View, moment: Moment) -> Step[Any]:
     return Step(effects=tuple(effects), verdicts=tuple(verdicts), wake_at=wake_at)
 
 
-def _clean_up_machine(view: View, machine: NodeClaim, moment: Moment) -> Step[Any]:
-    command = view.disruption(machine.replacement_for)
+def _clean_up_node_claim(view: View, node_claim: NodeClaim, moment: Moment) -> Step[Any]:
+    command = view.disruption(node_claim.replacement_for)
     if command is None:
-        read_step = live_reads.confirm_command_gone(view, machine, machine.replacement_for, moment)
-        cause = f"{machine.replacement_for} does not exist"
-        return _roll_back(view, machine, cause, moment) if read_step is None else read_step
+        read_step = live_reads.confirm_command_gone(
+            view, node_claim, node_claim.replacement_for, moment
+        )
+        cause = f"{node_claim.replacement_for} does not exist"
+        return _roll_back(view, node_claim, cause, moment) if read_step is None else read_step
     if command.is_running:
         # A command whose nodes someone else has deleted no longer waits for its replacements.
         is_awaited = command.phase in {DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING}
-        if is_awaited or not _blocks_karpenter(view, machine):
+        if is_awaited or not _blocks_karpenter(view, node_claim):
             return Step()
-        cause = claims.check_launch(view, command, machine, moment)
-        return _roll_back(view, machine, cause, moment) if cause else Step()
-    if command.phase is DisruptionPhase.SUCCEEDED and not _blocks_karpenter(view, machine):
-        return Step(effects=(_release(machine, f"{command.name} succeeded"),))
-    return _roll_back(view, machine, describe_outcome(command), moment)
+        cause = claims.check_launch(view, command, node_claim, moment)
+        return _roll_back(view, node_claim, cause, moment) if cause else Step()
+    if command.phase is DisruptionPhase.SUCCEEDED and not _blocks_karpenter(view, node_claim):
+        return Step(effects=(_release(node_claim, f"{command.name} succeeded"),))
+    return _roll_back(view, node_claim, describe_outcome(command), moment)
 
 
 def _blocks_karpenter(view: View, claim: NodeClaim) -> bool:
@@ -86,38 +92,40 @@ def describe_outcome(command: Disruption) -> str:
     return f"{command.name} is {'being deleted' if command.is_deleting else command.phase}"
 
 
-def _roll_back(view: View, machine: NodeClaim, cause: str, moment: Moment) -> Step[Any]:
-    if not _blocks_karpenter(view, machine) and (use := _describe_use(view, machine, moment)):
-        return Step(effects=(_release(machine, f"{cause}, and {use}"),))
-    for node in view.nodes_by_provider_id(machine.provider_id):
+def _roll_back(view: View, node_claim: NodeClaim, cause: str, moment: Moment) -> Step[Any]:
+    if not _blocks_karpenter(view, node_claim) and (use := _describe_use(view, node_claim, moment)):
+        return Step(effects=(_release(node_claim, f"{cause}, and {use}"),))
+    for node in view.nodes_by_provider_id(node_claim.provider_id):
         read = live_reads.list_pods(view, node, Method.LIFECYCLE)
         read_step = live_reads.ensure_fresh(view, read, moment.mono - read.max_age_s, moment)
         if read_step is not None:
             return read_step
     verdict = Verdict(
-        subject=object_ref(machine),
+        subject=object_ref(node_claim),
         method=Method.LIFECYCLE,
         reason=Reason.ROLLED_BACK,
-        message=f"deleting unused replacement {machine.display_name}: {cause}, and it has no pods",
-        evidence={"disruption": machine.replacement_for},
+        message=(
+            f"deleting unused replacement {node_claim.display_name}: {cause}, and it has no pods"
+        ),
+        evidence={"disruption": node_claim.replacement_for},
         event="DeprovisioningCancelled",
         is_blocking=False,
     )
-    labels = {"reason": METRIC_REASON, "provisioner": machine.provisioner_name}
+    labels = {"reason": METRIC_REASON, "provisioner": node_claim.node_pool_name}
     metrics = (MetricSample("machines_terminated", labels),)
-    delete = delete_if_unchanged(machine, cause=cause, metrics=metrics)
+    delete = delete_if_unchanged(node_claim, cause=cause, metrics=metrics)
     return Step(effects=(delete,), verdicts=(verdict,))
 
 
-def _release(machine: NodeClaim, cause: str) -> Patch:
-    return patch_metadata(machine, annotations={names.REPLACEMENT_FOR: None}, cause=cause)
+def _release(node_claim: NodeClaim, cause: str) -> Patch:
+    return patch_metadata(node_claim, annotations={names.REPLACEMENT_FOR: None}, cause=cause)
 
 
-def _describe_use(view: View, machine: NodeClaim, moment: Moment) -> str:
-    """Describe why the Machine is in use, or return "" if it is not."""
+def _describe_use(view: View, node_claim: NodeClaim, moment: Moment) -> str:
+    """Describe why the NodeClaim is in use, or return "" if it is not."""
     timeouts = pods.get_stuck_timeouts(view)
-    nominee = nomination.find_machine_nominee(view, machine, moment)
-    for node in view.nodes_by_provider_id(machine.provider_id):
+    nominee = nomination.find_node_claim_nominee(view, node_claim, moment)
+    for node in view.nodes_by_provider_id(node_claim.provider_id):
         if names.DO_NOT_DISRUPT in node.metadata.annotations:
             return f'node {node.name} has the annotation "{names.DO_NOT_DISRUPT}"'
         if view.unreadable_pods_on(node.name):

@@ -1,8 +1,8 @@
-"""Creates a command's replacement Machines and tracks their progress.
+"""Creates a command's replacement NodeClaims and tracks their progress.
 
 Each is created once, under the name in the Disruption's spec, and its UID is recorded when it first
 appears. If it disappears after that, it has failed and is not recreated. It has also failed if the
-API server rejects it or its provisioner cannot launch.
+API server rejects it or its NodePool cannot launch.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.beside import claims
 from unmoor.lifecycle.disruption import record
 from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish
-from unmoor.lifecycle.provisioning import create_backoff, exclusions, machine_template
+from unmoor.lifecycle.provisioning import create_backoff, exclusions, node_claim_template
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
-from unmoor.lifecycle.provisioning.machine_template import MachinePurpose
+from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
 from unmoor.lifecycle.step import Step, join
 from unmoor.model import names
 from unmoor.model.disruption import Disruption, ExclusionReason, ReplacementSpec
@@ -57,15 +57,15 @@ class CreatingReplacements(msgspec.Struct, frozen=True):
 
 
 class RecordingReplacements(msgspec.Struct, frozen=True):
-    """These Machines exist, but their UIDs are not in the status yet."""
+    """These NodeClaims exist, but their UIDs are not in the status yet."""
 
-    machines: tuple[NodeClaim, ...]
+    node_claims: tuple[NodeClaim, ...]
 
 
 class AwaitingReplacements(msgspec.Struct, frozen=True):
     """All replacements exist; these are not ready for pods yet."""
 
-    machines: tuple[NodeClaim, ...]
+    node_claims: tuple[NodeClaim, ...]
 
 
 class ReplacementsReady(msgspec.Struct, frozen=True):
@@ -83,11 +83,11 @@ ReplacementState: TypeAlias = (
 
 def determine_state(view: View, command: Disruption, moment: Moment) -> ReplacementState:
     specs = command.spec.replacements
-    pairs = [(replacement, view.machine(replacement.name)) for replacement in specs]
+    pairs = [(replacement, view.node_claim(replacement.name)) for replacement in specs]
     errors = {r.name: _failure_cause(view, command, r, m, moment) for r, m in pairs}
     if failed := {name: error for name, error in errors.items() if error}:
         return ReplacementsFailed(failed)
-    if pending := tuple(replacement for replacement, machine in pairs if machine is None):
+    if pending := tuple(replacement for replacement, node_claim in pairs if node_claim is None):
         over_limits = (
             limits.find_over_limits(view, pending)
             if view.identity.is_beside
@@ -98,10 +98,12 @@ def determine_state(view: View, command: Disruption, moment: Moment) -> Replacem
             if over_limits
             else CreatingReplacements(pending)
         )
-    machines = [machine for _, machine in pairs if machine is not None]
-    if unrecorded := tuple(m for m in machines if m.name not in command.status.launched):
+    node_claims = [node_claim for _, node_claim in pairs if node_claim is not None]
+    if unrecorded := tuple(m for m in node_claims if m.name not in command.status.launched):
         return RecordingReplacements(unrecorded)
-    not_ready = tuple(machine for machine in machines if describe_not_ready(view, machine))
+    not_ready = tuple(
+        node_claim for node_claim in node_claims if describe_not_ready(view, node_claim)
+    )
     return AwaitingReplacements(not_ready) if not_ready else ReplacementsReady()
 
 
@@ -109,35 +111,35 @@ def _failure_cause(
     view: View,
     command: Disruption,
     replacement: ReplacementSpec,
-    machine: NodeClaim | None,
+    node_claim: NodeClaim | None,
     moment: Moment,
 ) -> str:
     """Return why the replacement has failed, or "" if it has not."""
     uid = command.status.launched.get(replacement.name, "")
     kind = view.identity.api.terms.claim_kind
-    if machine is None and not uid:
+    if node_claim is None and not uid:
         return _create_blocker(view, command, replacement, moment)
-    if machine is None or machine.is_deleting or uid not in {"", machine.uid}:
+    if node_claim is None or node_claim.is_deleting or uid not in {"", node_claim.uid}:
         hint = f"kubectl get events -A --field-selector involvedObject.name={replacement.name}"
         return f"the {kind} was deleted; for the cause, run {hint}"
-    if any(node.is_deleting for node in view.nodes_by_provider_id(machine.provider_id)):
+    if any(node.is_deleting for node in view.nodes_by_provider_id(node_claim.provider_id)):
         return "its node is being deleted"
-    if machine.replacement_for != command.name:
+    if node_claim.replacement_for != command.name:
         return f"the {kind} is not annotated as this command's replacement"
-    drifted = machine.condition(CLAIM_DRIFTED)
+    drifted = node_claim.condition(CLAIM_DRIFTED)
     if drifted is not None and drifted.status == "True":
         # Otherwise the drifted replacement would itself be replaced, in an endless loop.
         return f"it drifted before it was ready: {drifted.reason}: {drifted.message}"
-    return claims.check_launch(view, command, machine, moment) if view.identity.is_beside else ""
+    return claims.check_launch(view, command, node_claim, moment) if view.identity.is_beside else ""
 
 
 def describe_lost(view: View, command: Disruption) -> str:
     """Describe a once-ready replacement that is being deleted; "" if there is none (R18)."""
     for replacement in command.spec.replacements:
-        machine = view.machine(replacement.name)
-        if machine is None or machine.is_deleting:
+        node_claim = view.node_claim(replacement.name)
+        if node_claim is None or node_claim.is_deleting:
             return f"replacement {replacement.name} was deleted"
-        if any(node.is_deleting for node in view.nodes_by_provider_id(machine.provider_id)):
+        if any(node.is_deleting for node in view.nodes_by_provider_id(node_claim.provider_id)):
             return f"the node of replacement {replacement.name} is being deleted"
     return ""
 
@@ -145,49 +147,49 @@ def describe_lost(view: View, command: Disruption) -> str:
 def _create_blocker(
     view: View, command: Disruption, replacement: ReplacementSpec, moment: Moment
 ) -> str:
-    """Return why the Machine cannot be created, or "" if nothing is known to prevent it."""
-    provisioner = view.provisioner(replacement.provisioner)
-    if provisioner is None or provisioner.is_deleting:
-        return f"{view.identity.api.terms.noun} {replacement.provisioner} was deleted"
-    if errors := validate(provisioner):
-        return f"its {provisioner.terms.noun} is invalid: {errors[0]}"
+    """Return why the NodeClaim cannot be created, or "" if nothing is known to prevent it."""
+    node_pool = view.node_pool(replacement.node_pool)
+    if node_pool is None or node_pool.is_deleting:
+        return f"{view.identity.api.terms.noun} {replacement.node_pool} was deleted"
+    if errors := validate(node_pool):
+        return f"its {node_pool.terms.noun} is invalid: {errors[0]}"
     if not replacement.instance_types:
         return "replacement has no instance types"
     try:
-        record.to_new_machine(command, replacement)
+        record.to_new_node_claim(command, replacement)
     except (RequirementError, QuantityError) as error:
         return f"replacement has invalid requirements or requests: {error}"
-    if message := _create_error(view, command, provisioner):
+    if message := _create_error(view, command, node_pool):
         return message
-    hold = exclusions.find_exclusions(view, {}, moment).holds.get(replacement.provisioner)
+    hold = exclusions.find_exclusions(view, {}, moment).holds.get(replacement.node_pool)
     if hold is not None and not hold.allows_probe:
-        noun = provisioner.terms.claim_noun
-        return f"{provisioner.display_name} cannot launch {noun}s: {hold.message}"
+        noun = node_pool.terms.claim_noun
+        return f"{node_pool.display_name} cannot launch {noun}s: {hold.message}"
     is_beside = view.identity.is_beside
-    return claims.check_creatable(view, command, replacement, provisioner) if is_beside else ""
+    return claims.check_creatable(view, command, replacement, node_pool) if is_beside else ""
 
 
-def _create_error(view: View, command: Disruption, provisioner: NodePool) -> str:
-    """Return the provisioner's last create error since this phase began, or ""."""
-    obs = view.observation(QueryKind.CREATION, provisioner.uid)
+def _create_error(view: View, command: Disruption, node_pool: NodePool) -> str:
+    """Return the NodePool's last create error since this phase began, or ""."""
+    obs = view.observation(QueryKind.CREATION, node_pool.uid)
     since = command.status.phase_since
     if obs is None or obs.problem is None or since is None or obs.at.wall < since:
         return ""
     return create_backoff.describe_rejection(
         CreateBackoff(obs.problem, obs.at.mono, 1, obs.at.mono),
-        f"the {provisioner.api.terms.claim_kind}",
+        f"the {node_pool.api.terms.claim_kind}",
     )
 
 
-def describe_not_ready(view: View, machine: NodeClaim) -> str:
-    """Describe what keeps a Machine from running pods; "" if it is ready."""
+def describe_not_ready(view: View, node_claim: NodeClaim) -> str:
+    """Describe what keeps a NodeClaim from running pods; "" if it is ready."""
     for condition_type in LIFECYCLE_CONDITIONS:
-        condition = machine.condition(condition_type)
+        condition = node_claim.condition(condition_type)
         if condition is None or not condition.is_true:
             detail = (condition.message or condition.reason) if condition is not None else ""
-            name = machine.api.condition_type(condition_type)
+            name = node_claim.api.condition_type(condition_type)
             return f"{name} is not True{f' ({detail})' if detail else ''}"
-    for node in view.nodes_by_provider_id(machine.provider_id):
+    for node in view.nodes_by_provider_id(node_claim.provider_id):
         if not node.is_ready:
             return f"its node {node.name} is not ready"
         if node.is_cordoned:
@@ -200,7 +202,7 @@ def create(
 ) -> Step[Any]:
     """Create the missing replacements. Their fixed names make this idempotent."""
     effects: list[AnyEffect] = []
-    purpose = MachinePurpose(
+    purpose = NodeClaimPurpose(
         reason=command.action, command=command.name, replaced_types=replaced_types(view, command)
     )
     if view.identity.is_beside:
@@ -210,15 +212,15 @@ def create(
             queries, claims.create(view, command, pending[:MAX_CREATES_PER_STEP], purpose, moment)
         )
     for spec in pending[:MAX_CREATES_PER_STEP]:
-        pool, planned = (view.provisioner(spec.provisioner), record.to_new_machine(command, spec))
-        assert pool is not None, spec.provisioner
+        pool, planned = (view.node_pool(spec.node_pool), record.to_new_node_claim(command, spec))
+        assert pool is not None, spec.node_pool
         effects.append(
-            machine_template.create(
+            node_claim_template.create(
                 view,
                 pool,
                 planned,
                 spec.name,
-                node_classes.resolve_for_pool(view, spec.provisioner),
+                node_classes.resolve_for_pool(view, spec.node_pool),
                 purpose,
             )
         )
@@ -238,21 +240,21 @@ def replaced_types(view: View, command: Disruption) -> tuple[str, ...]:
     return tuple(sorted(types - {""}))
 
 
-def launch_events(command: Disruption, machines: tuple[NodeClaim, ...]) -> tuple[Publish, ...]:
+def launch_events(command: Disruption, node_claims: tuple[NodeClaim, ...]) -> tuple[Publish, ...]:
     nodes = command.spec.summary
     message = f"launching for {command.action} of {nodes}: {command.spec.reason} ({command.name})"
     return tuple(
-        Publish(regarding=object_ref(machine), reason="DeprovisioningLaunching", message=message)
-        for machine in machines[:MAX_EVENTS_PER_STEP]
+        Publish(regarding=object_ref(node_claim), reason="DeprovisioningLaunching", message=message)
+        for node_claim in node_claims[:MAX_EVENTS_PER_STEP]
     )
 
 
-def waiting_events(command: Disruption, machines: tuple[NodeClaim, ...]) -> tuple[Publish, ...]:
-    noun = machines[0].terms.claim_noun if machines else ""
+def waiting_events(command: Disruption, node_claims: tuple[NodeClaim, ...]) -> tuple[Publish, ...]:
+    noun = node_claims[0].terms.claim_noun if node_claims else ""
     message = f"waiting for the {noun} to become ready ({command.name})"
     return tuple(
         Publish(regarding=object_ref(m), reason="DeprovisioningWaitingReadiness", message=message)
-        for m in machines[:MAX_EVENTS_PER_STEP]
+        for m in node_claims[:MAX_EVENTS_PER_STEP]
     )
 
 
@@ -286,10 +288,10 @@ def fail_on_timeout(
     match state:
         case CreatingReplacements(pending):
             errors = {spec.name: "the Machine could not be created" for spec in pending}
-        case RecordingReplacements(machines) | AwaitingReplacements(machines):
+        case RecordingReplacements(node_claims) | AwaitingReplacements(node_claims):
             errors = {
-                machine.name: describe_not_ready(view, machine) or "its UID was not recorded"
-                for machine in machines
+                node_claim.name: describe_not_ready(view, node_claim) or "its UID was not recorded"
+                for node_claim in node_claims
             }
         case never:
             assert_never(never)

@@ -1,6 +1,6 @@
-"""Handles one interruption notice: deletes the affected Machines, then acknowledges it.
+"""Handles one interruption notice: deletes the affected NodeClaims, then acknowledges it.
 
-Deleting a Machine cordons, drains and terminates its node. Pauses, budgets, circuit breakers and
+Deleting a NodeClaim cordons, drains and terminates its node. Pauses, budgets, circuit breakers and
 do-not-evict do not apply, because the cloud does not wait; PDBs do (R17). A notice is acknowledged
 only once the view shows its effect, so after a crash the queue delivers it again.
 """
@@ -30,13 +30,13 @@ from unmoor.model.kinds import CONFIG_MAPS, NODE_CLAIMS, object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.ownership import is_managed_machine
+from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.termination import last_replica
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 UNMATCHED_WAIT_S = 120.0
-"""How long a notice for an unknown instance is kept, in case a launching Machine turns out to own
+"""How long a notice for an unknown instance is kept, in case a launching NodeClaim turns out to own
 it.
 """
 UNMATCHED_POLL_S = 1.0
@@ -78,68 +78,71 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     notice = delivery.result
     metrics = _count_received(notice) if memory is None else ()
     memory = memory or Memory(delivery.at.mono)
-    machines = [
-        machine
+    node_claims = [
+        node_claim
         for instance_id in dict.fromkeys(notice.instance_ids)
-        for machine in view.machines_with_instance_id(instance_id)
-        if is_managed_machine(machine, view.identity)
+        for node_claim in view.node_claims_with_instance_id(instance_id)
+        if is_managed_node_claim(node_claim, view.identity)
     ]
-    steps = [_interrupt(view, notice, machine, memory, moment) for machine in machines]
+    steps = [_interrupt(view, notice, node_claim, memory, moment) for node_claim in node_claims]
     if _awaits_launch(view, notice, moment.mono - memory.first_seen_at):
         steps.append(Step(wake_at=moment.after(UNMATCHED_POLL_S)))
     if unfinished := [step for step in steps if step is not None]:
         return reduce(join, unfinished, Step(memory=memory, metrics=metrics))
     done = Step[Memory](effects=(_acknowledge(notice, moment),), metrics=metrics)
-    return reduce(join, _report(view, notice, machines), done)
+    return reduce(join, _report(view, notice, node_claims), done)
 
 
 def _awaits_launch(view: View, notice: Interruption, age_s: float) -> bool:
-    if age_s >= UNMATCHED_WAIT_S or all(map(view.machines_with_instance_id, notice.instance_ids)):
+    if age_s >= UNMATCHED_WAIT_S or all(
+        map(view.node_claims_with_instance_id, notice.instance_ids)
+    ):
         return False
     return bool(view.decode_errors(NODE_CLAIMS)) or any(
-        is_managed_machine(machine, view.identity) for machine in view.machines_without_instance()
+        is_managed_node_claim(node_claim, view.identity)
+        for node_claim in view.node_claims_without_instance()
     )
 
 
 def _interrupt(
-    view: View, notice: Interruption, machine: NodeClaim, memory: Memory, moment: Moment
+    view: View, notice: Interruption, node_claim: NodeClaim, memory: Memory, moment: Moment
 ) -> Step[Memory] | None:
-    """Return the next step for one Machine, or None once the notice needs no more changes to it."""
-    if notice.kind is InterruptionKind.SPOT_WARNING and machine.reclaim_at is None:
-        return _record_spot_warning(view, notice, machine, moment)
+    """Return the next step for one claim, or None once the notice needs no more changes to it."""
+    if notice.kind is InterruptionKind.SPOT_WARNING and node_claim.reclaim_at is None:
+        return _record_spot_warning(view, notice, node_claim, moment)
     if notice.kind is InterruptionKind.REBALANCE:
         return None
-    if machine.is_deleting and not _is_drained_voluntarily(view, machine):
+    if node_claim.is_deleting and not _is_drained_voluntarily(view, node_claim):
         return None  # unmoor's own terminations also come back as notices, and are ignored here.
     if notice.kind is InterruptionKind.STOPPING:
-        return _delete_if_stopped(view, notice, machine, memory, moment)
-    return _delete(view, notice, machine, moment)
+        return _delete_if_stopped(view, notice, node_claim, memory, moment)
+    return _delete(view, notice, node_claim, moment)
 
 
-def _is_drained_voluntarily(view: View, machine: NodeClaim) -> bool:
-    """Return whether a command drains the Machine's node, and may still keep a replica on it."""
+def _is_drained_voluntarily(view: View, node_claim: NodeClaim) -> bool:
+    """Return whether a command drains the NodeClaim's node, and may still keep a replica on it."""
     return any(
         pod.is_ready and not (pod.is_deleting or pod.is_daemon_or_static)
-        for node in view.nodes_by_provider_id(machine.provider_id)
+        for node in view.nodes_by_provider_id(node_claim.provider_id)
         if last_replica.get_draining_command(view, node) is not None
         for pod in view.pods_on(node.name)
     )
 
 
 def _record_spot_warning(
-    view: View, notice: Interruption, machine: NodeClaim, moment: Moment
+    view: View, notice: Interruption, node_claim: NodeClaim, moment: Moment
 ) -> Step[Memory]:
     """Write the deadline before the deletion, so that provisioning and the drain both see it."""
     reclaim_at = rfc3339(moment.plus(max(SPOT_NOTICE_S - moment.since_s(notice.sent_at), 0)))
     annotate = Patch(
-        ref=object_ref(machine),
+        ref=object_ref(node_claim),
         body={"metadata": {"annotations": {names.RECLAIM_AT: reclaim_at}}},
         cause="spot interruption warning",
     )
-    step = join(Step(effects=(annotate,), wake_at=moment.mono), _announce(view, notice, machine))
-    if not (machine.instance_type and machine.zone):
+    step = join(Step(effects=(annotate,), wake_at=moment.mono), _announce(view, notice, node_claim))
+    if not (node_claim.instance_type and node_claim.zone):
         return step
-    offering = str(OfferingName(machine.instance_type, machine.zone, names.SPOT))
+    offering = str(OfferingName(node_claim.instance_type, node_claim.zone, names.SPOT))
     avoid = MarkUnavailable(
         kind=QueryKind.UNAVAILABLE_OFFERING,
         subject=offering,
@@ -151,10 +154,10 @@ def _record_spot_warning(
 
 
 def _delete_if_stopped(
-    view: View, notice: Interruption, machine: NodeClaim, memory: Memory, moment: Moment
+    view: View, notice: Interruption, node_claim: NodeClaim, memory: Memory, moment: Moment
 ) -> Step[Memory] | None:
     """Confirm with the cloud first: a late message may refer to a restarted instance."""
-    provider_id = machine.provider_ids[0]
+    provider_id = node_claim.provider_ids[0]
     obs = view.instance(provider_id)
     query_step = Step[Memory](
         effects=(
@@ -170,7 +173,7 @@ def _delete_if_stopped(
     state = obs.result.state if obs.result is not None else None
     is_up = state in {InstanceState.PENDING, InstanceState.RUNNING}
     if proves_absence(view, obs, provider_id) or (state is not None and not is_up):
-        return _delete(view, notice, machine, moment)
+        return _delete(view, notice, node_claim, moment)
     age_s = max(obs.requested_at - memory.first_seen_at, obs.at.since_s(notice.sent_at))
     if is_up and age_s >= STATE_LAG_S:
         return None
@@ -178,60 +181,66 @@ def _delete_if_stopped(
     return query_step if moment.mono >= retry_at else Step(wake_at=retry_at)
 
 
-def _delete(view: View, notice: Interruption, machine: NodeClaim, moment: Moment) -> Step[Memory]:
-    """Delete the Machine. If a command drains it, first record that the drain may not wait."""
-    if _is_drained_voluntarily(view, machine):
+def _delete(
+    view: View, notice: Interruption, node_claim: NodeClaim, moment: Moment
+) -> Step[Memory]:
+    """Delete the NodeClaim. If a command drains it, first record that the drain may not wait."""
+    if _is_drained_voluntarily(view, node_claim):
         annotate = Patch(
-            ref=object_ref(machine),
+            ref=object_ref(node_claim),
             body={"metadata": {"annotations": {names.INTERRUPTED: str(notice.kind)}}},
             cause=f"its instance {_EVENTS[notice.kind][1]}",
         )
         marked = Step[Memory](effects=(annotate,), wake_at=moment.mono)
-        return join(marked, _announce(view, notice, machine)) if machine.is_deleting else marked
-    labels = {"reason": "interruption", "provisioner": machine.provisioner_name}
+        return (
+            join(marked, _announce(view, notice, node_claim)) if node_claim.is_deleting else marked
+        )
+    labels = {"reason": "interruption", "provisioner": node_claim.node_pool_name}
     delete = Delete(
-        ref=object_ref(machine),
+        ref=object_ref(node_claim),
         cause=f"its instance {_EVENTS[notice.kind][1]}",
         metrics=(MetricSample("machines_terminated", labels), _count_action("CordonAndDrain")),
     )
     terminating = msgspec.structs.replace(
-        _verdict(view, notice, machine),
+        _verdict(view, notice, node_claim),
         event="TerminatingOnInterruption",
-        message=f"draining and terminating {machine.display_name} because of an interruption",
+        message=f"draining and terminating {node_claim.display_name} because of an interruption",
     )
     step = Step[Memory](effects=(delete, *publish(terminating)), wake_at=moment.mono)
     if notice.kind is InterruptionKind.SPOT_WARNING:
         return step  # The warning's event was published when the deadline was written.
-    return join(_announce(view, notice, machine), step)
+    return join(_announce(view, notice, node_claim), step)
 
 
-def _report(view: View, notice: Interruption, machines: list[NodeClaim]) -> list[Step[Memory]]:
+def _report(view: View, notice: Interruption, node_claims: list[NodeClaim]) -> list[Step[Memory]]:
     if notice.kind is InterruptionKind.MALFORMED:
         return [report_step(_malformed(view, notice))]
     if notice.kind is not InterruptionKind.REBALANCE:
         return []
     counted = Step[Memory](metrics=(_count_action("NoAction"),))
-    return [join(_announce(view, notice, machine), counted) for machine in machines]
+    return [join(_announce(view, notice, node_claim), counted) for node_claim in node_claims]
 
 
-def _announce(view: View, notice: Interruption, machine: NodeClaim) -> Step[Memory]:
-    return report_step(_verdict(view, notice, machine))
+def _announce(view: View, notice: Interruption, node_claim: NodeClaim) -> Step[Memory]:
+    return report_step(_verdict(view, notice, node_claim))
 
 
-def _verdict(view: View, notice: Interruption, machine: NodeClaim) -> Verdict:
+def _verdict(view: View, notice: Interruption, node_claim: NodeClaim) -> Verdict:
     event, what = _EVENTS[notice.kind]
     detail = f" ({notice.detail})" if notice.detail else ""
     return Verdict(
-        subject=object_ref(machine),
+        subject=object_ref(node_claim),
         method=Method.INTERRUPTION,
         reason=Reason.INTERRUPTED,
-        message=(f"instance {machine.provider_ids[0]} of {machine.display_name} {what}{detail}"),
+        message=(
+            f"instance {node_claim.provider_ids[0]} of {node_claim.display_name} {what}{detail}"
+        ),
         evidence={"kind": str(notice.kind)},
         event=event,
         is_warning=notice.kind is not InterruptionKind.REBALANCE,
         is_blocking=False,
         also_publish_on=tuple(
-            object_ref(node) for node in view.nodes_by_provider_id(machine.provider_id)
+            object_ref(node) for node in view.nodes_by_provider_id(node_claim.provider_id)
         ),
     )
 

@@ -22,7 +22,7 @@ def receive(view: View, key: str, failures: int | None, moment: Moment) -> Step[
     """Keep a long poll of the queue open. The memory counts consecutive failures."""
     del key
     queue = view.settings.aws.interruption_queue_name
-    # Without a cluster name, no message would match a managed Machine, so all would be deleted
+    # Without a cluster name, no message would match a managed NodeClaim, so all would be deleted
     # unhandled.
     if not queue or not view.identity.cluster or not view.identity.has_interruptions:
         return Step()

@@ -1,1 +1,1 @@
-"""The provisioning controller, which creates Machines for pending pods."""
+"""The provisioning controller, which creates NodeClaims for pending pods."""

@@ -1,8 +1,8 @@
-"""The provisioning controller: batches pods that need capacity and creates Machines.
+"""The provisioning controller: batches pods that need capacity and creates NodeClaims.
 
 Each pass (one scheduling run over the whole cluster) considers pending pods and the pods of
-deleting nodes. In-flight Machines count as capacity and Machine names are deterministic, so nothing
-is launched twice for the same pods and a crash costs only one pass.
+deleting nodes. In-flight NodeClaims count as capacity and NodeClaim names are deterministic, so
+nothing is launched twice for the same pods and a crash costs only one pass.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from typing import TypeVar
 
 import msgspec
 
-from unmoor.engine.cluster_state import ClusterState, to_machine_name
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.cluster_state import ClusterState, to_node_claim_name
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.engine.solver import Solver
 from unmoor.lifecycle import live_reads
@@ -23,7 +23,7 @@ from unmoor.lifecycle.provisioning import (
     create_backoff,
     events,
     exclusions,
-    machine_template,
+    node_claim_template,
     pool_rules,
 )
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
@@ -57,7 +57,7 @@ class Memory(msgspec.Struct, frozen=True):
 
     ``seen_uids`` are the pods that are in the batch or were already planned. ``batch_started_at``
     is None without an open batch. Planned pods that are still pending are retried at ``retry_at``.
-    ``backoffs`` holds Machine create errors by provisioner. ``blocked_at`` maps a pod's UID to when
+    ``backoffs`` holds NodeClaim create errors by NodePool. ``blocked_at`` maps a pod's UID to when
     it was last unschedulable because of other pods. ``state_builder`` and ``solver`` cache results
     between passes.
     """
@@ -164,8 +164,8 @@ def _provision(
         plan = msgspec.structs.replace(plan, unschedulable={})
     elif plan.unschedulable and len(view.all(PODS)) >= LARGE_CLUSTER_PODS:
         batch = msgspec.structs.replace(batch, diagnose_at=moment.after(DIAGNOSIS_INTERVAL_S))
-    machines = MachineBatch(view, cluster, plan, demand)
-    result = machines.result()
+    node_claims = NodeClaimBatch(view, cluster, plan, demand)
+    result = node_claims.result()
     pod_events, published = events.build_events(view, demand, result, batch.published, moment)
     deferred = {pod.uid for pod in pending} - {pod.uid for pod in demand.unschedulable}
     published = msgspec.structs.replace(
@@ -178,10 +178,10 @@ def _provision(
         if is_blocked_by_pods(plan.unschedulable.get(pod.key) or ()):
             blocked_at[pod.uid] = moment.mono
     retry_s = view.settings.timing.pending_pod_retry_interval_s
-    retry_at = moment.mono if machines.is_truncated else moment.after(retry_s)
+    retry_at = moment.mono if node_claims.is_truncated else moment.after(retry_s)
     return Step(
         effects=(
-            *machines.creates,
+            *node_claims.creates,
             *_nominate(result.placements, batch.displaced),
             *publish_all(errors),
             *pod_events,
@@ -211,7 +211,7 @@ def _filter_keys(by_uid: dict[str, V], uids: set[str]) -> dict[str, V]:
 def schedule_pods(
     view: View, demand: PendingPods, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
 ) -> tuple[ClusterState, SchedulingResult]:
-    """Return the cluster state and the plan, before a pass defers any pod or machine."""
+    """Return the cluster state and the plan, before a pass defers any pod or NodeClaim."""
     cluster = build_cluster_state(view, demand, types, batch, moment)
     return Reservations.from_view(view, moment).solve(batch.solver, cluster, demand.pods)
 
@@ -229,10 +229,10 @@ def build_cluster_state(
     return msgspec.structs.replace(cluster, nominations=nominations, templates=templates)
 
 
-class MachineBatch:
-    """The Create effects for a plan's machines, under their final names.
+class NodeClaimBatch:
+    """The Create effects for a plan's NodeClaims, under their final names.
 
-    ``is_truncated``: the plan has more machines than one step may create.
+    ``is_truncated``: the plan has more NodeClaims than one step may create.
     """
 
     def __init__(
@@ -244,38 +244,41 @@ class MachineBatch:
         self._names: dict[str, str] = {}
         self._used_names: set[str] = set()
         self._created: dict[str, CreatedCounts] = {}
-        self._templates = {template.provisioner: template for template in cluster.templates}
+        self._templates = {template.node_pool: template for template in cluster.templates}
         pods = {pod.key: pod for pod in demand.pods}
-        for machine in plan.machines:
+        for node_claim in plan.node_claims:
             if len(self.creates) < MAX_CREATES_PER_STEP:
-                self._add(view, machine, pods[machine.pods[0]])
+                self._add(view, node_claim, pods[node_claim.pods[0]])
             else:
                 self.is_truncated = True
 
-    def _add(self, view: View, machine: NewMachine, first_pod: Pod) -> None:
-        provisioner = view.provisioner(machine.provisioner)
-        assert provisioner is not None, machine.provisioner
-        name = machine_template.generate_name(
-            view, provisioner.name, first_pod.uid, self._used_names
+    def _add(self, view: View, node_claim: NewNodeClaim, first_pod: Pod) -> None:
+        node_pool = view.node_pool(node_claim.node_pool)
+        assert node_pool is not None, node_claim.node_pool
+        name = node_claim_template.generate_name(
+            view, node_pool.name, first_pod.uid, self._used_names
         )
         self._used_names.add(name)
-        self._names[machine.name] = name
+        self._names[node_claim.name] = name
         types: Mapping[str, InstanceType] = {}
-        if (template := self._templates.get(provisioner.name)) is not None:
-            machine, types = pool_rules.apply_to_machine(machine, template), template.resolved
-        self.creates.append(machine_template.create(view, provisioner, machine, name, types))
-        counts, pods = self._created.get(provisioner.name, CreatedCounts()), machine.pods
-        self._created[provisioner.name] = CreatedCounts(
-            counts.machines + 1,
+        if (template := self._templates.get(node_pool.name)) is not None:
+            node_claim, types = (
+                pool_rules.apply_to_node_claim(node_claim, template),
+                template.resolved,
+            )
+        self.creates.append(node_claim_template.create(view, node_pool, node_claim, name, types))
+        counts, pods = self._created.get(node_pool.name, CreatedCounts()), node_claim.pods
+        self._created[node_pool.name] = CreatedCounts(
+            counts.node_claims + 1,
             counts.pods + len(pods),
-            counts.to_evict + machine_template.count_bound(view, pods),
+            counts.to_evict + node_claim_template.count_bound(view, pods),
         )
 
     def result(self) -> ProvisioningResult:
         in_flight = [node.name for node in self._cluster.nodes if not node.is_node]
-        in_flight += [machine.name for machine in self._cluster.in_flight]
+        in_flight += [node_claim.name for node_claim in self._cluster.in_flight]
         claim_ref = self._cluster.view.claim_ref
-        refs = {name: claim_ref(to_machine_name(name)) for name in in_flight}
+        refs = {name: claim_ref(to_node_claim_name(name)) for name in in_flight}
         refs |= {node.name: NODES.ref(node.name) for node in self._cluster.nodes if node.is_node}
         refs |= {planned_name: claim_ref(name) for planned_name, name in self._names.items()}
         placements = self._plan.placements.items()

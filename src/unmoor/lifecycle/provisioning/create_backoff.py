@@ -1,7 +1,7 @@
-"""Exponential backoff for provisioners whose Machines the API server rejects.
+"""Exponential backoff for NodePools whose NodeClaims the API server rejects.
 
-RBAC, an admission webhook or a quota that rejects one Machine usually rejects all of its
-provisioner's. So one Machine is retried at growing intervals, and the others follow once it is
+RBAC, an admission webhook or a quota that rejects one NodeClaim usually rejects all of its
+NodePool's. So one NodeClaim is retried at growing intervals, and the others follow once it is
 created. The error is kept in the view; the count is in memory, and restarts if lost.
 """
 
@@ -20,7 +20,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 
 class CreateBackoff(msgspec.Struct, frozen=True):
-    """A provisioner's last Machine create error, the ``count``-th in a row. Times are monotonic.
+    """A NodePool's last NodeClaim create error, the ``count``-th in a row. Times are monotonic.
 
     Nothing is retried before ``until``. ``is_new`` means that no earlier reconcile saw this error.
     """
@@ -35,22 +35,22 @@ class CreateBackoff(msgspec.Struct, frozen=True):
 def update_backoffs(
     view: View, previous: Mapping[str, CreateBackoff], moment: Moment
 ) -> tuple[dict[str, CreateBackoff], tuple[Verdict, ...]]:
-    """Return the backoffs by provisioner name, and their verdicts.
+    """Return the backoffs by NodePool name, and their verdicts.
 
     ``previous``: the backoffs that the last pass returned.
     """
     backoffs = {}
-    for provisioner in view.sorted(NODE_POOLS):
-        obs = view.observation(QueryKind.CREATION, provisioner.uid)
+    for node_pool in view.sorted(NODE_POOLS):
+        obs = view.observation(QueryKind.CREATION, node_pool.uid)
         if obs is None or obs.problem is None:
             continue
-        last = previous.get(provisioner.name)
+        last = previous.get(node_pool.name)
         if last is not None and last.at == obs.at.mono:
-            backoffs[provisioner.name] = msgspec.structs.replace(last, is_new=False)
+            backoffs[node_pool.name] = msgspec.structs.replace(last, is_new=False)
             continue
         count = 1 if last is None else last.count + 1
         until = obs.retry_at(_backoff_s(view, count))
-        backoffs[provisioner.name] = CreateBackoff(obs.problem, obs.at.mono, count, until)
+        backoffs[node_pool.name] = CreateBackoff(obs.problem, obs.at.mono, count, until)
     verdicts = [
         _verdict(p, backoffs[p.name], moment) for p in view.sorted(NODE_POOLS) if p.name in backoffs
     ]
@@ -71,12 +71,12 @@ def _backoff_s(view: View, count: int) -> float:
     )
 
 
-def _verdict(provisioner: NodePool, backoff: CreateBackoff, moment: Moment) -> Verdict:
+def _verdict(node_pool: NodePool, backoff: CreateBackoff, moment: Moment) -> Verdict:
     """Publish an event for each new error, and none while waiting."""
-    kind = served_as(NODE_CLAIMS.kind, provisioner.api).kind
-    message = describe_rejection(backoff, f"the {kind}s of {provisioner.display_name}")
+    kind = served_as(NODE_CLAIMS.kind, node_pool.api).kind
+    message = describe_rejection(backoff, f"the {kind}s of {node_pool.display_name}")
     return Verdict(
-        subject=object_ref(provisioner),
+        subject=object_ref(node_pool),
         method=Method.PROVISIONING,
         reason=Reason.CREATION_REJECTED,
         message=(

@@ -17,7 +17,7 @@ from unmoor.engine.cluster_state import ClusterState
 from unmoor.engine.reasons import INSUFFICIENT_CAPACITY, UNRESOLVABLE, Constraint, FilterFailure
 from unmoor.engine.results import SchedulingResult
 from unmoor.lifecycle.effects import Publish, publish
-from unmoor.lifecycle.provisioning.machine_template import format_to_evict
+from unmoor.lifecycle.provisioning.node_claim_template import format_to_evict
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Key, Ref, find_condition
@@ -41,24 +41,24 @@ MAX_FAILURE_EVENTS_PER_PASS = 100
 MAX_CAUSES_PER_WINDOW = 3
 """Events per pod within ``timing.failedSchedulingDedupeTTL``, since causes may flap."""
 MAX_LISTED_FAILURES = 3
-"""The most failures that a message lists for one node or provisioner."""
+"""The most failures that a message lists for one node or NodePool."""
 MAX_LISTED_TARGETS = 4
-"""Nodes and provisioners whose failures a message lists; the others are counted."""
+"""Nodes and NodePools whose failures a message lists; the others are counted."""
 
 
-_NAME_THEIR_PROVISIONER = frozenset({Constraint.PROVISIONER, Constraint.LIMITS})
+_NAME_THEIR_NODE_POOL = frozenset({Constraint.PROVISIONER, Constraint.LIMITS})
 
 
 class CreatedCounts(msgspec.Struct, frozen=True):
-    """Created machines and their pods, of which ``to_evict`` still run on a deleting node."""
+    """Created NodeClaims and their pods, of which ``to_evict`` still run on a deleting node."""
 
-    machines: int = 0
+    node_claims: int = 0
     pods: int = 0
     to_evict: int = 0
 
 
 class ProvisioningResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The outcome of one pass. ``placements`` is by pod key, ``created`` by provisioner."""
+    """The outcome of one pass. ``placements`` is by pod key, ``created`` by NodePool."""
 
     cluster: ClusterState
     plan: SchedulingResult
@@ -89,7 +89,7 @@ class PublishedEvents(msgspec.Struct, frozen=True):
 
 
 def build_verdicts(demand: PendingPods, result: ProvisioningResult) -> tuple[Verdict, ...]:
-    """Return the verdicts of a pass: provisioners first, then pods."""
+    """Return the verdicts of a pass: NodePools first, then pods."""
     return (
         *_skipped_verdicts(result.cluster),
         *_created_verdicts(result),
@@ -207,8 +207,8 @@ class _OverdueTaints:
         since = ready_at or node.metadata.creation_timestamp
         if self._moment.since_s(since) < self._timeout_s:
             return ()
-        machines = self._view.machines_by_provider_id(node.provider_id)
-        startup_taints = [t for m in machines for t in m.spec.startup_taints]
+        node_claims = self._view.node_claims_by_provider_id(node.provider_id)
+        startup_taints = [t for m in node_claims for t in m.spec.startup_taints]
         return tuple(
             t
             for t in node.spec.taints
@@ -247,29 +247,29 @@ def types_unknown_verdict(pod: Pod, problem: Problem) -> Verdict:
 def _skipped_verdicts(cluster: ClusterState) -> Iterator[Verdict]:
     for template in cluster.templates:
         cause = template.problem or (template.hold.message if template.hold is not None else "")
-        if template.max_machines == 0:
+        if template.max_node_claims == 0:
             yield Verdict(
-                subject=cluster.view.pool_ref(template.provisioner),
+                subject=cluster.view.pool_ref(template.node_pool),
                 method=Method.PROVISIONING,
-                reason=Reason.PROVISIONER_SKIPPED,
-                message=f"{template.terms.noun} {template.provisioner} is skipped: {cause}",
+                reason=Reason.NODE_POOL_SKIPPED,
+                message=f"{template.terms.noun} {template.node_pool} is skipped: {cause}",
                 is_blocking=False,
             )
 
 
 def _created_verdicts(result: ProvisioningResult) -> Iterator[Verdict]:
     for name, counts in sorted(result.created.items()):
-        pods, machines = counts.pods, counts.machines
+        pods, node_claims = counts.pods, counts.node_claims
         terms = result.cluster.view.pool_terms(name)
         yield Verdict(
             subject=result.cluster.view.pool_ref(name),
             method=Method.PROVISIONING,
             reason=Reason.PLANNED,
             message=(
-                f"{terms.noun} {name} is creating {pluralize(machines, terms.claim_noun)} for "
+                f"{terms.noun} {name} is creating {pluralize(node_claims, terms.claim_noun)} for "
                 f"{pluralize(pods, 'unschedulable pod')}{format_to_evict(counts.to_evict)}"
             ),
-            evidence={"pods": pods, "machines": machines},
+            evidence={"pods": pods, "machines": node_claims},
             is_blocking=False,
         )
 
@@ -306,7 +306,7 @@ def _unschedulable_verdicts(pod: Pod, result: ProvisioningResult) -> Iterator[Ve
 def _format_failures(failures: tuple[FilterFailure, ...]) -> str:
     """Format filter failures, nearest fit first, merging identical messages.
 
-    Misconfigured provisioners come last: the first is explained, the others only named.
+    Misconfigured NodePools come last: the first is explained, the others only named.
     """
     groups = [list(group) for _, group in groupby(failures, key=lambda f: f.destination)]
     usable = [group for group in groups if not _is_misconfigured(group)]
@@ -315,7 +315,7 @@ def _format_failures(failures: tuple[FilterFailure, ...]) -> str:
     for group in (*usable[:MAX_LISTED_TARGETS], *misconfigured[:1]):
         for message in _format_group(group):
             targets = targets_by_message.setdefault(message, [])
-            if group[0].destination and group[0].constraint not in _NAME_THEIR_PROVISIONER:
+            if group[0].destination and group[0].constraint not in _NAME_THEIR_NODE_POOL:
                 targets.append(group[0].destination)
     parts = [_with_targets(message, targets) for message, targets in targets_by_message.items()]
     if others := format_names(tuple(group[0].destination for group in misconfigured[1:])):
@@ -325,7 +325,7 @@ def _format_failures(failures: tuple[FilterFailure, ...]) -> str:
 
 
 def _is_misconfigured(group: list[FilterFailure]) -> bool:
-    """True for a provisioner that can launch nothing, whatever capacity the cloud has."""
+    """True for a NodePool that can launch nothing, whatever capacity the cloud has."""
     return bool(group[0].destination) and all(
         failure.constraint is Constraint.PROVISIONER and failure.subject != INSUFFICIENT_CAPACITY
         for failure in group

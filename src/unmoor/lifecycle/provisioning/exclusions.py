@@ -1,16 +1,16 @@
-"""Finds the nodes, offerings and provisioners that the scheduling simulation must not rely on.
+"""Finds the nodes, offerings and NodePools that the scheduling simulation must not rely on.
 
 These are nodes that have long been NotReady or are drained by another controller, offerings with
-insufficient capacity or registration failures, and provisioners that cannot launch for now.
+insufficient capacity or registration failures, and NodePools that cannot launch for now.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
-from unmoor.engine.cluster_state import Exclusions, ProvisionerHold
+from unmoor.engine.cluster_state import Exclusions, NodePoolHold
 from unmoor.engine.scheduling.limits import compute_remaining
-from unmoor.lifecycle.machine.launch import truncate_message
+from unmoor.lifecycle.node_claim.launch import truncate_message
 from unmoor.lifecycle.provisioning import create_backoff
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
 from unmoor.model import resources
@@ -21,18 +21,18 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import permission
 from unmoor.policy.provisioning import offerings, pending_pods
-from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes, get_provisioner_backoffs
+from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes, get_node_pool_backoffs
 
 
 def find_exclusions(
     view: View, backoffs: Mapping[str, CreateBackoff], moment: Moment
 ) -> Exclusions:
-    """Return what the simulation must avoid. ``backoffs`` holds Machine create errors by
-    provisioner.
+    """Return what the simulation must avoid. ``backoffs`` holds NodeClaim create errors by
+    NodePool.
     """
     unready_nodes = find_overdue_nodes(view, moment)
     unavailable = offerings.get_unavailable_offerings(view, moment)
-    holds = _provisioner_holds(view, backoffs, unready_nodes, moment)
+    holds = _node_pool_holds(view, backoffs, unready_nodes, moment)
     return Exclusions(
         overdue_taint_nodes=unready_nodes,
         externally_drained=pending_pods.get_unmanaged_deleted_nodes(view),
@@ -42,45 +42,45 @@ def find_exclusions(
     )
 
 
-def _provisioner_holds(
+def _node_pool_holds(
     view: View, backoffs: Mapping[str, CreateBackoff], unready_nodes: frozenset[str], moment: Moment
-) -> dict[str, ProvisionerHold]:
-    """Return the provisioners that cannot launch now, so that pods use other ones.
+) -> dict[str, NodePoolHold]:
+    """Return the NodePools that cannot launch now, so that pods use other ones.
 
-    An exceeded limit or unready nodes stop all launches. After insufficient capacity, one machine
+    An exceeded limit or unready nodes stop all launches. After insufficient capacity, one NodeClaim
     at a time is tried, since the failed offerings are excluded anyway.
     """
     holds, terms = {}, view.identity.api.terms
-    for provisioner in view.sorted(NODE_POOLS):
-        if shortage := offerings.get_recent_capacity_error(view, provisioner, moment):
+    for node_pool in view.sorted(NODE_POOLS):
+        if shortage := offerings.get_recent_capacity_error(view, node_pool, moment):
             error = truncate_message(shortage.message)
             message = f"its last launch failed with insufficient capacity: {error}"
-            holds[provisioner.name] = ProvisionerHold(
+            holds[node_pool.name] = NodePoolHold(
                 f"{message}; launching one {terms.claim_noun} at a time", allows_probe=True
             )
     for name, backoff in backoffs.items():
-        holds[name] = ProvisionerHold(
+        holds[name] = NodePoolHold(
             create_backoff.describe_rejection(backoff, f"its {terms.claim_kind}s"),
             allows_probe=moment.mono >= backoff.until,
         )
-    for provisioner in view.sorted(NODE_POOLS):
-        if message := permission.check_launch(view, provisioner) or _describe_exceeded_limits(
-            provisioner
+    for node_pool in view.sorted(NODE_POOLS):
+        if message := permission.check_launch(view, node_pool) or _describe_exceeded_limits(
+            node_pool
         ):
-            holds[provisioner.name] = ProvisionerHold(message)
-    for name, pause in get_provisioner_backoffs(view, unready_nodes, moment).items():
-        holds[name] = ProvisionerHold(f"launches are paused: {pause}")
+            holds[node_pool.name] = NodePoolHold(message)
+    for name, pause in get_node_pool_backoffs(view, unready_nodes, moment).items():
+        holds[name] = NodePoolHold(f"launches are paused: {pause}")
     return holds
 
 
-def _describe_exceeded_limits(provisioner: NodePool) -> str:
-    """Describe the limits that ``status.resources`` exceeds. It may count machines that the solver
-    omits.
+def _describe_exceeded_limits(node_pool: NodePool) -> str:
+    """Describe the limits that ``status.resources`` exceeds. It may count NodeClaims that the
+    solver omits.
     """
-    if not provisioner.limits:
+    if not node_pool.limits:
         return ""
     try:
-        used = resources.parse_resources(provisioner.status.resources)
+        used = resources.parse_resources(node_pool.status.resources)
     except QuantityError:
         return ""
-    return "; ".join(map(str, compute_remaining(provisioner, used).check({})))
+    return "; ".join(map(str, compute_remaining(node_pool, used).check({})))

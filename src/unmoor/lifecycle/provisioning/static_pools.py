@@ -15,8 +15,8 @@ from unmoor.engine.scheduling.min_values import check_min_values
 from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.effects import Create, MetricSample, delete_if_unchanged
-from unmoor.lifecycle.provisioning import exclusions, machine_template, pool_rules
-from unmoor.lifecycle.provisioning.machine_template import STATIC_REASON
+from unmoor.lifecycle.provisioning import exclusions, node_claim_template, pool_rules
+from unmoor.lifecycle.provisioning.node_claim_template import STATIC_REASON
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
@@ -24,8 +24,8 @@ from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import do_not_disrupt
-from unmoor.policy.methods.static_replacement import build_empty_machine
-from unmoor.policy.ownership import is_managed_machine
+from unmoor.policy.methods.static_replacement import build_empty_node_claim
+from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -39,13 +39,13 @@ class Memory(msgspec.Struct, frozen=True):
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    pool = view.provisioner(key)
+    pool = view.node_pool(key)
     if pool is None or pool.spec.replicas is None or not _is_managed(view, pool):
         return Step()
     claims = pool_rules.list_remaining_claims(view, key)
     missing = pool.spec.replicas - len(claims)
     if pool.max_nodes is not None:
-        missing = min(missing, pool.max_nodes - len(view.machines_launched_by(key)))
+        missing = min(missing, pool.max_nodes - len(view.node_claims_launched_by(key)))
     if missing <= 0:
         return msgspec.structs.replace(_scale_down(view, pool, claims, moment), memory=memory)
     if memory is not None and moment.mono < memory.retry_at:
@@ -62,8 +62,8 @@ def _is_managed(view: View, pool: NodePool) -> bool:
         return False
     if pool.is_deleting or pool.key in view.decode_errors(NODE_POOLS):
         return False
-    claims = view.machines_launched_by(pool.name)
-    is_ours = all(is_managed_machine(claim, view.identity) for claim in claims)
+    claims = view.node_claims_launched_by(pool.name)
+    is_ours = all(is_managed_node_claim(claim, view.identity) for claim in claims)
     return is_ours and not view.decode_errors(NODE_CLAIMS)
 
 
@@ -75,26 +75,28 @@ def _scale_up(view: View, pool: NodePool, count: int, moment: Moment) -> Step[Me
     excluded = exclusions.find_exclusions(view, {}, moment)
     types = offerings.mark_unavailable(observed.result, excluded.unavailable)
     templates = build_cluster_state(view, types, exclusions=excluded).templates
-    template = next(t for t in templates if t.provisioner == pool.name)
+    template = next(t for t in templates if t.node_pool == pool.name)
     problem = template.problem
     if template.hold is not None and template.hold != STATIC_HOLD:
         problem = problem or template.hold.message
     template = pool_rules.apply_to_template(view, template)
-    machine = None if problem else build_empty_machine(template, 0)
-    if machine is not None:
-        fitting = [template.resolved[name] for name in machine.compatible_types]
+    node_claim = None if problem else build_empty_node_claim(template, 0)
+    if node_claim is not None:
+        fitting = [template.resolved[name] for name in node_claim.compatible_types]
         problem = str(check_min_values(template.min_values, fitting) or "")
-    if machine is None or problem:
+    if node_claim is None or problem:
         problem = problem or "no instance type has room for the DaemonSets"
         return join(Step(effects=queries), report_step(_blocked_verdict(pool, problem)))
-    machine = pool_rules.apply_to_machine(machine, template)
+    node_claim = pool_rules.apply_to_node_claim(node_claim, template)
     # The names follow from the existing claims, so repeating this step creates no further ones.
-    seed = " ".join([pool.uid, *sorted(c.uid for c in view.machines_launched_by(pool.name))])
-    purpose = machine_template.MachinePurpose(STATIC_REASON)
+    seed = " ".join([pool.uid, *sorted(c.uid for c in view.node_claims_launched_by(pool.name))])
+    purpose = node_claim_template.NodeClaimPurpose(STATIC_REASON)
     creates = []
     for number in range(count):
-        name = machine_template.generate_name(view, pool.name, f"{seed} {number}", ())
-        create = machine_template.create(view, pool, machine, name, template.resolved, purpose)
+        name = node_claim_template.generate_name(view, pool.name, f"{seed} {number}", ())
+        create = node_claim_template.create(
+            view, pool, node_claim, name, template.resolved, purpose
+        )
         creates.append(msgspec.structs.replace(create, cause=_describe_size(pool)))
     return Step(effects=(*queries, *creates))
 
@@ -103,7 +105,7 @@ def _blocked_verdict(pool: NodePool, problem: str) -> Verdict:
     return Verdict(
         subject=object_ref(pool),
         method=Method.PROVISIONING,
-        reason=Reason.PROVISIONER_SKIPPED,
+        reason=Reason.NODE_POOL_SKIPPED,
         message=f"{_describe_size(pool)}, but it cannot launch a node: {problem}",
         event="FailedScaleUp",
         is_warning=True,

@@ -45,8 +45,8 @@ from unmoor.model.kinds import NODE_CLAIMS, NODE_CLASSES, NODE_POOLS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drift.static import get_node_template
-from unmoor.policy.ownership import is_managed_machine
+from unmoor.policy.drift.static import get_node_class
+from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_REPORTED_ERRORS = 10
@@ -96,11 +96,11 @@ def _is_managed(view: View, node_class: NodeClass) -> bool:
     """
     if not view.identity.cluster or not view.identity.scheme:
         return False
-    users = [p for p in view.sorted(NODE_POOLS) if get_node_template(view, p) is node_class]
-    claims = [claim for pool in users for claim in view.machines_launched_by(pool.name)]
+    users = [p for p in view.sorted(NODE_POOLS) if get_node_class(view, p) is node_class]
+    claims = [claim for pool in users for claim in view.node_claims_launched_by(pool.name)]
     if not claims:
         return bool(users) or node_class.api is KarpenterApi.V1
-    return any(is_managed_machine(claim, view.identity) for claim in claims)
+    return any(is_managed_node_claim(claim, view.identity) for claim in claims)
 
 
 def _writes_v1_fields(view: View, node_class: NodeClass) -> bool:

@@ -41,8 +41,8 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.node_heartbeat import find_liveness_evidence
 from unmoor.policy.ownership import (
     explain_unmanaged_node,
-    is_managed_machine,
     is_managed_node,
+    is_managed_node_claim,
     is_managed_scheme,
 )
 from unmoor.policy.shutdown.non_graceful import format_items
@@ -218,19 +218,19 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
             assert_never(never)
 
 
-def _delete_machines(view: View, node: Node) -> Step[Memory]:
-    """Delete the node's Machines. Their finalizer in turn waits for the node."""
+def _delete_node_claims(view: View, node: Node) -> Step[Memory]:
+    """Delete the node's NodeClaims. Their finalizer in turn waits for the node."""
     return Step(
         effects=tuple(
-            Delete(ref=object_ref(machine), cause=f"its node {node.name} is being deleted")
-            for machine in view.machines_for_instance(node.provider_id)
-            if not machine.is_deleting and is_managed_machine(machine, view.identity)
+            Delete(ref=object_ref(node_claim), cause=f"its node {node.name} is being deleted")
+            for node_claim in view.node_claims_for_instance(node.provider_id)
+            if not node_claim.is_deleting and is_managed_node_claim(node_claim, view.identity)
         )
     )
 
 
 def _while_waiting(view: View, node: Node, step: Step[Memory], moment: Moment) -> Step[Memory]:
-    combined = join(join(_delete_machines(view, node), step), _poll_instance(view, node, moment))
+    combined = join(join(_delete_node_claims(view, node), step), _poll_instance(view, node, moment))
     if not instance_status.is_missing_but_alive(view, node.provider_id, moment):
         return combined
     verdict = _missing_but_alive_verdict(
@@ -337,14 +337,14 @@ def _wait_for_out_of_service(
         ),
     )
     return join(
-        join(_delete_machines(view, node), waiting), _report(view, node, verdict, state, moment)
+        join(_delete_node_claims(view, node), waiting), _report(view, node, verdict, state, moment)
     )
 
 
 def _terminate(
     view: View, node: Node, progress: drain.DrainProgress, moment: Moment
 ) -> Step[Memory]:
-    delete_step = _delete_machines(view, node)
+    delete_step = _delete_node_claims(view, node)
     due = instance_status.termination_retry_at(view, node.provider_id)
     if due is not None and moment.mono < due:
         verdict = instance_status.termination_error_verdict(
@@ -353,10 +353,10 @@ def _terminate(
         error_step = _report(view, node, verdict, progress.memory, moment)
         check = instance_status.check_state(view, node.provider_id)
         return join(join(delete_step, error_step), Step(effects=check, wake_at=due))
-    machine = view.machine_for_node(node)
+    node_claim = view.node_claim_for_node(node)
     terminate = Terminate(
         provider_id=node.provider_id,
-        machine=object_ref(machine) if machine is not None else None,
+        node_claim=object_ref(node_claim) if node_claim is not None else None,
         cause=progress.summary,
     )
     retry_at = moment.after(view.settings.timing.terminate_retry_interval_s)
@@ -370,20 +370,21 @@ def _handle_instance_gone(
     verdict = Verdict(
         subject=object_ref(node),
         method=Method.TERMINATION,
-        reason=Reason.MACHINE_GONE,
+        reason=Reason.NODE_CLAIM_GONE,
         message=f"instance {node.provider_id} of node {node.name} no longer exists",
         evidence={"provider_id": node.provider_id},
         is_blocking=False,
     )
     release = _remove_termination_finalizer(node, "its instance no longer exists", moment)
     return join(
-        _delete_machines(view, node), Step(effects=(release,), memory=memory, verdicts=(verdict,))
+        _delete_node_claims(view, node),
+        Step(effects=(release,), memory=memory, verdicts=(verdict,)),
     )
 
 
 def _remove_termination_finalizer(node: Node, cause: str, moment: Moment) -> Patch:
     """Remove the finalizer. The metrics are recorded once the patch succeeds (T079, T080)."""
-    labels = {"provisioner": node.provisioner_name}
+    labels = {"provisioner": node.node_pool_name}
     duration_s = moment.since_s(node.metadata.deletion_timestamp)
     metrics = (
         MetricSample("nodes_terminated", labels),
@@ -398,7 +399,7 @@ def _unmanaged_verdict(view: View, node: Node) -> Verdict:
     return Verdict(
         subject=object_ref(node),
         method=Method.TERMINATION,
-        reason=Reason.NOT_MANAGED if is_known else Reason.MACHINE_UNKNOWN,
+        reason=Reason.NOT_MANAGED if is_known else Reason.NODE_CLAIM_UNKNOWN,
         message=explain_unmanaged_node(view, node),
         evidence={"provider_id": node.provider_id},
         event="NotOurs" if is_known else "MachineUnknown",

@@ -60,7 +60,7 @@ class CloudInstance(msgspec.Struct, frozen=True, kw_only=True):
     capacity_type: str
     cluster: str
     token: str = ""
-    machine: str = ""
+    node_claim: str = msgspec.field(default="", name="machine")
     image: str = ""
     subnet: str = ""
     security_groups: tuple[str, ...] = ()
@@ -175,7 +175,7 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
 
     token: str
     cluster: str
-    machine: str
+    node_claim: str = msgspec.field(name="machine")
     requirements: tuple[tuple[str, str, tuple[str, ...]], ...] = ()
     """(key, operator, values), as in a node selector term."""
     requests: Resources = {}

@@ -109,7 +109,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     nominated_node_check_interval_s: Annotated[
         float, "delay before a node with nominated pods is checked for emptiness again"
     ] = 30.0
-    # Machines and instances
+    # NodeClaims and instances
     machine_gc_interval_s: Annotated[
         float, "interval between garbage collections of Machines whose instance is gone"
     ] = 2 * MINUTE

@@ -66,7 +66,7 @@ class Node(Object):
         return self.metadata.labels.get(names.INITIALIZED) == names.TRUE
 
     @property
-    def provisioner_name(self) -> str:
+    def node_pool_name(self) -> str:
         return names.get_pool_name(self.metadata.labels)
 
     @property

@@ -1,1 +1,1 @@
-"""Karpenter's Provisioner, Machine and node template, and the hashes that detect drift."""
+"""Karpenter's NodePool, NodeClaim and NodeClass, and the hashes that detect drift."""

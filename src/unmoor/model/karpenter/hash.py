@@ -1,4 +1,4 @@
-"""Hashes the static fields of Provisioners and node templates for drift detection.
+"""Hashes the static fields of NodePools and NodeClasses for drift detection.
 
 Equivalent specs hash the same: order, empty values and explicit provider defaults are ignored, and
 quantities, thresholds and durations are compared by value, so 1Gi equals 1024Mi (R12). 0 and false
@@ -44,8 +44,8 @@ StaticFields: TypeAlias = dict[str, Any]
 """Normalized values by field name, without empty ones."""
 
 
-def provisioner_hash(provisioner: NodePool) -> str:
-    return hash_fields(provisioner_fields(provisioner))
+def node_pool_hash(node_pool: NodePool) -> str:
+    return hash_fields(node_pool_fields(node_pool))
 
 
 def node_class_hash(node_class: NodeClass) -> str:
@@ -60,8 +60,8 @@ def is_current(text: str) -> bool:
     return text.startswith(VERSION)
 
 
-def provisioner_fields(provisioner: NodePool) -> StaticFields:
-    meta, spec = provisioner.spec.template.metadata, provisioner.spec.template.spec
+def node_pool_fields(node_pool: NodePool) -> StaticFields:
+    meta, spec = node_pool.spec.template.metadata, node_pool.spec.template.spec
     static: dict[str, Any] = {
         "annotations": meta.annotations,
         "labels": _normalize_labels(meta.labels),
@@ -70,11 +70,11 @@ def provisioner_fields(provisioner: NodePool) -> StaticFields:
         "kubeletConfiguration": _normalize_kubelet(spec.kubelet),
         "terminationGracePeriod": _normalize_duration(spec.termination_grace_period),
     }
-    if provisioner.is_v1:
+    if node_pool.is_v1:
         # A NodeClaim has its own copy of these, so only a new node takes up a change.
-        ref = provisioner.node_class_ref
+        ref = node_pool.node_class_ref
         static["nodeClassRef"] = ref and ref.name
-        static["expireAfter"] = _normalize_duration(provisioner.expire_after)
+        static["expireAfter"] = _normalize_duration(node_pool.expire_after)
     return _without_empty(static)
 
 

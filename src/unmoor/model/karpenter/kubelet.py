@@ -1,4 +1,4 @@
-"""The kubelet configuration of Provisioners and Machines, and its validation."""
+"""The kubelet configuration of NodePools and NodeClaims, and its validation."""
 
 from __future__ import annotations
 

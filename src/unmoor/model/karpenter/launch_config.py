@@ -44,7 +44,7 @@ class ImportedNodeClass(
 ):
     """What a plan's input says about a pool's new nodes, beyond its node class.
 
-    It is stored as JSON in an annotation of the in-memory Provisioner, so that the controllers also
+    It is stored as JSON in an annotation of the in-memory NodePool, so that the controllers also
     see it when the input is replayed in the simulator.
     """
 
@@ -167,43 +167,43 @@ def from_node_class(
     )
 
 
-def from_provisioner(provisioner: NodePool, node_class: NodeClass | None) -> LaunchConfig:
+def from_node_pool(node_pool: NodePool, node_class: NodeClass | None) -> LaunchConfig:
     """Return the launch settings of a pool and its referenced or inline node class.
 
-    If the AMI family does not imply an operating system, it is taken from the Provisioner's labels
+    If the AMI family does not imply an operating system, it is taken from the NodePool's labels
     and requirements.
     """
     if node_class is None:
-        config = LaunchConfig(kubelet=provisioner.kubelet or KubeletConfiguration())
+        config = LaunchConfig(kubelet=node_pool.kubelet or KubeletConfiguration())
     else:
-        config = from_node_class(node_class, provisioner.kubelet)
-    imported = _decode_imported(provisioner.metadata.annotations.get(names.NODE_CLASS, "{}"))
+        config = from_node_class(node_class, node_pool.kubelet)
+    imported = _decode_imported(node_pool.metadata.annotations.get(names.NODE_CLASS, "{}"))
     is_os_unknown = node_class is None or bool(config.launch_template)
     is_os_unknown = is_os_unknown or config.ami_family == CUSTOM_AMI_FAMILY
     return msgspec.structs.replace(
         config,
-        is_windows=_requires_windows(provisioner) if is_os_unknown else config.is_windows,
+        is_windows=_requires_windows(node_pool) if is_os_unknown else config.is_windows,
         imported=imported,
     )
 
 
-def inline_node_class(provisioner: NodePool) -> NodeClass | None:
+def inline_node_class(node_pool: NodePool) -> NodeClass | None:
     """Return ``spec.provider`` as a class named after the pool; None if absent or malformed."""
-    if provisioner.inline_provider is None:
+    if node_pool.inline_provider is None:
         return None
     try:
-        spec = msgspec.convert(provisioner.inline_provider, AWSNodeTemplateSpec)
+        spec = msgspec.convert(node_pool.inline_provider, AWSNodeTemplateSpec)
     except msgspec.ValidationError:
         return None
-    meta = ObjectMeta(name=provisioner.name)
+    meta = ObjectMeta(name=node_pool.name)
     return v1alpha1.read_node_class(AWSNodeTemplate(metadata=meta, spec=spec))
 
 
-def _requires_windows(provisioner: NodePool) -> bool:
-    return provisioner.template_labels.get(names.OS) == names.WINDOWS or any(
+def _requires_windows(node_pool: NodePool) -> bool:
+    return node_pool.template_labels.get(names.OS) == names.WINDOWS or any(
         (names.normalize_label(req.key), req.operator, req.values)
         == (names.OS, "In", (names.WINDOWS,))
-        for req in provisioner.spec.template.spec.requirements
+        for req in node_pool.spec.template.spec.requirements
     )
 
 

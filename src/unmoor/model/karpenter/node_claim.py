@@ -169,7 +169,7 @@ class NodeClaim(Object):
         return self.status.node_name
 
     @property
-    def provisioner_name(self) -> str:
+    def node_pool_name(self) -> str:
         return names.get_pool_name(self.metadata.labels)
 
     @property

@@ -106,11 +106,11 @@ class NodePool(Object):
     min_nodes: int | None = None
     """The minimum size of a node group."""
     inline_provider: dict[str, object] | None = None
-    """A Provisioner's ``spec.provider``, which takes the place of a node class."""
+    """A NodePool's ``spec.provider``, which takes the place of a node class."""
     overridden_empty_ttl_s: int | None = None
     """The ``ttlSecondsAfterEmpty`` of a Provisioner that also consolidates, which is invalid."""
     budgets_error: str = ""
-    """Why a Provisioner's budgets annotation cannot be parsed. If set, no node is disrupted."""
+    """Why a NodePool's budgets annotation cannot be parsed. If set, no node is disrupted."""
     unknown_fields: tuple[str, ...] = ()
     written: WrittenTemplate | None = None
     """Set beside Karpenter, where ``spec.template`` has only what the simulation can evaluate."""
@@ -233,7 +233,7 @@ class NodePool(Object):
 
     @property
     def requirements(self) -> tuple[NodeSelectorRequirement, ...]:
-        """Its requirements. Those of a Provisioner have the provider's defaults appended (R28)."""
+        """Its requirements. Those of a NodePool have the provider's defaults appended (R28)."""
         explicit = self.spec.template.spec.requirements
         if self.origin is not Origin.PROVISIONER or not self.is_aws:
             return explicit
@@ -270,13 +270,13 @@ def without_budgets(pool: NodePool) -> NodePool:
     return with_disruption(replace(pool, budgets_error=""), budgets=())
 
 
-def node_requirements(provisioner: NodePool) -> Requirements:
+def node_requirements(node_pool: NodePool) -> Requirements:
     """Return all requirements on its nodes: its requirements, labels and name.
 
     Raises RequirementError for an invalid requirement, which :func:`validate` rules out.
     """
-    explicit = Requirements.from_api(provisioner.requirements)
-    return explicit.intersection(Requirements.from_labels(provisioner.node_labels))
+    explicit = Requirements.from_api(node_pool.requirements)
+    return explicit.intersection(Requirements.from_labels(node_pool.node_labels))
 
 
 def with_aws_defaults(

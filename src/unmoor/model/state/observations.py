@@ -64,16 +64,16 @@ class QueryKind(StrEnum):
     Nothing is stored until the first such error.
     """
     REGISTRATION_FAILURES = "no-show"
-    """Provisioner version and ``str(OfferingName)`` -> how many Machines in a row did not come up.
+    """NodePool version and ``str(OfferingName)`` -> how many NodeClaims in a row did not come up.
 
     The controller records this itself, without a query.
     """
     NOMINATION = "nomination"
-    """``str(Ref)`` of a node or Machine -> the keys of the pods that unmoor nominated to it."""
+    """``str(Ref)`` of a node or NodeClaim -> the keys of the pods that unmoor nominated to it."""
     DESTINATION = "destination"
-    """UID of a pod whose node has a spot warning -> Ref of the node or Machine planned for it."""
+    """UID of a pod whose node has a spot warning -> Ref of the node or NodeClaim planned for it."""
     ASSUMED_CONDITIONS = "supposed"
-    """Machine UID -> the conditions that observe mode would have written to the Machine."""
+    """NodeClaim UID -> the conditions that observe mode would have written to the NodeClaim."""
     MESSAGES = "messages"
     """Queue name -> number of messages received; each is stored under INTERRUPTION."""
     SCHEDULED_EVENTS = "scheduled-events"

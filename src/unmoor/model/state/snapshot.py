@@ -44,11 +44,11 @@ AnyTable: TypeAlias = VersionedTable[K, V] | TableSnapshot[K, V]
 class OperatorIdentity(msgspec.Struct, frozen=True):
     """Which cluster and cloud this unmoor process manages, and how it was started.
 
-    ``cluster`` and ``scheme`` decide which Machines and nodes it manages. ``scheme`` is the prefix
-    of the cloud's provider IDs, such as "aws", or "" without a cloud provider. ``is_observing``
-    means that decisions are only reported, not executed. ``namespace`` and ``settings_name`` locate
-    the settings ConfigMap. ``api`` is the version of the pools and claims that it watches.
-    ``is_beside`` means that Karpenter launches and terminates the nodes.
+    ``cluster`` and ``scheme`` decide which NodeClaims and nodes it manages. ``scheme`` is the
+    prefix of the cloud's provider IDs, such as "aws", or "" without a cloud provider.
+    ``is_observing`` means that decisions are only reported, not executed. ``namespace`` and
+    ``settings_name`` locate the settings ConfigMap. ``api`` is the version of the pools and claims
+    that it watches. ``is_beside`` means that Karpenter launches and terminates the nodes.
     """
 
     cluster: str = ""
@@ -87,12 +87,12 @@ def _index_unbound(pod: Pod) -> tuple[str, ...]:
     return () if pod.spec.node_name or pod.is_terminal else ("",)
 
 
-def _index_instance_ids(machine: NodeClaim) -> list[str]:
-    return [instance_id(claim) for claim in machine.provider_ids]
+def _index_instance_ids(node_claim: NodeClaim) -> list[str]:
+    return [instance_id(claim) for claim in node_claim.provider_ids]
 
 
-def _index_unlaunched(machine: NodeClaim) -> tuple[str, ...]:
-    return () if machine.provider_ids or machine.is_deleting else ("",)
+def _index_unlaunched(node_claim: NodeClaim) -> tuple[str, ...]:
+    return () if node_claim.provider_ids or node_claim.is_deleting else ("",)
 
 
 def _index_pdb_label(pdb: PodDisruptionBudget) -> list[tuple[str, str, str]]:
@@ -118,11 +118,15 @@ INDEXES: tuple[Index, ...] = (
     ),
     Index("nodes_by_provider_id", "Node", lambda node: _non_empty(node.spec.provider_id)),
     Index("nodes_by_disruption", "Node", lambda node: _non_empty(node.disruption)),
-    Index("machines_by_provider_id", "NodeClaim", lambda machine: _non_empty(machine.provider_id)),
-    Index("machines_by_instance", "NodeClaim", lambda machine: machine.provider_ids),
-    Index("machines_by_instance_id", "NodeClaim", _index_instance_ids),
-    Index("machines_without_instance", "NodeClaim", _index_unlaunched),
-    Index("machines_by_provisioner", "NodeClaim", lambda m: _non_empty(m.provisioner_name)),
+    Index(
+        "node_claims_by_provider_id",
+        "NodeClaim",
+        lambda node_claim: _non_empty(node_claim.provider_id),
+    ),
+    Index("node_claims_by_instance", "NodeClaim", lambda node_claim: node_claim.provider_ids),
+    Index("node_claims_by_instance_id", "NodeClaim", _index_instance_ids),
+    Index("node_claims_without_instance", "NodeClaim", _index_unlaunched),
+    Index("node_claims_by_node_pool", "NodeClaim", lambda m: _non_empty(m.node_pool_name)),
     Index("pdbs_by_namespace", "PodDisruptionBudget", lambda pdb: [pdb.namespace]),
     Index("pdbs_by_label", "PodDisruptionBudget", _index_pdb_label),
     Index("disruptions_by_cooldown_uid", "Disruption", lambda disruption: disruption.cooldown_uids),
@@ -198,21 +202,21 @@ class View:
         obj: Node | None = self._objects["Node"].get(("", name))
         return obj
 
-    def machine(self, name: str) -> NodeClaim | None:
+    def node_claim(self, name: str) -> NodeClaim | None:
         obj: NodeClaim | None = self._objects["NodeClaim"].get(("", name))
         return obj
 
-    def provisioner(self, name: str) -> NodePool | None:
+    def node_pool(self, name: str) -> NodePool | None:
         obj: NodePool | None = self._objects["NodePool"].get(("", name))
         return obj
 
     def pool_terms(self, name: str) -> PoolTerms:
-        provisioner = self.provisioner(name)
-        return provisioner.terms if provisioner else self.identity.api.terms
+        node_pool = self.node_pool(name)
+        return node_pool.terms if node_pool else self.identity.api.terms
 
     def pool_ref(self, name: str) -> Ref:
         """Return a reference, without UID, to a pool that need not exist."""
-        pool = self.provisioner(name)
+        pool = self.node_pool(name)
         return served_as("NodePool", pool.api if pool else self.identity.api).ref(name)
 
     def claim_ref(self, name: str, uid: str = "") -> Ref:
@@ -259,35 +263,39 @@ class View:
         """
         return self._lookup("disruptions_by_cooldown_uid", "Disruption", node_uid)
 
-    def machines_by_provider_id(self, provider_id: str) -> tuple[NodeClaim, ...]:
+    def node_claims_by_provider_id(self, provider_id: str) -> tuple[NodeClaim, ...]:
         return (
-            self._lookup("machines_by_provider_id", "NodeClaim", provider_id) if provider_id else ()
+            self._lookup("node_claims_by_provider_id", "NodeClaim", provider_id)
+            if provider_id
+            else ()
         )
 
-    def machines_for_instance(self, provider_id: str) -> tuple[NodeClaim, ...]:
-        """The Machines that refer to the instance with this provider ID. Normally there is one.
+    def node_claims_for_instance(self, provider_id: str) -> tuple[NodeClaim, ...]:
+        """The NodeClaims that refer to the instance with this provider ID. Normally there is one.
 
-        A Machine refers to it in ``status.providerID``, or in the ``karpenter.sh/linked``
+        A NodeClaim refers to it in ``status.providerID``, or in the ``karpenter.sh/linked``
         annotation, which names an existing instance to adopt.
         """
-        return self._lookup("machines_by_instance", "NodeClaim", provider_id) if provider_id else ()
+        return (
+            self._lookup("node_claims_by_instance", "NodeClaim", provider_id) if provider_id else ()
+        )
 
-    def machines_with_instance_id(self, instance: str) -> tuple[NodeClaim, ...]:
-        return self._lookup("machines_by_instance_id", "NodeClaim", instance) if instance else ()
+    def node_claims_with_instance_id(self, instance: str) -> tuple[NodeClaim, ...]:
+        return self._lookup("node_claims_by_instance_id", "NodeClaim", instance) if instance else ()
 
-    def machines_without_instance(self) -> tuple[NodeClaim, ...]:
-        return self._lookup("machines_without_instance", "NodeClaim", "")
+    def node_claims_without_instance(self) -> tuple[NodeClaim, ...]:
+        return self._lookup("node_claims_without_instance", "NodeClaim", "")
 
-    def has_machine_for(self, provider_id: str) -> bool:
-        return self._indexes["machines_by_instance"].get(provider_id) is not None
+    def has_node_claim_for(self, provider_id: str) -> bool:
+        return self._indexes["node_claims_by_instance"].get(provider_id) is not None
 
-    def machine_for_node(self, node: Node) -> NodeClaim | None:
-        """The Machine with this node's provider ID, or None if there is none or more than one."""
-        machines = self.machines_by_provider_id(node.provider_id)
-        return machines[0] if len(machines) == 1 else None
+    def node_claim_for_node(self, node: Node) -> NodeClaim | None:
+        """The NodeClaim with this node's provider ID, or None if there is none or more than one."""
+        node_claims = self.node_claims_by_provider_id(node.provider_id)
+        return node_claims[0] if len(node_claims) == 1 else None
 
-    def machines_launched_by(self, provisioner: str) -> tuple[NodeClaim, ...]:
-        return self._lookup("machines_by_provisioner", "NodeClaim", provisioner)
+    def node_claims_launched_by(self, node_pool: str) -> tuple[NodeClaim, ...]:
+        return self._lookup("node_claims_by_node_pool", "NodeClaim", node_pool)
 
     def pdbs_in(self, namespace: str) -> tuple[PodDisruptionBudget, ...]:
         return self._lookup("pdbs_by_namespace", "PodDisruptionBudget", namespace)

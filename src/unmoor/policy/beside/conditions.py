@@ -35,7 +35,7 @@ def _derive(view: View, claim: NodeClaim, moment: Moment, *, is_empty: bool) -> 
     if is_empty:
         since = do_not_disrupt.get_last_pod_event(claim)
         yield Condition(CLAIM_EMPTY, "True", last_transition_time=since)
-    pool, created_at = view.provisioner(claim.provisioner_name), claim.metadata.creation_timestamp
+    pool, created_at = view.node_pool(claim.node_pool_name), claim.metadata.creation_timestamp
     ttl_s = cost.get_ttl_s(claim, pool) if pool else None
     if ttl_s is None or created_at is None or view.settings.expiration_lead_time_s is None:
         return

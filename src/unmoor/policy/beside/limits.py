@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from unmoor.engine.results import NewMachine
+from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.limits import compute_remaining
 from unmoor.engine.snapshot.state_node import effective_capacity
 from unmoor.model import names, resources
@@ -22,19 +22,19 @@ from unmoor.policy.provisioning import offerings
 
 
 def fit_types(
-    view: View, planned: Sequence[ReplacementSpec | NewMachine]
+    view: View, planned: Sequence[ReplacementSpec | NewNodeClaim]
 ) -> dict[str, tuple[str, ...]]:
     """Return, by replacement, the instance types that fit, whichever Karpenter picks for each.
 
     Room is kept for the first type of each later replacement.
     """
     fitting = {new.name: new.instance_types for new in planned}
-    for name in dict.fromkeys(new.provisioner for new in planned):
-        pool = view.provisioner(name)
+    for name in dict.fromkeys(new.node_pool for new in planned):
+        pool = view.node_pool(name)
         if pool is None or not pool.spec.limits:
             continue
         types = offerings.get_types_by_name(view)
-        room, own = _get_room(view, pool, types), [n for n in planned if n.provisioner == name]
+        room, own = _get_room(view, pool, types), [n for n in planned if n.node_pool == name]
         for index, new in enumerate(own):
             later = (_get_max_usage(types, other.instance_types[:1]) for other in own[index + 1 :])
             left = resources.subtract(room, resources.total(later))
@@ -47,12 +47,14 @@ def fit_types(
     return fitting
 
 
-def find_over_limits(view: View, planned: Sequence[ReplacementSpec | NewMachine]) -> dict[str, str]:
+def find_over_limits(
+    view: View, planned: Sequence[ReplacementSpec | NewNodeClaim]
+) -> dict[str, str]:
     """Return a message, by name, for each replacement of which no instance type fits."""
     fitting = fit_types(view, planned)
     return {
         new.name: (
-            f"spec.limits of NodePool {new.provisioner} leaves no room for a replacement while the "
+            f"spec.limits of NodePool {new.node_pool} leaves no room for a replacement while the "
             "old nodes still exist; raise the limits"
         )
         for new in planned
@@ -61,7 +63,7 @@ def find_over_limits(view: View, planned: Sequence[ReplacementSpec | NewMachine]
 
 
 def _get_room(view: View, pool: NodePool, types: Mapping[str, InstanceType]) -> Resources:
-    claims = [claim for claim in view.machines_launched_by(pool.name) if not claim.is_deleting]
+    claims = [claim for claim in view.node_claims_launched_by(pool.name) if not claim.is_deleting]
     used = resources.total(_get_capacity(view, claim, types) for claim in claims)
     nodes = {} if pool.max_nodes is None else {NODES_LIMIT: pool.max_nodes - len(claims)}
     return {**compute_remaining(pool, used).amounts, **nodes}

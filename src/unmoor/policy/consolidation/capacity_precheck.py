@@ -149,7 +149,7 @@ def _to_replacement_option(instance_type: InstanceType) -> ReplacementOption | N
     known_prices = [price for price in prices if price]
     if not known_prices:
         return None
-    # The pod limit and the reserved overhead depend on the provisioner.
+    # The pod limit and the reserved overhead depend on the NodePool.
     capacity = {**instance_type.capacity, resources.PODS: resources.MAX_AMOUNT}
     return ReplacementOption(to_vector(capacity), min(known_prices))
 

@@ -78,11 +78,11 @@ UNINITIALIZED_HINT = "its pods would fit on a node that is not initialized yet"
 
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     """Return whether the node is eligible. Savings are evaluated later."""
-    node, provisioner = candidate.node, candidate.provisioner
-    if not provisioner.is_consolidation_enabled:
-        message = f"{provisioner.display_name} {provisioner.terms.no_consolidation}"
-        if provisioner.is_static:
-            message = f"{provisioner.display_name} is static: spec.replicas sets its size"
+    node, node_pool = candidate.node, candidate.node_pool
+    if not node_pool.is_consolidation_enabled:
+        message = f"{node_pool.display_name} {node_pool.terms.no_consolidation}"
+        if node_pool.is_static:
+            message = f"{node_pool.display_name} is static: spec.replicas sets its size"
         return reject_candidate(candidate, Method.CONSOLIDATION, Reason.NOT_CONFIGURED, message)
     if node.metadata.annotations.get(names.DO_NOT_CONSOLIDATE) == names.TRUE:  # R16
         message = (
@@ -167,7 +167,7 @@ def _shrink_until_allowed(ctx: DisruptionContext, removal: Removal) -> Removal |
 
 def _predict(ctx: DisruptionContext, removal: Removal) -> DrainPrediction:
     node_names = [candidate.node.name for candidate in removal.nodes]
-    first = order_evictions(ctx, METHOD, len(removal.plan.machines), node_names)
+    first = order_evictions(ctx, METHOD, len(removal.plan.node_claims), node_names)
     return predict_drain(
         ctx, Drain(node_names, removal.plan, is_cost_driven=True, evict_first=first)
     )
@@ -234,8 +234,12 @@ def validate(
     removal = evaluate_removal(ctx, nodes)
     if not isinstance(removal, Removal):
         return _to_event_verdict(nodes[0], removal)
-    cheaper_types = {name for machine in removal.plan.machines for name in machine.instance_types}
-    for name in (name for machine in command.spec.replacements for name in machine.instance_types):
+    cheaper_types = {
+        name for node_claim in removal.plan.node_claims for name in node_claim.instance_types
+    }
+    for name in (
+        name for node_claim in command.spec.replacements for name in node_claim.instance_types
+    ):
         if name not in cheaper_types:
             message = f"its replacement may launch as {name}, which is no longer cheaper"
             return _to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))
@@ -250,8 +254,10 @@ def validate_savings(
     if simulation is None:
         return None
     price = get_total_price(nodes, simulation)
-    machines = (ctx.view.machine(machine.name) for machine in command.spec.replacements)
-    prices = [get_offering_price(m.metadata.labels, simulation) for m in machines if m is not None]
+    node_claims = (ctx.view.node_claim(node_claim.name) for node_claim in command.spec.replacements)
+    prices = [
+        get_offering_price(m.metadata.labels, simulation) for m in node_claims if m is not None
+    ]
     costs = sum(amount or 0.0 for amount in prices)
     if price is not None and all(prices) and price > costs:
         return None
@@ -267,8 +273,10 @@ def validate_savings(
 def _propose_removal(scan: CandidateScan, removal: Removal) -> Proposal:
     count, saving = len(removal.plan.placements), removal.saving_usd_per_h
     cause = f"{pluralize(count, 'pod')} {'fits' if count == 1 else 'fit'} elsewhere"
-    if machines := len(removal.plan.machines):
-        cause += " with one cheaper node" if machines == 1 else f" with {machines} cheaper nodes"
+    if node_claims := len(removal.plan.node_claims):
+        cause += (
+            " with one cheaper node" if node_claims == 1 else f" with {node_claims} cheaper nodes"
+        )
     reason = f"{cause}, saves {format_usd_per_h(saving)}" if saving else cause
     return build_proposal(scan, removal.nodes, reason, removal.plan, saving, cause)
 
@@ -333,6 +341,6 @@ def _to_event_verdict(candidate: Candidate, rejection: RemovalRejection) -> Verd
     return msgspec.structs.replace(
         verdict,
         event=UNCONSOLIDATABLE,
-        also_publish_on=(object_ref(candidate.machine),),
-        evidence={"machine": candidate.machine.name, **rejection.evidence},
+        also_publish_on=(object_ref(candidate.node_claim),),
+        evidence={"machine": candidate.node_claim.name, **rejection.evidence},
     )

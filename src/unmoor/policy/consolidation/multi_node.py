@@ -1,8 +1,8 @@
 """Multi-node consolidation: finds two or more nodes to remove together.
 
 The result with the highest saving wins. As in Karpenter, a binary search finds a long prefix of the
-ordered candidates that can be deleted or replaced by one cheaper machine. The subset searches, with
-and without a replacement, find sets that are not prefixes.
+ordered candidates that can be deleted or replaced by one cheaper NodeClaim. The subset searches,
+with and without a replacement, find sets that are not prefixes.
 
 Each search is limited by the number of pod placements, not by time, so results are deterministic.
 """
@@ -70,7 +70,7 @@ def find_best_removal(
 def _rank(removal: Removal) -> tuple[float, int, int]:
     """Rank by saving (by nodes removed if it is unknown), then by fewest pods moved."""
     saving = removal.saving_usd_per_h
-    nodes_removed = len(removal.nodes) - len(removal.plan.machines) if saving is None else 0
+    nodes_removed = len(removal.nodes) - len(removal.plan.node_claims) if saving is None else 0
     return (round(saving or 0.0, PRICE_DIGITS), nodes_removed, -len(removal.plan.placements))
 
 

@@ -104,7 +104,7 @@ def _rank_candidates(
 
 
 class _SubsetSearch:
-    """One search that allows up to ``max_replacements`` new machines."""
+    """One search that allows up to ``max_replacements`` new NodeClaims."""
 
     def __init__(
         self,
@@ -161,8 +161,12 @@ class _SubsetSearch:
         self, outcome: SchedulingOutcome, selected: Sequence[Candidate], shrink_factor: float
     ) -> list[Candidate]:
         """Return the nodes to drop so that the other pods fit, lowest-ranked first."""
-        machines = sorted(outcome.machines, key=lambda machine: (-len(machine.pods), machine.name))
-        unplaced = {pod for machine in machines[self._max_replacements :] for pod in machine.pods}
+        node_claims = sorted(
+            outcome.node_claims, key=lambda node_claim: (-len(node_claim.pods), node_claim.name)
+        )
+        unplaced = {
+            pod for node_claim in node_claims[self._max_replacements :] for pod in node_claim.pods
+        }
         unschedulable = set(outcome.unschedulable)
         unplaced |= unschedulable
         unplaced_by_node = [
@@ -181,8 +185,8 @@ class _SubsetSearch:
             for pod in pods:
                 missing = add_vectors(missing, to_vector(self._simulation.get_requests(pod)))
         missing = tuple(int(amount * shrink_factor) for amount in missing)
-        # If a pod does not even fit on a new machine, capacity is not the problem. Drop half of the
-        # nodes that have such pods.
+        # If a pod does not even fit on a new NodeClaim, capacity is not the problem. Drop half of
+        # the nodes that have such pods.
         stuck = sum(any(pod.key in unschedulable for pod in pods) for _, pods in unplaced_by_node)
         dropped: list[Candidate] = []
         for node, pods in reversed(unplaced_by_node):
@@ -228,7 +232,7 @@ class _SubsetSearch:
 
     def _is_deletable_alone(self, node: Candidate) -> bool:
         outcome = self._simulate_packed([node])
-        return outcome.is_feasible and not outcome.machines
+        return outcome.is_feasible and not outcome.node_claims
 
 
 def _limit_moved_pods(selected: Sequence[Candidate]) -> list[Candidate]:
@@ -245,7 +249,7 @@ def fits_with_default_scoring(simulation: SchedulingSimulation, removal: Removal
     if removal.is_replacement:
         return True
     outcome = simulation.simulate_spread_removal([c.node.name for c in removal.nodes])
-    return outcome.is_feasible and not outcome.machines
+    return outcome.is_feasible and not outcome.node_claims
 
 
 def _exclude(ordered: Iterable[Candidate], excluded: Iterable[Candidate]) -> list[Candidate]:

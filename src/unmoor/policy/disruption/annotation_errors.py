@@ -1,4 +1,4 @@
-"""Validates unmoor's annotations on a Provisioner.
+"""Validates unmoor's annotations on a NodePool.
 
 | annotation | effect of an invalid value |
 |---|---|
@@ -7,7 +7,7 @@
 | ``unmoor.dev/paused`` | paused indefinitely |
 | a misspelled key | none |
 
-Errors are reported on the Provisioner. They never block provisioning.
+Errors are reported on the NodePool. They never block provisioning.
 """
 
 from __future__ import annotations
@@ -24,37 +24,37 @@ _ANNOTATION_PREFIX = "unmoor.dev/"
 KNOWN_ANNOTATIONS = (names.BUDGETS, names.OBSERVE, names.PAUSED, names.RESUME_ROLLOUT)
 
 
-def validate_annotations(provisioner: NodePool) -> tuple[FieldError, ...]:
+def validate_annotations(node_pool: NodePool) -> tuple[FieldError, ...]:
     """Return the errors in these annotations, in the order of the table."""
-    errors = budgets.parse_budgets(provisioner)[1]
+    errors = budgets.parse_budgets(node_pool)[1]
     problems = (
-        *_check_observe(provisioner),
-        *_check_pause(provisioner),
-        *_check_misspelled(provisioner),
+        *_check_observe(node_pool),
+        *_check_pause(node_pool),
+        *_check_misspelled(node_pool),
     )
-    subject = provisioner.display_ref
+    subject = node_pool.display_ref
     return errors + tuple(
         FieldError(subject, f"metadata.annotations[{key}]", truncate_text(value), problem, remedy)
         for key, value, problem, remedy in problems
     )
 
 
-def _check_observe(provisioner: NodePool) -> Iterator[tuple[str, str, str, str]]:
-    value = provisioner.metadata.annotations.get(names.OBSERVE, "")
+def _check_observe(node_pool: NodePool) -> Iterator[tuple[str, str, str, str]]:
+    value = node_pool.metadata.annotations.get(names.OBSERVE, "")
     if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
         remedy = f"use {names.TRUE}, or {names.FALSE} to allow disruption"
         yield names.OBSERVE, value, f"it is treated as {names.TRUE}", remedy
 
 
-def _check_pause(provisioner: NodePool) -> Iterator[tuple[str, str, str, str]]:
-    value = provisioner.metadata.annotations.get(names.PAUSED, "")
+def _check_pause(node_pool: NodePool) -> Iterator[tuple[str, str, str, str]]:
+    value = node_pool.metadata.annotations.get(names.PAUSED, "")
     parsed = pause.parse_pause(value)
     if parsed is not None and parsed.parse_error:
         yield names.PAUSED, value, parsed.parse_error, pause.INVALID_TIME_REMEDY
 
 
-def _check_misspelled(provisioner: NodePool) -> Iterator[tuple[str, str, str, str]]:
-    for key, value in sorted(provisioner.metadata.annotations.items()):
+def _check_misspelled(node_pool: NodePool) -> Iterator[tuple[str, str, str, str]]:
+    for key, value in sorted(node_pool.metadata.annotations.items()):
         if (
             key.startswith(_ANNOTATION_PREFIX)
             and key not in KNOWN_ANNOTATIONS

@@ -36,25 +36,25 @@ def get_retry_time(failures: Iterable[datetime], timing: Timing, moment: Moment)
 
 
 MIN_LAUNCH_FAILURES = 2
-"""A provisioner backs off after its replacements have failed in this many consecutive commands."""
+"""A NodePool backs off after its replacements have failed in this many consecutive commands."""
 
 
 def check_launch_backoff(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
-    """Reject a removal whose provisioner's recent replacements all failed (R59).
+    """Reject a removal whose NodePool's recent replacements all failed (R59).
 
     This applies to all nodes and methods: an image that does not boot fails for every node, and
     retrying each one would block all other commands.
     """
     timing = ctx.view.settings.timing
-    for provisioner in sorted({machine.provisioner for machine in removal.plan.machines}):
-        failed = _list_consecutive_failures(ctx, provisioner)
+    for node_pool in sorted({node_claim.node_pool for node_claim in removal.plan.node_claims}):
+        failed = _list_consecutive_failures(ctx, node_pool)
         # A single failure may be specific to its node.
         ends = [command.status.finished_at for command in failed[MIN_LAUNCH_FAILURES - 1 :]]
         retry_at = get_retry_time((end for end in ends if end is not None), timing, ctx.moment)
         if retry_at is not None:
-            last, noun = failed[-1], ctx.view.pool_terms(provisioner).noun
+            last, noun = failed[-1], ctx.view.pool_terms(node_pool).noun
             message = (
-                f"replacements from {noun} {provisioner} failed in {len(failed)} consecutive "
+                f"replacements from {noun} {node_pool} failed in {len(failed)} consecutive "
                 f"commands, most recently {last.name}: {last.status.message}; trying again at "
                 f"{rfc3339(retry_at)}"
             )
@@ -63,13 +63,13 @@ def check_launch_backoff(ctx: DisruptionContext, removal: Removal) -> RemovalRej
     return None
 
 
-def _list_consecutive_failures(ctx: DisruptionContext, provisioner: str) -> Sequence[Disruption]:
-    """Return the provisioner's failed replacement commands since its last success."""
+def _list_consecutive_failures(ctx: DisruptionContext, node_pool: str) -> Sequence[Disruption]:
+    """Return the NodePool's failed replacement commands since its last success."""
     timing = ctx.view.settings.timing
     commands = [
         command
         for command in ctx.view.sorted(DISRUPTIONS)
-        if any(machine.provisioner == provisioner for machine in command.spec.replacements)
+        if any(node_claim.node_pool == node_pool for node_claim in command.spec.replacements)
         and (command.has_failed or command.phase is DisruptionPhase.SUCCEEDED)
         and is_recent_failure(command.status.finished_at, timing, ctx.moment)
     ]
@@ -93,9 +93,9 @@ def _check_rollouts(ctx: DisruptionContext, removal: Removal) -> RemovalRejectio
     if not held:
         return None
     nodes = filter(None, map(ctx.view.node, removal.plan.placements.values()))
-    claims = filter(None, map(ctx.view.machine_for_node, nodes))
-    pools = {claim.provisioner_name for claim in claims if not claim.has(CLAIM_DRIFTED)}
-    pools |= {machine.provisioner for machine in removal.plan.machines}
+    claims = filter(None, map(ctx.view.node_claim_for_node, nodes))
+    pools = {claim.node_pool_name for claim in claims if not claim.has(CLAIM_DRIFTED)}
+    pools |= {node_claim.node_pool for node_claim in removal.plan.node_claims}
     return next((rejection for name, rejection in held.items() if name in pools), None)
 
 

@@ -1,6 +1,6 @@
 """Balanced consolidation: weighs savings against disruption. It is off by default (R9).
 
-A command saves a fraction of a provisioner's cost and disrupts a fraction of its pods, weighted by
+A command saves a fraction of a NodePool's cost and disrupts a fraction of its pods, weighted by
 eviction cost. It is rejected if the first fraction divided by the second is below 1 /
 ``unmoor.balanced``. Nodes with no pod of positive eviction cost always pass.
 """
@@ -69,7 +69,7 @@ def _get_candidate_weights(
 ) -> Mapping[str, BalanceWeight]:
     weights: dict[str, BalanceWeight] = {}
     for candidate in nodes:
-        weight = weights.setdefault(candidate.provisioner.name, BalanceWeight())
+        weight = weights.setdefault(candidate.node_pool.name, BalanceWeight())
         weight.price += simulation.get_price(candidate.node.metadata.labels) or 0.0
         weight.disruption += _sum_eviction_costs(candidate.pods)
     return weights
@@ -78,7 +78,7 @@ def _get_candidate_weights(
 def _get_total_weights(
     ctx: DisruptionContext, simulation: SchedulingSimulation
 ) -> Mapping[str, BalanceWeight]:
-    """Return the price and eviction cost of each provisioner's initialized managed nodes,
+    """Return the price and eviction cost of each NodePool's initialized managed nodes,
     candidates or not.
     """
     if ctx.balance_totals is None:
@@ -86,7 +86,7 @@ def _get_total_weights(
         timeouts = pods.get_stuck_timeouts(view)
         for node in view.sorted(NODES):
             if node.is_initialized and ownership.is_managed_node(view, node):
-                weight = weights.setdefault(node.provisioner_name, BalanceWeight())
+                weight = weights.setdefault(node.node_pool_name, BalanceWeight())
                 weight.price += simulation.get_price(node.metadata.labels) or 0.0
                 node_pods = pods.filter_counted(view.pods_on(node.name), ctx.moment, timeouts)
                 weight.disruption += _sum_eviction_costs(node_pods)

@@ -4,7 +4,7 @@ It also filters candidates by observe mode: a disruption pass covers either the 
 really disrupted or those that are only observed, never both. Nodes that a running command locks
 are filtered too, as are nodes with pods while their pool's rollout waits or is halted.
 
-A provisioner's budgets are based on its initialized nodes. Nodes that are deleted, in a command or
+A NodePool's budgets are based on its initialized nodes. Nodes that are deleted, in a command or
 NotReady consume them, whatever the cause. The concurrency limits in the settings count the same
 nodes, except those that are merely NotReady.
 """
@@ -32,11 +32,11 @@ from unmoor.policy.ownership import is_managed_node
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 CLUSTER_LIMIT_KEY = "unmoor.maxDisruptedNodes"
-PROVISIONER_LIMIT_KEY = "unmoor.maxDisruptedNodesPerProvisioner"
+NODE_POOL_LIMIT_KEY = "unmoor.maxDisruptedNodesPerProvisioner"
 
 
 class _NodeCounts(msgspec.Struct):
-    """Per provisioner: initialized nodes, those that consume budgets, and those being removed."""
+    """Per NodePool: initialized nodes, those that consume budgets, and those being removed."""
 
     nodes: Counter[str]
     unavailable: Counter[str]
@@ -114,20 +114,20 @@ def find_over_budget(
 def get_allowed_disruptions(
     ctx: DisruptionContext, nodes: Sequence[Candidate], get_reason: Callable[[Candidate], str]
 ) -> dict[str, int]:
-    """Return the allowed disruptions for each of these nodes' provisioners with a budget."""
+    """Return the allowed disruptions for each of these nodes' NodePools with a budget."""
     if not _is_limited(ctx, nodes):
         return {}
     tracker, allowed = _BudgetTracker(ctx), dict[str, int]()
     for node in nodes:
-        if (remaining := tracker.get_remaining(node.provisioner, get_reason(node))) is not None:
-            allowed[node.provisioner.name] = max(remaining, allowed.get(node.provisioner.name, 0))
+        if (remaining := tracker.get_remaining(node.node_pool, get_reason(node))) is not None:
+            allowed[node.node_pool.name] = max(remaining, allowed.get(node.node_pool.name, 0))
     return allowed
 
 
-def get_budget_counts(ctx: DisruptionContext, provisioner: str) -> tuple[int, int]:
-    """Return a provisioner's node count and how many of them consume its budgets."""
+def get_budget_counts(ctx: DisruptionContext, node_pool: str) -> tuple[int, int]:
+    """Return a NodePool's node count and how many of them consume its budgets."""
     totals = _count_nodes(ctx)
-    return totals.nodes[provisioner], totals.unavailable[provisioner]
+    return totals.nodes[node_pool], totals.unavailable[node_pool]
 
 
 class _BudgetTracker:
@@ -141,9 +141,9 @@ class _BudgetTracker:
             self.consume(candidate)
 
     def check(self, candidate: Candidate, method: Method, reason: str) -> Verdict | None:
-        settings, name = self._ctx.view.settings, candidate.provisioner.name
+        settings, name = self._ctx.view.settings, candidate.node_pool.name
         counts = self._counts
-        allowed = self._get_allowed(candidate.provisioner, reason)
+        allowed = self._get_allowed(candidate.node_pool, reason)
         if allowed.max_nodes is not None and counts.unavailable[name] >= allowed.max_nodes:
             in_use = f"; {counts.unavailable[name]} disrupted now" if allowed.max_nodes else ""
             return reject_candidate(
@@ -154,7 +154,7 @@ class _BudgetTracker:
                 settings.max_disrupted_nodes_per_provisioner,
                 counts.disrupting[name],
                 f" of {name}",
-                PROVISIONER_LIMIT_KEY,
+                NODE_POOL_LIMIT_KEY,
             ),
             (settings.max_disrupted_nodes, counts.disrupting.total(), "", CLUSTER_LIMIT_KEY),
         )
@@ -167,20 +167,20 @@ class _BudgetTracker:
                 )
         return None
 
-    def get_remaining(self, provisioner: NodePool, reason: str) -> int | None:
+    def get_remaining(self, node_pool: NodePool, reason: str) -> int | None:
         """Return the remaining budget, or None if it is unlimited."""
-        limit = self._get_allowed(provisioner, reason).max_nodes
-        return None if limit is None else limit - self._counts.unavailable[provisioner.name]
+        limit = self._get_allowed(node_pool, reason).max_nodes
+        return None if limit is None else limit - self._counts.unavailable[node_pool.name]
 
     def consume(self, candidate: Candidate) -> None:
-        self._counts.unavailable[candidate.provisioner.name] += 1
-        self._counts.disrupting[candidate.provisioner.name] += 1
+        self._counts.unavailable[candidate.node_pool.name] += 1
+        self._counts.disrupting[candidate.node_pool.name] += 1
 
-    def _get_allowed(self, provisioner: NodePool, reason: str) -> AllowedDisruptions:
-        key = (provisioner.name, reason)
+    def _get_allowed(self, node_pool: NodePool, reason: str) -> AllowedDisruptions:
+        key = (node_pool.name, reason)
         if key not in self._allowed_cache:
-            nodes, now = self._counts.nodes[provisioner.name], self._ctx.moment.wall
-            self._allowed_cache[key] = budgets.get_allowed(provisioner, reason, nodes, now)
+            nodes, now = self._counts.nodes[node_pool.name], self._ctx.moment.wall
+            self._allowed_cache[key] = budgets.get_allowed(node_pool, reason, nodes, now)
         return self._allowed_cache[key]
 
 
@@ -188,7 +188,7 @@ def _is_limited(ctx: DisruptionContext, ordered: Iterable[Candidate]) -> bool:
     settings = ctx.view.settings
     if (settings.max_disrupted_nodes, settings.max_disrupted_nodes_per_provisioner) != (None, None):
         return True
-    return any(budgets.has_budgets(candidate.provisioner) for candidate in ordered)
+    return any(budgets.has_budgets(candidate.node_pool) for candidate in ordered)
 
 
 def _filter_available(
@@ -210,8 +210,8 @@ def _filter_available(
 def _check_rollout(
     ctx: DisruptionContext, scan: CandidateScan, candidate: Candidate
 ) -> Verdict | None:
-    needs_capacity = candidate.pods or candidate.provisioner.is_static
-    state = ctx.rollouts.get(candidate.provisioner.name) if needs_capacity else None
+    needs_capacity = candidate.pods or candidate.node_pool.is_static
+    state = ctx.rollouts.get(candidate.node_pool.name) if needs_capacity else None
     if state is None or (held := state.rejection) is None:
         return None
     return reject_candidate(candidate, scan.method, held.reason, held.message, **held.evidence)
@@ -227,7 +227,7 @@ def _check_mode(
     if ctx.is_observing and candidate.node.name in ctx.assumed_removed:
         message = f"node {candidate.node.name} is already part of an observed command"
         return reject_candidate(candidate, scan.method, Reason.OBSERVED, message)
-    reason = observe_mode.get_observe_reason(ctx.view, scan.method, candidate.provisioner)
+    reason = observe_mode.get_observe_reason(ctx.view, scan.method, candidate.node_pool)
     if bool(reason) is ctx.is_observing:
         return None
     message = (
@@ -241,17 +241,17 @@ def _count_nodes(ctx: DisruptionContext, running: str = "") -> _NodeCounts:
     """Count nodes, ignoring disruptions by the command named ``running``."""
     view, totals = ctx.view, _NodeCounts(Counter(), Counter(), Counter())
     for node in _list_managed_nodes(view):
-        provisioner = node.provisioner_name
-        totals.nodes[provisioner] += 1
-        machine = view.machine_for_node(node)
-        is_disrupting = node.is_deleting or (machine is not None and machine.is_deleting)
+        node_pool = node.node_pool_name
+        totals.nodes[node_pool] += 1
+        node_claim = view.node_claim_for_node(node)
+        is_disrupting = node.is_deleting or (node_claim is not None and node_claim.is_deleting)
         is_disrupting = is_disrupting or node.name in ctx.assumed_removed or bool(node.disruption)
         is_disrupting = is_disrupting or node.has_taint(names.KARPENTER_DISRUPTED)
         is_in_command = bool(running) and node.disruption == running
         if is_disrupting and not is_in_command:
-            totals.disrupting[provisioner] += 1
+            totals.disrupting[node_pool] += 1
         if (is_disrupting or not node.is_ready) and not is_in_command:
-            totals.unavailable[provisioner] += 1
+            totals.unavailable[node_pool] += 1
     return totals
 
 

@@ -2,7 +2,7 @@
 
 A budget is a node count or percentage, optionally limited to some reasons and to scheduled windows
 in UTC. The most restrictive active budget applies. An invalid budget allows no disruptions. A
-Provisioner has its budgets in the annotation ``unmoor.dev/budgets``.
+NodePool has its budgets in the annotation ``unmoor.dev/budgets``.
 
 Forced disruptions (interruptions, ``kubectl delete node``) ignore budgets but consume them.
 """
@@ -59,34 +59,32 @@ class AllowedDisruptions(msgspec.Struct, frozen=True):
     message: str = ""
 
 
-def parse_budgets(provisioner: NodePool) -> tuple[tuple[Budget, ...], tuple[FieldError, ...]]:
+def parse_budgets(node_pool: NodePool) -> tuple[tuple[Budget, ...], tuple[FieldError, ...]]:
     """Return the budgets that apply to unmoor, without that of a handover, and their errors."""
-    parsed = provisioner.spec.disruption.budgets
-    if error := provisioner.budgets_error:
-        text = provisioner.metadata.annotations.get(names.BUDGETS, "")
+    parsed = node_pool.spec.disruption.budgets
+    if error := node_pool.budgets_error:
+        text = node_pool.metadata.annotations.get(names.BUDGETS, "")
         remedy = f'use a JSON list such as [{{"nodes": "10%"}}]: {error}'
-        return (), (_build_error(provisioner, "", text, "it cannot be parsed", remedy),)
+        return (), (_build_error(node_pool, "", text, "it cannot be parsed", remedy),)
     if len(parsed) > MAX_BUDGETS:
         remedy = f"use at most {MAX_BUDGETS} budgets"
-        return (), (_build_error(provisioner, "", str(len(parsed)), "there are too many", remedy),)
+        return (), (_build_error(node_pool, "", str(len(parsed)), "there are too many", remedy),)
     errors = [
-        _build_error(provisioner, f"[{index}].{field}", str(value), problem, remedy)
+        _build_error(node_pool, f"[{index}].{field}", str(value), problem, remedy)
         for index, budget in enumerate(parsed)
         for field, value, problem, remedy in _validate_budget(budget)
     ]
-    return user_budgets(provisioner.metadata.annotations, parsed), tuple(errors)
+    return user_budgets(node_pool.metadata.annotations, parsed), tuple(errors)
 
 
-def has_budgets(provisioner: NodePool) -> bool:
-    own = user_budgets(provisioner.metadata.annotations, provisioner.spec.disruption.budgets)
-    return bool(own or provisioner.budgets_error)
+def has_budgets(node_pool: NodePool) -> bool:
+    own = user_budgets(node_pool.metadata.annotations, node_pool.spec.disruption.budgets)
+    return bool(own or node_pool.budgets_error)
 
 
-def get_allowed(
-    provisioner: NodePool, reason: str, nodes: int, now: datetime
-) -> AllowedDisruptions:
-    """Return how many of the provisioner's ``nodes`` may be disrupted for this reason."""
-    parsed, errors = parse_budgets(provisioner)
+def get_allowed(node_pool: NodePool, reason: str, nodes: int, now: datetime) -> AllowedDisruptions:
+    """Return how many of the NodePool's ``nodes`` may be disrupted for this reason."""
+    parsed, errors = parse_budgets(node_pool)
     if errors:
         return AllowedDisruptions(0, f"disruption is blocked by an invalid budget: {errors[0]}")
     return get_most_restrictive(parsed, reason, nodes, now)
@@ -109,13 +107,13 @@ def get_most_restrictive(
 
 
 def get_next_allowed_time(
-    provisioner: NodePool, reason: str, nodes: int, disrupting: int, now: datetime
+    node_pool: NodePool, reason: str, nodes: int, disrupting: int, now: datetime
 ) -> datetime | None:
     """Return the first time from ``now`` at which more than ``disrupting`` nodes are allowed.
 
     Return None if that never happens, or not within ``MAX_WINDOWS`` windows.
     """
-    parsed, errors = parse_budgets(provisioner)
+    parsed, errors = parse_budgets(node_pool)
     if errors:
         return None
     exhausted = [

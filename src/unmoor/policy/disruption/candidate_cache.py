@@ -31,7 +31,7 @@ from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Method, Verdict
 
 _Key: TypeAlias = tuple[Method, str, str, str]
-"""The method, node UID, machine UID and machine name."""
+"""The method, node UID, NodeClaim UID and NodeClaim name."""
 
 
 class _Entry(msgspec.Struct, frozen=True, gc=False):
@@ -64,7 +64,7 @@ class CandidateCache:
         self._timeouts = pods.get_stuck_timeouts(view)
         self._pods = view.pods_by_node() if index_pods else None
         self._unreadable = view.nodes_with_unreadable_pods()
-        self._machines: dict[str, NodeClaim | None] = {}
+        self._node_claims: dict[str, NodeClaim | None] = {}
         self._errors: dict[int, tuple[FieldError, ...]] = {}
         self.entries: dict[str, _Entry] = {}
         """The entries computed so far, by node name. Later passes never modify them."""
@@ -93,14 +93,14 @@ class CandidateCache:
             self._pdbs[key] = drain.get_pdbs(self.view, pod)
         return self._pdbs[key]
 
-    def get_machine(self, node: Node) -> NodeClaim | None:
-        """Return the node's Machine, or None if it has none or is not managed."""
-        if node.name not in self._machines:
-            machine = self.view.machine_for_node(node)
-            is_managed = machine is not None and ownership.is_managed_node(self.view, node)
+    def get_node_claim(self, node: Node) -> NodeClaim | None:
+        """Return the node's NodeClaim, or None if it has none or is not managed."""
+        if node.name not in self._node_claims:
+            node_claim = self.view.node_claim_for_node(node)
+            is_managed = node_claim is not None and ownership.is_managed_node(self.view, node)
             managed = (
-                observe_mode.with_observed_conditions(self.view, machine)
-                if machine and is_managed
+                observe_mode.with_observed_conditions(self.view, node_claim)
+                if node_claim and is_managed
                 else None
             )
             if managed is not None and self.view.identity.is_beside:
@@ -108,13 +108,13 @@ class CandidateCache:
                 managed = with_derived_conditions(
                     self.view, managed, self.moment, is_empty=is_empty
                 )
-            self._machines[node.name] = managed
-        return self._machines[node.name]
+            self._node_claims[node.name] = managed
+        return self._node_claims[node.name]
 
-    def get_errors(self, provisioner: NodePool) -> tuple[FieldError, ...]:
-        errors = self._errors.get(id(provisioner))
+    def get_errors(self, node_pool: NodePool) -> tuple[FieldError, ...]:
+        errors = self._errors.get(id(node_pool))
         if errors is None:
-            errors = self._errors[id(provisioner)] = validate(provisioner)
+            errors = self._errors[id(node_pool)] = validate(node_pool)
         return errors
 
     def get_counted_pods(self, node: str) -> tuple[Pod, ...]:
@@ -124,11 +124,11 @@ class CandidateCache:
         self, candidate: Candidate, method: Method, compute: Callable[[], Iterable[Verdict]]
     ) -> tuple[Verdict, ...]:
         """Return the blocking verdicts from the node's pods, calling ``compute`` on a miss."""
-        node, machine = candidate.node, candidate.machine
+        node, node_claim = candidate.node, candidate.node_claim
         if node.name in self._unreadable:
             return tuple(compute())
         cached = self._get_entry(node.name).blocking
-        key = (method, node.uid, machine.uid, machine.name)
+        key = (method, node.uid, node_claim.uid, node_claim.name)
         if key not in cached:
             cached[key] = tuple(compute())
         return cached[key]

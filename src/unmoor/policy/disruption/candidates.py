@@ -2,8 +2,8 @@
 
 Ineligible nodes are filtered first; only ``explain`` shows those verdicts. Then the method's
 ``should_disrupt`` runs. Everything that blocks a node which the method would disrupt is published
-as a ``DeprovisioningBlocked`` event on the Node and Machine, so that no reason hides another. PDBs
-and the do-not-evict annotation are checked here so that no method can skip them.
+as a ``DeprovisioningBlocked`` event on the Node and NodeClaim, so that no reason hides another.
+PDBs and the do-not-evict annotation are checked here so that no method can skip them.
 """
 
 from __future__ import annotations
@@ -93,20 +93,20 @@ def _evaluate(
 ) -> CandidateResult:
     if (cached := cache.candidates.get(node.name)) is not None:
         return _evaluate_candidate(cache, cached, method, should_disrupt)
-    view, machine = cache.view, cache.get_machine(node)
-    if machine is None:
+    view, node_claim = cache.view, cache.get_node_claim(node)
+    if node_claim is None:
         return CandidateResult(_explain_unmanaged(view, node, method))
-    ineligible = _check_eligibility(view, node, machine, method, running)
+    ineligible = _check_eligibility(view, node, node_claim, method, running)
     if ineligible is not None:
         return CandidateResult(ineligible)
-    provisioner = view.provisioner(node.provisioner_name)
-    if provisioner is None:
-        # Without a provisioner the method cannot evaluate the node, so this is always published.
-        noun = machine.terms.noun
-        message = f'its {noun} "{node.provisioner_name}" does not exist'
-        missing = build_blocked_verdict(node, machine, method, Reason.PROVISIONER_MISSING, message)
-        return _blocked_result(*_check_node_metadata(node, machine, method), missing)
-    candidate = Candidate(node, machine, provisioner, cache.get_counted_pods(node.name))
+    node_pool = view.node_pool(node.node_pool_name)
+    if node_pool is None:
+        # Without a NodePool the method cannot evaluate the node, so this is always published.
+        noun = node_claim.terms.noun
+        message = f'its {noun} "{node.node_pool_name}" does not exist'
+        missing = build_blocked_verdict(node, node_claim, method, Reason.NODE_POOL_MISSING, message)
+        return _blocked_result(*_check_node_metadata(node, node_claim, method), missing)
+    candidate = Candidate(node, node_claim, node_pool, cache.get_counted_pods(node.name))
     cache.candidates[node.name] = candidate
     return _evaluate_candidate(cache, candidate, method, should_disrupt)
 
@@ -114,12 +114,12 @@ def _evaluate(
 def _evaluate_candidate(
     cache: CandidateCache, candidate: Candidate, method: Method, should_disrupt: ShouldDisrupt
 ) -> CandidateResult:
-    node, machine = candidate.node, candidate.machine
+    node, node_claim = candidate.node, candidate.node_claim
     verdict = should_disrupt(candidate, cache.moment)
     if verdict.is_blocking and not verdict.event:
         return CandidateResult(verdict)
     blocked = (
-        *_check_node_metadata(node, machine, method),
+        *_check_node_metadata(node, node_claim, method),
         *_check_node_state(cache, candidate, method),
         *cache.get_pod_verdicts(candidate, method, partial(_check_pods, cache, candidate, method)),
     )
@@ -136,68 +136,68 @@ def _blocked_result(first: Verdict, *more: Verdict) -> CandidateResult:
 
 
 def _explain_unmanaged(view: View, node: Node, method: Method) -> Verdict:
-    machine = view.machine_for_node(node)
+    node_claim = view.node_claim_for_node(node)
     if not ownership.is_managed_node(view, node):
         message = ownership.explain_unmanaged_node(view, node)
-        return _ineligible_verdict(node, machine, method, Reason.NOT_MANAGED, message)
+        return _ineligible_verdict(node, node_claim, method, Reason.NOT_MANAGED, message)
     message = f"node {node.name} has no {view.identity.api.terms.claim_noun}, or more than one"
-    return _ineligible_verdict(node, machine, method, Reason.NO_MACHINE, message)
+    return _ineligible_verdict(node, node_claim, method, Reason.NO_NODE_CLAIM, message)
 
 
 def _check_eligibility(
-    view: View, node: Node, machine: NodeClaim, method: Method, running: str
+    view: View, node: Node, node_claim: NodeClaim, method: Method, running: str
 ) -> Verdict | None:
-    if node.is_deleting or machine.is_deleting:
+    if node.is_deleting or node_claim.is_deleting:
         message = f"node {node.name} is being deleted"
-        return _ineligible_verdict(node, machine, method, Reason.BEING_DELETED, message)
+        return _ineligible_verdict(node, node_claim, method, Reason.BEING_DELETED, message)
     if node.disruption not in {"", running}:
         message = f"node {node.name} is part of disruption {node.disruption}"
-        return _ineligible_verdict(node, machine, method, Reason.IN_DISRUPTION, message)
+        return _ineligible_verdict(node, node_claim, method, Reason.IN_DISRUPTION, message)
     if view.identity.is_beside and node.has_taint(names.KARPENTER_DISRUPTED):
         message = f"Karpenter is disrupting node {node.name}"
-        return _ineligible_verdict(node, machine, method, Reason.IN_DISRUPTION, message)
+        return _ineligible_verdict(node, node_claim, method, Reason.IN_DISRUPTION, message)
     if not node.is_initialized:
         message = f"node {node.name} is not initialized"
-        return _ineligible_verdict(node, machine, method, Reason.NOT_INITIALIZED, message)
-    if not node.provisioner_name:
-        message = f'node {node.name} has no label "{machine.terms.name_label}"'
-        return _ineligible_verdict(node, machine, method, Reason.LABEL_MISSING, message)
-    provisioner = view.provisioner(node.provisioner_name)
-    if provisioner is not None and provisioner.is_deleting:
+        return _ineligible_verdict(node, node_claim, method, Reason.NOT_INITIALIZED, message)
+    if not node.node_pool_name:
+        message = f'node {node.name} has no label "{node_claim.terms.name_label}"'
+        return _ineligible_verdict(node, node_claim, method, Reason.LABEL_MISSING, message)
+    node_pool = view.node_pool(node.node_pool_name)
+    if node_pool is not None and node_pool.is_deleting:
         # Cascading deletion removes its nodes, so no method selects them (T07).
-        message = f"{provisioner.display_name} is being deleted, together with its nodes"
-        return _ineligible_verdict(node, machine, method, Reason.BEING_DELETED, message)
-    if provisioner is not None and (message := permission.check_disruption(view, provisioner)):
-        return _ineligible_verdict(node, machine, method, Reason.NOT_MANAGED, message)
+        message = f"{node_pool.display_name} is being deleted, together with its nodes"
+        return _ineligible_verdict(node, node_claim, method, Reason.BEING_DELETED, message)
+    if node_pool is not None and (message := permission.check_disruption(view, node_pool)):
+        return _ineligible_verdict(node, node_claim, method, Reason.NOT_MANAGED, message)
     return None
 
 
 # Checks that block a node which a method would disrupt.
 
 
-def _check_node_metadata(node: Node, machine: NodeClaim, method: Method) -> Iterator[Verdict]:
-    if annotation := do_not_disrupt.get_node_protection(node, machine):
+def _check_node_metadata(node: Node, node_claim: NodeClaim, method: Method) -> Iterator[Verdict]:
+    if annotation := do_not_disrupt.get_node_protection(node, node_claim):
         message = f'it has the annotation "{annotation}"; remove it to allow disruption'
-        yield build_blocked_verdict(node, machine, method, Reason.DO_NOT_DISRUPT, message)
+        yield build_blocked_verdict(node, node_claim, method, Reason.DO_NOT_DISRUPT, message)
     for label in REQUIRED_LABELS:
-        if label not in node.metadata.labels and machine.origin is Origin.PROVISIONER:
+        if label not in node.metadata.labels and node_claim.origin is Origin.PROVISIONER:
             message = f'the required label "{label}" is missing'
-            yield build_blocked_verdict(node, machine, method, Reason.LABEL_MISSING, message)
+            yield build_blocked_verdict(node, node_claim, method, Reason.LABEL_MISSING, message)
 
 
 def _check_node_state(
     cache: CandidateCache, candidate: Candidate, method: Method
 ) -> Iterator[Verdict]:
     view, moment = cache.view, cache.moment
-    node, machine = candidate.node, candidate.machine
-    block = partial(build_blocked_verdict, node, machine, method)
-    if paused := pause.explain_pause(view, node, candidate.provisioner, moment):
+    node, node_claim = candidate.node, candidate.node_claim
+    block = partial(build_blocked_verdict, node, node_claim, method)
+    if paused := pause.explain_pause(view, node, candidate.node_pool, moment):
         evidence = {"setting": pause.SETTING} if pause.get_cluster_pause(view, moment) else {}
         yield block(Reason.PAUSED, paused, **evidence)
-    if errors := cache.get_errors(candidate.provisioner):
+    if errors := cache.get_errors(candidate.node_pool):
         yield block(
-            Reason.PROVISIONER_INVALID,
-            f"its {candidate.provisioner.terms.noun} is invalid: {errors[0]}",
+            Reason.NODE_POOL_INVALID,
+            f"its {candidate.node_pool.terms.noun} is invalid: {errors[0]}",
         )
     if status.is_announced_by_kubelet(node) or (node.has_shutdown_taint and node.is_ready):
         yield block(Reason.SHUTTING_DOWN, "it is shutting down")
@@ -209,7 +209,7 @@ def _check_node_state(
         message = f"it is nominated for the pending pod {nominated.namespace}/{nominated.name}"
         yield block(Reason.NOMINATED, message)
     elif view.identity.is_beside and moment.is_recent(
-        machine.since(CLAIM_INITIALIZED), view.settings.timing.karpenter_nomination_ttl_s
+        node_claim.since(CLAIM_INITIALIZED), view.settings.timing.karpenter_nomination_ttl_s
     ):
         yield block(Reason.NOMINATED, "it is new, and Karpenter may expect pending pods on it")
     for check in (_check_replacement_backoff, _check_exclusion_cooldown):
@@ -261,7 +261,7 @@ def _skipped_verdict(
     message = f"{cause}; skipped until {rfc3339(until)}"
     evidence = {"disruption": command, "until": rfc3339(until)}
     return build_blocked_verdict(
-        candidate.node, candidate.machine, method, reason, message, **evidence
+        candidate.node, candidate.node_claim, method, reason, message, **evidence
     )
 
 
@@ -295,10 +295,10 @@ def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> 
 
     A pod that cannot be decoded blocks the node, since it could be protected.
     """
-    view, node, machine = cache.view, candidate.node, candidate.machine
+    view, node, node_claim = cache.view, candidate.node, candidate.node_claim
     for unreadable in view.unreadable_pods_on(node.name)[:MAX_VERDICTS_PER_REASON]:
         message = pods.describe_unreadable(*unreadable)
-        yield build_blocked_verdict(node, machine, method, Reason.UNREADABLE_POD, message)
+        yield build_blocked_verdict(node, node_claim, method, Reason.UNREADABLE_POD, message)
     blocking = pods.filter_blocking(candidate.pods, cache.moment, pods.get_stuck_timeouts(view))
     yield from islice(_check_pdbs(cache, candidate, blocking, method), MAX_VERDICTS_PER_REASON)
     for protected in islice(
@@ -310,14 +310,16 @@ def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> 
             f'"{protected.annotation}"; {protected.remedy}'
         )
         evidence = {"until": rfc3339(protected.until)} if protected.until else {}
-        yield build_blocked_verdict(node, machine, method, Reason.DO_NOT_EVICT, message, **evidence)
+        yield build_blocked_verdict(
+            node, node_claim, method, Reason.DO_NOT_EVICT, message, **evidence
+        )
 
 
 def _check_pdbs(
     cache: CandidateCache, candidate: Candidate, blocking: Sequence[Pod], method: Method
 ) -> Iterator[Verdict]:
     """Report each PDB once, however many of its pods are on the node."""
-    node, machine = candidate.node, candidate.machine
+    node, node_claim = candidate.node, candidate.node_claim
     reported: set[tuple[str, ...]] = set()
     for pod in blocking:
         pdbs = cache.get_pdbs(pod)
@@ -330,7 +332,7 @@ def _check_pdbs(
         reported.add(pdb_names)
         message = drain.describe_pdb_block(pod, pdbs)
         if has_multiple:
-            yield build_blocked_verdict(node, machine, method, Reason.MULTIPLE_PDBS, message)
+            yield build_blocked_verdict(node, node_claim, method, Reason.MULTIPLE_PDBS, message)
         else:
             yield _pdb_verdict(candidate, method, pdb_names[0], message)
     for pdb in pdb_deadlock.find_deadlocked_pdbs(blocking, cache.get_pdbs):
@@ -341,17 +343,17 @@ def _check_pdbs(
 
 def _pdb_verdict(candidate: Candidate, method: Method, pdb_name: str, message: str) -> Verdict:
     return build_blocked_verdict(
-        candidate.node, candidate.machine, method, Reason.PDB_BLOCKED, message, budget=pdb_name
+        candidate.node, candidate.node_claim, method, Reason.PDB_BLOCKED, message, budget=pdb_name
     )
 
 
 def _ineligible_verdict(
-    node: Node, machine: NodeClaim | None, method: Method, reason: Reason, message: str
+    node: Node, node_claim: NodeClaim | None, method: Method, reason: Reason, message: str
 ) -> Verdict:
     return Verdict(
         subject=object_ref(node),
         method=method,
         reason=reason,
         message=message,
-        evidence={"machine": machine.name if machine is not None else ""},
+        evidence={"machine": node_claim.name if node_claim is not None else ""},
     )

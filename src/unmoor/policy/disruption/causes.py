@@ -28,7 +28,9 @@ if TYPE_CHECKING:
 
 def list_stranded_pods(plan: SchedulingResult) -> list[Key]:
     """Return the pods that no existing node takes: the unschedulable ones, if there are any."""
-    return list(plan.unschedulable) or [pod for machine in plan.machines for pod in machine.pods]
+    return list(plan.unschedulable) or [
+        pod for node_claim in plan.node_claims for pod in node_claim.pods
+    ]
 
 
 def find_pods(simulation: SchedulingSimulation, node: str, keys: Iterable[Key]) -> list[Pod]:

@@ -140,7 +140,7 @@ class CommandLocks:
 
     def _find_conflicts(self, candidate: Candidate) -> Iterator[tuple[Disruption, str]]:
         node, locks = candidate.node, self._locks
-        if self._serial and not allows_concurrency(self._view, candidate.provisioner):
+        if self._serial and not allows_concurrency(self._view, candidate.node_pool):
             yield self._serial, f"since Provisioners run one command at a time ({SETTING})"
         if command := locks.get(("Node", node.name)):
             yield command, "which removes it"

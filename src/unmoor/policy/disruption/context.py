@@ -74,7 +74,7 @@ class DisruptionContext:
         is used.
         """
         self.balance_totals: Mapping[str, tuple[float, float]] | None = None
-        """Cached total price and eviction cost per provisioner, for balanced consolidation."""
+        """Cached total price and eviction cost per NodePool, for balanced consolidation."""
         self.cooldowns: tuple[WorkloadCooldown, ...] | None = None
         """Cached workload cooldowns."""
         self._command: Disruption | None = None

@@ -2,7 +2,7 @@
 
 A recently moved workload is not moved again by a command that launches a replacement. A delete-only
 command may move it, unless the settings forbid that or one of its pods was unschedulable after the
-last move. In that case a machine was launched for the pod, and the cycle would repeat.
+last move. In that case a NodeClaim was launched for the pod, and the cycle would repeat.
 
 A node that recently replaced another is not itself replaced by that other node's instance type.
 """
@@ -79,12 +79,12 @@ def get_instance_type_cooldowns(
     cooldown_s = ctx.view.settings.instance_type_cooldown_s
     rejections: dict[str, RemovalRejection] = {}
     for candidate in nodes:
-        created_at = candidate.machine.metadata.creation_timestamp
+        created_at = candidate.node_claim.metadata.creation_timestamp
         if created_at is None or not ctx.moment.is_recent(created_at, cooldown_s):
             continue
         until = rfc3339(add_seconds(created_at, cooldown_s))
         evidence = {"setting": INSTANCE_TYPE_SETTING, "until": until}
-        for name in candidate.machine.replaced_types:
+        for name in candidate.node_claim.replaced_types:
             message = (
                 f"node {candidate.node.name} replaced a node of type {name}, so it is not replaced "
                 f"by that type until {until} ({INSTANCE_TYPE_SETTING})"

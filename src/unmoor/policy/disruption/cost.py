@@ -22,15 +22,15 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.types import Candidate
 
 
-def get_ttl_s(machine: NodeClaim, provisioner: NodePool) -> int | None:
-    """Return the machine's lifetime in seconds, None when it never expires."""
-    return parse_seconds(machine.spec.expire_after or provisioner.expire_after)
+def get_ttl_s(node_claim: NodeClaim, node_pool: NodePool) -> int | None:
+    """Return the NodeClaim's lifetime in seconds, None when it never expires."""
+    return parse_seconds(node_claim.spec.expire_after or node_pool.expire_after)
 
 
-def get_creation_time(view: View, machine: NodeClaim) -> datetime | None:
-    """Return the earlier creation time of the Machine and its Node, if it has exactly one."""
-    nodes = view.nodes_by_provider_id(machine.provider_id)
-    objects = (machine, *nodes) if len(nodes) == 1 else (machine,)
+def get_creation_time(view: View, node_claim: NodeClaim) -> datetime | None:
+    """Return the earlier creation time of the NodeClaim and its Node, if it has exactly one."""
+    nodes = view.nodes_by_provider_id(node_claim.provider_id)
+    objects = (node_claim, *nodes) if len(nodes) == 1 else (node_claim,)
     times = [obj.metadata.creation_timestamp for obj in objects]
     return min((time for time in times if time is not None), default=None)
 
@@ -55,7 +55,7 @@ def get_eviction_cost(pod: Pod) -> float:
 
 def get_lifetime_remaining(candidate: Candidate, moment: Moment) -> float:
     """Return the fraction of a node's lifetime that remains, or 1 if it never expires."""
-    ttl_s = get_ttl_s(candidate.machine, candidate.provisioner)
+    ttl_s = get_ttl_s(candidate.node_claim, candidate.node_pool)
     if ttl_s is None:
         return 1.0
     if ttl_s <= 0:

@@ -45,9 +45,9 @@ class ProtectedPod(msgspec.Struct, frozen=True):
         return f"remove it to allow disruption{expiry}"
 
 
-def get_node_protection(node: Node, machine: NodeClaim) -> str:
+def get_node_protection(node: Node, node_claim: NodeClaim) -> str:
     """Return the annotation that protects a node, "" when none does."""
-    annotations, origin = node.metadata.annotations, machine.origin
+    annotations, origin = node.metadata.annotations, node_claim.origin
     value = annotations.get(names.DO_NOT_DISRUPT)
     if value == names.TRUE or (value is not None and origin is not Origin.NODE_POOL):
         return names.DO_NOT_DISRUPT
@@ -79,7 +79,7 @@ def find_protected_pods(
     ``workload_pods`` are its pods that may block disruption. On a NodePool's node, DaemonSet and
     static pods are checked too.
     """
-    origin = candidate.provisioner.origin
+    origin = candidate.node_pool.origin
     annotated = (pod for pod in workload_pods if pod.metadata.annotations)
     yield from filter(None, (get_pod_protection(pod, moment, origin) for pod in annotated))
     if origin is Origin.NODE_POOL:
@@ -107,22 +107,22 @@ def check_do_not_disrupt(pod: Pod, moment: Moment) -> ProtectedPod | None:
     return ProtectedPod(pod, names.DO_NOT_DISRUPT, until) if moment.wall < until else None
 
 
-def get_last_pod_event(machine: NodeClaim, pods: Iterable[Pod] = ()) -> datetime | None:
+def get_last_pod_event(node_claim: NodeClaim, pods: Iterable[Pod] = ()) -> datetime | None:
     """Return the time from which ``consolidateAfter`` counts.
 
     It is the latest of the claim's ``lastPodEventTime``, its initialization, and the start
     times of ``pods``.
     """
-    times = [machine.since(CLAIM_INITIALIZED), *(pod.status.start_time for pod in pods)]
-    times.append(machine.status.last_pod_event_time)
+    times = [node_claim.since(CLAIM_INITIALIZED), *(pod.status.start_time for pod in pods)]
+    times.append(node_claim.status.last_pod_event_time)
     return max(filter(None, times), default=None)
 
 
 def check_consolidate_after(candidate: Candidate, method: Method, moment: Moment) -> Verdict | None:
     """Return a blocking verdict until the node's ``consolidateAfter`` has elapsed."""
-    after = candidate.provisioner.spec.disruption.consolidate_after
-    after_s = candidate.provisioner.consolidate_after_s or 0
-    since = get_last_pod_event(candidate.machine, candidate.pods) if after_s else None
+    after = candidate.node_pool.spec.disruption.consolidate_after
+    after_s = candidate.node_pool.consolidate_after_s or 0
+    since = get_last_pod_event(candidate.node_claim, candidate.pods) if after_s else None
     if since is None or moment.wall >= (until := add_seconds(since, after_s)):
         return None
     message = (

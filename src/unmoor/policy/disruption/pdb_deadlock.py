@@ -42,7 +42,7 @@ class DrainingCluster(Protocol):
         """Start replacements for these evicted pods, and return the pods that get none now."""
 
     def provision(self, pods: list[Pod]) -> list[Pod]:
-        """Do the same on new machines."""
+        """Do the same on new NodeClaims."""
 
 
 class _UnlimitedCluster:

@@ -1,6 +1,6 @@
 """Checks commands against ``minValues``, ``limits.nodes`` and a node group's minimum size.
 
-A Provisioner has none of these limits. They apply to the number of nodes that the pool would have
+A NodePool has none of these limits. They apply to the number of nodes that the pool would have
 after the command.
 """
 
@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from unmoor.engine import node_classes
-from unmoor.engine.results import NewMachine
+from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.min_values import get_label_values
 from unmoor.model import names
 from unmoor.model.formatting import pluralize
@@ -33,19 +33,21 @@ class PoolLimitViolation(NamedTuple):
 
 
 def check_launch_limits(
-    ctx: DisruptionContext, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+    ctx: DisruptionContext, nodes: Sequence[Candidate], node_claims: Sequence[NewNodeClaim]
 ) -> PoolLimitViolation | None:
-    over_limits = limits.find_over_limits(ctx.view, machines) if ctx.view.identity.is_beside else {}
-    for machine in machines:
-        pool = machine.provisioner
-        if machine.name in over_limits:
-            return PoolLimitViolation(pool, "limits", over_limits[machine.name])
-        if (owner := ctx.view.provisioner(pool)) is None:
+    over_limits = (
+        limits.find_over_limits(ctx.view, node_claims) if ctx.view.identity.is_beside else {}
+    )
+    for node_claim in node_claims:
+        pool = node_claim.node_pool
+        if node_claim.name in over_limits:
+            return PoolLimitViolation(pool, "limits", over_limits[node_claim.name])
+        if (owner := ctx.view.node_pool(pool)) is None:
             continue
         max_nodes = owner.max_nodes
         if (
             max_nodes is not None
-            and (size := get_size_after(ctx, pool, nodes, machines)) > max_nodes
+            and (size := get_size_after(ctx, pool, nodes, node_claims)) > max_nodes
         ):
             message = (
                 f"NodePool {pool} would have {pluralize(size, 'node')}; limits.nodes is {max_nodes}"
@@ -55,7 +57,7 @@ def check_launch_limits(
             if min_values := req.min_values:
                 key = names.normalize_label(req.key)
                 resolved = node_classes.resolve_for_pool(ctx.view, pool)
-                types = [resolved[name] for name in machine.instance_types]
+                types = [resolved[name] for name in node_claim.instance_types]
                 if (count := len(get_label_values(types, key))) < min_values:
                     message = (
                         f"a replacement would have {pluralize(count, 'value')} of {key} to choose "
@@ -66,13 +68,13 @@ def check_launch_limits(
 
 
 def check_min_size(
-    ctx: DisruptionContext, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+    ctx: DisruptionContext, nodes: Sequence[Candidate], node_claims: Sequence[NewNodeClaim]
 ) -> PoolLimitViolation | None:
-    removed = Counter(candidate.provisioner.name for candidate in nodes)
-    for pool in removed - Counter(machine.provisioner for machine in machines):
-        owner = ctx.view.provisioner(pool)
+    removed = Counter(candidate.node_pool.name for candidate in nodes)
+    for pool in removed - Counter(node_claim.node_pool for node_claim in node_claims):
+        owner = ctx.view.node_pool(pool)
         min_nodes = owner and owner.min_nodes
-        if min_nodes and (size := get_size_after(ctx, pool, nodes, machines)) < min_nodes:
+        if min_nodes and (size := get_size_after(ctx, pool, nodes, node_claims)) < min_nodes:
             message = (
                 f"node group {pool} would have {pluralize(size, 'node')}; its minimum is "
                 f"{min_nodes}"
@@ -82,12 +84,15 @@ def check_min_size(
 
 
 def get_size_after(
-    ctx: DisruptionContext, pool: str, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+    ctx: DisruptionContext,
+    pool: str,
+    nodes: Sequence[Candidate],
+    node_claims: Sequence[NewNodeClaim],
 ) -> int:
     removed = {*ctx.assumed_removed, *(candidate.node.name for candidate in nodes)}
-    size = sum(replacement.provisioner == pool for replacement in machines)
-    for machine in ctx.view.machines_launched_by(pool):
-        owned = ctx.view.nodes_by_provider_id(machine.provider_id)
+    size = sum(replacement.node_pool == pool for replacement in node_claims)
+    for node_claim in ctx.view.node_claims_launched_by(pool):
+        owned = ctx.view.nodes_by_provider_id(node_claim.provider_id)
         is_disrupting = any(n.is_deleting or n.disruption or n.name in removed for n in owned)
-        size += not (machine.is_deleting or is_disrupting)
+        size += not (node_claim.is_deleting or is_disrupting)
     return size

@@ -1,6 +1,6 @@
 """Evaluates the removal of a set of nodes: what it requires and what it saves.
 
-The nodes can be deleted if their pods fit elsewhere. They can be replaced if one new machine
+The nodes can be deleted if their pods fit elsewhere. They can be replaced if one new NodeClaim
 suffices and is cheaper than they are together, whichever offering the cloud picks. An unknown or
 zero price prevents a replacement but not a deletion.
 """
@@ -12,7 +12,7 @@ from math import inf
 
 import msgspec
 
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.engine.scheduling.instance_selection import MAX_INSTANCE_TYPES, cheapest_offering
 from unmoor.engine.scheduling.nodes import available_offerings
 from unmoor.model import names
@@ -45,7 +45,7 @@ class Removal(msgspec.Struct, frozen=True):
 
     @property
     def is_replacement(self) -> bool:
-        return bool(self.plan.machines)
+        return bool(self.plan.node_claims)
 
 
 def reject_unschedulable(details: str) -> RemovalRejection:
@@ -86,20 +86,20 @@ def evaluate_outcome(
     if not outcome.is_feasible:
         return reject_unschedulable(ctx.explain_unschedulable(outcome))
     price = get_total_price(nodes, simulation)
-    if not outcome.machines:
+    if not outcome.node_claims:
         if rejection := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=True):
             return rejection
         return check_limits_and_balance(ctx, Removal(nodes, outcome.plan, price, price))
-    if len(outcome.machines) > 1:
-        message = f"can't remove without creating {len(outcome.machines)} nodes"
+    if len(outcome.node_claims) > 1:
+        message = f"can't remove without creating {len(outcome.node_claims)} nodes"
         return RemovalRejection(Reason.TOO_MANY_REPLACEMENTS, message)
     if price is None:
         message = "the node price is unknown, so no replacement can be compared with it"
         return RemovalRejection(Reason.PRICE_UNKNOWN, message)
-    cheaper = _filter_cheaper_types(simulation, nodes, outcome.machines[0], price, ctx)
+    cheaper = _filter_cheaper_types(simulation, nodes, outcome.node_claims[0], price, ctx)
     if isinstance(cheaper, RemovalRejection):
         return cheaper
-    plan = msgspec.structs.replace(outcome.plan, machines=(cheaper,))
+    plan = msgspec.structs.replace(outcome.plan, node_claims=(cheaper,))
     saving = price - _get_replacement_price(simulation, cheaper)
     min_saving = ctx.view.settings.min_savings_ratio * price
     if saving < min_saving:
@@ -121,7 +121,7 @@ def check_limits_and_balance(
     ctx: DisruptionContext, removal: Removal
 ) -> Removal | RemovalRejection:
     for check in (pool_limits.check_min_size, pool_limits.check_launch_limits):
-        if violation := check(ctx, removal.nodes, removal.plan.machines):
+        if violation := check(ctx, removal.nodes, removal.plan.node_claims):
             return RemovalRejection(
                 Reason.NODE_POOL_CONSTRAINT, violation.message, violation.evidence
             )
@@ -155,12 +155,12 @@ def get_worst_launch_price(instance_type: InstanceType, requirements: Requiremen
 def _filter_cheaper_types(
     simulation: SchedulingSimulation,
     nodes: tuple[Candidate, ...],
-    planned: NewMachine,
+    planned: NewNodeClaim,
     price: float,
     ctx: DisruptionContext,
-) -> NewMachine | RemovalRejection:
-    """Restrict the planned machine to instance types that are cheaper than the nodes."""
-    requirements, types = planned.requirements, simulation.get_instance_types(planned.provisioner)
+) -> NewNodeClaim | RemovalRejection:
+    """Restrict the planned NodeClaim to instance types that are cheaper than the nodes."""
+    requirements, types = planned.requirements, simulation.get_instance_types(planned.node_pool)
     is_spot = any(map(cooldown.is_spot, nodes))
     # Types without a cheaper spot offering may fill the launch request, so all types are counted.
     is_spot_to_spot = is_spot and ctx.view.settings.spot_to_spot
@@ -205,7 +205,7 @@ def _filter_cheaper_types(
 
 
 def _take_cheapest_spot_types(
-    ctx: DisruptionContext, nodes: tuple[Candidate, ...], planned: NewMachine, ranked: list[str]
+    ctx: DisruptionContext, nodes: tuple[Candidate, ...], planned: NewNodeClaim, ranked: list[str]
 ) -> list[str]:
     """Return the 15 cheapest types, or as many as minValues requires (R9).
 
@@ -213,8 +213,8 @@ def _take_cheapest_spot_types(
     cheaper alternatives, and be replaced again.
     """
     for count in range(MIN_SPOT_TO_SPOT_TYPES, len(ranked)):
-        machine = msgspec.structs.replace(planned, instance_types=tuple(ranked[:count]))
-        if not pool_limits.check_launch_limits(ctx, nodes, [machine]):
+        node_claim = msgspec.structs.replace(planned, instance_types=tuple(ranked[:count]))
+        if not pool_limits.check_launch_limits(ctx, nodes, [node_claim]):
             return ranked[:count]
     return ranked
 
@@ -239,7 +239,7 @@ def _filter_out_same_type(
     return [name for name in type_names if prices[name] < max_price]
 
 
-def _get_replacement_price(simulation: SchedulingSimulation, new: NewMachine) -> float:
-    """Return the lowest worst-case launch price among the machine's instance types."""
-    types = simulation.get_instance_types(new.provisioner)
+def _get_replacement_price(simulation: SchedulingSimulation, new: NewNodeClaim) -> float:
+    """Return the lowest worst-case launch price among the NodeClaim's instance types."""
+    types = simulation.get_instance_types(new.node_pool)
     return min(get_worst_launch_price(types[name], new.requirements) for name in new.instance_types)

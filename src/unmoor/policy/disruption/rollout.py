@@ -19,7 +19,7 @@ from unmoor.model import names
 from unmoor.model.disruption import Disruption, Health, HealthResult
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.discovery import get_selectors
-from unmoor.model.karpenter.hash import node_class_hash, provisioner_hash
+from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
@@ -27,7 +27,7 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.rollout_health import Undecided, judge
 from unmoor.policy.disruption.types import Command, RemovalRejection
-from unmoor.policy.drift.static import get_node_template
+from unmoor.policy.drift.static import get_node_class
 from unmoor.policy.verdict import Reason
 
 REVISION_CHARS = 16
@@ -73,7 +73,7 @@ def has_canary(view: View, pool: NodePool) -> bool:
 
 
 def _is_rolling_out(view: View, pool: NodePool) -> bool:
-    claims = view.machines_launched_by(pool.name)
+    claims = view.node_claims_launched_by(pool.name)
     return has_canary(view, pool) and any(c.has(CLAIM_DRIFTED) for c in claims)
 
 
@@ -85,9 +85,9 @@ def get_revision(view: View, pool: NodePool) -> str:
     written = pool.as_written  # Beside Karpenter, the other template changes with the nodes.
     requirements = written.spec.template.spec.requirements
     annotations = pool.metadata.annotations
-    parts = [provisioner_hash(written), annotations.get(names.KARPENTER_POOL_HASH, "")]
+    parts = [node_pool_hash(written), annotations.get(names.KARPENTER_POOL_HASH, "")]
     parts += sorted(f"{r.key} {r.operator} {sorted(r.values)}" for r in requirements)
-    if (node_class := get_node_template(view, pool)) is not None:
+    if (node_class := get_node_class(view, pool)) is not None:
         status = node_class.status
         parts += (node_class_hash(node_class), get_selectors(node_class).subject)
         parts.append(node_class.metadata.annotations.get(names.KARPENTER_CLASS_HASH, ""))
@@ -100,9 +100,9 @@ def get_revision(view: View, pool: NodePool) -> str:
 def get_revisions(view: View, command: Command) -> dict[str, str]:
     """Return the revisions that a new command records, by pool."""
     nodes = (view.node(node.name) for node in command.nodes if command.plan.placements)
-    involved = {node.provisioner_name for node in nodes if node}
-    involved |= {machine.provisioner for machine in command.replacements}
-    pools = filter(None, map(view.provisioner, sorted(involved)))
+    involved = {node.node_pool_name for node in nodes if node}
+    involved |= {node_claim.node_pool for node_claim in command.replacements}
+    pools = filter(None, map(view.node_pool, sorted(involved)))
     return {pool.name: get_revision(view, pool) for pool in pools if _is_rolling_out(view, pool)}
 
 

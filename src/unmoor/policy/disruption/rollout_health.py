@@ -78,7 +78,7 @@ def judge(view: View, command: Disruption, pool: str, moment: Moment) -> Health 
 
 
 def _list_new_nodes(view: View, command: Disruption, pool: str) -> list[Node]:
-    claims = (view.machine(r.name) for r in command.spec.replacements if r.provisioner == pool)
+    claims = (view.node_claim(r.name) for r in command.spec.replacements if r.node_pool == pool)
     ids = (claim.provider_id for claim in claims if claim and not claim.is_deleting)
     return [node for id_ in ids for node in view.nodes_by_provider_id(id_) if not node.is_deleting]
 
@@ -107,7 +107,7 @@ def _find_unready(
 def _list_owners(view: View, command: Disruption) -> Iterator[MovedOwner]:
     """Yield the moved owners. Those that a bad template broke count as they were before that."""
     yield from command.moved
-    removed = {node.machine for node in command.nodes}
+    removed = {node.node_claim for node in command.nodes}
     for earlier in view.sorted(DISRUPTIONS):
         is_bad = any(health.is_failure for health in earlier.status.health.values())
         if is_bad and any(r.name in removed for r in earlier.spec.replacements):
@@ -116,5 +116,5 @@ def _list_owners(view: View, command: Disruption) -> Iterator[MovedOwner]:
 
 def _is_on_current_template(view: View, pod: Pod, pool: str) -> bool:
     node = view.node(pod.node_name)
-    claim = view.machine_for_node(node) if node and not node.is_deleting else None
-    return claim is not None and claim.provisioner_name == pool and not claim.has(CLAIM_DRIFTED)
+    claim = view.node_claim_for_node(node) if node and not node.is_deleting else None
+    return claim is not None and claim.node_pool_name == pool and not claim.has(CLAIM_DRIFTED)

@@ -1,6 +1,6 @@
 """Node prices and command savings for reports and the history.
 
-A node costs the current price of its offering, else the launch price recorded on its Machine.
+A node costs the current price of its offering, else the launch price recorded on its NodeClaim.
 Amounts are in USD per hour, or None if unknown. No disruption decision uses them.
 """
 
@@ -46,7 +46,7 @@ class NodePricer:
         self._prices = NodePrices(view, offerings.get_types_by_name(view))
 
     def get_price(self, node: Node) -> float | None:
-        return self._lookup(node.metadata.labels, self._view.machine_for_node(node))
+        return self._lookup(node.metadata.labels, self._view.node_claim_for_node(node))
 
     def get_total_price(self, nodes: Iterable[Node]) -> float | None:
         return sum_usd(map(self.get_price, nodes))
@@ -59,13 +59,13 @@ class NodePricer:
                 pods = sum(map(is_reschedulable, view.pods_on(ref.name)))
                 nodes.append(_build_price_record(ref.name, self.get_price(node), pods))
         for replacement in command.spec.replacements:
-            machine = view.machine(replacement.name)
-            price = self._lookup(machine.metadata.labels, machine) if machine else None
+            node_claim = view.node_claim(replacement.name)
+            price = self._lookup(node_claim.metadata.labels, node_claim) if node_claim else None
             replacements.append(_build_price_record(replacement.name, price))
         return ActualCosts(nodes=tuple(nodes), replacements=tuple(replacements))
 
-    def _lookup(self, labels: Mapping[str, str], machine: NodeClaim | None) -> float | None:
-        at_launch = machine.metadata.annotations.get(names.PRICE, "") if machine else ""
+    def _lookup(self, labels: Mapping[str, str], node_claim: NodeClaim | None) -> float | None:
+        at_launch = node_claim.metadata.annotations.get(names.PRICE, "") if node_claim else ""
         price = self._prices.get(labels)
         return (parse_usd(at_launch) or None) if price is None else price
 
@@ -82,7 +82,7 @@ def compute_saving_usd_per_h(view: View, command: Command) -> float | None:
     The result is negative if the replacements cost more. As in consolidation, each replacement is
     priced as its cheapest type at that type's most expensive offering.
     """
-    pools = {machine.provisioner for machine in command.replacements}
+    pools = {node_claim.node_pool for node_claim in command.replacements}
     types = {pool: node_classes.resolve_for_pool(view, pool) for pool in pools}
     before = NodePricer(view).get_total_price(
         filter(None, (view.node(ref.name) for ref in command.nodes))
@@ -90,11 +90,11 @@ def compute_saving_usd_per_h(view: View, command: Command) -> float | None:
     after = sum(
         min(
             (
-                get_worst_launch_price(types[machine.provisioner][name], machine.requirements)
-                for name in machine.instance_types
+                get_worst_launch_price(types[node_claim.node_pool][name], node_claim.requirements)
+                for name in node_claim.instance_types
             ),
             default=inf,
         )
-        for machine in command.replacements
+        for node_claim in command.replacements
     )
     return before - after if before is not None and isfinite(after) else None

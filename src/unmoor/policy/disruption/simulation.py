@@ -2,7 +2,7 @@
 
 Pending pods, pods on deleted nodes and pods that running commands move are placed first, and their
 capacity is not available to others. Pods are never moved to nodes that are uninitialized, NotReady
-or cordoned, nor to in-flight machines.
+or cordoned, nor to in-flight NodeClaims.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from unmoor.engine.cluster_state import ClusterState, Exclusions, MachineTemplate, StateNode
+from unmoor.engine.cluster_state import ClusterState, Exclusions, NodeClaimTemplate, StateNode
 from unmoor.engine.node_prices import NodePrices
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.reasons import FilterFailure, FilterFailures
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.engine.solver import SolveInputs
@@ -62,7 +62,7 @@ class SearchThrottle(msgspec.Struct, frozen=True):
     fingerprint: tuple[object, ...]
 
     def is_active(self, view: View, moment: Moment) -> bool:
-        """Return False after the delay, or once settings, provisioners or commands change."""
+        """Return False after the delay, or once settings, NodePools or commands change."""
         return moment.mono < self.until and self.fingerprint == _get_fingerprint(view)
 
 
@@ -114,8 +114,8 @@ class SchedulingOutcome(msgspec.Struct, frozen=True):
         )
 
     @property
-    def machines(self) -> tuple[NewMachine, ...]:
-        return self.plan.machines
+    def node_claims(self) -> tuple[NewNodeClaim, ...]:
+        return self.plan.node_claims
 
 
 class NodeLoad(NamedTuple):
@@ -193,9 +193,9 @@ class SchedulingSimulation:
             _create_or_update(None, state, self._usage_cache), self.types, self._removed
         )
 
-    def with_template(self, template: MachineTemplate) -> SchedulingSimulation:
+    def with_template(self, template: NodeClaimTemplate) -> SchedulingSimulation:
         """Return a simulation in which a pool has this template. Expensive: it is rebuilt."""
-        others = (t for t in self.state.templates if t.provisioner != template.provisioner)
+        others = (t for t in self.state.templates if t.node_pool != template.node_pool)
         templates = tuple(sorted((template, *others), key=lambda t: t.sort_key))
         state = msgspec.structs.replace(self.state, templates=templates)
         return SchedulingSimulation(
@@ -218,9 +218,9 @@ class SchedulingSimulation:
         moved = {pod.key for name in self._removed if name in by_name for pod in by_name[name].pods}
         placements = {pod: target for pod, target in plan.placements.items() if pod not in moved}
         base = self._what_if.simulate_removal(sorted(self._removed))
-        machines = _get_extra_machines(plan, base, moved)
+        node_claims = _get_extra_node_claims(plan, base, moved)
         return SchedulingOutcome(
-            msgspec.structs.replace(plan, placements=placements, machines=machines)
+            msgspec.structs.replace(plan, placements=placements, node_claims=node_claims)
         )
 
     def simulate_spread_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
@@ -232,8 +232,8 @@ class SchedulingSimulation:
     def simulate_ordered_removal(
         self, nodes: Collection[str], evict_first: Iterable[EvictionPriority], seed: int = 0
     ) -> SchedulingOutcome:
-        """Like ``simulate_spread_removal``, with some owners evicted first, and new machines of the
-        most efficient types. ``seed`` orders equal pods.
+        """Like ``simulate_spread_removal``, with some owners evicted first, and new NodeClaims of
+        the most efficient types. ``seed`` orders equal pods.
         """
         batches = {owner.uid: owner.batch for owner in evict_first}
         return SchedulingOutcome(
@@ -241,28 +241,28 @@ class SchedulingSimulation:
         )
 
     def estimate_pod_cost(self, node: str) -> float:
-        """Return what the node's pods would cost on perfectly filled machines, in USD per hour."""
+        """Return what the node's pods would cost on perfectly filled claims, in USD per hour."""
         return self._what_if.pricer.estimate_cost(self.get_displaced_pods(node))
 
     def get_core_price(self, pod: Pod) -> float:
         """Return the lowest price of one core that a displaced pod may use, or infinity."""
         return self._what_if.pricer.get_core_price(pod)
 
-    def get_template(self, provisioner: str) -> MachineTemplate | None:
-        return next((t for t in self.state.templates if t.provisioner == provisioner), None)
+    def get_template(self, node_pool: str) -> NodeClaimTemplate | None:
+        return next((t for t in self.state.templates if t.node_pool == node_pool), None)
 
-    def get_instance_types(self, provisioner: str) -> Mapping[str, InstanceType]:
-        """Return the instance types by name, as resolved by this provisioner's node class."""
-        template = self.get_template(provisioner)
+    def get_instance_types(self, node_pool: str) -> Mapping[str, InstanceType]:
+        """Return the instance types by name, as resolved by this NodePool's node class."""
+        template = self.get_template(node_pool)
         return template.resolved if template is not None and template.resolved else self.types
 
     def get_launch_options(
-        self, provisioner: str
-    ) -> tuple[MachineTemplate, dict[str, InstanceType]]:
-        """Return a planned machine's template, and the instance types as it would launch them."""
-        template = self.get_template(provisioner)
-        assert template is not None, provisioner
-        types = dict(self.get_instance_types(provisioner))
+        self, node_pool: str
+    ) -> tuple[NodeClaimTemplate, dict[str, InstanceType]]:
+        """Return a planned NodeClaim's template, and the instance types as it would launch them."""
+        template = self.get_template(node_pool)
+        assert template is not None, node_pool
+        types = dict(self.get_instance_types(node_pool))
         for it in template.types:
             has_extra = it.name in template.extra_overhead
             allocatable = types[it.name].allocatable if has_extra else None
@@ -329,7 +329,7 @@ class SchedulingSimulation:
         return self._what_if.find_unremovable(nodes)
 
     def explain_launch(self, pod: Pod) -> FilterFailures:
-        """Return why the closest provisioner has no node for the pod, whatever else is running."""
+        """Return why the closest NodePool has no node for the pod, whatever else is running."""
         return self._what_if.explain_launch(pod)
 
     def find_refusals(self, node: str, pod: Pod) -> Refusals | None:
@@ -464,7 +464,7 @@ def is_reschedulable(pod: Pod) -> bool:
 def _with_nominated_pods(
     state: ClusterState, pods: Iterable[Pod], placements: Mapping[Key, str]
 ) -> ClusterState:
-    """Return the state with these pods on their planned nodes, ignoring new machines."""
+    """Return the state with these pods on their planned nodes, ignoring new NodeClaims."""
     nominated: dict[str, list[Pod]] = {}
     for pod in pods:
         if pod.key in placements:
@@ -498,26 +498,27 @@ def _exclude_unready(state: ClusterState) -> ClusterState:
     return msgspec.structs.replace(state, nodes=state_nodes, in_flight=(), nominations={})
 
 
-def _get_extra_machines(
+def _get_extra_node_claims(
     plan: SchedulingResult, base: SchedulingResult, already_moved: Collection[Key]
-) -> tuple[NewMachine, ...]:
-    """Return the machines that ``plan`` needs in addition to those of ``base``.
+) -> tuple[NewNodeClaim, ...]:
+    """Return the NodeClaims that ``plan`` needs in addition to those of ``base``.
 
     ``base`` removes only the nodes that are already assumed removed, whose needs are not charged to
-    this removal. The machines returned are those with the most pods that are not ``already_moved``.
+    this removal. The NodeClaims returned are those with the most pods that are not
+    ``already_moved``.
     """
     if _has_no_extra_cost(plan, base):
         return ()
-    counts = {m.name: sum(pod not in already_moved for pod in m.pods) for m in plan.machines}
+    counts = {m.name: sum(pod not in already_moved for pod in m.pods) for m in plan.node_claims}
     ranked = sorted(counts, key=lambda name: (-counts[name], name))
-    chosen = frozenset(ranked[: max(len(plan.machines) - len(base.machines), 1)])
-    return tuple(machine for machine in plan.machines if machine.name in chosen)
+    chosen = frozenset(ranked[: max(len(plan.node_claims) - len(base.node_claims), 1)])
+    return tuple(node_claim for node_claim in plan.node_claims if node_claim.name in chosen)
 
 
 def _has_no_extra_cost(plan: SchedulingResult, other: SchedulingResult) -> bool:
-    """Return whether ``plan`` needs no more machines than ``other``, at the same price."""
+    """Return whether ``plan`` needs no more NodeClaims than ``other``, at the same price."""
     prices = (plan.price_usd_per_h, other.price_usd_per_h)
-    if None in prices or len(plan.machines) > len(other.machines):
+    if None in prices or len(plan.node_claims) > len(other.node_claims):
         return False
     return prices[0] == prices[1]
 

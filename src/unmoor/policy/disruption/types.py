@@ -12,7 +12,7 @@ from itertools import chain
 
 import msgspec
 
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import DisruptedNode, MovedOwner
@@ -32,8 +32,8 @@ class Candidate(msgspec.Struct, frozen=True, gc=False):
     """A node that may be disrupted. ``pods`` are those that make it non-empty."""
 
     node: Node
-    machine: NodeClaim
-    provisioner: NodePool
+    node_claim: NodeClaim
+    node_pool: NodePool
     pods: tuple[Pod, ...] = ()
 
     @property
@@ -41,14 +41,14 @@ class Candidate(msgspec.Struct, frozen=True, gc=False):
         return DisruptedNode(
             name=self.node.name,
             uid=self.node.uid,
-            machine=self.machine.name,
-            machine_uid=self.machine.uid,
+            node_claim=self.node_claim.name,
+            node_claim_uid=self.node_claim.uid,
         )
 
     @property
     def tie_breaker(self) -> tuple[float, str]:
         """Orders otherwise equal candidates: recent replacements last, then by name."""
-        return self.machine.replacement_since, self.node.name
+        return self.node_claim.replacement_since, self.node.name
 
 
 class CandidateResult(msgspec.Struct, frozen=True, gc=False):
@@ -119,9 +119,9 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.method}/{'replace' if self.replacements else 'delete'}"
 
     @property
-    def replacements(self) -> tuple[NewMachine, ...]:
-        """The machines that must be ready before any node is deleted."""
-        return self.plan.machines
+    def replacements(self) -> tuple[NewNodeClaim, ...]:
+        """The NodeClaims that must be ready before any node is deleted."""
+        return self.plan.node_claims
 
     @property
     def summary(self) -> str:
@@ -189,18 +189,18 @@ def reject_candidate(
 
 
 def build_blocked_verdict(
-    node: Node, machine: NodeClaim, method: Method, reason: Reason, cause: str, **evidence: str
+    node: Node, node_claim: NodeClaim, method: Method, reason: Reason, cause: str, **evidence: str
 ) -> Verdict:
-    """Return a verdict that is published as an event on the Node and the Machine."""
+    """Return a verdict that is published as an event on the Node and the NodeClaim."""
     return Verdict(
         subject=object_ref(node),
         method=method,
         reason=reason,
         message=f"{method} is blocked: {cause}",
         cause=cause,
-        evidence={"machine": machine.name, **evidence},
+        evidence={"machine": node_claim.name, **evidence},
         event=BLOCKED_EVENT,
-        also_publish_on=(object_ref(machine),),
+        also_publish_on=(object_ref(node_claim),),
     )
 
 

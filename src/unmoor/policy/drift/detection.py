@@ -1,9 +1,9 @@
-"""Detects whether a machine has drifted, and how (R11).
+"""Detects whether a NodeClaim has drifted, and how (R11).
 
-The provisioner's static (hashed) fields are compared first, then its requirements, then the
-instance's image, security groups and subnet, then the static fields of the node template. All
+The NodePool's static (hashed) fields are compared first, then its requirements, then the
+instance's image, security groups and subnet, then the static fields of the NodeClass. All
 differences are reported, and the first sets the reason. Sometimes a check cannot be made: the cloud
-does not respond, a selector matches nothing, or the node template is missing. The result is then
+does not respond, a selector matches nothing, or the NodeClass is missing. The result is then
 unknown rather than drift, and an existing Drifted condition with that reason is kept.
 
 Cloud list calls are eventually consistent. A difference in image, security groups or subnet
@@ -35,9 +35,9 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import (
-    diff_provisioner,
+    diff_node_pool,
     diff_template,
-    get_node_template,
+    get_node_class,
     get_template_name,
 )
 
@@ -76,50 +76,50 @@ class DriftResult(msgspec.Struct, frozen=True):
         return reason in self.unknown or (bool(self.unknown) and reason not in set(DriftReason))
 
 
-def detect_drift(view: View, machine: NodeClaim, provisioner: NodePool) -> DriftResult:
-    """Compare a machine with what its provisioner would launch now."""
+def detect_drift(view: View, node_claim: NodeClaim, node_pool: NodePool) -> DriftResult:
+    """Compare a NodeClaim with what its NodePool would launch now."""
     diffs = [
         DriftDifference(DriftReason.PROVISIONER, change)
-        for change in diff_provisioner(machine, provisioner)
+        for change in diff_node_pool(node_claim, node_pool)
     ]
-    nodes = view.nodes_by_provider_id(machine.provider_id)
-    diffs += _compare_requirements(machine, nodes[0] if len(nodes) == 1 else None, provisioner)
-    name, template = (get_template_name(provisioner), get_node_template(view, provisioner))
+    nodes = view.nodes_by_provider_id(node_claim.provider_id)
+    diffs += _compare_requirements(node_claim, nodes[0] if len(nodes) == 1 else None, node_pool)
+    name, template = (get_template_name(node_pool), get_node_class(view, node_pool))
     if template is None:
-        message = f"{provisioner.terms.class_noun} {name} does not exist"
+        message = f"{node_pool.terms.class_noun} {name} does not exist"
         return DriftResult(tuple(diffs), dict.fromkeys(TEMPLATE_REASONS, message) if name else {})
     if validate(template):
-        message = f"{provisioner.terms.class_noun} {template.name} is invalid"
+        message = f"{node_pool.terms.class_noun} {template.name} is invalid"
         return DriftResult(tuple(diffs), dict.fromkeys(TEMPLATE_REASONS, message))
-    dynamic, unknown = _detect_cloud_drift(view, machine, template)
+    dynamic, unknown = _detect_cloud_drift(view, node_claim, template)
     diffs += dynamic
-    static = diff_template(machine, template)
+    static = diff_template(node_claim, template)
     diffs += [DriftDifference(DriftReason.NODE_TEMPLATE, change) for change in static]
     return DriftResult(tuple(diffs), unknown)
 
 
-def needs_instance_lookup(view: View, machine: NodeClaim, provisioner: NodePool) -> bool:
-    return bool(machine.provider_id) and get_node_template(view, provisioner) is not None
+def needs_instance_lookup(view: View, node_claim: NodeClaim, node_pool: NodePool) -> bool:
+    return bool(node_claim.provider_id) and get_node_class(view, node_pool) is not None
 
 
-def is_selection_pending(view: View, provisioner: NodePool) -> bool:
-    template = get_node_template(view, provisioner)
+def is_selection_pending(view: View, node_pool: NodePool) -> bool:
+    template = get_node_class(view, node_pool)
     if template is None:
         return False
     return view.observation(QueryKind.SELECTION, get_selectors(template).subject) is None
 
 
 def _compare_requirements(
-    machine: NodeClaim, node: Node | None, provisioner: NodePool
+    node_claim: NodeClaim, node: Node | None, node_pool: NodePool
 ) -> Iterator[DriftDifference]:
-    """Yield the provisioner's requirements that the Machine's or Node's labels violate (R11).
+    """Yield the NodePool's requirements that the NodeClaim's or Node's labels violate (R11).
 
     Only explicit requirements are checked, so implicit defaults never cause drift (R6).
     """
-    sources = [(f"{machine.display_name}", machine.metadata.labels)]
+    sources = [(f"{node_claim.display_name}", node_claim.metadata.labels)]
     if node is not None and node.is_initialized:
         sources.append((f"node {node.name}", node.metadata.labels))
-    for req in Requirements.from_api(provisioner.spec.template.spec.requirements):
+    for req in Requirements.from_api(node_pool.spec.template.spec.requirements):
         for subject, labels in sources:
             value = _get_label(labels, req.key)
             if req.allows(value):
@@ -143,30 +143,30 @@ def _get_label(labels: dict[str, str], key: str) -> str | None:
 
 
 def _detect_cloud_drift(
-    view: View, machine: NodeClaim, template: NodeClass
+    view: View, node_claim: NodeClaim, template: NodeClass
 ) -> tuple[list[DriftDifference], dict[DriftReason, str]]:
     selectors = get_selectors(template)
     resolved = view.observation(QueryKind.SELECTION, selectors.subject)
-    observation = view.instance(machine.provider_id)
+    observation = view.instance(node_claim.provider_id)
     instance = None if observation is None else observation.result
     if instance is None:
         return [], dict.fromkeys(CLOUD_REASONS, "the instance has not been described yet")
     if resolved is None or resolved.result is None:
-        noun = machine.terms.class_noun
+        noun = node_claim.terms.class_noun
         message = f"the selectors of {noun} {template.name} have not been resolved yet"
         return [], dict.fromkeys(CLOUD_REASONS, message)
-    results = _compare(machine, instance, selectors, resolved.result)
+    results = _compare(node_claim, instance, selectors, resolved.result)
     differing = [
         reason for reason, result in results.items() if isinstance(result, DriftDifference)
     ]
     if differing:
         before = _compare(
-            machine,
+            node_claim,
             instance,
             selectors,
             resolved.previous or selection_from_status(template) or resolved.result,
         )
-        launched = machine.condition(CLAIM_LAUNCHED)
+        launched = node_claim.condition(CLAIM_LAUNCHED)
         launched_at = None if launched is None else launched.last_transition_time
         predates_launch = launched_at is not None and resolved.at.wall < launched_at
         for reason in differing:
@@ -179,27 +179,27 @@ def _detect_cloud_drift(
 
 
 def _compare(
-    machine: NodeClaim, instance: CloudInstance, selectors: SelectorTerms, selection: Selection
+    node_claim: NodeClaim, instance: CloudInstance, selectors: SelectorTerms, selection: Selection
 ) -> dict[DriftReason, DriftDifference | str | None]:
     """Return, by reason, the difference, or why it is unknown, or None for a match."""
     if selectors.is_launch_template:
         return {DriftReason.SUBNET: _compare_subnet(instance, selection)}
     return {
-        DriftReason.IMAGE: _compare_image(machine, instance, selection),
+        DriftReason.IMAGE: _compare_image(node_claim, instance, selection),
         DriftReason.SECURITY_GROUPS: _compare_security_groups(instance, selection),
         DriftReason.SUBNET: _compare_subnet(instance, selection),
     }
 
 
 def _compare_image(
-    machine: NodeClaim, instance: CloudInstance, selection: Selection
+    node_claim: NodeClaim, instance: CloudInstance, selection: Selection
 ) -> DriftDifference | str | None:
     """Compare with the image that a launch would use: the first whose requirements match.
 
-    A launch sees the instance type's labels, which differ slightly from the Machine's. If that
+    A launch sees the instance type's labels, which differ slightly from the NodeClaim's. If that
     could change the choice, the current image is accepted, since a replacement would get it again.
     """
-    labels = machine.metadata.labels | instance.labels
+    labels = node_claim.metadata.labels | instance.labels
     newest: dict[str, tuple[str, Requirements]] = {}
     for image in selection.images:
         requirements = Requirements.from_api(image.requirements)

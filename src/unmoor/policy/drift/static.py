@@ -1,9 +1,9 @@
-"""Static drift: compares a machine's recorded hashes with its provisioner and node template.
+"""Static drift: compares a NodeClaim's recorded hashes with its NodePool and NodeClass.
 
-Static fields are those whose every change counts as drift. At creation, a machine is annotated with
-their hashes, and with their values so that a change can be named. Annotations that are missing or
-have an older hash version are filled in from the current values, which is not drift (R15). Changes
-to nodes or instances are irrelevant here.
+Static fields are those whose every change counts as drift. At creation, a NodeClaim is annotated
+with their hashes, and with their values so that a change can be named. Annotations that are missing
+or have an older hash version are filled in from the current values, which is not drift (R15).
+Changes to nodes or instances are irrelevant here.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from unmoor.model.karpenter.hash import (
     hash_fields,
     is_current,
     node_class_fields,
-    provisioner_fields,
+    node_pool_fields,
     serialize_fields,
 )
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, NodeClaim
@@ -33,58 +33,58 @@ UNSET_VALUE = "unset"
 
 
 class StaticFieldRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The static fields of the provisioner and the node template as text; None if unknown."""
+    """The static fields of the NodePool and the NodeClass as text; None if unknown."""
 
-    provisioner: dict[str, str] | None = None
+    node_pool: dict[str, str] | None = msgspec.field(default=None, name="provisioner")
     template: dict[str, str] | None = None
 
 
-def is_drift_enabled(settings: Settings, machine: NodeClaim) -> bool:
-    """Return whether drift detection applies to the machine (R15).
+def is_drift_enabled(settings: Settings, node_claim: NodeClaim) -> bool:
+    """Return whether drift detection applies to the NodeClaim (R15).
 
-    The feature gate decides. If it is unset, drift covers the machines that unmoor launched and
+    The feature gate decides. If it is unset, drift covers the NodeClaims that unmoor launched and
     those of NodePools.
     """
     if settings.drift_enabled is not None:
         return settings.drift_enabled
-    if machine.origin is Origin.NODE_POOL:
+    if node_claim.origin is Origin.NODE_POOL:
         return True  # v1 has no gate
-    return names.LAUNCH_ATTEMPT in machine.metadata.annotations and not machine.linked_to
+    return names.LAUNCH_ATTEMPT in node_claim.metadata.annotations and not node_claim.linked_to
 
 
-def get_template_name(provisioner: NodePool) -> str:
-    """Return the name of the provisioner's node template, or ""."""
-    ref = provisioner.node_class_ref
+def get_template_name(node_pool: NodePool) -> str:
+    """Return the name of the NodePool's NodeClass, or ""."""
+    ref = node_pool.node_class_ref
     return "" if ref is None or ref.kind not in AWS_CLASS_KINDS else ref.name
 
 
-def get_node_template(view: View, provisioner: NodePool) -> NodeClass | None:
-    """Return the provisioner's node template, or None if it is not in the view."""
-    name = get_template_name(provisioner)
+def get_node_class(view: View, node_pool: NodePool) -> NodeClass | None:
+    """Return the NodePool's NodeClass, or None if it is not in the view."""
+    name = get_template_name(node_pool)
     return view.get(NODE_CLASSES, name) if name else None
 
 
-def build_hash_annotations(view: View, provisioner: NodePool) -> dict[str, str]:
-    pool_fields = provisioner_fields(provisioner)
-    template = get_node_template(view, provisioner)
-    annotations = {provisioner.terms.pool_hash: hash_fields(pool_fields)}
-    record = StaticFieldRecord(provisioner=serialize_fields(pool_fields))
+def build_hash_annotations(view: View, node_pool: NodePool) -> dict[str, str]:
+    pool_fields = node_pool_fields(node_pool)
+    template = get_node_class(view, node_pool)
+    annotations = {node_pool.terms.pool_hash: hash_fields(pool_fields)}
+    record = StaticFieldRecord(node_pool=serialize_fields(pool_fields))
     if template is not None:
         fields = node_class_fields(template)
-        annotations[provisioner.terms.class_hash] = hash_fields(fields)
+        annotations[node_pool.terms.class_hash] = hash_fields(fields)
         record = msgspec.structs.replace(record, template=serialize_fields(fields))
     annotations[names.STATIC_FIELDS] = msgspec.json.encode(record, order="sorted").decode()
     return annotations
 
 
 def get_missing_annotations(
-    view: View, machine: NodeClaim, provisioner: NodePool
+    view: View, node_claim: NodeClaim, node_pool: NodePool
 ) -> dict[str, str]:
-    """Return the hash annotations to add or update, or {} if the machine's are current (R15, R45).
+    """Return the hash annotations to add or update, or {} if the claim's are current (R15, R45).
 
-    A machine that was already marked as drifted because of an older-version hash stays drifted.
+    A NodeClaim that was already marked as drifted because of an older-version hash stays drifted.
     """
-    existing, terms = machine.metadata.annotations, provisioner.terms
+    existing, terms = node_claim.metadata.annotations, node_pool.terms
     reasons = {
         terms.pool_hash: DriftReason.PROVISIONER,
         terms.class_hash: DriftReason.NODE_TEMPLATE,
@@ -92,23 +92,23 @@ def get_missing_annotations(
     missing = [key for key in reasons if not is_current(existing.get(key, ""))]
     if not missing:
         return {}  # The common case, which needs no hashing.
-    desired = build_hash_annotations(view, provisioner)
+    desired = build_hash_annotations(view, node_pool)
     missing = [key for key in missing if key in desired]
-    drifted = machine.condition(CLAIM_DRIFTED)
+    drifted = node_claim.condition(CLAIM_DRIFTED)
     reason = DriftReason.normalize(drifted.reason) if drifted and drifted.is_true else ""
     kept = {k: existing[k] for k in missing if existing.get(k) and reasons[k] == reason}
     if not missing:
         return {}
     backfilled = {key: desired[key] for key in missing if key not in kept}
     older = {key: f"{VERSION}was-{hash_}" for key, hash_ in kept.items()}
-    record = _read_record(machine)
+    record = _read_record(node_claim)
     current = msgspec.json.decode(desired[names.STATIC_FIELDS], type=StaticFieldRecord)
     if terms.pool_hash in backfilled:
-        record = msgspec.structs.replace(record, provisioner=current.provisioner)
+        record = msgspec.structs.replace(record, node_pool=current.node_pool)
     if terms.class_hash in backfilled:
         record = msgspec.structs.replace(record, template=current.template)
     encoded = msgspec.json.encode(record, order="sorted").decode()
-    inherited = find_inherited_drift(view, machine, provisioner)
+    inherited = find_inherited_drift(view, node_claim, node_pool)
     older |= {names.INHERITED_DRIFT: inherited} if inherited else {}
     return {**backfilled, **older, names.STATIC_FIELDS: encoded}
 
@@ -125,7 +125,7 @@ def find_inherited_drift(view: View, claim: NodeClaim, pool: NodePool) -> str:
         return drifted.reason or CLAIM_DRIFTED
     for key, source, reason in (
         (names.KARPENTER_POOL_HASH, pool, DriftReason.PROVISIONER),
-        (names.KARPENTER_CLASS_HASH, get_node_template(view, pool), DriftReason.NODE_TEMPLATE),
+        (names.KARPENTER_CLASS_HASH, get_node_class(view, pool), DriftReason.NODE_TEMPLATE),
     ):
         current, version = source.metadata.annotations if source else {}, f"{key}-version"
         is_comparable = key in annotations and key in current and version in current
@@ -135,34 +135,34 @@ def find_inherited_drift(view: View, claim: NodeClaim, pool: NodePool) -> str:
     return ""
 
 
-def diff_provisioner(machine: NodeClaim, provisioner: NodePool) -> tuple[str, ...]:
-    """Describe the provisioner's static fields that changed since the machine was created.
+def diff_node_pool(node_claim: NodeClaim, node_pool: NodePool) -> tuple[str, ...]:
+    """Describe the NodePool's static fields that changed since the NodeClaim was created.
 
     Return () if either side has no hash of the current version (T106, T107).
     """
-    if not is_current(provisioner.metadata.annotations.get(provisioner.terms.pool_hash, "")):
+    if not is_current(node_pool.metadata.annotations.get(node_pool.terms.pool_hash, "")):
         return ()
     return _diff_fields(
-        machine,
-        provisioner.terms.pool_hash,
-        _read_record(machine).provisioner,
-        provisioner_fields(provisioner),
+        node_claim,
+        node_pool.terms.pool_hash,
+        _read_record(node_claim).node_pool,
+        node_pool_fields(node_pool),
     )
 
 
-def diff_template(machine: NodeClaim, template: NodeClass) -> tuple[str, ...]:
+def diff_template(node_claim: NodeClaim, template: NodeClass) -> tuple[str, ...]:
     return _diff_fields(
-        machine,
-        machine.terms.class_hash,
-        _read_record(machine).template,
+        node_claim,
+        node_claim.terms.class_hash,
+        _read_record(node_claim).template,
         node_class_fields(template),
     )
 
 
 def _diff_fields(
-    machine: NodeClaim, annotation: str, before: dict[str, str] | None, current: StaticFields
+    node_claim: NodeClaim, annotation: str, before: dict[str, str] | None, current: StaticFields
 ) -> tuple[str, ...]:
-    recorded = machine.metadata.annotations.get(annotation, "")
+    recorded = node_claim.metadata.annotations.get(annotation, "")
     if not is_current(recorded) or recorded == hash_fields(current):
         return ()
     hash_change = (f"{annotation}: {recorded} -> {hash_fields(current)}",)
@@ -178,14 +178,14 @@ def _diff_fields(
     return changes or hash_change
 
 
-def _read_record(machine: NodeClaim) -> StaticFieldRecord:
-    """Return the static field values in the machine's annotation.
+def _read_record(node_claim: NodeClaim) -> StaticFieldRecord:
+    """Return the static field values in the NodeClaim's annotation.
 
     Users can edit it, so an invalid value gives an empty result rather than an error.
     """
     try:
         return msgspec.json.decode(
-            machine.metadata.annotations.get(names.STATIC_FIELDS, "{}"), type=StaticFieldRecord
+            node_claim.metadata.annotations.get(names.STATIC_FIELDS, "{}"), type=StaticFieldRecord
         )
     except (msgspec.MsgspecError, RecursionError):
         return StaticFieldRecord()

@@ -1,11 +1,11 @@
-"""The drift method: replaces nodes whose Machine has the ``MachineDrifted`` condition (R15).
+"""The drift method: replaces nodes whose NodeClaim has the ``MachineDrifted`` condition (R15).
 
 Nodes are never updated in place. Replacement is blocked in three cases:
 
-- More of a provisioner's machines have drifted than ``unmoor.maxDriftedRatio`` allows.
+- More of a NodePool's NodeClaims have drifted than ``unmoor.maxDriftedRatio`` allows.
 - A recent replacement has the same drift as the node that it replaced. Nodes with that drift
   wait for a backoff, and then one is retried (R54).
-- A selector of the node template matches nothing, so no machine can be launched.
+- A selector of the NodeClass matches nothing, so no NodeClaim can be launched.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from unmoor.policy.disruption.types import (
     build_blocked_verdict,
     reject_candidate,
 )
-from unmoor.policy.drift.static import get_node_template
+from unmoor.policy.drift.static import get_node_class
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -60,7 +60,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
 
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     node = candidate.node
-    condition = candidate.machine.condition(CLAIM_DRIFTED)
+    condition = candidate.node_claim.condition(CLAIM_DRIFTED)
     drifted_s = rolling_replacement.get_condition_age_s(candidate, CLAIM_DRIFTED, moment)
     if drifted_s is None or condition is None:
         message = f"node {node.name} is not known to have drifted"
@@ -73,7 +73,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
 
 
 def _get_reasons(scan: CandidateScan) -> Mapping[str, str]:
-    conditions = {c.node.uid: c.machine.condition(CLAIM_DRIFTED) for c in scan.candidates}
+    conditions = {c.node.uid: c.node_claim.condition(CLAIM_DRIFTED) for c in scan.candidates}
     return {
         uid: f"{c.reason}: {c.message}" if c.reason or c.message else CLAIM_DRIFTED
         for uid, c in conditions.items()
@@ -81,8 +81,8 @@ def _get_reasons(scan: CandidateScan) -> Mapping[str, str]:
     }
 
 
-def _get_provisioners(scan: CandidateScan) -> dict[str, NodePool]:
-    return {candidate.provisioner.name: candidate.provisioner for candidate in scan.candidates}
+def _get_node_pools(scan: CandidateScan) -> dict[str, NodePool]:
+    return {candidate.node_pool.name: candidate.node_pool for candidate in scan.candidates}
 
 
 def _apply_feature_gate(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
@@ -98,24 +98,24 @@ def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> Can
     if max_ratio >= 1:
         return scan
     blocked = {}
-    for name, provisioner in _get_provisioners(scan).items():
-        machines = ctx.view.machines_launched_by(name)
-        drifted = sum(machine.has(CLAIM_DRIFTED) for machine in machines)
-        if drifted > max_ratio * len(machines):
+    for name, node_pool in _get_node_pools(scan).items():
+        node_claims = ctx.view.node_claims_launched_by(name)
+        drifted = sum(node_claim.has(CLAIM_DRIFTED) for node_claim in node_claims)
+        if drifted > max_ratio * len(node_claims):
             blocked[name] = (
-                f"{drifted} of the {len(machines)} {provisioner.terms.claim_noun}s of "
-                f"{provisioner.display_name} have drifted, more than unmoor.maxDriftedRatio "
+                f"{drifted} of the {len(node_claims)} {node_pool.terms.claim_noun}s of "
+                f"{node_pool.display_name} have drifted, more than unmoor.maxDriftedRatio "
                 f"({max_ratio:g}) allows"
             )
     return _reject_without_event(
-        scan, lambda candidate: blocked.get(candidate.provisioner.name, ""), Reason.TOO_MANY_DRIFTED
+        scan, lambda candidate: blocked.get(candidate.node_pool.name, ""), Reason.TOO_MANY_DRIFTED
     )
 
 
 def _block_empty_selectors(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
     blocked = {}
-    for name, provisioner in _get_provisioners(scan).items():
-        template = get_node_template(ctx.view, provisioner)
+    for name, node_pool in _get_node_pools(scan).items():
+        template = get_node_class(ctx.view, node_pool)
         if template is None:
             continue
         selectors = get_selectors(template)
@@ -132,38 +132,38 @@ def _block_empty_selectors(ctx: DisruptionContext, scan: CandidateScan) -> Candi
             )
     if not blocked:
         return scan
-    return _reject_with_event(scan, lambda candidate: blocked.get(candidate.provisioner.name))
+    return _reject_with_event(scan, lambda candidate: blocked.get(candidate.node_pool.name))
 
 
 def _block_repeated_drift(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
     """Block candidates whose replacement would drift as an earlier replacement did."""
-    command_by_machine = {
+    command_by_node_claim = {
         replacement.name: command
         for command in ctx.view.sorted(DISRUPTIONS)
         if command.spec.method == Method.DRIFT
         for replacement in command.spec.replacements
     }
     blocked: dict[tuple[str, str], RemovalRejection] = {}
-    for node in _find_drifted_candidates(ctx, command_by_machine) if scan.candidates else ():
-        command = command_by_machine.get(node.machine.name)
+    for node in _find_drifted_candidates(ctx, command_by_node_claim) if scan.candidates else ():
+        command = command_by_node_claim.get(node.node_claim.name)
         if (
             command is not None
             and (rejection := _check_replacement_drifted(ctx, node, command)) is not None
         ):
-            blocked.setdefault((node.provisioner.name, _get_drift_signature(node)), rejection)
+            blocked.setdefault((node.node_pool.name, _get_drift_signature(node)), rejection)
     if not blocked:
         return scan
     return _reject_with_event(
-        scan, lambda c: blocked.get((c.provisioner.name, _get_drift_signature(c)))
+        scan, lambda c: blocked.get((c.node_pool.name, _get_drift_signature(c)))
     )
 
 
-def _find_drifted_candidates(ctx: DisruptionContext, machines: Iterable[str]) -> list[Candidate]:
-    """Return the drift candidates among these machines' nodes, even if the pass is restricted to
+def _find_drifted_candidates(ctx: DisruptionContext, node_claims: Iterable[str]) -> list[Candidate]:
+    """Return the drift candidates among these NodeClaims' nodes, even if the pass is restricted to
     other nodes.
     """
     view = ctx.view
-    existing = filter(None, map(view.machine, machines))
+    existing = filter(None, map(view.node_claim, node_claims))
     nodes = {node.name: node for m in existing for node in view.nodes_by_provider_id(m.provider_id)}
     results = (
         evaluate_node(view, nodes[name], Method.DRIFT, should_disrupt, ctx.moment)
@@ -176,18 +176,18 @@ def _check_replacement_drifted(
     ctx: DisruptionContext, candidate: Candidate, command: Disruption
 ) -> RemovalRejection | None:
     """Return a rejection if a recent replacement has the drift that it was meant to fix."""
-    created_at = candidate.machine.metadata.creation_timestamp
+    created_at = candidate.node_claim.metadata.creation_timestamp
     backoff_s = ctx.view.settings.timing.max_replacement_backoff_s
     if created_at is None or ctx.moment.since_s(created_at) >= backoff_s:
         return None
-    old_names = [name for node in command.spec.nodes for name in (node.name, node.machine)]
+    old_names = [name for node in command.spec.nodes for name in (node.name, node.node_claim)]
     reason = rolling_replacement.strip_names(command.spec.reason, old_names)
     # A Disruption records the drift that it was meant to fix only as text, in spec.reason.
     if not rolling_replacement.has_cause(reason, _get_drift_signature(candidate)):
         return None
     until = rfc3339(add_seconds(created_at, backoff_s))
     message = (
-        f"{candidate.machine.display_name}, which replaced "
+        f"{candidate.node_claim.display_name}, which replaced "
         f"{', '.join(node.name for node in command.spec.nodes)} in {command.name}, has drifted in "
         "the same way, so launched nodes do not match their spec; retrying "
         f"{round(backoff_s / 60)} minutes after its creation, or as soon as it is deleted (blocked "
@@ -198,10 +198,12 @@ def _check_replacement_drifted(
 
 
 def _get_drift_signature(candidate: Candidate) -> str:
-    """Return the drift reason and message without node and machine names."""
-    condition = candidate.machine.condition(CLAIM_DRIFTED)
+    """Return the drift reason and message without node and NodeClaim names."""
+    condition = candidate.node_claim.condition(CLAIM_DRIFTED)
     message = "" if condition is None else f"{condition.reason}: {condition.message}"
-    return rolling_replacement.strip_names(message, (candidate.node.name, candidate.machine.name))
+    return rolling_replacement.strip_names(
+        message, (candidate.node.name, candidate.node_claim.name)
+    )
 
 
 def _reject_without_event(
@@ -219,13 +221,13 @@ def _reject_without_event(
 def _reject_with_event(
     scan: CandidateScan, check: Callable[[Candidate], RemovalRejection | None]
 ) -> CandidateScan:
-    """Reject each candidate that fails ``check``. The event is on the Node, not the Machine."""
+    """Reject each candidate that fails ``check``. The event is on the Node, not the NodeClaim."""
     verdicts = {}
     for candidate in scan.candidates:
         if rejection := check(candidate):
             verdict = build_blocked_verdict(
                 candidate.node,
-                candidate.machine,
+                candidate.node_claim,
                 Method.DRIFT,
                 rejection.reason,
                 rejection.message,

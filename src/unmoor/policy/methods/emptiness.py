@@ -1,6 +1,6 @@
 """The emptiness method: deletes nodes empty for ``ttlSecondsAfterEmpty`` (R5, R6).
 
-The TTL runs from the lastTransitionTime of the Machine's ``MachineEmpty`` condition. All expired
+The TTL runs from the lastTransitionTime of the NodeClaim's ``MachineEmpty`` condition. All expired
 nodes form one command. A node that receives a pod meanwhile is excluded, and the others continue
 (R30).
 """
@@ -29,22 +29,22 @@ def propose(ctx: DisruptionContext) -> Proposal:
     scan, chosen = budget_accounting.select_within_budgets(
         ctx, scan, scan.candidates, budgets.EMPTY
     )
-    fields = sorted({candidate.provisioner.terms.empty_ttl for candidate in chosen})
+    fields = sorted({candidate.node_pool.terms.empty_ttl for candidate in chosen})
     return build_proposal(scan, chosen, f"empty for longer than {' or '.join(fields)}")
 
 
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
-    node, provisioner = candidate.node, candidate.provisioner
-    ttl_s = provisioner.ttl_after_empty_s
+    node, node_pool = candidate.node, candidate.node_pool
+    ttl_s = node_pool.ttl_after_empty_s
     if ttl_s is None:
         # R6: unset means never.
-        message = f"{provisioner.display_name} {provisioner.terms.no_emptiness}"
-        if provisioner.is_static:
-            message = f"{provisioner.display_name} is static: spec.replicas sets its size"
-        if provisioner.overridden_empty_ttl_s is not None:
-            message = f"{provisioner.display_name} enables consolidation, which overrides its TTL"
+        message = f"{node_pool.display_name} {node_pool.terms.no_emptiness}"
+        if node_pool.is_static:
+            message = f"{node_pool.display_name} is static: spec.replicas sets its size"
+        if node_pool.overridden_empty_ttl_s is not None:
+            message = f"{node_pool.display_name} enables consolidation, which overrides its TTL"
         return reject_candidate(candidate, Method.EMPTINESS, Reason.NOT_CONFIGURED, message)
-    since = candidate.machine.since(CLAIM_EMPTY)
+    since = candidate.node_claim.since(CLAIM_EMPTY)
     if since is None:
         message = f"node {node.name} is not known to be empty"
         return reject_candidate(candidate, Method.EMPTINESS, Reason.NOT_EMPTY, message)

@@ -1,6 +1,6 @@
 """The expiration method: replaces nodes older than ``ttlSecondsUntilExpired`` (R6).
 
-It acts on the Machine's ``MachineExpired`` condition. Like the other methods, it respects PDBs,
+It acts on the NodeClaim's ``MachineExpired`` condition. Like the other methods, it respects PDBs,
 budgets and do-not-disrupt annotations.
 """
 
@@ -36,7 +36,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
     reasons = {
         candidate.node.uid: _describe_early_expiry(candidate)
         or (
-            f"older than {candidate.provisioner.terms.expiry} "
+            f"older than {candidate.node_pool.terms.expiry} "
             f"({format_duration(_get_candidate_ttl_s(candidate) or 0)})"
         )
         for candidate in scan.candidates
@@ -47,9 +47,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     node, ttl_s = candidate.node, _get_candidate_ttl_s(candidate)
     if ttl_s is None:
-        message = (
-            f"{candidate.provisioner.display_name} {candidate.provisioner.terms.no_expiration}"
-        )
+        message = f"{candidate.node_pool.display_name} {candidate.node_pool.terms.no_expiration}"
         return reject_candidate(candidate, Method.EXPIRATION, Reason.NOT_CONFIGURED, message)
     expired_s = rolling_replacement.get_condition_age_s(candidate, CLAIM_EXPIRED, moment)
     if expired_s is None:
@@ -71,9 +69,9 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
 
 
 def _describe_early_expiry(candidate: Candidate) -> str:
-    condition = candidate.machine.condition(CLAIM_EXPIRED)
+    condition = candidate.node_claim.condition(CLAIM_EXPIRED)
     return condition.message if condition and condition.reason == EXPIRES_SOON else ""
 
 
 def _get_candidate_ttl_s(candidate: Candidate) -> int | None:
-    return cost.get_ttl_s(candidate.machine, candidate.provisioner)
+    return cost.get_ttl_s(candidate.node_claim, candidate.node_pool)

@@ -169,11 +169,11 @@ def revalidate_node(
     )
     if result.candidate is None or disruption.is_observed:
         return result
-    if result.candidate.pods and (halt := rollout.find_halt(view, result.candidate.provisioner)):
+    if result.candidate.pods and (halt := rollout.find_halt(view, result.candidate.node_pool)):
         return CandidateResult(
             reject_candidate(result.candidate, spec.method, Reason.ROLLOUT_HALTED, halt.cause)
         )
-    if reason := observe_mode.get_observe_reason(view, spec.method, result.candidate.provisioner):
+    if reason := observe_mode.get_observe_reason(view, spec.method, result.candidate.node_pool):
         message = f"it is now in observe mode: {reason}"
         return CandidateResult(
             reject_candidate(result.candidate, spec.method, Reason.OBSERVED, message)

@@ -1,10 +1,10 @@
 """Rolling replacement, shared by expiration and drift.
 
 Empty nodes are deleted in one command. Otherwise the node that has waited longest is replaced,
-with as many machines as its pods need, whatever they cost. A node whose pods would be unschedulable
-gets a verdict, and the next one is tried. If its pool allows concurrent commands and has a budget,
-further nodes join the command, as many as that budget allows. The nodes of a static pool are
-replaced one for one, even if they are empty.
+with as many NodeClaims as its pods need, whatever they cost. A node whose pods would be
+unschedulable gets a verdict, and the next one is tried. If its pool allows concurrent commands and
+has a budget, further nodes join the command, as many as that budget allows. The nodes of a static
+pool are replaced one for one, even if they are empty.
 
 Where possible, pods are not planned onto nodes that the same method will replace later, since they
 would have to move again. A PreferNoSchedule (soft) taint steers kube-scheduler the same way.
@@ -67,11 +67,11 @@ def find_due_nodes(
         ):
             continue
         node = view.node(result.verdict.subject.name)
-        provisioner = None if node is None else view.provisioner(node.provisioner_name)
+        node_pool = None if node is None else view.node_pool(node.node_pool_name)
         if (
             node
-            and provisioner
-            and (ctx.is_observing or not observe_mode.get_observe_reason(view, method, provisioner))
+            and node_pool
+            and (ctx.is_observing or not observe_mode.get_observe_reason(view, method, node_pool))
         ):
             nodes.append(node)
     return nodes
@@ -97,7 +97,7 @@ def rank_outcomes(
     ``default`` is the outcome with all nodes schedulable. An outcome is better if it moves no pod
     onto a node that the method will replace later, but limits or capacity errors may rule it out.
     If kube-scheduler would leave a pod Pending in an outcome, or its drain would deadlock, a
-    variant with extra machines is yielded before it.
+    variant with extra NodeClaims is yielded before it.
     """
     due = _find_avoided_nodes(ctx, method, should_disrupt)
     alternatives = [default]
@@ -105,18 +105,18 @@ def rank_outcomes(
         alternatives.insert(0, ctx.simulation.with_cordoned(due).simulate_removal(nodes))
     for outcome in (outcome for outcome in alternatives if outcome.is_feasible):
         prediction = predict_drain(ctx, Drain(nodes, outcome.plan, tainted=due))
-        if prediction.with_extra_machines is not None:
-            yield SchedulingOutcome(prediction.with_extra_machines)
+        if prediction.with_extra_node_claims is not None:
+            yield SchedulingOutcome(prediction.with_extra_node_claims)
         if prediction.without_deadlock is not None:
             yield SchedulingOutcome(prediction.without_deadlock)
         yield outcome
 
 
 class RollingMethod(msgspec.Struct, frozen=True):
-    """What distinguishes expiration from drift: the Machine condition, node annotation value and
+    """What distinguishes expiration from drift: the NodeClaim condition, node annotation value and
     budget reason.
 
-    With ``is_oldest_first``, the older machine goes first if two got the condition in the same
+    With ``is_oldest_first``, the older NodeClaim goes first if two got the condition in the same
     second.
     """
 
@@ -159,15 +159,15 @@ def propose(
 ) -> Proposal:
     """Return the next command. ``reasons`` holds the command reason by node UID."""
     ordered = _sort_candidates(ctx, spec, scan.candidates)
-    empties = [c for c in ordered if not (c.pods or c.provisioner.is_static)]
+    empties = [c for c in ordered if not (c.pods or c.node_pool.is_static)]
     scan, empty = budget_accounting.select_within_budgets(ctx, scan, empties, spec.budget_reason)
     if empty:
         return build_proposal(scan, empty, f"{spec.annotation_value} and empty")
-    non_empty = [c for c in ordered if c.pods or c.provisioner.is_static]
+    non_empty = [c for c in ordered if c.pods or c.node_pool.is_static]
     scan, allowed = budget_accounting.filter_individually_allowed(
         ctx, scan, non_empty, lambda _: spec.budget_reason
     )
-    rejections = _find_unremovable(ctx, spec, [c for c in allowed if not c.provisioner.is_static])
+    rejections = _find_unremovable(ctx, spec, [c for c in allowed if not c.node_pool.is_static])
     for candidate in allowed:
         if candidate.node.uid in rejections:
             continue
@@ -177,7 +177,7 @@ def propose(
             # Not published: it happens briefly after startup and is not specific to this node.
             rejections[candidate.node.uid] = msgspec.structs.replace(verdict, event="")
             continue
-        choose = _choose_static_outcome if candidate.provisioner.is_static else _choose_outcome
+        choose = _choose_static_outcome if candidate.node_pool.is_static else _choose_outcome
         chosen = choose(ctx, spec, should_disrupt, candidate)
         if isinstance(chosen, RemovalRejection):
             rejections[candidate.node.uid] = _to_event_verdict(
@@ -187,7 +187,7 @@ def propose(
         others = [c for c in allowed if c.node.uid not in rejections and c is not candidate]
         batch = _select_batch(ctx, spec, scan, [candidate, *others], reasons)
         batch, chosen = _plan_batch(ctx, spec, should_disrupt, batch) or ([candidate], chosen)
-        work = _describe_work(batch, len(chosen.machines))
+        work = _describe_work(batch, len(chosen.node_claims))
         reason = format_reason(reasons[candidate.node.uid], work)
         return build_proposal(scan.with_verdicts(rejections), batch, reason, chosen.plan)
     return build_proposal(scan.with_verdicts(rejections), (), "")
@@ -197,15 +197,15 @@ def _sort_candidates(
     ctx: DisruptionContext, spec: RollingMethod, unsorted: Sequence[Candidate]
 ) -> list[Candidate]:
     """Put the nodes of a template that halted a rollout first, then those that waited longest."""
-    pools = {candidate.provisioner.name: candidate.provisioner for candidate in unsorted}
+    pools = {candidate.node_pool.name: candidate.node_pool for candidate in unsorted}
     bad_since = {name: rollout.get_bad_template_time(ctx.view, p) for name, p in pools.items()}
 
     def is_bad(candidate: Candidate) -> bool:
-        since = bad_since[candidate.provisioner.name]
-        created_at = candidate.machine.metadata.creation_timestamp
+        since = bad_since[candidate.node_pool.name]
+        created_at = candidate.node_claim.metadata.creation_timestamp
         return bool(since and created_at and created_at >= since)
 
-    return sorted(unsorted, key=lambda c: (not is_bad(c), get_sort_key(c.node, c.machine, spec)))
+    return sorted(unsorted, key=lambda c: (not is_bad(c), get_sort_key(c.node, c.node_claim, spec)))
 
 
 def _choose_outcome(
@@ -272,22 +272,22 @@ def _select_batch(
     says how many nodes may be down at once, so the first node stays alone. So does a canary.
     """
     first, simulation = ordered[0], ctx.simulation
-    if simulation is None or not concurrency.allows_concurrency(ctx.view, first.provisioner):
+    if simulation is None or not concurrency.allows_concurrency(ctx.view, first.node_pool):
         return [first]
-    if first.provisioner.is_static:
+    if first.node_pool.is_static:
         return [first]  # Each node needs a replacement of its own.
-    if (state := ctx.rollouts.get(first.provisioner.name)) and state.stage is rollout.Stage.CANARY:
+    if (state := ctx.rollouts.get(first.node_pool.name)) and state.stage is rollout.Stage.CANARY:
         return [first]
     allowed = budget_accounting.get_allowed_disruptions(ctx, [first], lambda _: spec.budget_reason)
 
     def get_cause(candidate: Candidate) -> tuple[str, str]:
-        own_names = (candidate.node.name, candidate.machine.name)
-        return candidate.provisioner.name, strip_names(reasons[candidate.node.uid], own_names)
+        own_names = (candidate.node.name, candidate.node_claim.name)
+        return candidate.node_pool.name, strip_names(reasons[candidate.node.uid], own_names)
 
     cause = get_cause(first)
     similar = (c for c in ordered if get_cause(c) == cause)
     removable = (c for c in similar if simulation.simulate_removal([c.node.name]).is_feasible)
-    batch = [*islice(removable, min(allowed.get(first.provisioner.name, 1), MAX_BATCH_NODES))]
+    batch = [*islice(removable, min(allowed.get(first.node_pool.name, 1), MAX_BATCH_NODES))]
     get_pdbs = ctx.candidate_cache.get_pdbs
     batch = pdb_deadlock.filter_safe_from_returning_pods(batch, get_pdbs)
     batch = pdb_deadlock.filter_deadlock_free(batch, get_pdbs)
@@ -331,7 +331,7 @@ def _check_blocked(
     batch: Sequence[Candidate],
     outcome: SchedulingOutcome,
 ) -> RemovalRejection | None:
-    if violation := pool_limits.check_launch_limits(ctx, batch, outcome.machines):
+    if violation := pool_limits.check_launch_limits(ctx, batch, outcome.node_claims):
         return RemovalRejection(Reason.NODE_POOL_CONSTRAINT, violation.message, violation.evidence)
     removal = Removal(tuple(batch), outcome.plan, None, None)
     request = Drain([candidate.node.name for candidate in batch], outcome.plan)
@@ -370,33 +370,33 @@ def scan_candidates(
 
 
 def get_condition_age_s(candidate: Candidate, condition: str, moment: Moment) -> int | None:
-    """Return how long the machine has had a condition, or None if it does not have it."""
-    since = candidate.machine.since(condition)
+    """Return how long the NodeClaim has had a condition, or None if it does not have it."""
+    since = candidate.node_claim.since(condition)
     return None if since is None else round(moment.since_s(since))
 
 
 def get_sort_key(
-    node: Node, machine: NodeClaim | None, spec: RollingMethod
+    node: Node, node_claim: NodeClaim | None, spec: RollingMethod
 ) -> tuple[float, float, str]:
     """Return a sort key that puts the node with the oldest condition first (T050, T062)."""
-    since = None if machine is None else machine.since(spec.condition)
-    created_at = (machine or node).metadata.creation_timestamp if spec.is_oldest_first else None
+    since = None if node_claim is None else node_claim.since(spec.condition)
+    created_at = (node_claim or node).metadata.creation_timestamp if spec.is_oldest_first else None
     since_s, created_s = (
         float("inf") if time is None else time.timestamp() for time in (since, created_at)
     )
     return since_s, created_s, node.name
 
 
-def _describe_work(batch: Sequence[Candidate], machines: int) -> str:
+def _describe_work(batch: Sequence[Candidate], node_claims: int) -> str:
     moved = pluralize(sum(len(candidate.pods) for candidate in batch), "pod")
-    if not machines:
+    if not node_claims:
         return f"evicting {moved} to existing nodes"
-    return f"launching {pluralize(machines, 'replacement')}, then evicting {moved}"
+    return f"launching {pluralize(node_claims, 'replacement')}, then evicting {moved}"
 
 
 def _to_event_verdict(
     candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: str
 ) -> Verdict:
     return build_blocked_verdict(
-        candidate.node, candidate.machine, method, reason, message, **evidence
+        candidate.node, candidate.node_claim, method, reason, message, **evidence
     )

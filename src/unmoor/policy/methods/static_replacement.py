@@ -10,8 +10,8 @@ from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
-from unmoor.engine.cluster_state import STATIC_HOLD, MachineTemplate, ProvisionerHold
-from unmoor.engine.results import NewMachine, placeholder_name
+from unmoor.engine.cluster_state import STATIC_HOLD, NodeClaimTemplate, NodePoolHold
+from unmoor.engine.results import NewNodeClaim, placeholder_name
 from unmoor.engine.scheduling.instance_selection import (
     MAX_INSTANCE_TYPES,
     cheapest_first,
@@ -27,12 +27,12 @@ from unmoor.policy.disruption.simulation import SchedulingOutcome
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Reason
 
-_ONE_MACHINE = ProvisionerHold("it replaces its nodes one for one", allows_probe=True)
+_ONE_NODE_CLAIM = NodePoolHold("it replaces its nodes one for one", allows_probe=True)
 
 
 def check_size(ctx: DisruptionContext, candidate: Candidate) -> RemovalRejection | None:
     """Return why the pool may not have one more node for the time of a replacement."""
-    view, pool = ctx.view, candidate.provisioner
+    view, pool = ctx.view, candidate.node_pool
     size = pool_limits.get_size_after(ctx, pool.name, (), ())
     if size > (pool.spec.replicas or 0):
         message = (
@@ -40,10 +40,10 @@ def check_size(ctx: DisruptionContext, candidate: Candidate) -> RemovalRejection
             f"{pool.spec.replicas}; nodes are replaced once it has scaled down"
         )
         return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
-    claims = {claim.name for claim in view.machines_launched_by(pool.name)}
+    claims = {claim.name for claim in view.node_claims_launched_by(pool.name)}
     for command in view.all(DISRUPTIONS).values():
         planned = command.spec.replacements if command.is_running else ()
-        claims.update(spec.name for spec in planned if spec.provisioner == pool.name)
+        claims.update(spec.name for spec in planned if spec.node_pool == pool.name)
     if pool.max_nodes is None or len(claims) < pool.max_nodes:
         return None
     message = (
@@ -62,25 +62,25 @@ def simulate(
     The first moves no pod to an ``avoided`` node.
     """
     assert ctx.simulation is not None, "instance types are known"
-    template = ctx.simulation.get_template(candidate.provisioner.name)
+    template = ctx.simulation.get_template(candidate.node_pool.name)
     if template is None or template.problem or template.hold != STATIC_HOLD:
         return
     template = _keep_size(template, candidate.node.metadata.labels.get(names.INSTANCE_TYPE, ""))
     opened = ctx.simulation.with_template(
-        replace(template, hold=_ONE_MACHINE, weight=MAX_WEIGHT + 1)
+        replace(template, hold=_ONE_NODE_CLAIM, weight=MAX_WEIGHT + 1)
     )
     for cordoned in (avoided, ()) if avoided else ((),):
         simulation = opened.with_cordoned(cordoned) if cordoned else opened
         plan = simulation.simulate_removal([candidate.node.name]).plan
-        if any(machine.provisioner == template.provisioner for machine in plan.machines):
+        if any(node_claim.node_pool == template.node_pool for node_claim in plan.node_claims):
             yield SchedulingOutcome(plan)
-        elif (empty := build_empty_machine(template, len(plan.machines))) is not None:
-            yield SchedulingOutcome(replace(plan, machines=(*plan.machines, empty)))
+        elif (empty := build_empty_node_claim(template, len(plan.node_claims))) is not None:
+            yield SchedulingOutcome(replace(plan, node_claims=(*plan.node_claims, empty)))
 
 
 def explain_no_replacement(ctx: DisruptionContext, candidate: Candidate) -> RemovalRejection:
     """Return the rejection for a node for which ``simulate`` has no outcome."""
-    pool, cause = candidate.provisioner, "no instance type has room for the DaemonSets"
+    pool, cause = candidate.node_pool, "no instance type has room for the DaemonSets"
     template = ctx.simulation.get_template(pool.name) if ctx.simulation else None
     if template is not None and template.hold is not None and template.hold != STATIC_HOLD:
         cause = template.hold.message
@@ -89,7 +89,7 @@ def explain_no_replacement(ctx: DisruptionContext, candidate: Candidate) -> Remo
     return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
 
 
-def _keep_size(template: MachineTemplate, type_name: str) -> MachineTemplate:
+def _keep_size(template: NodeClaimTemplate, type_name: str) -> NodeClaimTemplate:
     """Remove the instance types that are smaller than this one, unless that removes all."""
     if (current := template.resolved.get(type_name)) is None:
         return template
@@ -98,14 +98,14 @@ def _keep_size(template: MachineTemplate, type_name: str) -> MachineTemplate:
     return replace(template, types=tuple(larger) or template.types)
 
 
-def build_empty_machine(template: MachineTemplate, number: int) -> NewMachine | None:
+def build_empty_node_claim(template: NodeClaimTemplate, number: int) -> NewNodeClaim | None:
     choices = cheapest_first(template.types, template.requirements, template.daemon_overhead, None)
     if not choices:
         return None
     type_names = tuple(choice.type.name for choice in choices)
-    return NewMachine(
+    return NewNodeClaim(
         name=placeholder_name(number),
-        provisioner=template.provisioner,
+        node_pool=template.node_pool,
         requirements=template.requirements,
         instance_types=type_names[:MAX_INSTANCE_TYPES],
         overflow_types=type_names[MAX_INSTANCE_TYPES:],

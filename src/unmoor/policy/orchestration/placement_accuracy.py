@@ -16,7 +16,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.state.snapshot import View
-from unmoor.policy.provisioning.reservations import MACHINE_PREFIX
+from unmoor.policy.provisioning.reservations import NODE_CLAIM_PREFIX
 
 NODE_PREFIX = f"{NODES.kind.lower()}/"
 
@@ -32,7 +32,7 @@ class PlacementResult(StrEnum):
 class ExpectedPlacements(msgspec.Struct, frozen=True):
     """Where a command plans to move pods, by owner UID.
 
-    ``targets`` counts the pods planned for each node or machine. ``existing_pods`` holds the UIDs
+    ``targets`` counts the pods planned for each node or NodeClaim. ``existing_pods`` holds the UIDs
     of the owner's pods before the move.
     """
 
@@ -85,7 +85,9 @@ def _list_new_pods(view: View, owner: str, existing: frozenset[str]) -> Iterator
 def _resolve_node_name(view: View, target: str) -> str:
     if target.startswith(NODE_PREFIX):
         return target[len(NODE_PREFIX) :]
-    machine = (
-        view.machine(target[len(MACHINE_PREFIX) :]) if target.startswith(MACHINE_PREFIX) else None
+    node_claim = (
+        view.node_claim(target[len(NODE_CLAIM_PREFIX) :])
+        if target.startswith(NODE_CLAIM_PREFIX)
+        else None
     )
-    return machine.node_name if machine is not None else target
+    return node_claim.node_name if node_claim is not None else target

@@ -67,7 +67,7 @@ def _list_rolling_nodes(
     due = rolling_replacement.find_due_nodes(ctx, spec.method, spec.should_disrupt)
     return sorted(
         due,
-        key=lambda n: rolling_replacement.get_sort_key(n, ctx.view.machine_for_node(n), rolling),
+        key=lambda n: rolling_replacement.get_sort_key(n, ctx.view.node_claim_for_node(n), rolling),
     )
 
 
@@ -104,7 +104,7 @@ def list_tainted_nodes(view: View) -> tuple[Node, ...]:
 
 
 def _is_acted_on(view: View, spec: MethodSpec, candidate: Candidate) -> bool:
-    return not observe_mode.get_observe_reason(view, spec.method, candidate.provisioner)
+    return not observe_mode.get_observe_reason(view, spec.method, candidate.node_pool)
 
 
 def _get_destinations(command: Disruption) -> set[str]:

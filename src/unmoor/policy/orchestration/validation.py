@@ -82,7 +82,7 @@ def _validate_by_simulation(
     outcome = _simulate(ctx, command, node_names)
     message = _check_fit(command, outcome)
     is_rolling = spec is not None and spec.is_rolling
-    if spec and is_rolling and command.phase in _NOT_STARTED and nodes[0].provisioner.is_static:
+    if spec and is_rolling and command.phase in _NOT_STARTED and nodes[0].node_pool.is_static:
         options = rolling_replacement.list_static_outcomes(
             ctx, spec.method, spec.should_disrupt, nodes[0]
         )
@@ -99,13 +99,13 @@ def _validate_by_simulation(
         recorded = ctx.simulation.with_nominations(
             reservations.get_recorded_placements(ctx.view, command)
         ).simulate_removal(node_names)
-        message = "" if recorded.is_feasible and not recorded.machines else message
+        message = "" if recorded.is_feasible and not recorded.node_claims else message
     is_launch_due = command.phase in _NOT_STARTED and command.spec.replacements
     if not (message or is_launch_due):
         first = order_evictions(
             ctx, command.spec.method, len(command.spec.replacements), node_names
         )
-        request = Drain(node_names, replace(outcome.plan, machines=()), evict_first=first)
+        request = Drain(node_names, replace(outcome.plan, node_claims=()), evict_first=first)
         deadlock = predict_drain(ctx, request).deadlock
         message = deadlock.message if deadlock else ""
     if message:
@@ -129,7 +129,7 @@ def find_nodes_to_exclude(
     if command.phase in _NOT_STARTED and command.spec.replacements:
         return ()  # The replacement was sized for all the nodes together, so none can be excluded.
     outcome = _simulate(ctx, command, [candidate.node.name for candidate in nodes])
-    unplaced = {key for m in outcome.machines for key in m.pods} | set(outcome.unschedulable)
+    unplaced = {key for m in outcome.node_claims for key in m.pods} | set(outcome.unschedulable)
     pairs = [(c, next((pod for pod in c.pods if pod.key in unplaced), None)) for c in nodes]
     blocked = [(candidate, pod) for candidate, pod in pairs if pod is not None]
     if len(blocked) == len(nodes):
@@ -171,14 +171,14 @@ def _check_fit(command: Disruption, outcome: SchedulingOutcome) -> str:
         return f"not all pods would schedule now: {outcome.diagnosis}"
     is_started = command.phase not in _NOT_STARTED
     expected = () if is_started else command.spec.replacements
-    if len(outcome.machines) != len(expected):
-        needed = pluralize(len(outcome.machines), "new node")
+    if len(outcome.node_claims) != len(expected):
+        needed = pluralize(len(outcome.node_claims), "new node")
         extra_note = f" in addition to its {len(command.spec.replacements)}" if is_started else ""
         planned_note = "" if is_started else f", not {len(expected)}"
         return f"its pods would need {needed}{extra_note}{planned_note}"
     if len(expected) == 1:
         # The pods must still fit on every instance type that the cloud may pick.
-        too_small = set(expected[0].instance_types) - set(outcome.machines[0].compatible_types)
+        too_small = set(expected[0].instance_types) - set(outcome.node_claims[0].compatible_types)
         if too_small:
             return f"its pods no longer fit on instance type {min(too_small)}"
     return ""

@@ -1,11 +1,11 @@
-"""Nominations: pending pods that are expected on a node or an in-flight machine.
+"""Nominations: pending pods that are expected on a node or an in-flight NodeClaim.
 
 kube-scheduler nominates a pod through ``status.nominatedNodeName``, which lasts while the field is
-set. Provisioning nominates the node or machine that it planned for a pod. That nomination is
+set. Provisioning nominates the node or NodeClaim that it planned for a pod. That nomination is
 renewed while the pod is pending, and ends when the pod is bound or :func:`get_window_s` after the
 last renewal.
 
-An in-flight machine stays reserved for its nominated pods, even if other pods arrive later.
+An in-flight NodeClaim stays reserved for its nominated pods, even if other pods arrive later.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from math import inf
 
-from unmoor.engine.cluster_state import ClusterState, to_machine_name
+from unmoor.engine.cluster_state import ClusterState, to_node_claim_name
 from unmoor.model import names
 from unmoor.model.core.meta import Key, Ref
 from unmoor.model.core.node import Node
@@ -30,9 +30,12 @@ def find_nominated_pod(view: View, node: Node, moment: Moment) -> Pod | None:
     for pod in view.pods_nominated_to(node.name):
         if not _is_finished(pod):
             return pod
-    machines = view.machines_by_provider_id(node.provider_id)
-    # A nomination for a machine carries over to its node (T174).
-    targets = [NODES.ref(node.name), *(view.claim_ref(machine.name) for machine in machines)]
+    node_claims = view.node_claims_by_provider_id(node.provider_id)
+    # A nomination for a NodeClaim carries over to its node (T174).
+    targets = [
+        NODES.ref(node.name),
+        *(view.claim_ref(node_claim.name) for node_claim in node_claims),
+    ]
     for target in targets:
         for pod in _list_nominated_pods(view, target, moment):
             if pod.node_name != node.name:
@@ -40,9 +43,9 @@ def find_nominated_pod(view: View, node: Node, moment: Moment) -> Pod | None:
     return None
 
 
-def find_machine_nominee(view: View, machine: NodeClaim, moment: Moment) -> Pod | None:
-    """Return a pod that is nominated to a machine without a node, if any."""
-    return next(iter(_list_nominated_pods(view, view.claim_ref(machine.name), moment)), None)
+def find_node_claim_nominee(view: View, node_claim: NodeClaim, moment: Moment) -> Pod | None:
+    """Return a pod that is nominated to a NodeClaim without a node, if any."""
+    return next(iter(_list_nominated_pods(view, view.claim_ref(node_claim.name), moment)), None)
 
 
 def get_window_s(view: View) -> float:
@@ -52,19 +55,19 @@ def get_window_s(view: View) -> float:
 
 
 def get_nominations(view: View, state: ClusterState, pods: Iterable[Pod]) -> dict[Key, str]:
-    """Map each of these pods that is nominated to a starting node or machine to that target's name
-    in ``state``.
+    """Map each of these pods that is nominated to a starting node or NodeClaim to that target's
+    name in ``state``.
 
     The latest nomination wins, and each node's pods keep their planned order. If no nomination is
-    in memory, as after a restart, the Machine's annotation is used.
+    in memory, as after a restart, the NodeClaim's annotation is used.
     """
     nominations: dict[Key, str] = {}
     planned_at: dict[Key, float] = {}
     waiting = {pod.key for pod in pods}
-    for name, ref, machine in _list_upcoming_targets(view, state):
+    for name, ref, node_claim in _list_upcoming_targets(view, state):
         observation = view.observation(QueryKind.NOMINATION, str(ref))
         at = -inf if observation is None else observation.at.mono
-        keys = read_planned_pods(machine) if observation is None else observation.result or ()
+        keys = read_planned_pods(node_claim) if observation is None else observation.result or ()
         for key in keys:
             if key in waiting and (key not in nominations or at > planned_at[key]):
                 nominations.pop(key, None)
@@ -72,9 +75,9 @@ def get_nominations(view: View, state: ClusterState, pods: Iterable[Pod]) -> dic
     return nominations
 
 
-def read_planned_pods(machine: NodeClaim | None) -> tuple[Key, ...]:
-    """Return the pods that a machine was launched for, according to its annotation."""
-    text = "" if machine is None else machine.metadata.annotations.get(names.CREATED_FOR, "")
+def read_planned_pods(node_claim: NodeClaim | None) -> tuple[Key, ...]:
+    """Return the pods that a NodeClaim was launched for, according to its annotation."""
+    text = "" if node_claim is None else node_claim.metadata.annotations.get(names.CREATED_FOR, "")
     parts = (entry.strip().partition("/") for entry in text.split(","))
     return tuple((namespace, name) for namespace, _, name in parts)
 
@@ -82,25 +85,25 @@ def read_planned_pods(machine: NodeClaim | None) -> tuple[Key, ...]:
 def _list_upcoming_targets(
     view: View, state: ClusterState
 ) -> Iterator[tuple[str, Ref, NodeClaim | None]]:
-    """Yield the uninitialized nodes and in-flight machines.
+    """Yield the uninitialized nodes and in-flight NodeClaims.
 
     Each item is its name in ``state``, the reference under which its nominations are stored, and
-    its Machine, if any. A nomination for a machine carries over to its node (T174).
+    its NodeClaim, if any. A nomination for a NodeClaim carries over to its node (T174).
     """
     for state_node in state.nodes:
         if state_node.is_initialized:
             continue
         node = view.node(state_node.name) if state_node.is_node else None
         if node is None:
-            machine_name = to_machine_name(state_node.name)
-            yield state_node.name, view.claim_ref(machine_name), view.machine(machine_name)
+            claim_name = to_node_claim_name(state_node.name)
+            yield state_node.name, view.claim_ref(claim_name), view.node_claim(claim_name)
             continue
         yield state_node.name, NODES.ref(state_node.name), None
-        for machine in view.machines_by_provider_id(node.provider_id):
-            yield state_node.name, view.claim_ref(machine.name), machine
+        for node_claim in view.node_claims_by_provider_id(node.provider_id):
+            yield state_node.name, view.claim_ref(node_claim.name), node_claim
     for in_flight in state.in_flight:
-        machine_name = to_machine_name(in_flight.name)
-        yield in_flight.name, view.claim_ref(machine_name), view.machine(machine_name)
+        claim_name = to_node_claim_name(in_flight.name)
+        yield in_flight.name, view.claim_ref(claim_name), view.node_claim(claim_name)
 
 
 def _list_nominated_pods(view: View, target: Ref, moment: Moment) -> list[Pod]:

@@ -4,9 +4,9 @@ Instance types are refreshed every ``timing.instanceTypesTTL``. After an insuffi
 error, an offering is skipped for ``timing.unavailableOfferingTTL``, doubling with each consecutive
 error up to a limit. Its price stays known.
 
-If a machine's node never registers, its provisioner skips that offering with a similar backoff,
+If a NodeClaim's node never registers, its NodePool skips that offering with a similar backoff,
 since the cause (no route to the API server, an incompatible image) probably persists. Other
-provisioners are not affected. The backoff is reset if the provisioner is recreated or its static
+NodePools are not affected. The backoff is reset if the NodePool is recreated or its static
 fields or template change.
 """
 
@@ -19,7 +19,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType, OfferingName
-from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, stored_kind
@@ -29,7 +29,7 @@ from unmoor.model.state.snapshot import View
 
 
 class RegistrationFailure(msgspec.Struct, frozen=True):
-    """An offering whose machine never registered, after ``attempts`` such failures in a row.
+    """An offering whose NodeClaim never registered, after ``attempts`` such failures in a row.
 
     ``subject`` is the key under which the view caches the count. The offering is skipped for
     ``backoff_s``.
@@ -42,24 +42,24 @@ class RegistrationFailure(msgspec.Struct, frozen=True):
 
 
 def build_registration_failure(
-    view: View, machine: NodeClaim, moment: Moment
+    view: View, node_claim: NodeClaim, moment: Moment
 ) -> RegistrationFailure | None:
-    """Return the failure count and backoff for the offering of a machine that never registered.
+    """Return the failure count and backoff for the offering of a NodeClaim that never registered.
 
-    Return None if its offering is unknown or its provisioner has changed. Failures are consecutive
+    Return None if its offering is unknown or its NodePool has changed. Failures are consecutive
     if the next one occurs soon after the backoff ends.
     """
-    labels, provisioner = machine.metadata.labels, view.provisioner(machine.provisioner_name)
+    labels, node_pool = node_claim.metadata.labels, view.node_pool(node_claim.node_pool_name)
     parts = [labels.get(key, "") for key in (names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)]
     if (
-        not machine.provider_id
-        or provisioner is None
+        not node_claim.provider_id
+        or node_pool is None
         or not all(parts)
-        or not _is_launched_by(machine, provisioner)
+        or not _is_launched_by(node_claim, node_pool)
     ):
         return None
     offering = OfferingName(*parts)
-    subject = f"{_get_provisioner_key(provisioner)} {offering}"
+    subject = f"{_get_node_pool_key(node_pool)} {offering}"
     previous, count = view.observation(QueryKind.REGISTRATION_FAILURES, subject), 1
     if previous is not None and previous.result is not None:
         retry_window_s = 2 * view.settings.timing.registration_timeout_s
@@ -71,7 +71,7 @@ def build_registration_failure(
 
 
 def get_avoided_offerings(view: View, moment: Moment) -> dict[str, dict[str, str]]:
-    """Return, per provisioner, the offerings that it skips after registration failures, and until
+    """Return, per NodePool, the offerings that it skips after registration failures, and until
     when (UTC).
     """
     by_key: dict[str, dict[str, str]] = {}
@@ -83,32 +83,34 @@ def get_avoided_offerings(view: View, moment: Moment) -> dict[str, dict[str, str
             by_key.setdefault(key, {})[offering] = until
     if not by_key:
         return {}  # The common case.
-    by_name = {p.name: by_key.get(_get_provisioner_key(p)) for p in view.sorted(NODE_POOLS)}
+    by_name = {p.name: by_key.get(_get_node_pool_key(p)) for p in view.sorted(NODE_POOLS)}
     return {name: entries for name, entries in by_name.items() if entries is not None}
 
 
-def list_avoided_by(view: View, provisioner: str, moment: Moment) -> tuple[OfferingName, ...]:
-    offering_names = sorted(get_avoided_offerings(view, moment).get(provisioner, ()))
+def list_avoided_by(view: View, node_pool: str, moment: Moment) -> tuple[OfferingName, ...]:
+    offering_names = sorted(get_avoided_offerings(view, moment).get(node_pool, ()))
     return tuple(OfferingName(*name.rsplit(" ", 2)) for name in offering_names)
 
 
-def _get_provisioner_key(provisioner: NodePool) -> str:
-    """Return a key that changes with anything that affects whether machines register."""
-    ref = provisioner.node_class_ref
+def _get_node_pool_key(node_pool: NodePool) -> str:
+    """Return a key that changes with anything that affects whether NodeClaims register."""
+    ref = node_pool.node_class_ref
     template = f"{ref.kind}/{ref.name}" if ref is not None else ""
-    return f"{provisioner.uid}/{provisioner_hash(provisioner)}/{template}"
+    return f"{node_pool.uid}/{node_pool_hash(node_pool)}/{template}"
 
 
-def _is_launched_by(machine: NodeClaim, provisioner: NodePool) -> bool:
-    """Return False if the machine refers to another provisioner or an earlier version of it."""
+def _is_launched_by(node_claim: NodeClaim, node_pool: NodePool) -> bool:
+    """Return False if the NodeClaim refers to another NodePool or an earlier version of it."""
     owners = (
-        ref for ref in machine.metadata.owner_references if stored_kind(ref.kind) == NODE_POOLS.kind
+        ref
+        for ref in node_claim.metadata.owner_references
+        if stored_kind(ref.kind) == NODE_POOLS.kind
     )
-    recorded_hash = machine.metadata.annotations.get(provisioner.terms.pool_hash, "")
+    recorded_hash = node_claim.metadata.annotations.get(node_pool.terms.pool_hash, "")
     return (
-        all(owner.uid == provisioner.uid for owner in owners)
-        and recorded_hash in {"", provisioner_hash(provisioner)}
-        and machine.spec.node_class_ref in (None, provisioner.node_class_ref)
+        all(owner.uid == node_pool.uid for owner in owners)
+        and recorded_hash in {"", node_pool_hash(node_pool)}
+        and node_claim.spec.node_class_ref in (None, node_pool.node_class_ref)
     )
 
 
@@ -195,12 +197,12 @@ def get_unavailable_duration_s(view: View, offering: str) -> float:
     return 0.0 if observation is None else _get_capacity_backoff_s(view, observation.result or 1)
 
 
-def get_recent_capacity_error(view: View, provisioner: NodePool, moment: Moment) -> Problem | None:
-    """Return the capacity error of a provisioner's last launch.
+def get_recent_capacity_error(view: View, node_pool: NodePool, moment: Moment) -> Problem | None:
+    """Return the capacity error of a NodePool's last launch.
 
     Return None if there is none, or if it is older than the longest backoff.
     """
-    observation = view.observation(QueryKind.CAPACITY, provisioner.uid)
+    observation = view.observation(QueryKind.CAPACITY, node_pool.uid)
     timing = view.settings.timing
     longest_s = timing.max_unavailable_offering_ttl_s + timing.unavailable_offering_ttl_s
     is_recent = observation is not None and moment.mono < observation.at.after(longest_s)

@@ -8,7 +8,7 @@
 | nominated to a node that is not deleted | no | preemption is freeing capacity |
 | gated, deleted, finished | no | it should not run now |
 | DaemonSet or static | no | it is tied to one node |
-| requires a node without a provisioner | no | it opts out |
+| requires a node without a NodePool | no | it opts out |
 | on a deleted managed node, with a controller | yes | its replacement needs a node (T216) |
 | the same, without a controller | no | it is not recreated (R38) |
 """
@@ -113,7 +113,7 @@ def get_unmanaged_deleted_nodes(view: View) -> frozenset[str]:
 
 
 def _list_deleted_nodes(view: View) -> list[Node]:
-    """Return the nodes that are being deleted, or whose Machine is."""
+    """Return the nodes that are being deleted, or whose NodeClaim is."""
     deleted = {m.provider_id for m in view.all(NODE_CLAIMS).values() if m.is_deleting}
     deleted.discard("")
     return [n for n in view.all(NODES).values() if n.is_deleting or n.provider_id in deleted]

@@ -11,9 +11,14 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.engine.cluster_state import ClusterState, MachineTemplate, StateNode, to_machine_name
+from unmoor.engine.cluster_state import (
+    ClusterState,
+    NodeClaimTemplate,
+    StateNode,
+    to_node_claim_name,
+)
 from unmoor.engine.reasons import Constraint, FilterFailure
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.engine.scheduling.limits import RemainingLimits
 from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.engine.solver import Solver
@@ -29,7 +34,7 @@ from unmoor.policy.pods import has_ephemeral_volume
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.provisioning.pending_pods import PendingPods, build_skipped_verdict
 
-MACHINE_PREFIX = "machine/"
+NODE_CLAIM_PREFIX = "machine/"
 """Marks a claim among the destinations in a Disruption, in every API version."""
 MAX_DELAY_S = 120.0
 """:meth:`Reservations.defer` skips a pod for at most this long after other pods last blocked it."""
@@ -48,7 +53,7 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
     view: View
     moment: Moment
     pods: Mapping[Key, str]
-    """Maps each pod that has yet to leave its node to the replacement Machine planned for it,
+    """Maps each pod that has yet to leave its node to the replacement NodeClaim planned for it,
     sorted by pod key.
     """
     sources: frozenset[str]
@@ -56,8 +61,8 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
     cordon, since a nomination would block the node's removal.
     """
     uncreated: tuple[ReplacementSpec, ...]
-    """Replacements without a Machine. They already count against limits, because provisioning and
-    commands create machines concurrently from separate views (R41).
+    """Replacements without a NodeClaim. They already count against limits, because provisioning and
+    commands create NodeClaims concurrently from separate views (R41).
     """
     recallable: frozenset[str]
     """Nodes that a command has cordoned but not yet validated. They count as schedulable: if a
@@ -83,7 +88,7 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
                 spec
                 for command in running
                 for spec in command.spec.replacements
-                if spec.name not in command.status.launched and view.machine(spec.name) is None
+                if spec.name not in command.status.launched and view.node_claim(spec.name) is None
             ),
             recallable=frozenset(
                 node.name
@@ -118,7 +123,7 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
                 node = replace(node, allocatable={}, pods=pods)
             return node
 
-        def charge(template: MachineTemplate) -> MachineTemplate:
+        def charge(template: NodeClaimTemplate) -> NodeClaimTemplate:
             used = _get_max_capacity(self.view, template, self.uncreated)
             return replace(template, remaining=resources.subtract(template.remaining, used))
 
@@ -130,15 +135,18 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def _find_targets(self, state: ClusterState) -> dict[Key, str]:
-        """Map each pod to its replacement's name in the state, if the machine exists yet."""
+        """Map each pod to its replacement's name in the state, if the NodeClaim exists yet."""
         if not self.pods:
             return {}
         nodes = {node.name for node in state.nodes if node.is_node}
-        by_machine = _name_machines(state)
+        by_node_claim = _name_node_claims(state)
         return {
             key: target
-            for key, machine in self.pods.items()
-            if (target := _get_node_name(self.view, machine, nodes) or by_machine.get(machine))
+            for key, node_claim in self.pods.items()
+            if (
+                target := _get_node_name(self.view, node_claim, nodes)
+                or by_node_claim.get(node_claim)
+            )
         }
 
     def solve(
@@ -149,7 +157,7 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
         if evicted := self._place_evicted(solver, reserved, plan):
             state = replace(state, nominations={**evicted, **state.nominations})
             retried, other = self._solve_with_moves(solver, state, pods)
-            is_smaller = len(other.machines) < len(plan.machines)
+            is_smaller = len(other.node_claims) < len(plan.node_claims)
             if is_smaller and other.unschedulable.keys() <= plan.unschedulable.keys():
                 return retried, other
         return reserved, plan
@@ -174,17 +182,19 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
     def _place_evicted(
         self, solver: Solver, state: ClusterState, plan: SchedulingResult
     ) -> dict[Key, str]:
-        """Place evicted pods first, and return those that then need no new machine.
+        """Place evicted pods first, and return those that then need no new NodeClaim.
 
         The command found placements for them, which a greedy solve in another order may miss.
         """
-        planned = (self.view.all(PODS)[key] for machine in plan.machines for key in machine.pods)
+        planned = (
+            self.view.all(PODS)[key] for node_claim in plan.node_claims for key in node_claim.pods
+        )
         pods = [pod for pod in planned if not pod.node_name and self._has_moved_owner(pod)]
         if not pods or len(pods) == len(plan.placements):
             return {}
         alone = solver.solve(state, pods)
-        new_machines = {machine.name for machine in alone.machines}
-        return {key: to for key, to in alone.placements.items() if to not in new_machines}
+        new_node_claims = {node_claim.name for node_claim in alone.node_claims}
+        return {key: to for key, to in alone.placements.items() if to not in new_node_claims}
 
     def defer(self, pending: PendingPods, blocked_at: Mapping[str, float]) -> PendingPods:
         """Skip pending pods that affinity or spread rules blocked before a drain began.
@@ -205,10 +215,10 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
         return PendingPods(others, pending.displaced, (*pending.verdicts, *deferred.values()))
 
     def drop_premature(self, plan: SchedulingResult, queued: Container[Key]) -> SchedulingResult:
-        """Drop machines that only serve pods for which a command has just found capacity.
+        """Drop NodeClaims that only serve pods for which a command has just found capacity.
 
         Those pods are ``queued`` for eviction, or Unschedulable only until their new PVC exists. If
-        the command was wrong, they get their machine in a later pass.
+        the command was wrong, they get their NodeClaim in a later pass.
         """
 
         def is_waiting(pod: Pod) -> bool:
@@ -217,8 +227,8 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
             return pod.key in queued or (is_recreated and has_ephemeral_volume(pod))
 
         pods = self.view.all(PODS)
-        needed = (m for m in plan.machines if not all(is_waiting(pods[key]) for key in m.pods))
-        return replace(plan, machines=tuple(needed))
+        needed = (m for m in plan.node_claims if not all(is_waiting(pods[key]) for key in m.pods))
+        return replace(plan, node_claims=tuple(needed))
 
     def _has_moved_owner(self, pod: Pod) -> bool:
         return (owner := pod.metadata.controller) is not None and owner.uid in self.owners
@@ -240,12 +250,12 @@ class PendingMoves(msgspec.Struct, frozen=True):
     def get_nominations(self, state: ClusterState) -> dict[Key, str]:
         """Return each pod's target by its name in ``state``, if it exists."""
         nodes = {node.name for node in state.nodes if node.is_node}
-        by_machine = _name_machines(state)
+        by_node_claim = _name_node_claims(state)
         nominations: dict[Key, str] = {}
         for key, target in self.targets.items():
             name = target.partition("/")[2]
-            if target.startswith(MACHINE_PREFIX):
-                if found := _get_node_name(state.view, name, nodes) or by_machine.get(name):
+            if target.startswith(NODE_CLAIM_PREFIX):
+                if found := _get_node_name(state.view, name, nodes) or by_node_claim.get(name):
                     nominations[key] = found
             elif name in nodes:
                 nominations[key] = name
@@ -292,15 +302,15 @@ def _list_unplaced_pods(view: View, command: Disruption) -> Iterator[Pod]:
 
 
 def list_replacement_nodes(view: View, command: Disruption) -> list[str]:
-    machines = filter(None, (view.machine(spec.name) for spec in command.spec.replacements))
-    return [node.name for m in machines for node in view.nodes_by_provider_id(m.provider_id)]
+    node_claims = filter(None, (view.node_claim(spec.name) for spec in command.spec.replacements))
+    return [node.name for m in node_claims for node in view.nodes_by_provider_id(m.provider_id)]
 
 
-def _name_machines(state: ClusterState) -> dict[str, str]:
-    """Map the name of each Machine without a node to its name in the state."""
-    machines = [machine.name for machine in state.in_flight]
-    machines += [node.name for node in state.nodes if not node.is_node]
-    return {to_machine_name(name): name for name in machines}
+def _name_node_claims(state: ClusterState) -> dict[str, str]:
+    """Map the name of each NodeClaim without a node to its name in the state."""
+    node_claims = [node_claim.name for node_claim in state.in_flight]
+    node_claims += [node.name for node in state.nodes if not node.is_node]
+    return {to_node_claim_name(name): name for name in node_claims}
 
 
 def _list_moves(view: View, command: Disruption) -> Iterator[tuple[Key, str]]:
@@ -313,7 +323,7 @@ def _list_moves(view: View, command: Disruption) -> Iterator[tuple[Key, str]]:
         if (node := view.node(ref.name)) and node.uid == ref.uid and not node.is_deleting
     }
     for replacement in command.spec.replacements:
-        for name in command.spec.moves.get(f"{MACHINE_PREFIX}{replacement.name}", ()):
+        for name in command.spec.moves.get(f"{NODE_CLAIM_PREFIX}{replacement.name}", ()):
             pod = view.all(PODS).get(parse_key(name))
             if pod and pod.node_name in sources and not (pod.is_deleting or pod.is_terminal):
                 yield pod.key, replacement.name
@@ -342,31 +352,33 @@ def get_recorded_placements(view: View, command: Disruption) -> dict[Key, str]:
     nodes, placements = {name for _, name in view.all(NODES)}, dict[Key, str]()
     for target, pods in command.spec.moves.items():
         name = target.partition("/")[2]
-        node = _get_node_name(view, name, nodes) if target.startswith(MACHINE_PREFIX) else name
+        node = _get_node_name(view, name, nodes) if target.startswith(NODE_CLAIM_PREFIX) else name
         if node in nodes:
             placements |= dict.fromkeys(map(parse_key, pods), node)
     return placements
 
 
-def _get_node_name(view: View, machine: str, nodes: Collection[str]) -> str:
-    existing = view.machine(machine)
-    machine_nodes = view.nodes_by_provider_id(existing.provider_id) if existing is not None else ()
-    return next((node.name for node in machine_nodes if node.name in nodes), "")
+def _get_node_name(view: View, node_claim: str, nodes: Collection[str]) -> str:
+    existing = view.node_claim(node_claim)
+    node_claim_nodes = (
+        view.nodes_by_provider_id(existing.provider_id) if existing is not None else ()
+    )
+    return next((node.name for node in node_claim_nodes if node.name in nodes), "")
 
 
 def find_over_limits(
-    view: View, node_names: Sequence[str], replacements: Sequence[ReplacementSpec | NewMachine]
+    view: View, node_names: Sequence[str], replacements: Sequence[ReplacementSpec | NewNodeClaim]
 ) -> dict[str, str]:
     """Return a message, by name, for each replacement that would now exceed a limit."""
-    provisioners = (view.provisioner(replacement.provisioner) for replacement in replacements)
-    if not any(provisioner is not None and provisioner.limits for provisioner in provisioners):
+    node_pools = (view.node_pool(replacement.node_pool) for replacement in replacements)
+    if not any(node_pool is not None and node_pool.limits for node_pool in node_pools):
         return {}
     messages: dict[str, str] = {}
     for template in build_cluster_state(
         view, tuple(offerings.get_types_by_name(view).values()), without=node_names
     ).templates:
         remaining = RemainingLimits(
-            provisioner=template.provisioner,
+            node_pool=template.node_pool,
             amounts=template.remaining,
             limits=template.limits,
             terms=template.terms,
@@ -375,19 +387,19 @@ def find_over_limits(
             messages |= {
                 replacement.name: str(failures[0])
                 for replacement in replacements
-                if replacement.provisioner == template.provisioner
+                if replacement.node_pool == template.node_pool
             }
     return messages
 
 
 def _get_max_capacity(
-    view: View, template: MachineTemplate, replacements: Iterable[ReplacementSpec | NewMachine]
+    view: View, template: NodeClaimTemplate, replacements: Iterable[ReplacementSpec | NewNodeClaim]
 ) -> Resources:
-    """Return the most that one provisioner's replacements can use of its limited resources."""
+    """Return the most that one NodePool's replacements can use of its limited resources."""
     types = template.resolved or offerings.get_types_by_name(view)
     total = resources.total(
         resources.max_resources(*(types[n].capacity for n in spec.instance_types if n in types))
         for spec in replacements
-        if spec.provisioner == template.provisioner
+        if spec.node_pool == template.node_pool
     )
     return {name: total.get(name, 0) for name in template.remaining}

@@ -3,8 +3,8 @@
 A starting or briefly unreachable node still counts, since its taints are temporary (T313). But
 kube-scheduler binds nothing there meanwhile, so after a timeout pending pods get other capacity.
 
-A provisioner whose nodes repeatedly never become ready stops launching for a while. None of this is
-taken as evidence that a machine is gone.
+A NodePool whose nodes repeatedly never become ready stops launching for a while. None of this is
+taken as evidence that a NodeClaim is gone.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ def find_overdue_nodes(view: View, moment: Moment) -> frozenset[str]:
     )
 
 
-class ProvisionerBackoff(msgspec.Struct, frozen=True):
-    """A provisioner launches nothing for ``remaining_s``, since ``nodes`` were never ready."""
+class NodePoolBackoff(msgspec.Struct, frozen=True):
+    """A NodePool launches nothing for ``remaining_s``, since ``nodes`` were never ready."""
 
     nodes: tuple[str, ...]
     remaining_s: float
@@ -56,13 +56,13 @@ class ProvisionerBackoff(msgspec.Struct, frozen=True):
         )
 
 
-def get_provisioner_backoffs(
+def get_node_pool_backoffs(
     view: View, overdue: frozenset[str], moment: Moment
-) -> dict[str, ProvisionerBackoff]:
-    """Return the active backoff per provisioner, given the ``overdue`` nodes.
+) -> dict[str, NodePoolBackoff]:
+    """Return the active backoff per NodePool, given the ``overdue`` nodes.
 
     Nodes that never become ready are not deleted and keep costing money. After two in a row, the
-    provisioner waits for the registration timeout, doubling with each further node. The backoff
+    NodePool waits for the registration timeout, doubling with each further node. The backoff
     ends when a newer node is ready or the failed nodes are gone.
     """
     if not overdue:
@@ -70,7 +70,7 @@ def get_provisioner_backoffs(
     failed: dict[str, list[tuple[datetime, str]]] = {}
     newest_ready: dict[str, datetime] = {}
     for node in view.all(NODES).values():
-        pool, created_at = node.provisioner_name, node.metadata.creation_timestamp
+        pool, created_at = node.node_pool_name, node.metadata.creation_timestamp
         if not pool or node.is_deleting or created_at is None or not is_managed_node(view, node):
             continue
         if node.is_initialized:
@@ -91,7 +91,7 @@ def get_provisioner_backoffs(
             else 0.0
         )
         if left_s > 0:
-            backoffs[pool] = ProvisionerBackoff(tuple(name for _, name in streak), left_s)
+            backoffs[pool] = NodePoolBackoff(tuple(name for _, name in streak), left_s)
     return backoffs
 
 
@@ -116,5 +116,5 @@ def _get_unready_duration_s(node: Node, moment: Moment) -> float:
 
 def _get_timeout_s(view: View, node: Node) -> float:
     timing = view.settings.timing
-    was_ready = node.is_initialized or not node.provisioner_name
+    was_ready = node.is_initialized or not node.node_pool_name
     return timing.not_ready_node_timeout_s if was_ready else timing.registration_timeout_s

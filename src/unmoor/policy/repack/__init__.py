@@ -1,1 +1,1 @@
-"""Repacking: consolidation that replaces a set of nodes with several cheaper machines."""
+"""Repacking: consolidation that replaces a set of nodes with several cheaper NodeClaims."""

@@ -1,7 +1,7 @@
 """Ranks nodes by what repacking them would save, and estimates the total without a simulation.
 
-A node's excess cost is its price minus what its pods would cost on perfectly filled machines of the
-best type that they may use.
+A node's excess cost is its price minus what its pods would cost on perfectly filled NodeClaims of
+the best type that they may use.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
 
 EXPECTED_FILL = 0.9
-"""The share of new machines, and of the free capacity on other nodes, that moved pods can use."""
+"""The share of new NodeClaims, and of the free capacity on other nodes, that moved pods can use."""
 AUTO_SAVING_SHARE = 0.125
 """By default, moving a pod must save this share of the cluster's price per pod."""
 REFILL = 0.75

@@ -1,8 +1,8 @@
 """Decides what each replacement of a repack may launch as.
 
-The moved pods are simulated on one offering per machine, so its zone and capacity type are fixed.
+The moved pods are simulated on one offering per NodeClaim, so its zone and capacity type are fixed.
 Further instance types are listed only if they can take the place of that one, and only as far as
-the command still saves money when every machine launches as its most expensive type.
+the command still saves money when every NodeClaim launches as its most expensive type.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from math import inf
 from msgspec.structs import replace
 
 from unmoor.engine.pods.pod_info import build_required_pod_info
-from unmoor.engine.results import NewMachine, placeholder_name
+from unmoor.engine.results import NewNodeClaim, placeholder_name
 from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.instance_selection import MAX_INSTANCE_TYPES, is_exotic
 from unmoor.engine.scheduling.nodes import available_offerings, filter_instance_types, type_label
@@ -35,16 +35,18 @@ MAX_TYPE_MARKUP = 1.25
 
 
 def add_pinned(
-    simulation: SchedulingSimulation, pinned: Sequence[NewMachine], planned: Iterable[NewMachine]
-) -> list[NewMachine] | None:
-    """Append the ``planned`` machines, each with one offering. Return None if one has no price."""
-    machines = list(pinned)
-    zones = Counter(m.requirements.labels().get(names.ZONE, "") for m in machines)
-    for machine in planned:
-        instance_type = simulation.get_instance_types(machine.provisioner)[
-            machine.instance_types[0]
+    simulation: SchedulingSimulation,
+    pinned: Sequence[NewNodeClaim],
+    planned: Iterable[NewNodeClaim],
+) -> list[NewNodeClaim] | None:
+    """Append the ``planned`` claims, each with one offering. Return None if one has no price."""
+    node_claims = list(pinned)
+    zones = Counter(m.requirements.labels().get(names.ZONE, "") for m in node_claims)
+    for node_claim in planned:
+        instance_type = simulation.get_instance_types(node_claim.node_pool)[
+            node_claim.instance_types[0]
         ]
-        offerings = available_offerings(instance_type, machine.requirements)
+        offerings = available_offerings(instance_type, node_claim.requirements)
         prices = {o: o.price_usd_per_h for o in offerings if o.price_usd_per_h}
         if not prices:
             return None
@@ -56,31 +58,34 @@ def add_pinned(
         zones[offering.zone] += 1
         pins = {names.ZONE: offering.zone, names.CAPACITY_TYPE: offering.capacity_type}
         required = Requirements.all_of(Requirement.parse(k, IN, [v]) for k, v in pins.items())
-        machines.append(
+        node_claims.append(
             replace(
-                machine,
-                name=placeholder_name(len(machines)),
-                requirements=machine.requirements.intersection(required),
+                node_claim,
+                name=placeholder_name(len(node_claims)),
+                requirements=node_claim.requirements.intersection(required),
                 instance_types=(instance_type.name,),
                 overflow_types=(),
                 price_usd_per_h=prices[offering],
                 price_book=instance_type.price_book_for(offering.capacity_type),
             )
         )
-    return machines
+    return node_claims
 
 
-def get_worst_price(simulation: SchedulingSimulation, machines: Iterable[NewMachine]) -> float:
-    """Return the most that these machines can cost together, or infinity if that is unknown."""
+def get_worst_price(simulation: SchedulingSimulation, node_claims: Iterable[NewNodeClaim]) -> float:
+    """Return the most that these NodeClaims can cost together, or infinity if that is unknown."""
     return sum(
-        max((_get_price(simulation, machine, name) for name in machine.instance_types), default=inf)
-        for machine in machines
+        max(
+            (_get_price(simulation, node_claim, name) for name in node_claim.instance_types),
+            default=inf,
+        )
+        for node_claim in node_claims
     )
 
 
-def _get_price(simulation: SchedulingSimulation, machine: NewMachine, name: str) -> float:
-    instance_type = simulation.get_instance_types(machine.provisioner).get(name)
-    return get_worst_launch_price(instance_type, machine.requirements) if instance_type else inf
+def _get_price(simulation: SchedulingSimulation, node_claim: NewNodeClaim, name: str) -> float:
+    instance_type = simulation.get_instance_types(node_claim.node_pool).get(name)
+    return get_worst_launch_price(instance_type, node_claim.requirements) if instance_type else inf
 
 
 class TypeSelector:
@@ -96,21 +101,21 @@ class TypeSelector:
             self._label_keys |= {spread.key for spread in info.spreads}
             self._label_keys |= {t.key for t in chain(info.pod_anti_affinity, *info.pod_affinity)}
 
-    def list_substitutes(self, machine: NewMachine) -> list[str]:
-        """Return the machine's first type, then those that can take its place, cheapest first.
+    def list_substitutes(self, node_claim: NewNodeClaim) -> list[str]:
+        """Return the NodeClaim's first type, then those that can take its place, cheapest first.
 
         They have at least its resources and attach limits, and the same values of the labels that
         the moved pods depend on. The list is empty if the first type can no longer be launched.
         """
-        template = self._simulation.get_template(machine.provisioner)
+        template = self._simulation.get_template(node_claim.node_pool)
         types = template.types if template is not None else ()
-        first = next((it for it in types if (it.name,) == machine.instance_types[:1]), None)
+        first = next((it for it in types if (it.name,) == node_claim.instance_types[:1]), None)
         if template is None or first is None:
             return []
         limits = template.volume_limits
         prices = {
-            it.name: get_worst_launch_price(it, machine.requirements)
-            for it in filter_instance_types(types, machine.requirements, first.allocatable)
+            it.name: get_worst_launch_price(it, node_claim.requirements)
+            for it in filter_instance_types(types, node_claim.requirements, first.allocatable)
             if is_exotic(it) == is_exotic(first)
             and all(type_label(it, key) == type_label(first, key) for key in self._label_keys)
             and all(n >= limits.for_type(first).get(d, inf) for d, n in limits.for_type(it).items())
@@ -118,19 +123,21 @@ class TypeSelector:
         ranked = sorted(prices, key=lambda name: (name != first.name, prices[name], name))
         return ranked[:MAX_INSTANCE_TYPES] if first.name in prices else []
 
-    def select(self, machines: Sequence[NewMachine], max_price: float) -> list[NewMachine] | None:
-        """Return the machines with their type lists, if they can cost at most ``max_price``."""
+    def select(
+        self, node_claims: Sequence[NewNodeClaim], max_price: float
+    ) -> list[NewNodeClaim] | None:
+        """Return the NodeClaims with their type lists, if they can cost at most ``max_price``."""
         simulation = self._simulation
-        options = [self.list_substitutes(machine) for machine in machines]
-        narrow = [*filter(None, map(self._take_required, machines, options))]
-        if len(narrow) < len(machines) or get_worst_price(simulation, narrow) > max_price:
+        options = [self.list_substitutes(node_claim) for node_claim in node_claims]
+        narrow = [*filter(None, map(self._take_required, node_claims, options))]
+        if len(narrow) < len(node_claims) or get_worst_price(simulation, narrow) > max_price:
             return None
         markup = min(max_price / get_worst_price(simulation, narrow), MAX_TYPE_MARKUP)
         wide = []
-        for machine, type_names in zip(narrow, options, strict=True):
-            limit = markup * get_worst_price(simulation, [machine])
-            affordable = (n for n in type_names if _get_price(simulation, machine, n) <= limit)
-            wide.append(replace(machine, instance_types=tuple(affordable)))
+        for node_claim, type_names in zip(narrow, options, strict=True):
+            limit = markup * get_worst_price(simulation, [node_claim])
+            affordable = (n for n in type_names if _get_price(simulation, node_claim, n) <= limit)
+            wide.append(replace(node_claim, instance_types=tuple(affordable)))
         node_names = [candidate.node.name for candidate in self._nodes]
         # A spot node is only replaced by one of the 15 cheapest types (R9).
         for choice in (narrow,) if self._replaces_spot else (wide, narrow):
@@ -142,13 +149,13 @@ class TypeSelector:
     def _replaces_spot(self) -> bool:
         return any(map(cooldown.is_spot, self._nodes))
 
-    def _take_required(self, machine: NewMachine, options: list[str]) -> NewMachine | None:
-        """Return the machine with as few types as minValues and the spot rule allow (R9)."""
-        is_spot = machine.requirements.labels().get(names.CAPACITY_TYPE) == names.SPOT
+    def _take_required(self, node_claim: NewNodeClaim, options: list[str]) -> NewNodeClaim | None:
+        """Return the NodeClaim with as few types as minValues and the spot rule allow (R9)."""
+        is_spot = node_claim.requirements.labels().get(names.CAPACITY_TYPE) == names.SPOT
         if self._replaces_spot and not is_spot:
             return None
         for count in range(MIN_SPOT_TO_SPOT_TYPES if self._replaces_spot else 1, len(options) + 1):
-            listed = replace(machine, instance_types=tuple(options[:count]))
+            listed = replace(node_claim, instance_types=tuple(options[:count]))
             if not pool_limits.check_launch_limits(self._ctx, self._nodes, [listed]):
                 return listed
         return None

@@ -1,9 +1,9 @@
-"""Finds a set of nodes and several cheaper machines to replace it.
+"""Finds a set of nodes and several cheaper NodeClaims to replace it.
 
 The nodes are ranked by excess cost per pod, and a few prefixes of the ranking are simulated. Their
-pods fill the other nodes first, and then machines of the most efficient types. The best prefix is
-then simulated with its machines as ready nodes, over which kube-scheduler's scoring spreads the
-pods. Machines are added until every pod fits in each of several eviction orders.
+pods fill the other nodes first, and then NodeClaims of the most efficient types. The best prefix is
+then simulated with its NodeClaims as ready nodes, over which kube-scheduler's scoring spreads the
+pods. NodeClaims are added until every pod fits in each of several eviction orders.
 
 Work is limited by the number of moved pods, not by time, so results are deterministic.
 """
@@ -19,7 +19,7 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import StateNode
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.model import names, resources
 from unmoor.model.core.meta import Key
 from unmoor.model.kinds import PODS
@@ -40,7 +40,7 @@ MAX_MOVED_PODS = 6_000
 MAX_SCORES = 6_000_000
 """Caps the moved pods times the nodes in the cluster, since each pod is scored on every node."""
 MAX_ROUNDS = 8
-"""How often the pods are spread over the machines before a prefix is given up."""
+"""How often the pods are spread over the NodeClaims before a prefix is given up."""
 COMPARED = 2
 MAX_ATTEMPTS = 4
 """How many repacks the drain prediction may reject before the search ends."""
@@ -49,8 +49,8 @@ MAX_WORK = 150_000_000
 MIN_SCORED_NODES = 1_000
 """In a smaller cluster, placing a pod takes about as long as in one of this size."""
 REBUILD_WORK_PER_NODE = 4_000
-"""Adding machines rebuilds the simulation, which costs as much as this many scores per node."""
-MIN_MACHINES_FOR_COPIES = 50
+"""Adding NodeClaims rebuilds the simulation, which costs as much as this many scores per node."""
+MIN_NODE_CLAIMS_FOR_COPIES = 50
 MIN_MARGIN = 1e-6
 """A saving in USD per hour below this is a rounding error."""
 TRIM_SHARE = 0.03
@@ -66,7 +66,7 @@ def find_repack(
     nodes = [
         candidate
         for candidate in cooldown.filter_replaceable(ctx, scan.candidates)
-        if estimate.is_enabled(ctx.view, candidate.provisioner)
+        if estimate.is_enabled(ctx.view, candidate.node_pool)
         and not cooldown.get_instance_type_cooldowns(ctx, [candidate])
     ]
     if not nodes or ctx.assumed_removed or ctx.simulation is None:
@@ -132,7 +132,9 @@ class _RepackSearch:
                 verified += filter(None, [self._verify(*drafts.pop())])
             if not verified:
                 break
-            verified.sort(key=lambda removal: self._get_worth(removal.nodes, removal.plan.machines))
+            verified.sort(
+                key=lambda removal: self._get_worth(removal.nodes, removal.plan.node_claims)
+            )
             if (omitted := restrict(best := verified.pop())) is None:
                 return best
             if omitted:
@@ -142,7 +144,7 @@ class _RepackSearch:
 
     def _draft_prefixes(
         self, ranked: Sequence[Candidate]
-    ) -> list[tuple[Sequence[Candidate], list[NewMachine]]]:
+    ) -> list[tuple[Sequence[Candidate], list[NewNodeClaim]]]:
         """Return the affordable drafts, the best one last."""
         sizes = sorted({ceil(share * len(ranked)) for share in PREFIX_SHARES} - {0})
         drafts = [draft for size in sizes if (draft := self._draft(ranked[:size]))]
@@ -161,20 +163,22 @@ class _RepackSearch:
     def _get_move_cost(self, nodes: Sequence[Candidate]) -> float:
         return self.min_saving_per_pod * sum(len(candidate.pods) for candidate in nodes)
 
-    def _get_worth(self, nodes: Sequence[Candidate], machines: Sequence[NewMachine]) -> float:
+    def _get_worth(self, nodes: Sequence[Candidate], node_claims: Sequence[NewNodeClaim]) -> float:
         price = get_total_price(nodes, self._simulation) or 0.0
-        cost = replacements.get_worst_price(self._simulation, machines)
+        cost = replacements.get_worst_price(self._simulation, node_claims)
         return price - cost - self._get_move_cost(nodes)
 
-    def _is_affordable(self, nodes: Sequence[Candidate], machines: Sequence[NewMachine]) -> bool:
-        return replacements.get_worst_price(self._simulation, machines) <= self._get_max_price(
+    def _is_affordable(
+        self, nodes: Sequence[Candidate], node_claims: Sequence[NewNodeClaim]
+    ) -> bool:
+        return replacements.get_worst_price(self._simulation, node_claims) <= self._get_max_price(
             nodes
         )
 
     def _draft(
         self, nodes: Sequence[Candidate]
-    ) -> tuple[Sequence[Candidate], list[NewMachine]] | None:
-        """Return the nodes whose pods can all move, and the machines that they need at least."""
+    ) -> tuple[Sequence[Candidate], list[NewNodeClaim]] | None:
+        """Return the nodes whose pods can all move, and the NodeClaims that they need at least."""
         if not self._is_affordable(nodes, ()):
             return None
         plan = self._simulate(self._simulation, nodes)
@@ -182,17 +186,17 @@ class _RepackSearch:
             stuck = set(plan.unschedulable)
             nodes = [c for c in nodes if stuck.isdisjoint(pod.key for pod in c.pods)]
             plan = self._simulate(self._simulation, nodes)
-        machines = replacements.add_pinned(self._simulation, (), plan.machines)
-        if plan.unschedulable or machines is None or len(machines) < MIN_REPLACEMENTS:
+        node_claims = replacements.add_pinned(self._simulation, (), plan.node_claims)
+        if plan.unschedulable or node_claims is None or len(node_claims) < MIN_REPLACEMENTS:
             return None
-        return (nodes, machines) if self._is_affordable(nodes, machines) else None
+        return (nodes, node_claims) if self._is_affordable(nodes, node_claims) else None
 
     def _simulate(
         self,
         simulation: SchedulingSimulation,
         nodes: Sequence[Candidate],
         order: int = 0,
-        unused: Iterable[NewMachine] = (),
+        unused: Iterable[NewNodeClaim] = (),
     ) -> SchedulingResult:
         node_names = [candidate.node.name for candidate in nodes]
         pods = sum(len(candidate.pods) for candidate in nodes)
@@ -206,7 +210,7 @@ class _RepackSearch:
         self,
         simulation: SchedulingSimulation,
         nodes: Sequence[Candidate],
-        unused: Sequence[NewMachine] = (),
+        unused: Sequence[NewNodeClaim] = (),
     ) -> SchedulingResult:
         """Return the result of the first eviction order that leaves pods over, or of order 0."""
         for order in range(1, EVICTION_ORDERS):
@@ -214,42 +218,46 @@ class _RepackSearch:
                 return plan
         return self._simulate(simulation, nodes, 0, unused)
 
-    def _verify(self, nodes: Sequence[Candidate], machines: list[NewMachine]) -> Removal | None:
-        """Add machines until no pod is left over when the pods are spread."""
+    def _verify(
+        self, nodes: Sequence[Candidate], node_claims: list[NewNodeClaim]
+    ) -> Removal | None:
+        """Add NodeClaims until no pod is left over when the pods are spread."""
         base = self._simulation
         for attempt in range(MAX_ROUNDS):
-            expected = [_with_headroom(build_expected_node(base, m)) for m in machines]
+            expected = [_with_headroom(build_expected_node(base, m)) for m in node_claims]
             simulation = base.with_nodes((*base.state.nodes, *expected))
             self._work += REBUILD_WORK_PER_NODE * len(simulation.state.nodes)
             if _is_complete(plan := self._spread(simulation, nodes)):
-                plan = self._trim(simulation, nodes, machines, plan)
-                return self._build_removal(nodes, machines, expected, plan)
-            # Spreading puts other pods on an added machine too, so more is added than is missing.
-            copies = 1 + attempt // 2 if len(machines) >= MIN_MACHINES_FOR_COPIES else 1
-            added = [_enlarge(base, machine) for machine in plan.machines] * copies
-            more = replacements.add_pinned(base, machines, added)
+                plan = self._trim(simulation, nodes, node_claims, plan)
+                return self._build_removal(nodes, node_claims, expected, plan)
+            # Spreading puts other pods on an added NodeClaim too, so more is added than is missing.
+            copies = 1 + attempt // 2 if len(node_claims) >= MIN_NODE_CLAIMS_FOR_COPIES else 1
+            added = [_enlarge(base, node_claim) for node_claim in plan.node_claims] * copies
+            more = replacements.add_pinned(base, node_claims, added)
             if plan.unschedulable or more is None or not self._is_affordable(nodes, more):
                 break
             if not self._has_work_left(is_optional=False):
                 break
-            machines = more
+            node_claims = more
         return None
 
     def _trim(
         self,
         simulation: SchedulingSimulation,
         nodes: Sequence[Candidate],
-        machines: Sequence[NewMachine],
+        node_claims: Sequence[NewNodeClaim],
         plan: SchedulingResult,
     ) -> SchedulingResult:
-        """Return a plan that leaves surplus machines empty, or else later commands delete them.
+        """Return a plan that leaves surplus NodeClaims empty, or else later commands delete them.
 
-        Spot machines are tried first, since their pods can usually run on the others too.
+        Spot NodeClaims are tried first, since their pods can usually run on the others too.
         """
-        is_spot = [m.requirements.labels().get(names.CAPACITY_TYPE) == names.SPOT for m in machines]
-        spare = [m for _, m in sorted(zip(is_spot, machines, strict=True), key=lambda e: e[0])]
-        unused: list[NewMachine] = []
-        count = ceil(len(machines) * TRIM_SHARE)
+        is_spot = [
+            m.requirements.labels().get(names.CAPACITY_TYPE) == names.SPOT for m in node_claims
+        ]
+        spare = [m for _, m in sorted(zip(is_spot, node_claims, strict=True), key=lambda e: e[0])]
+        unused: list[NewNodeClaim] = []
+        count = ceil(len(node_claims) * TRIM_SHARE)
         for _ in range(MAX_ROUNDS):
             if len(spare) - count < MIN_REPLACEMENTS or not self._has_work_left(is_optional=True):
                 break
@@ -265,7 +273,7 @@ class _RepackSearch:
     def _build_removal(
         self,
         nodes: Sequence[Candidate],
-        machines: Sequence[NewMachine],
+        node_claims: Sequence[NewNodeClaim],
         expected: Sequence[StateNode],
         plan: SchedulingResult,
     ) -> Removal | None:
@@ -274,19 +282,19 @@ class _RepackSearch:
         for key, target in plan.placements.items():
             incoming.setdefault(target, []).append(key)
         used = []
-        for machine, node in zip(machines, expected, strict=True):
+        for node_claim, node in zip(node_claims, expected, strict=True):
             if keys := incoming.get(node.name):
                 requests = (simulation.get_requests(pods[key]) for key in keys)
                 total = resources.total((node.daemon_reserved, *requests))
-                used.append(replace(machine, pods=tuple(keys), requests=total))
+                used.append(replace(node_claim, pods=tuple(keys), requests=total))
         if len(used) < MIN_REPLACEMENTS:
             return None
         selector = replacements.TypeSelector(self._ctx, nodes)
         if (listed := selector.select(used, self._get_max_price(nodes))) is None:
             return None
-        renamed = {node.name: m.name for m, node in zip(machines, expected, strict=True)}
+        renamed = {node.name: m.name for m, node in zip(node_claims, expected, strict=True)}
         placements = {key: renamed.get(to, to) for key, to in plan.placements.items()}
-        plan = replace(plan, placements=placements, machines=tuple(listed), unschedulable={})
+        plan = replace(plan, placements=placements, node_claims=tuple(listed), unschedulable={})
         price = get_total_price(nodes, simulation) or 0.0
         saving = price - (plan.price_usd_per_h or inf)
         removal = check_limits_and_balance(self._ctx, Removal(tuple(nodes), plan, price, saving))
@@ -294,15 +302,15 @@ class _RepackSearch:
 
 
 def _is_complete(plan: SchedulingResult) -> bool:
-    return not (plan.machines or plan.unschedulable)
+    return not (plan.node_claims or plan.unschedulable)
 
 
-def _enlarge(simulation: SchedulingSimulation, machine: NewMachine) -> NewMachine:
-    """Prefer the types that fit the machine's pods twice."""
-    types = simulation.get_instance_types(machine.provisioner)
-    wanted = resources.add(machine.requests, machine.requests)
-    roomy = [n for n in machine.instance_types if resources.fits(wanted, types[n].allocatable)]
-    return replace(machine, instance_types=tuple(roomy) or machine.instance_types)
+def _enlarge(simulation: SchedulingSimulation, node_claim: NewNodeClaim) -> NewNodeClaim:
+    """Prefer the types that fit the NodeClaim's pods twice."""
+    types = simulation.get_instance_types(node_claim.node_pool)
+    wanted = resources.add(node_claim.requests, node_claim.requests)
+    roomy = [n for n in node_claim.instance_types if resources.fits(wanted, types[n].allocatable)]
+    return replace(node_claim, instance_types=tuple(roomy) or node_claim.instance_types)
 
 
 def _with_headroom(node: StateNode) -> StateNode:

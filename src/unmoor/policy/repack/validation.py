@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from unmoor.engine.results import NewMachine, placeholder_name
+from unmoor.engine.results import NewNodeClaim, placeholder_name
 from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.requirement import RequirementError, Requirements
@@ -29,7 +29,7 @@ def simulate_drain(
     first = order_workloads(simulation, node_names)
     for seed in range(1, EVICTION_ORDERS):
         outcome = simulation.simulate_ordered_removal(node_names, first, seed)
-        if outcome.is_feasible and not outcome.machines:
+        if outcome.is_feasible and not outcome.node_claims:
             return outcome
     return simulation.simulate_ordered_removal(node_names, first)
 
@@ -45,53 +45,53 @@ def check_before_launch(
     simulation = ctx.simulation
     assert simulation is not None
     try:
-        machines = [_to_machine(i, spec) for i, spec in enumerate(command.spec.replacements)]
+        node_claims = [_to_node_claim(i, spec) for i, spec in enumerate(command.spec.replacements)]
     except RequirementError as error:
         return f"a replacement has invalid requirements: {error}"
-    if message := _check_rules(ctx, nodes, machines):
+    if message := _check_rules(ctx, nodes, node_claims):
         return message
     selector = replacements.TypeSelector(ctx, nodes)
-    for spec, machine in zip(command.spec.replacements, machines, strict=True):
-        suitable = selector.list_substitutes(machine)
+    for spec, node_claim in zip(command.spec.replacements, node_claims, strict=True):
+        suitable = selector.list_substitutes(node_claim)
         for name in (name for name in spec.instance_types or ("",) if name not in suitable):
             return f'replacement {spec.name} can no longer use instance type "{name}"'
     price, worst = (
         get_total_price(nodes, simulation),
-        replacements.get_worst_price(simulation, machines),
+        replacements.get_worst_price(simulation, node_claims),
     )
     if price is None or price - worst <= ctx.view.settings.min_savings_ratio * price:
         return (
             f"its replacements may now cost {format_usd_per_h(worst)}, which saves too little of "
             f"the {format_usd_per_h(price)} that its nodes cost"
         )
-    if violation := pool_limits.check_launch_limits(ctx, nodes, machines):
+    if violation := pool_limits.check_launch_limits(ctx, nodes, node_claims):
         return violation.message
-    expected = (build_expected_node(simulation, machine) for machine in machines)
+    expected = (build_expected_node(simulation, node_claim) for node_claim in node_claims)
     outcome = simulate_drain(
         simulation.with_nodes((*simulation.state.nodes, *expected)), [c.node.name for c in nodes]
     )
-    for key in (*outcome.unschedulable, *(key for m in outcome.machines for key in m.pods)):
+    for key in (*outcome.unschedulable, *(key for m in outcome.node_claims for key in m.pods)):
         return f"pod {'/'.join(key)} would no longer fit on the other nodes or its replacements"
     return ""
 
 
 def _check_rules(
-    ctx: DisruptionContext, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+    ctx: DisruptionContext, nodes: Sequence[Candidate], node_claims: Sequence[NewNodeClaim]
 ) -> str:
     for candidate in nodes:
-        if not estimate.is_enabled(ctx.view, candidate.provisioner):
-            return f"unmoor.repack is off for {candidate.provisioner.display_name}"
+        if not estimate.is_enabled(ctx.view, candidate.node_pool):
+            return f"unmoor.repack is off for {candidate.node_pool.display_name}"
         if cooldown.is_spot(candidate) and not ctx.view.settings.spot_to_spot:
             return f"node {candidate.node.name} is a spot node, and unmoor.spotToSpot is off"
     rejection = cooldown.check_workload_cooldown(ctx, nodes, is_deletion=False)
-    violation = rejection or pool_limits.check_min_size(ctx, nodes, machines)
+    violation = rejection or pool_limits.check_min_size(ctx, nodes, node_claims)
     return violation.message if violation else ""
 
 
-def _to_machine(number: int, spec: ReplacementSpec) -> NewMachine:
-    return NewMachine(
+def _to_node_claim(number: int, spec: ReplacementSpec) -> NewNodeClaim:
+    return NewNodeClaim(
         name=placeholder_name(number),
-        provisioner=spec.provisioner,
+        node_pool=spec.node_pool,
         requirements=Requirements.from_api(spec.requirements),
         instance_types=spec.instance_types,
         requests={},

@@ -3,7 +3,7 @@
 A drained node is cordoned, but it stays a topology domain until it is deleted, and its pods count
 for spread and affinity until they are evicted. Bin packing and provisioning both look at the
 cluster without such nodes. So a replacement pod can stay Pending while its PDB keeps the next pod,
-and with it the node, in place, and no machine is launched to end that.
+and with it the node, in place, and no NodeClaim is launched to end that.
 
 Only pods that can take part in such a deadlock are simulated. The others are assumed to be on their
 planned nodes. Most drains have no such pods and need no simulation.
@@ -251,10 +251,10 @@ class _DrainingCluster:
         return bool(nodes)
 
     def provision(self, pods: list[Pod]) -> list[Pod]:
-        """Place the pods that lack only capacity and that provisioning would launch a machine for.
+        """Place the pods that lack only capacity and that provisioning would launch a claim for.
 
         It does so only if they also fit nowhere without the drained nodes. A full node of the right
-        domain stands in for that machine.
+        domain stands in for that NodeClaim.
         """
         check = self._check
         remaining = (node for node in self.list_nodes() if node.name not in check.drained)

@@ -19,7 +19,7 @@ from unmoor.engine.kube_scheduler.schedule_one import bind_until_stable, score_n
 from unmoor.engine.kube_scheduler.score import weighted_totals
 from unmoor.engine.pods.pod_info import PodInfo
 from unmoor.engine.pods.replacement import predict_replacement
-from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.instance_selection import predict_launch
 from unmoor.engine.scheduling.nodes import ExistingNode, pick_label_value
@@ -256,36 +256,39 @@ class SimulationResult(NamedTuple):
 def with_expected_nodes(
     simulation: SchedulingSimulation, request: Drain, *, check_all_types: bool = False
 ) -> Drain:
-    """Return the request with a node for each planned machine, of the offering that the cloud is
+    """Return the request with a node for each planned NodeClaim, of the offering that the cloud is
     expected to pick.
 
-    With ``check_all_types``, also add a variant for each of the machine's instance types.
+    With ``check_all_types``, also add a variant for each of the NodeClaim's instance types.
     """
 
-    def variants(machine: NewMachine) -> list[StateNode]:
-        types = machine.instance_types if check_all_types else ()
-        per_type = (replace(machine, instance_types=(name,)) for name in types)
-        return [build_expected_node(simulation, option) for option in (machine, *per_type)]
+    def variants(node_claim: NewNodeClaim) -> list[StateNode]:
+        types = node_claim.instance_types if check_all_types else ()
+        per_type = (replace(node_claim, instance_types=(name,)) for name in types)
+        return [build_expected_node(simulation, option) for option in (node_claim, *per_type)]
 
-    by_name = {get_expected_name(machine): variants(machine) for machine in request.plan.machines}
+    by_name = {
+        get_expected_name(node_claim): variants(node_claim)
+        for node_claim in request.plan.node_claims
+    }
     return replace(request, variants=by_name)
 
 
-def get_expected_name(machine: NewMachine) -> str:
-    """Return a node name for a planned machine that cannot clash with the machines of a later
+def get_expected_name(node_claim: NewNodeClaim) -> str:
+    """Return a node name for a planned NodeClaim that cannot clash with the NodeClaims of a later
     simulation.
     """
-    return f"expected {machine.name}"
+    return f"expected {node_claim.name}"
 
 
-def build_expected_node(simulation: SchedulingSimulation, machine: NewMachine) -> StateNode:
+def build_expected_node(simulation: SchedulingSimulation, node_claim: NewNodeClaim) -> StateNode:
     """Return the empty replacement, as the offering that the cloud would pick."""
-    template, types = simulation.get_launch_options(machine.provisioner)
-    choice = predict_launch((types[n] for n in machine.instance_types), machine.requirements)
-    name = get_expected_name(machine)
+    template, types = simulation.get_launch_options(node_claim.node_pool)
+    choice = predict_launch((types[n] for n in node_claim.instance_types), node_claim.requirements)
+    name = get_expected_name(node_claim)
     labels = {
-        **{req.key: value for req in machine.requirements if (value := pick_label_value(req))},
-        **machine.requirements.labels(),
+        **{req.key: value for req in node_claim.requirements if (value := pick_label_value(req))},
+        **node_claim.requirements.labels(),
         **choice.node_labels(name),
     }
     return StateNode(
@@ -301,7 +304,10 @@ def build_expected_node(simulation: SchedulingSimulation, machine: NewMachine) -
 
 def list_nodes(simulation: SchedulingSimulation, plan: SchedulingResult) -> dict[str, StateNode]:
     """Return the existing and the expected nodes, by their names in the plan."""
-    expected = {machine.name: build_expected_node(simulation, machine) for machine in plan.machines}
+    expected = {
+        node_claim.name: build_expected_node(simulation, node_claim)
+        for node_claim in plan.node_claims
+    }
     return {state_node.name: state_node for state_node in simulation.state.nodes} | expected
 
 

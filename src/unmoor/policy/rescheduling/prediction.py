@@ -71,9 +71,9 @@ class DrainPrediction:
         return self._request.evict_first if is_fixed else self._order.evict_first
 
     @cached_property
-    def with_extra_machines(self) -> SchedulingResult | None:
-        """The plan with machines for pods that would stay Pending, if any are needed and help."""
-        return surge.add_surge_machines(self._ctx, self._request)
+    def with_extra_node_claims(self) -> SchedulingResult | None:
+        """The plan with NodeClaims for pods that would stay Pending, if any are needed and help."""
+        return surge.add_surge_node_claims(self._ctx, self._request)
 
     @property
     def unschedulable(self) -> frozenset[Key]:
@@ -115,8 +115,8 @@ class DrainPrediction:
 
     @cached_property
     def without_deadlock(self) -> SchedulingResult | None:
-        """The plan with the machines that prevent a deadlock, if any are needed and help."""
-        return surge.add_deadlock_machines(self._ctx, self._request, self._pods_at_risk)
+        """The plan with the NodeClaims that prevent a deadlock, if any are needed and help."""
+        return surge.add_deadlock_node_claims(self._ctx, self._request, self._pods_at_risk)
 
     @cached_property
     def _pods_at_risk(self) -> list[Pod]:

@@ -5,7 +5,7 @@ scheduler may put B where A cannot follow, or fill the capacity next to B. Such 
 simulated again with default scoring and without PreferNoSchedule (soft) taints.
 
 So are removals in which a pod that tolerates every taint may be bound to a NotReady node, or return
-and create a volume, and those of pods that no new machine could take. A pending pod that the
+and create a volume, and those of pods that no new NodeClaim could take. A pending pod that the
 eviction unblocks may take the capacity first. These checks run in a cluster of any size.
 
 In small clusters, all of consolidation's removals are simulated.
@@ -60,7 +60,7 @@ class PendingRisk(NamedTuple):
 def find_pending_risk(ctx: DisruptionContext, request: Drain) -> PendingRisk | None:
     """Return the moved pods that would stay Pending, if any.
 
-    Unless the drain is cost-driven, a pod counts only if it also fits on no new machine.
+    Unless the drain is cost-driven, a pod counts only if it also fits on no new NodeClaim.
     """
     view, simulation, request = ctx.view, ctx.simulation, replace(request, tainted=())
     if simulation is None:
@@ -122,7 +122,7 @@ def list_pods_to_simulate(ctx: DisruptionContext, request: Drain) -> list[Pod]:
 
 
 def _can_follow_peers(ctx: DisruptionContext, pod: Pod) -> bool:
-    """Return whether a new machine could take the pod in whichever zone its peers move to."""
+    """Return whether a new NodeClaim could take the pod in whichever zone its peers move to."""
     info, terms = ctx.usage.get_pod_info(pod, ctx.view), _get_required_affinity(pod)
     repelling = (term for term in info.pod_anti_affinity if term.key != names.HOSTNAME)
     if len(terms) > 1 or terms[0].topology_key != names.ZONE or info.spreads or any(repelling):
@@ -137,7 +137,7 @@ def _needs_existing_node(ctx: DisruptionContext, pod: Pod) -> bool:
 
 
 def _list_launch_options(ctx: DisruptionContext, pod: Pod) -> Iterator[Requirements]:
-    """Yield the requirements of each kind of new machine whose labels and taints suit the pod."""
+    """Yield the requirements of each kind of new NodeClaim whose labels and taints suit the pod."""
     assert ctx.simulation is not None, "the pod was bin packed"
     info = ctx.usage.get_pod_info(pod, ctx.view)
     for template in ctx.simulation.state.templates:

@@ -73,26 +73,26 @@ def get_controller_taint(node: Node) -> Taint | None:
 def is_taint_managed(view: View, node: Node) -> bool:
     """Return whether this controller is responsible for the node's out-of-service taint.
 
-    It is if the node is managed. A node without a Machine needs only the managed-by annotation,
+    It is if the node is managed. A node without a NodeClaim needs only the managed-by annotation,
     whatever its cloud.
     """
-    if view.machines_by_provider_id(node.provider_id):
+    if view.node_claims_by_provider_id(node.provider_id):
         return ownership.is_managed_node(view, node)
     return ownership.has_managed_by_annotation(node.metadata.annotations, view.identity)
 
 
 def check_taint_blocked(view: View, node: Node, moment: Moment) -> str:
     """Return the user action or setting that blocks tainting the node, or ""."""
-    provisioner = view.provisioner(node.provisioner_name)
+    node_pool = view.node_pool(node.node_pool_name)
     if view.identity.is_observing:
         return "unmoor runs with --observe"
     if view.settings.observe == METHODS:
         return f"the setting {observe_mode.SETTING} includes all methods"
-    if provisioner is not None and observe_mode.has_observe_annotation(provisioner):
-        return f'{provisioner.display_name} has the annotation "{names.OBSERVE}"'
+    if node_pool is not None and observe_mode.has_observe_annotation(node_pool):
+        return f'{node_pool.display_name} has the annotation "{names.OBSERVE}"'
     if read_taint_record(node) is not None and not get_out_of_service_taints(node):
         return (
             "the taint was removed manually; remove the annotation "
             f'"{names.OUT_OF_SERVICE_RECORD}" to have it set again'
         )
-    return pause.explain_pause(view, node, provisioner, moment)
+    return pause.explain_pause(view, node, node_pool, moment)

@@ -72,7 +72,7 @@ class DrainDeadline(msgspec.Struct, frozen=True):
 
 def get_default_deadline_s(view: View, node: Node) -> float | None:
     """Return the shorter of the setting and the ``terminationGracePeriod`` of the node's claim."""
-    claims = view.machines_by_provider_id(node.provider_id)
+    claims = view.node_claims_by_provider_id(node.provider_id)
     limits = [parse_seconds(claim.spec.termination_grace_period) for claim in claims]
     return min(
         (s for s in (view.settings.drain_deadline_s, *limits) if s is not None), default=None

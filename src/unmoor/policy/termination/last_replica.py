@@ -101,7 +101,7 @@ def get_draining_command(view: View, node: Node) -> Disruption | None:
 def _is_interrupted(view: View, node: Node) -> bool:
     return any(
         claim.reclaim_at is not None or names.INTERRUPTED in claim.metadata.annotations
-        for claim in view.machines_by_provider_id(node.provider_id)
+        for claim in view.node_claims_by_provider_id(node.provider_id)
     )
 
 

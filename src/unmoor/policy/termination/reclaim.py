@@ -30,7 +30,9 @@ PLANNING_S = 10.0
 
 def get_reclaim_time(view: View, node: Node) -> datetime | None:
     """Return when the cloud reclaims the node's instance, or None without a notice."""
-    times = (machine.reclaim_at for machine in view.machines_by_provider_id(node.provider_id))
+    times = (
+        node_claim.reclaim_at for node_claim in view.node_claims_by_provider_id(node.provider_id)
+    )
     return min(filter(None, times), default=None)
 
 
@@ -48,9 +50,9 @@ def find_displaced(view: View, pods: Sequence[Pod]) -> dict[str, Key]:
     """
     owners = {
         owner.uid
-        for machine in view.all(NODE_CLAIMS).values()
-        if machine.is_deleting and machine.reclaim_at is not None
-        for node in view.nodes_by_provider_id(machine.provider_id)
+        for node_claim in view.all(NODE_CLAIMS).values()
+        if node_claim.is_deleting and node_claim.reclaim_at is not None
+        for node in view.nodes_by_provider_id(node_claim.provider_id)
         for pod in view.pods_on(node.name)
         for owner in pod.metadata.owner_references
     }
@@ -86,7 +88,7 @@ def _is_ready_for_pods(view: View, destination: NodeClaim | Node | None) -> bool
         return False
     if isinstance(destination, NodeClaim):
         return destination.is_initialized
-    is_unmanaged = not view.machines_by_provider_id(destination.provider_id)
+    is_unmanaged = not view.node_claims_by_provider_id(destination.provider_id)
     return destination.is_ready and (destination.is_initialized or is_unmanaged)
 
 

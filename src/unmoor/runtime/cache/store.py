@@ -185,7 +185,7 @@ class Store(View):
     def mark_undecodable(self, resource: Resource[Any], undecodable: Undecodable) -> None:
         """Record a decode failure, keeping the last decodable version of the object.
 
-        Dropping it would be worse: the instance of an undecodable Machine would look like an
+        Dropping it would be worse: the instance of an undecodable NodeClaim would look like an
         orphan. Only a deletion with its UID removes it.
         """
         kind, ref = resource.kind, undecodable.ref

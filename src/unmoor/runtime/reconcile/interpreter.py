@@ -258,7 +258,7 @@ class Interpreter:
     def _record_local(self, effect: Nominate | MarkUnavailable | AssumeConditions) -> None:
         if isinstance(effect, AssumeConditions):
             self._record_result(
-                QueryKind.ASSUMED_CONDITIONS, effect.machine.uid, effect.conditions, None
+                QueryKind.ASSUMED_CONDITIONS, effect.node_claim.uid, effect.conditions, None
             )
             return
         if isinstance(effect, MarkUnavailable):

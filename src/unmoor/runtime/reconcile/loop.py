@@ -50,7 +50,7 @@ MAX_YIELD_S = 20.0
 YIELD_POLL_S = 0.1
 """While URGENT_BACKLOG urgent keys are pending, other reconcilers pause for up to MAX_YIELD_S.
 
-After a burst of spot warnings, every affected Machine is therefore marked before provisioning can
+After a burst of spot warnings, every affected NodeClaim is therefore marked before provisioning can
 plan pods onto it.
 """
 

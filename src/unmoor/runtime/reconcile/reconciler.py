@@ -15,7 +15,7 @@ from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 
 Key: TypeAlias = Hashable
-"""What is reconciled, such as a node's name, a Machine's name or :data:`SINGLETON_KEY`."""
+"""What is reconciled, such as a node's name, a NodeClaim's name or :data:`SINGLETON_KEY`."""
 
 StepFunction: TypeAlias = Callable[[View, Any, Any, Moment], Step[Any]]
 """A reconciler's logic: ``step(view, key, memory, moment) -> Step``.

@@ -21,18 +21,18 @@ from unmoor.lifecycle.disruption import controller as disruption_controller
 from unmoor.lifecycle.disruption import observe_mode, soft_taint
 from unmoor.lifecycle.interruption import controller as interruption_controller
 from unmoor.lifecycle.interruption import polling
-from unmoor.lifecycle.machine import (
+from unmoor.lifecycle.node_claim import (
     consistency,
     disruption_conditions,
     garbage_collection,
     lease_gc,
     pod_events,
 )
-from unmoor.lifecycle.machine import controller as machine_controller
+from unmoor.lifecycle.node_claim import controller as node_claim_controller
 from unmoor.lifecycle.provisioning import controller as provisioning_controller
 from unmoor.lifecycle.provisioning import static_pools
 from unmoor.lifecycle.shutdown import forced_detach, out_of_service, pod_cleanup
-from unmoor.lifecycle.status import node_class, provisioner, settings, undecodable
+from unmoor.lifecycle.status import node_class, node_pool, settings, undecodable
 from unmoor.lifecycle.step import Step
 from unmoor.lifecycle.termination import controller as termination_controller
 from unmoor.model.cluster import ConfigMap, Lease
@@ -150,10 +150,10 @@ def map_pod_to_later_nodes(view: View, old: Pod | None, new: Pod | None) -> Iter
     return eviction_order.get_adjacent_nodes(view, new.node_name)[1]
 
 
-def map_machine_to_deleting_nodes(
+def map_node_claim_to_deleting_nodes(
     view: View, old: NodeClaim | None, new: NodeClaim | None
 ) -> Iterable[str]:
-    """Enqueue a Machine's deleting nodes, since whether unmoor manages them may have changed."""
+    """Enqueue a NodeClaim's deleting nodes, since whether unmoor manages them may have changed."""
     ids = {obj.provider_id for obj in (old, new) if obj is not None}
     return _filter_deleting(view, {n.name for id_ in ids for n in view.nodes_by_provider_id(id_)})
 
@@ -194,47 +194,49 @@ def map_disruption_to_nodes(
     return [node.name for node in view.nodes_in(new_or_old(old, new).name)]
 
 
-# Machines.
+# NodeClaims.
 
 
-def map_machine(view: View, old: NodeClaim | None, new: NodeClaim | None) -> Iterable[str]:
-    """Enqueue the Machine itself, and any other Machine with the same instance."""
-    machines = [obj for obj in (old, new) if obj is not None]
-    ids = {id_ for obj in machines for id_ in obj.provider_ids}
-    others = {obj.name for id_ in ids for obj in view.machines_for_instance(id_)}
-    return sorted(others | {obj.name for obj in machines})
+def map_node_claim(view: View, old: NodeClaim | None, new: NodeClaim | None) -> Iterable[str]:
+    """Enqueue the NodeClaim itself, and any other NodeClaim with the same instance."""
+    node_claims = [obj for obj in (old, new) if obj is not None]
+    ids = {id_ for obj in node_claims for id_ in obj.provider_ids}
+    others = {obj.name for id_ in ids for obj in view.node_claims_for_instance(id_)}
+    return sorted(others | {obj.name for obj in node_claims})
 
 
-def map_node_to_machine(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    return _machine_names(view, {obj.provider_id for obj in (old, new) if obj is not None})
+def map_node_to_node_claim(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    return _node_claim_names(view, {obj.provider_id for obj in (old, new) if obj is not None})
 
 
-def map_pod_to_machine(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+def map_pod_to_node_claim(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
     names = {pod.spec.node_name or pod.nominated_to for pod in (old, new) if pod is not None}
     nodes = [node for name in names if (node := view.node(name)) is not None]
-    return _machine_names(view, {node.spec.provider_id for node in nodes})
+    return _node_claim_names(view, {node.spec.provider_id for node in nodes})
 
 
-def map_provisioner_to_machines(
+def map_node_pool_to_node_claims(
     view: View, old: NodePool | None, new: NodePool | None
 ) -> Iterable[str]:
-    if old is not None and new is not None and _provisioner_state(old) == _provisioner_state(new):
+    if old is not None and new is not None and _node_pool_state(old) == _node_pool_state(new):
         return ()
     names = {obj.name for obj in (old, new) if obj is not None}
-    return [obj.name for name in sorted(names) for obj in view.machines_launched_by(name)]
+    return [obj.name for name in sorted(names) for obj in view.node_claims_launched_by(name)]
 
 
-def _provisioner_state(provisioner: NodePool) -> tuple[object, ...]:
-    """Return the fields of a Provisioner whose change requeues its Machines.
+def _node_pool_state(pool: NodePool) -> tuple[object, ...]:
+    """Return the fields of a NodePool whose change requeues its NodeClaims.
 
     They include the hash annotation, without which static drift is not detected (T106).
     """
-    stamp = provisioner.metadata.annotations.get(provisioner.terms.pool_hash)
-    return (provisioner.uid, provisioner.definition, provisioner.is_deleting, stamp)
+    stamp = pool.metadata.annotations.get(pool.terms.pool_hash)
+    return (pool.uid, pool.definition, pool.is_deleting, stamp)
 
 
-def _machine_names(view: View, provider_ids: set[str]) -> Iterable[str]:
-    return [obj.name for id_ in sorted(provider_ids) for obj in view.machines_by_provider_id(id_)]
+def _node_claim_names(view: View, provider_ids: set[str]) -> Iterable[str]:
+    return [
+        obj.name for id_ in sorted(provider_ids) for obj in view.node_claims_by_provider_id(id_)
+    ]
 
 
 # Singleton reconcilers, and the rest.
@@ -259,7 +261,7 @@ def map_departing_node(view: View, old: Node | None, new: Node | None) -> Iterab
     return (SINGLETON_KEY,) if is_deleting and (old is None or not old.is_deleting) else ()
 
 
-def map_reclaimed_machine(
+def map_reclaimed_node_claim(
     view: View, old: NodeClaim | None, new: NodeClaim | None
 ) -> Iterable[str]:
     del view
@@ -285,14 +287,14 @@ def map_soft_tainted_node(view: View, old: Node | None, new: Node | None) -> Ite
     return (SINGLETON_KEY,) if any(n is not None and n.has_soft_taint for n in (old, new)) else ()
 
 
-def map_replacement_machine(
+def map_replacement_node_claim(
     view: View, old: NodeClaim | None, new: NodeClaim | None
 ) -> Iterable[str]:
     del view
     return (SINGLETON_KEY,) if any(m is not None and m.replacement_for for m in (old, new)) else ()
 
 
-def map_provisioner(view: View, old: NodePool | None, new: NodePool | None) -> Iterable[str]:
+def map_node_pool(view: View, old: NodePool | None, new: NodePool | None) -> Iterable[str]:
     del view
     return (new_or_old(old, new).name,)
 
@@ -302,7 +304,7 @@ def map_template(view: View, old: NodeClass | None, new: NodeClass | None) -> It
     return (new_or_old(old, new).name,)
 
 
-def map_provisioner_to_template(
+def map_node_pool_to_template(
     view: View, old: NodePool | None, new: NodePool | None
 ) -> Iterable[str]:
     del view
@@ -320,11 +322,11 @@ def map_claim_to_node_class(
     return (ref.name,) if new is None or new.managed_by != old.managed_by else ()
 
 
-def map_template_to_machines(
+def map_template_to_node_claims(
     view: View, old: NodeClass | None, new: NodeClass | None
 ) -> Iterable[str]:
     pools = map_template_to_pools(view, old, new)
-    return [obj.name for owner in pools for obj in view.machines_launched_by(owner)]
+    return [obj.name for owner in pools for obj in view.node_claims_launched_by(owner)]
 
 
 def map_template_to_pools(view: View, old: NodeClass | None, new: NodeClass | None) -> list[str]:
@@ -336,21 +338,23 @@ def map_template_to_pools(view: View, old: NodeClass | None, new: NodeClass | No
     ]
 
 
-def map_machine_to_provisioner(
+def map_node_claim_to_node_pool(
     view: View, old: NodeClaim | None, new: NodeClaim | None
 ) -> Iterable[str]:
     if old is not None and new is not None and _usage_state(old) == _usage_state(new):
         return ()
-    return _existing_provisioners(view, {m.provisioner_name for m in (old, new) if m is not None})
+    return _existing_node_pools(view, {m.node_pool_name for m in (old, new) if m is not None})
 
 
-def map_node_to_provisioner(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+def map_node_to_node_pool(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
     if old is not None and new is not None and _usage_state(old) == _usage_state(new):
         return ()
     nodes = [obj for obj in (old, new) if obj is not None]
-    machines = [m for node in nodes for m in view.machines_by_provider_id(node.provider_id)]
-    names = {node.provisioner_name for node in nodes}
-    return _existing_provisioners(view, names | {machine.provisioner_name for machine in machines})
+    node_claims = [m for node in nodes for m in view.node_claims_by_provider_id(node.provider_id)]
+    names = {node.node_pool_name for node in nodes}
+    return _existing_node_pools(
+        view, names | {node_claim.node_pool_name for node_claim in node_claims}
+    )
 
 
 def map_member_to_static_pool(
@@ -360,17 +364,17 @@ def map_member_to_static_pool(
         before, after = ((obj.is_deleting, obj.metadata.annotations) for obj in (old, new))
         if before == after:
             return ()
-    pools = (view.provisioner(obj.provisioner_name) for obj in (old, new) if obj is not None)
+    pools = (view.node_pool(obj.node_pool_name) for obj in (old, new) if obj is not None)
     return sorted({pool.name for pool in pools if pool is not None and pool.is_static})
 
 
 def _usage_state(obj: NodeClaim | Node) -> tuple[object, ...]:
     owner = obj.managed_by if isinstance(obj, NodeClaim) else None
-    return (obj.uid, obj.provisioner_name, obj.provider_id, obj.status.capacity, owner)
+    return (obj.uid, obj.node_pool_name, obj.provider_id, obj.status.capacity, owner)
 
 
-def _existing_provisioners(view: View, names: set[str]) -> Iterable[str]:
-    return sorted(name for name in names if view.provisioner(name) is not None)
+def _existing_node_pools(view: View, names: set[str]) -> Iterable[str]:
+    return sorted(name for name in names if view.node_pool(name) is not None)
 
 
 def map_unowned_lease(view: View, old: Lease | None, new: Lease | None) -> Iterable[str]:
@@ -417,37 +421,37 @@ RECONCILERS: tuple[Reconciler, ...] = (
             WatchSpec("Node", map_deleting_node),
             WatchSpec("Pod", map_pod_to_deleting_node, at_start=False),
             WatchSpec("Pod", map_pod_to_later_nodes, at_start=False),
-            WatchSpec("NodeClaim", map_machine_to_deleting_nodes),
+            WatchSpec("NodeClaim", map_node_claim_to_deleting_nodes),
             WatchSpec("VolumeAttachment", map_attachment_to_deleting_node),
         ),
     ),
     Reconciler(
         name="machine",
-        step=machine_controller.reconcile,
+        step=node_claim_controller.reconcile,
         watches=(
-            WatchSpec("NodeClaim", map_machine),
-            WatchSpec("Node", map_node_to_machine),
-            WatchSpec("NodePool", map_provisioner_to_machines),
+            WatchSpec("NodeClaim", map_node_claim),
+            WatchSpec("Node", map_node_to_node_claim),
+            WatchSpec("NodePool", map_node_pool_to_node_claims),
         ),
     ),
     Reconciler(
         name="disruption-conditions",
         step=disruption_conditions.reconcile,
         watches=(
-            WatchSpec("NodeClaim", map_machine),
-            WatchSpec("Node", map_node_to_machine),
-            WatchSpec("Pod", map_pod_to_machine, at_start=False),
-            WatchSpec("NodePool", map_provisioner_to_machines),
-            WatchSpec("EC2NodeClass", map_template_to_machines, at_start=False),
+            WatchSpec("NodeClaim", map_node_claim),
+            WatchSpec("Node", map_node_to_node_claim),
+            WatchSpec("Pod", map_pod_to_node_claim, at_start=False),
+            WatchSpec("NodePool", map_node_pool_to_node_claims),
+            WatchSpec("EC2NodeClass", map_template_to_node_claims, at_start=False),
         ),
     ),
     Reconciler(
         name="pod-events",
         step=pod_events.reconcile,
         watches=(
-            _on_v1("NodeClaim", map_machine),
-            _on_v1("Pod", map_pod_to_machine),
-            _on_v1("NodePool", map_provisioner_to_machines),
+            _on_v1("NodeClaim", map_node_claim),
+            _on_v1("Pod", map_pod_to_node_claim),
+            _on_v1("NodePool", map_node_pool_to_node_claims),
         ),
     ),
     Reconciler(
@@ -456,7 +460,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
         watches=(
             WatchSpec("Disruption", map_disruption),
             WatchSpec("Node", map_disrupted_node),
-            WatchSpec("NodeClaim", map_replacement_machine),
+            WatchSpec("NodeClaim", map_replacement_node_claim),
         ),
         resync_s=lambda view: view.settings.timing.disruption_interval_s,
         is_singleton=True,
@@ -475,7 +479,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
         watches=(
             WatchSpec("Pod", map_unschedulable_pod),
             WatchSpec("Node", map_departing_node),
-            WatchSpec("NodeClaim", map_reclaimed_machine, at_start=False),
+            WatchSpec("NodeClaim", map_reclaimed_node_claim, at_start=False),
         ),
         is_singleton=True,
         mode=ExecutionMode.URGENT_WORKER,
@@ -484,7 +488,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
         name="static-pools",
         step=static_pools.reconcile,
         watches=(
-            _on_v1("NodePool", map_provisioner),
+            _on_v1("NodePool", map_node_pool),
             _on_v1("NodeClaim", map_member_to_static_pool),
             _on_v1("Node", map_member_to_static_pool),
         ),
@@ -516,15 +520,15 @@ RECONCILERS: tuple[Reconciler, ...] = (
     Reconciler(
         name="consistency",
         step=consistency.reconcile,
-        watches=(WatchSpec("NodeClaim", map_machine),),
+        watches=(WatchSpec("NodeClaim", map_node_claim),),
     ),
     Reconciler(
         name="provisioner",
-        step=provisioner.reconcile,
+        step=node_pool.reconcile,
         watches=(
-            WatchSpec("NodePool", map_provisioner),
-            WatchSpec("NodeClaim", map_machine_to_provisioner, at_start=False),
-            WatchSpec("Node", map_node_to_provisioner, at_start=False),
+            WatchSpec("NodePool", map_node_pool),
+            WatchSpec("NodeClaim", map_node_claim_to_node_pool, at_start=False),
+            WatchSpec("Node", map_node_to_node_pool, at_start=False),
             _on_v1("EC2NodeClass", map_template_to_pools),
         ),
         resync_s=lambda view: view.settings.timing.provisioner_metrics_interval_s,
@@ -535,7 +539,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
         step=node_class.reconcile,
         watches=(
             WatchSpec("EC2NodeClass", map_template),
-            WatchSpec("NodePool", map_provisioner_to_template),
+            WatchSpec("NodePool", map_node_pool_to_template),
             WatchSpec("NodeClaim", map_claim_to_node_class, at_start=False),
         ),
     ),
@@ -567,7 +571,7 @@ BESIDE_RECONCILERS: tuple[Reconciler, ...] = (
     Reconciler(
         name="handover",
         step=beside_pools.reconcile,
-        watches=(WatchSpec("NodePool", map_provisioner),),
+        watches=(WatchSpec("NodePool", map_node_pool),),
         resync_s=lambda view: view.settings.timing.resync_interval_s,
     ),
     *(entry for entry in RECONCILERS if entry.name in {"deprovisioning", "unreadable", "settings"}),
@@ -588,7 +592,7 @@ OBSERVE_MODE_RECONCILERS: tuple[Reconciler, ...] = tuple(
         "forced-detach",
     }
 )
-"""The reconcilers of observe mode, which never change a node, pod or Machine."""
+"""The reconcilers of observe mode, which never change a node, pod or NodeClaim."""
 
 
 def select_reconcilers(identity: OperatorIdentity) -> tuple[Reconciler, ...]:

@@ -66,10 +66,10 @@ def generate(profile: ClusterProfile, types: Iterable[InstanceType]) -> tuple[Ma
         for ref, body in daemon_sets
     }
     placements = place_pods(profile, placer)
-    generated = [*_build_cluster_objects(ctx), *nodes.build_provisioners(profile)]
+    generated = [*_build_cluster_objects(ctx), *nodes.build_node_pools(profile)]
     for node in cluster_nodes:
         generated += nodes.build_node_objects(node, profile, node_generator.instance_types)
-    generated += nodes.build_in_flight_machines(profile, len(cluster_nodes), node_generator)
+    generated += nodes.build_in_flight_node_claims(profile, len(cluster_nodes), node_generator)
     for ref, body in daemon_sets:
         generated += (daemonsets.build_pod(body, name) for name in daemon_nodes[ref.name])
         generated.append((ref, daemonsets.with_status(body, len(daemon_nodes[ref.name]))))

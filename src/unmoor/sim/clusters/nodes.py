@@ -60,7 +60,7 @@ class GeneratedNode(msgspec.Struct, kw_only=True):
     type: InstanceType
     zone: str
     capacity_type: str
-    provisioner: str
+    node_pool: str
     labels: dict[str, str]
     taints: list[JSON]
     features: tuple[ClusterFeature, ...] = ()
@@ -99,7 +99,7 @@ class NodeGenerator:
             type=instance_type,
             zone=zone,
             capacity_type=names.SPOT if is_spot else names.ON_DEMAND,
-            provisioner=GENERAL,
+            node_pool=GENERAL,
             labels={POOL: pool},
             taints=[],
             allocatable=dict(instance_type.allocatable),
@@ -116,11 +116,11 @@ class NodeGenerator:
             ClusterFeature.EPHEMERAL_TAINT,
             ClusterFeature.CORDON,
             ClusterFeature.CSI_LIMIT,
-            ClusterFeature.NO_MACHINE,
+            ClusterFeature.NO_NODE_CLAIM,
             ClusterFeature.UNMANAGED,
         ):
             rng = self._profile.rng(feature)
-            eligible = [node for node in nodes if ClusterFeature.NO_MACHINE not in node.features]
+            eligible = [node for node in nodes if ClusterFeature.NO_NODE_CLAIM not in node.features]
             eligible = eligible if feature is ClusterFeature.UNMANAGED else list(nodes)
             count = min(self._profile.feature_count(feature, len(nodes)), len(eligible))
             first = rng.randrange(len(TAINTS))
@@ -146,7 +146,7 @@ def _add_taint(node: GeneratedNode, variant: int) -> None:
     taint = TAINTS[variant % len(TAINTS)]
     node.taints.append(taint)
     if taint is DEDICATED_TAINT:
-        node.provisioner = DEDICATED
+        node.node_pool = DEDICATED
         node.labels = {"dedicated": "batch"}
 
 
@@ -168,12 +168,12 @@ def _lower_volume_limit(node: GeneratedNode, variant: int) -> None:
     node.volume_limit = LOW_VOLUME_LIMITS[variant % len(LOW_VOLUME_LIMITS)]
 
 
-def _remove_machine(node: GeneratedNode, variant: int) -> None:
+def _remove_node_claim(node: GeneratedNode, variant: int) -> None:
     """Leave the node without a Machine or Provisioner. A taint from its Provisioner stays, as if a
     user had added it.
     """
     del variant
-    node.provisioner = ""
+    node.node_pool = ""
 
 
 _MUTATORS = {
@@ -182,14 +182,14 @@ _MUTATORS = {
     ClusterFeature.EPHEMERAL_TAINT: _add_ephemeral_taint,
     ClusterFeature.CORDON: _cordon,
     ClusterFeature.CSI_LIMIT: _lower_volume_limit,
-    ClusterFeature.NO_MACHINE: _remove_machine,
+    ClusterFeature.NO_NODE_CLAIM: _remove_node_claim,
 }
 
 
 def _set_labels(node: GeneratedNode) -> None:
     managed_labels: dict[str, str] = {}
-    if node.provisioner:
-        managed_labels = {names.PROVISIONER_NAME: node.provisioner, names.REGISTERED: names.TRUE}
+    if node.node_pool:
+        managed_labels = {names.PROVISIONER_NAME: node.node_pool, names.REGISTERED: names.TRUE}
         if not {ClusterFeature.STARTUP_TAINT, ClusterFeature.EPHEMERAL_TAINT} & {*node.features}:
             managed_labels[names.INITIALIZED] = names.TRUE
     node.labels = {
@@ -205,7 +205,7 @@ def _set_labels(node: GeneratedNode) -> None:
 # Objects.
 
 
-def build_provisioners(profile: ClusterProfile) -> Iterator[Manifest]:
+def build_node_pools(profile: ClusterProfile) -> Iterator[Manifest]:
     """Yield the general Provisioner and, if taints occur, the dedicated one."""
     capacity = objects.expression(names.CAPACITY_TYPE, "In", names.SPOT, names.ON_DEMAND)
     arch = objects.expression(names.ARCH, "In", "amd64", "arm64")
@@ -235,11 +235,11 @@ def build_node_objects(
     node: GeneratedNode, profile: ClusterProfile, instance_types: Sequence[InstanceType]
 ) -> Iterator[Manifest]:
     """Yield the node's Machine if it has one, its Node and its CSINode."""
-    machine = None
-    if node.provisioner:
-        ref, machine = _build_machine(node, profile, instance_types)
-        yield ref, machine
-    ref, node_body = _build_node(node, machine)
+    node_claim = None
+    if node.node_pool:
+        ref, node_claim = _build_node_claim(node, profile, instance_types)
+        yield ref, node_claim
+    ref, node_body = _build_node(node, node_claim)
     yield ref, node_body
     driver = {
         "name": DRIVER,
@@ -255,27 +255,27 @@ def build_node_objects(
     )
 
 
-def build_in_flight_machines(
+def build_in_flight_node_claims(
     profile: ClusterProfile, node_count: int, generator: NodeGenerator
 ) -> Iterator[Manifest]:
     """Yield Machines without nodes, alternately launched and not launched."""
     for index in range(profile.feature_count(ClusterFeature.IN_FLIGHT, node_count)):
         node = generator.next_node()
         _set_labels(node)
-        ref, body = _build_machine(node, profile, generator.instance_types, has_node=False)
+        ref, body = _build_node_claim(node, profile, generator.instance_types, has_node=False)
         if index % 2:
             # Not launched, so its instance type and zone are unknown.
-            labels = {names.PROVISIONER_NAME: node.provisioner}
+            labels = {names.PROVISIONER_NAME: node.node_pool}
             body["metadata"]["labels"] = labels
             body["status"] = {"conditions": [_condition("MachineLaunched", "False")]}
         yield ref, body
 
 
-def _build_node(node: GeneratedNode, machine: JSON | None) -> Manifest:
+def _build_node(node: GeneratedNode, node_claim: JSON | None) -> Manifest:
     meta: dict[str, Any] = {"labels": node.labels}
     spec: JSON = {}
-    if machine is not None:
-        meta["ownerReferences"] = [objects.owner_reference(machine, is_controller=False)]
+    if node_claim is not None:
+        meta["ownerReferences"] = [objects.owner_reference(node_claim, is_controller=False)]
         meta["finalizers"] = [names.TERMINATION_FINALIZER]
         spec["providerID"] = _provider_id(node)
     if node.taints:
@@ -312,7 +312,7 @@ def _provider_id(node: GeneratedNode) -> str:
     return f"{SIMULATED_SCHEME}:///{node.zone}/{node.name}"
 
 
-def _build_machine(
+def _build_node_claim(
     node: GeneratedNode,
     profile: ClusterProfile,
     types: Sequence[InstanceType],
@@ -328,12 +328,12 @@ def _build_machine(
         "resources": {"requests": {"cpu": "1", "memory": "1Gi", "pods": "5"}},
         "machineTemplateRef": {"name": "default"},
     }
-    if node.provisioner == DEDICATED:
+    if node.node_pool == DEDICATED:
         spec["taints"] = [DEDICATED_TAINT]
     elif profile.has(ClusterFeature.STARTUP_TAINT):
         spec["startupTaints"] = [STARTUP_TAINT]
     is_managed = ClusterFeature.UNMANAGED not in node.features
-    name = f"{node.provisioner}-{node.name[-12:]}"
+    name = f"{node.node_pool}-{node.name[-12:]}"
     labels = {
         key: value
         for key, value in node.labels.items()
@@ -346,17 +346,17 @@ def _build_machine(
         labels=labels,
         annotations={names.MANAGED_BY: profile.cluster} if is_managed else {},
         finalizers=[names.TERMINATION_FINALIZER],
-        ownerReferences=[_provisioner_reference(node.provisioner)],
+        ownerReferences=[_node_pool_reference(node.node_pool)],
     )
-    return ref, {**body, "status": _machine_status(node, has_node=has_node)}
+    return ref, {**body, "status": _node_claim_status(node, has_node=has_node)}
 
 
-def _provisioner_reference(name: str) -> JSON:
+def _node_pool_reference(name: str) -> JSON:
     _, body = objects.stored_object(kinds.PROVISIONERS, name)
     return objects.owner_reference(body, is_controller=False)
 
 
-def _machine_status(node: GeneratedNode, *, has_node: bool) -> JSON:
+def _node_claim_status(node: GeneratedNode, *, has_node: bool) -> JSON:
     is_initialized = has_node and names.INITIALIZED in node.labels
     states = {
         "MachineLaunched": True,

@@ -67,7 +67,7 @@ class ClusterFeature(StrEnum):
     CORDON = "cordon"
     CSI_LIMIT = "csi-limit"
     UNMANAGED = "not-ours"
-    NO_MACHINE = "no-machine"
+    NO_NODE_CLAIM = "no-machine"
     IN_FLIGHT = "in-flight"
 
 
@@ -79,7 +79,7 @@ NODE_FEATURES = frozenset(
         ClusterFeature.CORDON,
         ClusterFeature.CSI_LIMIT,
         ClusterFeature.UNMANAGED,
-        ClusterFeature.NO_MACHINE,
+        ClusterFeature.NO_NODE_CLAIM,
         ClusterFeature.IN_FLIGHT,
     )
 )
@@ -166,7 +166,7 @@ REALISTIC: dict[ClusterFeature, float] = {
     ClusterFeature.EPHEMERAL_TAINT: 0.01,
     ClusterFeature.CORDON: 0.01,
     ClusterFeature.UNMANAGED: 0.04,
-    ClusterFeature.NO_MACHINE: 0.04,
+    ClusterFeature.NO_NODE_CLAIM: 0.04,
     ClusterFeature.IN_FLIGHT: 0.01,
 }
 """Estimated shares for a typical cluster."""

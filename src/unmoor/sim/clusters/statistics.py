@@ -33,7 +33,7 @@ class ObjectIndex(msgspec.Struct, frozen=True):
     """By StorageClass name."""
     pdbs: frozenset[tuple[str, str]]
     """(namespace, app) of each PDB."""
-    machines: dict[str, JSON]
+    node_claims: dict[str, JSON]
     """By node name."""
 
 
@@ -48,9 +48,9 @@ def count_features(manifests: Iterable[Manifest]) -> Counter[ClusterFeature]:
         counts.update(feature for feature, detect in _POD_DETECTORS.items() if detect(pod, index))
     for node in by_kind.get("Node", ()):
         counts.update(feature for feature, detect in _NODE_DETECTORS.items() if detect(node, index))
-    machines = by_kind.get("Machine", ())
+    node_claims = by_kind.get("Machine", ())
     counts[ClusterFeature.CSI_LIMIT] = sum(map(_has_low_volume_limit, by_kind.get("CSINode", ())))
-    counts[ClusterFeature.IN_FLIGHT] = sum("nodeName" not in m["status"] for m in machines)
+    counts[ClusterFeature.IN_FLIGHT] = sum("nodeName" not in m["status"] for m in node_claims)
     return +counts
 
 
@@ -80,7 +80,7 @@ def _build_index(by_kind: dict[str, list[JSON]]) -> ObjectIndex:
             (namespace, body["spec"]["selector"]["matchLabels"]["app"])
             for (namespace, _), body in keyed("PodDisruptionBudget")
         ),
-        machines={
+        node_claims={
             node: body for _, body in keyed("Machine") if (node := body["status"].get("nodeName"))
         },
     )
@@ -265,8 +265,8 @@ def _is_tainted(node: JSON, index: ObjectIndex, *, keys: Iterable[str]) -> bool:
 
 
 def _is_unmanaged(node: JSON, index: ObjectIndex) -> bool:
-    machine = index.machines.get(node["metadata"]["name"])
-    return machine is not None and names.MANAGED_BY not in machine["metadata"].get(
+    node_claim = index.node_claims.get(node["metadata"]["name"])
+    return node_claim is not None and names.MANAGED_BY not in node_claim["metadata"].get(
         "annotations", ()
     )
 
@@ -283,5 +283,7 @@ _NODE_DETECTORS: dict[ClusterFeature, Detector] = {
     ),
     ClusterFeature.CORDON: lambda node, _: bool(node["spec"].get("unschedulable")),
     ClusterFeature.UNMANAGED: _is_unmanaged,
-    ClusterFeature.NO_MACHINE: lambda node, index: node["metadata"]["name"] not in index.machines,
+    ClusterFeature.NO_NODE_CLAIM: lambda node, index: (
+        node["metadata"]["name"] not in index.node_claims
+    ),
 }

@@ -207,8 +207,8 @@ class NodeAgentController(SimController):
         del moment
         await self._detach(key[0])
         node = self.store.node(key[0])
-        if node and node.is_ready and (machine := self.store.machine_for_node(node)):
-            startup = {taint.identity for taint in machine.spec.startup_taints}
+        if node and node.is_ready and (node_claim := self.store.node_claim_for_node(node)):
+            startup = {taint.identity for taint in node_claim.spec.startup_taints}
             kept = [taint for taint in node.spec.taints if taint.identity not in startup]
             if len(kept) < len(node.spec.taints):
                 body = {"spec": {"taints": msgspec.to_builtins(kept)}}

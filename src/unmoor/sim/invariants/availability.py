@@ -100,14 +100,15 @@ class LastReplicaInvariant:
         draining_s = truth.time_s() - self._history.validated_at.get(uid_of(command), -inf)
         is_own = self._validated_by.get(uid_of(command)) == writer
         is_known = is_own or draining_s > tolerances.staleness_s
-        machines = truth.machines_for(node["spec"].get("providerID", ""))
+        node_claims = truth.node_claims_for(node["spec"].get("providerID", ""))
         evictions = truth.eviction_counts[name_of(node), owner_uid(pod)]
         return (
             is_known
             and draining_s < tolerances.last_replica_wait_s
             and all(
                 map(
-                    {names.RECLAIM_AT, names.INTERRUPTED}.isdisjoint, map(get_annotations, machines)
+                    {names.RECLAIM_AT, names.INTERRUPTED}.isdisjoint,
+                    map(get_annotations, node_claims),
                 )
             )
             and not (evictions > tolerances.returning_pods_threshold and _tolerates_cordon(pod))

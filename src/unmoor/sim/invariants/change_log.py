@@ -59,17 +59,17 @@ class ChangeLog:
         self._truth = truth
         self._any_changed_at = -inf
         self._changed_at: dict[str, float] = {}
-        """By name: the last change to a node or Machine, or to its pods."""
+        """By name: the last change to a node or NodeClaim, or to its pods."""
         self._daemon_sets_changed_at = -inf
         self._nodes_changed_at = -inf
-        """When any node, Machine or Provisioner last changed. These define the topology domains."""
+        """When any node, NodeClaim or NodePool last changed. These define the topology domains."""
         self._signatures: dict[Hashable, tuple[Pod, float]] = {}
         """For each group of pods with the same ``_pod_signature``: a sample pod, and when any of
         them last changed.
         """
 
     def observe(self, entry: WriteRecord) -> None:
-        """Record a write. unmoor's own Machine creations are ignored."""
+        """Record a write. unmoor's own NodeClaim creations are ignored."""
         old = None if entry.old is None else _scheduling_fields(entry.old)
         new = None if entry.type == "DELETED" else _scheduling_fields(entry.obj)
         is_irrelevant = old == new and not _is_pending_pod_deleted(entry)
@@ -100,14 +100,14 @@ class ChangeLog:
 
     def _is_created_by_unmoor(self, entry: WriteRecord) -> bool:
         is_new = kind_of(entry.obj) == "Machine" and entry.type == "ADDED"
-        return is_new and uid_of(entry.obj) in self._truth.created_machines
+        return is_new and uid_of(entry.obj) in self._truth.created_node_claims
 
     @property
     def daemon_sets_changed_at(self) -> float:
         return self._daemon_sets_changed_at
 
     def target_changed_at(self, target: str) -> float:
-        """Return when a node or Machine, its pods or any DaemonSet last changed.
+        """Return when a node or NodeClaim, its pods or any DaemonSet last changed.
 
         ``target`` is ``node/NAME`` or ``machine/NAME``.
         """
@@ -115,15 +115,15 @@ class ChangeLog:
         return max(self._daemon_sets_changed_at, *times)
 
     def _aliases(self, target: str) -> Iterable[str]:
-        """Return the target's name and that of its node or Machine."""
+        """Return the target's name and that of its node or NodeClaim."""
         kind, _, name = target.partition("/")
         if kind == "machine":
-            machine = self._truth.get("Machine", name) or {}
-            provider_id = get_status(machine).get("providerID", "")
+            node_claim = self._truth.get("Machine", name) or {}
+            provider_id = get_status(node_claim).get("providerID", "")
             counterparts = self._truth.nodes_for(provider_id)
         else:
             node = self._truth.get("Node", name) or {"spec": {}}
-            counterparts = self._truth.machines_for(node["spec"].get("providerID", ""))
+            counterparts = self._truth.node_claims_for(node["spec"].get("providerID", ""))
         return [name, *map(name_of, counterparts)]
 
     def topology_changed_at(self, pod_info: PodInfo) -> float:

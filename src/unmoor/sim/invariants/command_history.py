@@ -45,7 +45,7 @@ class CommandHistory:
     def deletions_by_command(self, entry: WriteRecord) -> Iterator[tuple[JSON, JSON]]:
         """Yield (node, command) if unmoor's write deletes a node for a command.
 
-        A node deleted because its Machine or instance is terminating does not count.
+        A node deleted because its NodeClaim or instance is terminating does not count.
         """
         node, truth = entry.old, self.truth
         if node is None or node.get("kind") != "Node" or is_deleting(node):
@@ -53,10 +53,10 @@ class CommandHistory:
         if entry.type != "DELETED" and not is_deleting(entry.obj):
             return
         provider_id = node["spec"].get("providerID", "")
-        machines = truth.machines_for(provider_id)
+        node_claims = truth.node_claims_for(provider_id)
         instance = truth.instance_for(provider_id)
-        has_live_machine = machines and not any(is_deleting(m) for m in machines)
-        if has_live_machine and instance is not None and not is_terminating(instance):
+        has_live_node_claim = node_claims and not any(is_deleting(m) for m in node_claims)
+        if has_live_node_claim and instance is not None and not is_terminating(instance):
             commands = self.commands_for_node(node)
             active = [command for command in commands if is_active(command)]
             # Prefer the command named in the node's annotation to one that a user deleted.

@@ -57,7 +57,7 @@ class _ConcurrencyInvariant:
 
 class CommandLimitInvariant(_ConcurrencyInvariant):
     """No more commands are active than ``unmoor.maxConcurrentCommands`` allows, not counting
-    stalled ones. Without that setting, only one at a time disrupts Provisioners' nodes.
+    stalled ones. Without that setting, only one at a time disrupts NodePools' nodes.
     """
 
     name = "one-command-at-a-time"
@@ -68,13 +68,13 @@ class CommandLimitInvariant(_ConcurrencyInvariant):
         if limit is None:
             limit = 1
             others = [other for other in others if not other["spec"].get("concurrent")]
-            others = others if self._has_provisioner_node(command) else []
+            others = others if self._has_node_pool_node(command) else []
         if len(others) >= limit:
             yield f"command {name_of(others[0])} is still active, and the limit is {limit}"
 
-    def _has_provisioner_node(self, command: JSON) -> bool:
+    def _has_node_pool_node(self, command: JSON) -> bool:
         nodes = (self._truth.get("Node", node["name"]) for node in command["spec"]["nodes"])
-        pools = (self._truth.provisioner_for(node) for node in nodes if node is not None)
+        pools = (self._truth.node_pool_for(node) for node in nodes if node is not None)
         return any(pool is not None and pool["kind"] == "Provisioner" for pool in pools)
 
 

@@ -87,7 +87,7 @@ class CostInvariant:
                 self._node_prices[uid_of(entry.obj)] = price
 
     def _price(self, obj: JSON) -> float | None:
-        """Return the price of the instance behind a Node or Machine."""
+        """Return the price of the instance behind a Node or NodeClaim."""
         holder = obj["spec"] if obj["kind"] == "Node" else obj.get("status") or {}
         instance = self._truth.instance_for(holder.get("providerID", ""))
         spec = instance["spec"] if instance is not None else {}
@@ -253,7 +253,7 @@ DURATION_MINUTES = re.compile(r"(\d+)m")
 
 
 class BudgetInvariant:
-    """No command exceeds a Provisioner's disruption budgets.
+    """No command exceeds a NodePool's disruption budgets.
 
     Checked against ``unmoor.dev/budgets`` when the Disruption is created. Only hourly schedules are
     supported; any other fails an assertion rather than passing unchecked.
@@ -267,9 +267,9 @@ class BudgetInvariant:
         self._disrupting_since: dict[str, float] = {}
         """By UID: since when a node has continuously counted against the budget."""
         self._deleted_nodes: dict[str, tuple[str, float]] = {}
-        """By UID: a deleted node's Provisioner and deletion time."""
+        """By UID: a deleted node's NodePool and deletion time."""
         self._budget_history: dict[str, list[tuple[float, str]]] = {}
-        """By Provisioner name: each version of its budgets and when it was set."""
+        """By NodePool name: each version of its budgets and when it was set."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         command = entry.obj
@@ -282,9 +282,9 @@ class BudgetInvariant:
             if node is None or uid_of(node) != candidate["uid"]:
                 continue
             if reason := self._reason(command, node):
-                requested.setdefault(_budget_provisioner(node), Counter())[reason] += 1
-        for provisioner, counts in sorted(requested.items()):
-            yield from self._check_provisioner(provisioner, counts, command, writer)
+                requested.setdefault(_budget_node_pool(node), Counter())[reason] += 1
+        for node_pool, counts in sorted(requested.items()):
+            yield from self._check_node_pool(node_pool, counts, command, writer)
 
     def _reason(self, command: JSON, node: JSON) -> str:
         """Return the budget reason under which the node is disrupted, such as Empty.
@@ -301,20 +301,20 @@ class BudgetInvariant:
         is_recent = changed_s >= self._truth.time_s() - self._history.tolerances.staleness_s
         return "" if is_recent else "Empty"
 
-    def _check_provisioner(
-        self, provisioner: str, requested: Counter[str], command: JSON, writer: str
+    def _check_node_pool(
+        self, node_pool: str, requested: Counter[str], command: JSON, writer: str
     ) -> Iterator[str]:
         cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
         excluded = {node["uid"] for node in command["spec"]["nodes"]}
         for other in self._truth.all("Disruption"):
             if self._truth.is_unseen_command(other, writer, self._history.tolerances.staleness_s):
                 excluded |= {node["uid"] for node in other["spec"].get("nodes") or ()}
-        owned = [n for n in self._truth.all("Node") if _budget_provisioner(n) == provisioner]
+        owned = [n for n in self._truth.all("Node") if _budget_node_pool(n) == node_pool]
         owned = [node for node in owned if self._truth.is_managed_node(node)]
         recently_deleted = [
             at
             for owner, at in self._deleted_nodes.values()
-            if owner == provisioner and at >= cutoff_s
+            if owner == node_pool and at >= cutoff_s
         ]
         disrupting = sum(
             uid_of(node) not in excluded
@@ -322,19 +322,19 @@ class BudgetInvariant:
             for node in owned
         )
         for reason, count in requested.items():
-            allowed = self._max_allowed(provisioner, reason, len(owned) + len(recently_deleted))
+            allowed = self._max_allowed(node_pool, reason, len(owned) + len(recently_deleted))
             if allowed is not None and count + disrupting > allowed:
                 yield (
-                    f"the command disrupts {count} nodes of {provisioner} for {reason} with "
+                    f"the command disrupts {count} nodes of {node_pool} for {reason} with "
                     f"{disrupting} already disrupting, but the budget allows {allowed}"
                 )
 
-    def _max_allowed(self, provisioner: str, reason: str, node_count: int) -> int | None:
+    def _max_allowed(self, node_pool: str, reason: str, node_count: int) -> int | None:
         """Return the most generous limit among the versions of the budgets that unmoor may still
         have cached, or None for no limit.
         """
         cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
-        versions = self._budget_history.get(provisioner, [])
+        versions = self._budget_history.get(node_pool, [])
         current = [
             text
             for index, (_, text) in enumerate(versions)
@@ -377,7 +377,7 @@ class BudgetInvariant:
                 self._record_budgets(name_of(obj), get_annotations(obj).get(names.BUDGETS, ""))
             case "Node" if entry.type == "DELETED":
                 self._disrupting_since.pop(uid_of(obj), None)
-                self._deleted_nodes[uid_of(obj)] = (_budget_provisioner(obj), now_s)
+                self._deleted_nodes[uid_of(obj)] = (_budget_node_pool(obj), now_s)
             case "Node":
                 self._record_disrupting(obj)
             case "Machine" if is_deleting(obj) or entry.type == "DELETED":
@@ -387,14 +387,14 @@ class BudgetInvariant:
             case _:
                 pass
 
-    def _record_budgets(self, provisioner: str, text: str) -> None:
-        versions = self._budget_history.setdefault(provisioner, [])
+    def _record_budgets(self, node_pool: str, text: str) -> None:
+        versions = self._budget_history.setdefault(node_pool, [])
         if not versions or versions[-1][1] != text:
             versions.append((self._truth.time_s(), text))
 
     def _record_disrupting(self, node: JSON) -> None:
-        machines = self._truth.machines_for(node["spec"].get("providerID", ""))
-        is_deleted = is_deleting(node) or any(is_deleting(m) for m in machines)
+        node_claims = self._truth.node_claims_for(node["spec"].get("providerID", ""))
+        is_deleted = is_deleting(node) or any(is_deleting(m) for m in node_claims)
         if (
             is_deleted
             or names.DISRUPTION in get_annotations(node)
@@ -405,8 +405,8 @@ class BudgetInvariant:
             self._disrupting_since.pop(uid_of(node), None)
 
 
-def _budget_provisioner(node: JSON) -> str:
-    """Return an initialized node's Provisioner; "" for a node that does not count."""
+def _budget_node_pool(node: JSON) -> str:
+    """Return an initialized node's NodePool; "" for a node that does not count."""
     labels = node["metadata"].get("labels") or {}
     is_initialized = labels.get(names.INITIALIZED) == names.TRUE
     return pool_name(node) if is_initialized else ""

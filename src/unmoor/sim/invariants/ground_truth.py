@@ -74,7 +74,7 @@ class GroundTruth(msgspec.Struct, eq=False):
 
     server: ApiServer
     cluster: str
-    """The name in the managed-by annotation of unmoor's Machines."""
+    """The name in the managed-by annotation of unmoor's NodeClaims."""
     time_s: Callable[[], float]
     types: tuple[InstanceType, ...] = ()
     has_unlimited_capacity: bool = True
@@ -89,7 +89,7 @@ class GroundTruth(msgspec.Struct, eq=False):
     eviction_counts: Counter[tuple[str, str]] = msgspec.field(default_factory=Counter)
     """Admitted evictions by (node name, owner UID)."""
     launch_tokens: set[str] = set()
-    """Every launch token ever written to a Machine."""
+    """Every launch token ever written to a NodeClaim."""
     cordoned_by: dict[str, str] = {}
     """By node UID: the writer of the current cordon."""
     pods_changed_at: dict[str, float] = {}
@@ -102,28 +102,28 @@ class GroundTruth(msgspec.Struct, eq=False):
     """By UID: the last state and deletion time of active commands that a user deleted."""
     ended_at: dict[str, float] = {}
     """By command name: when it finished or was deleted."""
-    initialized_machines: set[str] = set()
-    """UIDs of the Machines that were ever initialized."""
-    created_machines: dict[str, tuple[str, float]] = {}
-    """By UID of a Machine that unmoor created: the process and the time."""
+    initialized_node_claims: set[str] = set()
+    """UIDs of the NodeClaims that were ever initialized."""
+    created_node_claims: dict[str, tuple[str, float]] = {}
+    """By UID of a NodeClaim that unmoor created: the process and the time."""
     nominations: dict[str, tuple[str, float]] = {}
     """By pod UID: its latest nomination and the time."""
     launched_at: dict[str, float] = {}
-    """By Machine UID: when its provider ID was first set."""
+    """By NodeClaim UID: when its provider ID was first set."""
     orphaned_at: dict[str, float] = {}
-    """By provider ID: when a Machine for the instance was last removed."""
+    """By provider ID: when a NodeClaim for the instance was last removed."""
     needed_capacity_until: dict[str, float] = {}
     """By pod UID: when it stopped needing capacity, by being bound or deleted."""
     last_seen: dict[str, JSON] = {}
     """By pod UID: the pod's last state while it still needed capacity."""
-    nominated_machines: set[str] = set()
-    """UIDs of the Machines to which unmoor has nominated pods."""
+    nominated_node_claims: set[str] = set()
+    """UIDs of the NodeClaims to which unmoor has nominated pods."""
     capacity_changed_at: dict[str, float] = {}
-    """By node or Machine name: when capacity was last freed, other than by unmoor creating the
-    Machine.
+    """By node or NodeClaim name: when capacity was last freed, other than by unmoor creating the
+    NodeClaim.
     """
     deleted_nodes: set[str] = set()
-    """Names of managed nodes that were deleted, directly or through their Machine. Names are
+    """Names of managed nodes that were deleted, directly or through their NodeClaim. Names are
     never reused.
     """
     _typed: dict[tuple[str, str, str], tuple[JSON, Any]] = {}
@@ -162,7 +162,7 @@ class GroundTruth(msgspec.Struct, eq=False):
     def pods_on(self, node: str) -> list[JSON]:
         return [pod for pod in self.all("Pod") if pod["spec"].get("nodeName") == node]
 
-    def machines_for(self, provider_id: str) -> list[JSON]:
+    def node_claims_for(self, provider_id: str) -> list[JSON]:
         if not provider_id:
             return []
         return [m for m in self.all("Machine") if get_status(m).get("providerID") == provider_id]
@@ -171,31 +171,31 @@ class GroundTruth(msgspec.Struct, eq=False):
         nodes = self.all("Node") if provider_id else ()
         return [node for node in nodes if node["spec"].get("providerID") == provider_id]
 
-    def provisioner_for(self, node: JSON) -> JSON | None:
+    def node_pool_for(self, node: JSON) -> JSON | None:
         return self.get("Provisioner", pool_name(node))
 
     def instance_for(self, provider_id: str) -> JSON | None:
         return self.get("Instance", provider_id.rpartition("/")[2]) if provider_id else None
 
     def is_managed_node(self, node: JSON) -> bool:
-        """Return whether the managed-by annotation names this cluster on all of the node's Machines
-        or, if it has none, on the node itself.
+        """Return whether the managed-by annotation names this cluster on all of the node's
+        NodeClaims or, if it has none, on the node itself.
         """
         provider_id = node["spec"].get("providerID", "")
         if not provider_id.startswith(f"{SIMULATED_SCHEME}://"):
             return False
-        machines = self.machines_for(provider_id)
-        if machines:
-            return all(self.is_managed_machine(machine) for machine in machines)
+        node_claims = self.node_claims_for(provider_id)
+        if node_claims:
+            return all(self.is_managed_node_claim(node_claim) for node_claim in node_claims)
         return bool(get_annotations(node).get(names.MANAGED_BY) == self.cluster)
 
-    def is_managed_machine(self, machine: JSON) -> bool:
-        """Return whether the Machine's managed-by annotation names this cluster, and its instance,
-        if it has one, is in the simulated cloud.
+    def is_managed_node_claim(self, node_claim: JSON) -> bool:
+        """Return whether the NodeClaim's managed-by annotation names this cluster, and its
+        instance, if it has one, is in the simulated cloud.
         """
-        provider_id = get_status(machine).get("providerID", "")
+        provider_id = get_status(node_claim).get("providerID", "")
         is_simulated = not provider_id or provider_id.startswith(f"{SIMULATED_SCHEME}://")
-        return is_simulated and get_annotations(machine).get(names.MANAGED_BY) == self.cluster
+        return is_simulated and get_annotations(node_claim).get(names.MANAGED_BY) == self.cluster
 
     def uids_needing_capacity(self, window_s: float) -> list[str]:
         """Return the UIDs of pods that are unschedulable or on a deleted node, or recently were."""
@@ -249,7 +249,7 @@ class GroundTruth(msgspec.Struct, eq=False):
         elif kind == "Node":
             self._record_node(entry, writer)
         elif kind == "Machine":
-            self._record_machine(entry, writer)
+            self._record_node_claim(entry, writer)
         elif kind == "Disruption":
             self._record_command(entry, writer)
 
@@ -286,16 +286,16 @@ class GroundTruth(msgspec.Struct, eq=False):
         if pod["spec"].get("nodeName") and uid_of(pod) not in self.bound_at:
             self.bound_at[uid_of(pod)] = self.time_s()
 
-    def _record_machine(self, entry: WriteRecord, writer: str) -> None:
+    def _record_node_claim(self, entry: WriteRecord, writer: str) -> None:
         attempt = get_annotations(entry.obj).get(names.LAUNCH_ATTEMPT)
         if attempt:
             self.launch_tokens.add(f"{uid_of(entry.obj)}-{attempt}")
         if writer and entry.type == "ADDED":
-            self.created_machines[uid_of(entry.obj)] = (writer, self.time_s())
+            self.created_node_claims[uid_of(entry.obj)] = (writer, self.time_s())
         status = entry.obj.get("status") or {}
         provider_id = status.get("providerID")
         if has_condition(entry.obj, "MachineInitialized"):
-            self.initialized_machines.add(uid_of(entry.obj))
+            self.initialized_node_claims.add(uid_of(entry.obj))
         if provider_id and entry.type == "DELETED":
             self.orphaned_at[provider_id] = self.time_s()
         if provider_id:
@@ -336,9 +336,9 @@ class GroundTruth(msgspec.Struct, eq=False):
         self.eviction_counts[pod["spec"].get("nodeName", ""), owner_uid(pod)] += 1
 
 
-def _without_pod_events(machine: JSON) -> JSON:
-    """Return a Machine's status without the parts that only follow its pods."""
-    status = get_status(machine)
+def _without_pod_events(node_claim: JSON) -> JSON:
+    """Return a NodeClaim's status without the parts that only follow its pods."""
+    status = get_status(node_claim)
     conditions = [c for c in status.get("conditions") or () if c["type"] != "Consolidatable"]
     return {**status, "lastPodEventTime": None, "conditions": conditions}
 
@@ -429,17 +429,17 @@ def node_scheduling_fields(node: JSON) -> list[Any]:
     return [node["spec"], labels, status.get("allocatable"), ready, is_deleting(node)]
 
 
-def user_owned_fields(provisioner: JSON) -> JSON:
+def user_owned_fields(node_pool: JSON) -> JSON:
     """Return a pool or node class without the fields that unmoor or the server writes."""
-    meta = provisioner["metadata"]
+    meta = node_pool["metadata"]
     ignored = {"annotations", "managedFields", "resourceVersion"}
-    ignored |= {"finalizers"} if provisioner["kind"] == "EC2NodeClass" else set()
-    items = get_annotations(provisioner).items()
+    ignored |= {"finalizers"} if node_pool["kind"] == "EC2NodeClass" else set()
+    items = get_annotations(node_pool).items()
     hashes = {names.PROVISIONER_HASH, names.NODE_POOL_HASH, names.NODE_CLASS_HASH}
     return {
         "metadata": {k: v for k, v in meta.items() if k not in ignored},
         "annotations": {k: v for k, v in items if k not in hashes},
-        "spec": provisioner.get("spec"),
+        "spec": node_pool.get("spec"),
     }
 
 

@@ -61,14 +61,15 @@ def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]
 
 
 def _in_flight_replacements(truth: GroundTruth, command: JSON) -> Iterator[str]:
-    """Yield the command's Machines that were never initialized."""
+    """Yield the command's NodeClaims that were never initialized."""
     replacement_names = {r["name"] for r in command["spec"].get("replacements") or ()}
-    for machine in truth.all("Machine"):
+    for node_claim in truth.all("Machine"):
         is_replacement = (
-            name_of(machine) in replacement_names and uid_of(machine) in truth.created_machines
+            name_of(node_claim) in replacement_names
+            and uid_of(node_claim) in truth.created_node_claims
         )
-        if is_replacement and uid_of(machine) not in truth.initialized_machines:
-            yield name_of(machine)
+        if is_replacement and uid_of(node_claim) not in truth.initialized_node_claims:
+            yield name_of(node_claim)
 
 
 LivenessGap = tuple[str, Ref]
@@ -101,31 +102,31 @@ def _deleted_nodes_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
             yield f"node {name_of(node)} was deleted but still exists", _ref(node)
 
 
-def _deleted_machines_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
-    for machine in truth.all("Machine"):
-        if is_deleting(machine) and truth.is_managed_machine(machine):
-            yield (f"machine {name_of(machine)} was deleted but still exists", _ref(machine))
+def _deleted_node_claims_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
+    for node_claim in truth.all("Machine"):
+        if is_deleting(node_claim) and truth.is_managed_node_claim(node_claim):
+            yield (f"machine {name_of(node_claim)} was deleted but still exists", _ref(node_claim))
 
 
-def _instances_have_machines(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """Every running instance has a Machine.
+def _instances_have_node_claims(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """Every running instance has a NodeClaim.
 
-    An instance that has a node but whose Provisioner is gone is exempt, because a user must decide
+    An instance that has a node but whose NodePool is gone is exempt, because a user must decide
     about it (T03).
     """
     tokens = set()
-    for machine in truth.all("Machine"):
-        attempt = get_annotations(machine).get(names.LAUNCH_ATTEMPT, "")
-        tokens.add(f"{uid_of(machine)}-{attempt}")
+    for node_claim in truth.all("Machine"):
+        attempt = get_annotations(node_claim).get(names.LAUNCH_ATTEMPT, "")
+        tokens.add(f"{uid_of(node_claim)}-{attempt}")
     for instance in truth.all("Instance"):
         spec = instance["spec"]
         if spec.get("cluster") != truth.cluster or is_terminating(instance):
             continue
-        if truth.machines_for(f"{SIMULATED_SCHEME}:///{spec['zone']}/{name_of(instance)}"):
+        if truth.node_claims_for(f"{SIMULATED_SCHEME}:///{spec['zone']}/{name_of(instance)}"):
             continue
-        provisioner = names.get_pool_name(spec.get("labels") or {})
+        node_pool = names.get_pool_name(spec.get("labels") or {})
         claimed = [n for n in truth.all("Node") if name_of(n) == name_of(instance)]
-        if provisioner and truth.get("Provisioner", provisioner) is None and claimed:
+        if node_pool and truth.get("Provisioner", node_pool) is None and claimed:
             continue
         state = (
             "but its Machine has not recorded it"
@@ -135,23 +136,25 @@ def _instances_have_machines(truth: GroundTruth) -> Iterator[LivenessGap]:
         yield f"instance {name_of(instance)} is running {state}", _ref(instance)
 
 
-def _machines_have_instances(truth: GroundTruth) -> Iterator[LivenessGap]:
-    for machine in truth.all("Machine"):
-        provider_id = get_status(machine).get("providerID", "")
-        if not truth.is_managed_machine(machine):
+def _node_claims_have_instances(truth: GroundTruth) -> Iterator[LivenessGap]:
+    for node_claim in truth.all("Machine"):
+        provider_id = get_status(node_claim).get("providerID", "")
+        if not truth.is_managed_node_claim(node_claim):
             continue
         instance = truth.instance_for(provider_id)
         if provider_id and (instance is None or is_terminating(instance)):
-            yield f"machine {name_of(machine)} no longer has an instance", _ref(machine)
+            yield f"machine {name_of(node_claim)} no longer has an instance", _ref(node_claim)
 
 
-def _machines_are_up_or_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """A Machine that never registers is eventually deleted."""
-    for machine in truth.all("Machine"):
-        if truth.is_managed_machine(machine) and not has_condition(machine, "MachineRegistered"):
+def _node_claims_are_up_or_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """A NodeClaim that never registers is eventually deleted."""
+    for node_claim in truth.all("Machine"):
+        if truth.is_managed_node_claim(node_claim) and not has_condition(
+            node_claim, "MachineRegistered"
+        ):
             yield (
-                f"machine {name_of(machine)} never registered and was not deleted",
-                _ref(machine),
+                f"machine {name_of(node_claim)} never registered and was not deleted",
+                _ref(node_claim),
             )
 
 
@@ -182,12 +185,15 @@ def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _replacements_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """After its command ends, a replacement is an ordinary Machine or is gone."""
+    """After its command ends, a replacement is an ordinary NodeClaim or is gone."""
     active = {name_of(c) for c in truth.all("Disruption") if is_active(c)}
-    for machine in truth.all("Machine"):
-        name = replacements.replacement_for(machine)
-        if name and name not in active and truth.is_managed_machine(machine):
-            yield (f"machine {name_of(machine)} is still a replacement for {name}", _ref(machine))
+    for node_claim in truth.all("Machine"):
+        name = replacements.replacement_for(node_claim)
+        if name and name not in active and truth.is_managed_node_claim(node_claim):
+            yield (
+                f"machine {name_of(node_claim)} is still a replacement for {name}",
+                _ref(node_claim),
+            )
 
 
 def _commands_are_finished(truth: GroundTruth) -> Iterator[LivenessGap]:
@@ -198,25 +204,23 @@ def _commands_are_finished(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """Nodes are removed as their Provisioner requires, unless they are protected.
+    """Nodes are removed as their NodePool requires, unless they are protected.
 
     Nothing is checked while the circuit breaker has stopped disruption after consecutive failed
     commands.
     """
     for node in () if _is_circuit_breaker_open(truth) else truth.all("Node"):
-        provisioner = truth.provisioner_for(node)
-        if provisioner is None or not truth.is_managed_node(node) or is_deleting(node):
+        node_pool = truth.node_pool_for(node)
+        if node_pool is None or not truth.is_managed_node(node) or is_deleting(node):
             continue
         is_initialized = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
-        if not is_initialized or not truth.machines_for(node["spec"].get("providerID", "")):
+        if not is_initialized or not truth.node_claims_for(node["spec"].get("providerID", "")):
             continue
         if names.DO_NOT_DISRUPT in get_annotations(node):
             continue
         for method, spec in METHODS.items():
             reason = (
-                spec.overdue_reason(truth, node, provisioner)
-                if spec.is_enabled(provisioner)
-                else ""
+                spec.overdue_reason(truth, node, node_pool) if spec.is_enabled(node_pool) else ""
             )
             if reason:
                 yield (
@@ -259,43 +263,45 @@ def _no_pod_is_orphaned(truth: GroundTruth) -> Iterator[LivenessGap]:
         yield f"pod {name_of(pod)} is bound to deleted node {node}", _ref(pod)
 
 
-def _provisioner_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """The CPU in a Provisioner's status is the sum over its instances, each counted once.
+def _node_pool_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """The CPU in a NodePool's status is the sum over its instances, each counted once.
 
-    A Provisioner that has nodes or Machines, but no Machine that unmoor manages, is exempt.
+    A NodePool that has nodes or NodeClaims, but no NodeClaim that unmoor manages, is exempt.
     """
-    for provisioner in truth.all("Provisioner"):
+    for node_pool in truth.all("Provisioner"):
         owned = [
             obj
             for obj in (*truth.all("Machine"), *truth.all("Node"))
-            if pool_name(obj) == name_of(provisioner)
+            if pool_name(obj) == name_of(node_pool)
         ]
-        machines = [obj for obj in owned if kind_of(obj) == "Machine"]
-        if is_deleting(provisioner) or (owned and not any(map(truth.is_managed_machine, machines))):
+        node_claims = [obj for obj in owned if kind_of(obj) == "Machine"]
+        if is_deleting(node_pool) or (
+            owned and not any(map(truth.is_managed_node_claim, node_claims))
+        ):
             continue
         cores = {}
         for obj in owned:
             status = obj.get("status") or {}
             key = status.get("providerID") or obj["spec"].get("providerID") or uid_of(obj)
             cores[key] = quantity.parse((status.get("capacity") or {}).get("cpu", 0))
-        status = provisioner.get("status") or {}
+        status = node_pool.get("status") or {}
         reported = quantity.parse((status.get("resources") or {}).get("cpu", 0))
         if reported != sum(cores.values()) or not status.get("conditions"):
             reported_text = f"reports {quantity.format_decimal(reported)} cores"
             actual = quantity.format_decimal(sum(cores.values()))
             yield (
-                f"provisioner {name_of(provisioner)} {reported_text} but has {actual}",
-                _ref(provisioner),
+                f"provisioner {name_of(node_pool)} {reported_text} but has {actual}",
+                _ref(node_pool),
             )
 
 
 def _pods_are_scheduled(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """No pod stays unschedulable. This is checked only if some Provisioner has no limits."""
-    has_unlimited_provisioner = any(
-        not is_deleting(provisioner) and not provisioner["spec"].get("limits")
-        for provisioner in truth.all("Provisioner")
+    """No pod stays unschedulable. This is checked only if some NodePool has no limits."""
+    has_unlimited_node_pool = any(
+        not is_deleting(node_pool) and not node_pool["spec"].get("limits")
+        for node_pool in truth.all("Provisioner")
     )
-    for pod in truth.all("Pod") if has_unlimited_provisioner else ():
+    for pod in truth.all("Pod") if has_unlimited_node_pool else ():
         is_pending = not pod["spec"].get("nodeName") and not is_deleting(pod)
         if is_pending and is_workload(pod) and is_unschedulable(pod):
             yield f"pod {name_of(pod)} is still unschedulable", _ref(pod)
@@ -303,10 +309,10 @@ def _pods_are_scheduled(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 LIVENESS_CHECKS: dict[str, LivenessCheck] = {
     "deleted-nodes-go": _deleted_nodes_are_gone,
-    "deleted-machines-go": _deleted_machines_are_gone,
-    "no-instance-is-leaked": _instances_have_machines,
-    "no-machine-outlives-its-instance": _machines_have_instances,
-    "machines-come-up-or-go": _machines_are_up_or_gone,
+    "deleted-machines-go": _deleted_node_claims_are_gone,
+    "no-instance-is-leaked": _instances_have_node_claims,
+    "no-machine-outlives-its-instance": _node_claims_have_instances,
+    "machines-come-up-or-go": _node_claims_are_up_or_gone,
     "nothing-of-ours-is-left": _nodes_are_released,
     "no-node-is-steered-away-from": _soft_taints_are_removed,
     "no-machine-waits-for-a-command": _replacements_are_released,
@@ -314,5 +320,5 @@ LIVENESS_CHECKS: dict[str, LivenessCheck] = {
     "nodes-go-in-time": _no_node_is_overdue,
     "no-pod-is-forgotten": _no_pod_is_orphaned,
     "pods-find-a-place": _pods_are_scheduled,
-    "provisioners-say-what-they-have": _provisioner_status_is_accurate,
+    "provisioners-say-what-they-have": _node_pool_status_is_accurate,
 }

@@ -32,7 +32,7 @@ class MethodContract(msgspec.Struct, frozen=True, kw_only=True):
     """What the invariants expect of a disruption method."""
 
     is_enabled: Callable[[JSON], bool]
-    """Whether a Provisioner enables the method (R6)."""
+    """Whether a NodePool enables the method (R6)."""
     evicts_pods: bool
     """Whether it may delete a node that has workload pods."""
     overdue_reason: Callable[[GroundTruth, JSON, JSON], str]
@@ -76,12 +76,12 @@ def _get_empty_ttl_s(pool: JSON) -> int | None:
     return _parse_seconds(disruption["consolidateAfter"]) if is_when_empty else None
 
 
-def _has_ttl(provisioner: JSON) -> bool:
-    return _get_empty_ttl_s(provisioner) is not None
+def _has_ttl(node_pool: JSON) -> bool:
+    return _get_empty_ttl_s(node_pool) is not None
 
 
-def _emptiness_overdue(truth: GroundTruth, node: JSON, provisioner: JSON) -> str:
-    ttl_s = _get_empty_ttl_s(provisioner) or 0
+def _emptiness_overdue(truth: GroundTruth, node: JSON, node_pool: JSON) -> str:
+    ttl_s = _get_empty_ttl_s(node_pool) or 0
     if any(_occupies_node(truth, pod) for pod in truth.pods_on(name_of(node))):
         return ""
     # Measured from the later of the node's creation and its last pod change.
@@ -102,12 +102,12 @@ def _occupies_node(truth: GroundTruth, pod: JSON) -> bool:
 # Consolidation. Savings are tested in tests/engine and tests/policy.
 
 
-def _has_consolidation(provisioner: JSON) -> bool:
-    if provisioner["kind"] == "NodePool":
-        disruption = provisioner["spec"]["disruption"]
+def _has_consolidation(node_pool: JSON) -> bool:
+    if node_pool["kind"] == "NodePool":
+        disruption = node_pool["spec"]["disruption"]
         is_on = disruption["consolidationPolicy"] != "WhenEmpty"
         return bool(is_on and disruption["consolidateAfter"] != "Never")
-    return bool((provisioner["spec"].get("consolidation") or {}).get("enabled"))
+    return bool((node_pool["spec"].get("consolidation") or {}).get("enabled"))
 
 
 def _never_overdue(_truth: GroundTruth, _node: JSON, _provisioner: JSON) -> str:
@@ -117,16 +117,16 @@ def _never_overdue(_truth: GroundTruth, _node: JSON, _provisioner: JSON) -> str:
 # Expiration. Only empty nodes can be overdue; others take as long as their drains need.
 
 
-def _has_lifetime(provisioner: JSON) -> bool:
-    if provisioner["kind"] == "NodePool":
-        return bool(provisioner["spec"]["template"]["spec"]["expireAfter"] != "Never")
-    return provisioner["spec"].get("ttlSecondsUntilExpired") is not None
+def _has_lifetime(node_pool: JSON) -> bool:
+    if node_pool["kind"] == "NodePool":
+        return bool(node_pool["spec"]["template"]["spec"]["expireAfter"] != "Never")
+    return node_pool["spec"].get("ttlSecondsUntilExpired") is not None
 
 
-def _expiration_overdue(truth: GroundTruth, node: JSON, provisioner: JSON) -> str:
-    ttl_s = provisioner["spec"].get("ttlSecondsUntilExpired")
-    if provisioner["kind"] == "NodePool":  # Each NodeClaim has its own lifetime.
-        claim = truth.machines_for(node["spec"]["providerID"])[0]
+def _expiration_overdue(truth: GroundTruth, node: JSON, node_pool: JSON) -> str:
+    ttl_s = node_pool["spec"].get("ttlSecondsUntilExpired")
+    if node_pool["kind"] == "NodePool":  # Each NodeClaim has its own lifetime.
+        claim = truth.node_claims_for(node["spec"]["providerID"])[0]
         ttl_s = _parse_seconds(claim["spec"]["expireAfter"])
     if ttl_s is None or any(_occupies_node(truth, pod) for pod in truth.pods_on(name_of(node))):
         return ""

@@ -1,4 +1,4 @@
-"""Invariants for nominations: a pod fits where it is nominated, and gets only one Machine.
+"""Invariants for nominations: a pod fits where it is nominated, and gets only one NodeClaim.
 
 Each nomination is checked against the server's true state with the reference scheduler, ignoring
 preferences. A violation is therefore a bug in the bin packer or in the code that calls it; the
@@ -22,7 +22,7 @@ import msgspec
 from unmoor.engine.pods.pod_info import PodInfo, build_pod_info, max_relaxation
 from unmoor.engine.reasons import Constraint, FilterFailures
 from unmoor.engine.scheduling import reference
-from unmoor.engine.scheduling.nodes import ExistingNode, PendingMachine
+from unmoor.engine.scheduling.nodes import ExistingNode, PendingNodeClaim
 from unmoor.lifecycle.effects import Create, Nominate
 from unmoor.model import names
 from unmoor.model.core.meta import JSON, Key
@@ -47,12 +47,12 @@ from unmoor.sim.invariants.ground_truth import (
 )
 
 NOMINATION_IS_FEASIBLE = "promises-are-kept"
-MACHINE_FITS_ITS_PODS = "a-machine-has-room-for-its-pods"
-ONE_MACHINE_PER_POD = "a-pod-gets-one-machine"
+NODE_CLAIM_FITS_ITS_PODS = "a-machine-has-room-for-its-pods"
+ONE_NODE_CLAIM_PER_POD = "a-pod-gets-one-machine"
 MAX_PASS_S = 1.0
 """The longest time from the start of a provisioning pass until its effects are applied."""
 
-MACHINE_PREFIX = "machine/"
+NODE_CLAIM_PREFIX = "machine/"
 
 PodsByTarget = Mapping[str, Sequence[Key]]
 """Maps ``node/NAME`` or ``machine/NAME`` to the pods nominated to it."""
@@ -61,7 +61,7 @@ PodsByTarget = Mapping[str, Sequence[Key]]
 class NominationBatch(msgspec.Struct, frozen=True):
     """The nominations of one provisioning pass.
 
-    ``created`` names the Machines it created. ``failed`` holds the bodies of those whose creation
+    ``created`` names the NodeClaims it created. ``failed`` holds the bodies of those whose creation
     failed or is unconfirmed. No pod is nominated to these, but other nominations can depend on the
     pods that were planned for them.
     """
@@ -85,7 +85,9 @@ def extract_nominations(writer: str, record: StepRecord) -> NominationBatch | No
             case Create(ref=ref, body=body):
                 failed[ref.name] = body
             case Nominate(nominations=planned):
-                nominated = {re.sub("^nodeclaim/", MACHINE_PREFIX, t): planned[t] for t in planned}
+                nominated = {
+                    re.sub("^nodeclaim/", NODE_CLAIM_PREFIX, t): planned[t] for t in planned
+                }
             case _:
                 pass
     if nominated is None:
@@ -101,11 +103,11 @@ class NominationChecker:
         self._truth = truth
         self._report = report
         self._unlaunched: dict[str, tuple[Sequence[Key], float]] = {}
-        """By UID of an unlaunched Machine: its pods, and the time after which its creator may have
-        missed changes.
+        """By UID of an unlaunched NodeClaim: its pods, and the time after which its creator may
+        have missed changes.
         """
         self._intended_pods: dict[str, frozenset[str]] = {}
-        """By UID of any Machine: the UIDs of the pods it was created for."""
+        """By UID of any NodeClaim: the UIDs of the pods it was created for."""
         self._changes = ChangeLog(truth)
         self._cache_key: tuple[PodsByTarget, Mapping[str, JSON]] | None = None
         """The last batch checked; reset when the cluster changes."""
@@ -142,18 +144,18 @@ class NominationChecker:
             )
         bodies = {key: truth.get("Pod", key[1], key[0]) for key in chain(*batch.targets.values())}
         for target, keys in batch.targets.items():
-            if target.removeprefix(MACHINE_PREFIX) in batch.created:
+            if target.removeprefix(NODE_CLAIM_PREFIX) in batch.created:
                 for body in filter(None, map(bodies.get, keys)):
-                    self._check_second_machine(batch, body, target, cutoff)
+                    self._check_second_node_claim(batch, body, target, cutoff)
         for target, keys in batch.targets.items():
-            name = target.removeprefix(MACHINE_PREFIX)
+            name = target.removeprefix(NODE_CLAIM_PREFIX)
             if name in batch.failed:
                 continue
             existing = filter(None, map(bodies.get, keys))
             uids = [uid_of(body) for body in existing if _still_needs_node(truth, body)]
             truth.nominations.update(dict.fromkeys(uids, (target, batch.at_s)))
-            truth.nominated_machines |= {
-                uid_of(machine) for machine in (truth.get("Machine", name),) if machine
+            truth.nominated_node_claims |= {
+                uid_of(node_claim) for node_claim in (truth.get("Machine", name),) if node_claim
             }
             created = truth.get("Machine", name) if name in batch.created else None
             if created is not None:
@@ -164,10 +166,10 @@ class NominationChecker:
     def _violations(self, batch: NominationBatch, cutoff: float) -> Iterator[InfeasibleNomination]:
         """Yield the nominations that the unmoor process could have known to be infeasible.
 
-        A topology failure can be the result of another pod's excused failure, or of a Machine that
-        another process has just created. It therefore counts only if neither has happened.
+        A topology failure can be the result of another pod's excused failure, or of a NodeClaim
+        that another process has just created. It therefore counts only if neither has happened.
         """
-        creations = self._truth.created_machines.values()
+        creations = self._truth.created_node_claims.values()
         is_alone = not any(creator != batch.writer and at >= cutoff for creator, at in creations)
         infeasible = self._cached_infeasible(batch)
         known_constraints = [self._known_constraints(n, cutoff) for n in infeasible]
@@ -217,10 +219,10 @@ class NominationChecker:
             self._cache_key = cache_key
         return self._cached_result
 
-    def _check_second_machine(
+    def _check_second_node_claim(
         self, batch: NominationBatch, pod: JSON, target: str, cutoff: float
     ) -> None:
-        """Report a new Machine for a pod that still fits on its previously nominated one.
+        """Report a new NodeClaim for a pod that still fits on its previously nominated one.
 
         A pod that was bound in between has no nomination to return to.
         """
@@ -228,24 +230,31 @@ class NominationChecker:
         previous, nominated_at = truth.nominations.get(uid_of(pod), (target, 0.0))
         if truth.bound_at.get(uid_of(pod), -inf) > nominated_at:
             return
-        name = previous.removeprefix(MACHINE_PREFIX)
-        machine = truth.get("Machine", name)
-        if previous == target or machine is None or is_deleting(machine) or name in batch.created:
-            return  # The Machine is gone, even if a new one has its name.
-        if replacements.is_replacement(machine):
+        name = previous.removeprefix(NODE_CLAIM_PREFIX)
+        node_claim = truth.get("Machine", name)
+        if (
+            previous == target
+            or node_claim is None
+            or is_deleting(node_claim)
+            or name in batch.created
+        ):
+            return  # The NodeClaim is gone, even if a new one has its name.
+        if replacements.is_replacement(node_claim):
             return  # Other pods have priority on a replacement.
-        creator, created_s = truth.created_machines.get(uid_of(machine), (writer, 0.0))
+        creator, created_s = truth.created_node_claims.get(uid_of(node_claim), (writer, 0.0))
         if creator != writer and created_s >= cutoff:
-            return  # The writer may not know that Machine yet.
+            return  # The writer may not know that NodeClaim yet.
         if truth.bound_at.get(uid_of(pod), -inf) > created_s:
             return  # The pod was bound since, so other pods now have priority.
-        if uid_of(machine) in truth.initialized_machines and self._is_full(batch, pod, previous):
+        if uid_of(node_claim) in truth.initialized_node_claims and self._is_full(
+            batch, pod, previous
+        ):
             return
-        if self._is_fit_known(machine, pod, cutoff) and self._would_fit(
-            batch, machine, pod, previous
+        if self._is_fit_known(node_claim, pod, cutoff) and self._would_fit(
+            batch, node_claim, pod, previous
         ):
             self._report(
-                ONE_MACHINE_PER_POD,
+                ONE_NODE_CLAIM_PER_POD,
                 f"{writer}: pod {name_of(pod)} got {target} although {previous} was in "
                 "flight for it",
             )
@@ -253,7 +262,7 @@ class NominationChecker:
     def _is_full(self, batch: NominationBatch, pod: JSON, previous: str) -> bool:
         """Return whether pods nominated to the now initialized node leave no room for this one.
 
-        Capacity is reserved for a Machine's pods only while it is starting.
+        Capacity is reserved for a NodeClaim's pods only while it is starting.
         """
         truth = self._truth
         others = batch.targets.get(
@@ -265,32 +274,32 @@ class NominationChecker:
             n.name == name_of(pod) for n in find_infeasible(truth, together)
         )
 
-    def _is_fit_known(self, machine: JSON, pod: JSON, cutoff: float) -> bool:
-        """Return whether unmoor could know at ``cutoff`` if the pod fits on the Machine.
+    def _is_fit_known(self, node_claim: JSON, pod: JSON, cutoff: float) -> bool:
+        """Return whether unmoor could know at ``cutoff`` if the pod fits on the NodeClaim.
 
-        Insufficient capacity can change an unlaunched Machine's zone, which matters only to pods
+        Insufficient capacity can change an unlaunched NodeClaim's zone, which matters only to pods
         with placement constraints.
         """
-        if self._changes.target_changed_at(f"{MACHINE_PREFIX}{name_of(machine)}") >= cutoff:
+        if self._changes.target_changed_at(f"{NODE_CLAIM_PREFIX}{name_of(node_claim)}") >= cutoff:
             return False
         if not spare_capacity.has_placement_constraints(pod):
             return True
-        is_launched = bool(get_status(machine).get("providerID"))
+        is_launched = bool(get_status(node_claim).get("providerID"))
         is_certain = is_launched or self._truth.has_unlimited_capacity
         return (
             is_certain
             and self._changes.topology_changed_at(_required_pod_info(self._truth, pod)) < cutoff
         )
 
-    def _would_fit(self, batch: NominationBatch, machine: JSON, pod: JSON, target: str) -> bool:
-        """Return whether the pod fits on the Machine.
+    def _would_fit(self, batch: NominationBatch, node_claim: JSON, pod: JSON, target: str) -> bool:
+        """Return whether the pod fits on the NodeClaim.
 
-        If the Machine was created for this pod, the pod competes only with the other pods that it
-        was created for. Otherwise all pods nominated to the Machine must fit. Pods that the batch
+        If the NodeClaim was created for this pod, the pod competes only with the other pods that it
+        was created for. Otherwise all pods nominated to the NodeClaim must fit. Pods that the batch
         nominates to other existing targets count for spread and affinity.
         """
         truth = self._truth
-        intended_uids = self._intended_pods.get(uid_of(machine), frozenset())
+        intended_uids = self._intended_pods.get(uid_of(node_claim), frozenset())
         is_intended = uid_of(pod) in intended_uids
         pod_keys = [
             (other["metadata"].get("namespace", ""), name_of(other))
@@ -304,7 +313,7 @@ class NominationChecker:
         others = {
             name: [key for key in pods if key not in pod_keys]
             for name, pods in batch.targets.items()
-            if name != target and name.removeprefix(MACHINE_PREFIX) not in batch.created
+            if name != target and name.removeprefix(NODE_CLAIM_PREFIX) not in batch.created
         }
         rejected = [
             n.name
@@ -313,24 +322,24 @@ class NominationChecker:
         ]
         return name_of(pod) not in rejected if is_intended else not rejected
 
-    def _check_capacity(self, machine: JSON) -> None:
-        """Check that a just launched Machine fits the pods it was created for.
+    def _check_capacity(self, node_claim: JSON) -> None:
+        """Check that a just launched NodeClaim fits the pods it was created for.
 
         Skipped if a DaemonSet changed in the meantime, or if the node already has pods because it
         registered before the launch response arrived.
         """
-        if not get_status(machine).get("providerID"):
+        if not get_status(node_claim).get("providerID"):
             return
-        name = name_of(machine)
-        pod_keys, cutoff = self._unlaunched.pop(uid_of(machine), ((), 0.0))
-        node = spare_capacity.scheduling_node_name(self._truth, f"{MACHINE_PREFIX}{name}")
+        name = name_of(node_claim)
+        pod_keys, cutoff = self._unlaunched.pop(uid_of(node_claim), ((), 0.0))
+        node = spare_capacity.scheduling_node_name(self._truth, f"{NODE_CLAIM_PREFIX}{name}")
         is_certain = (
             pod_keys
             and self._changes.daemon_sets_changed_at <= cutoff
             and not self._truth.pods_on(node)
         )
         for nomination in find_infeasible(
-            self._truth, {f"{MACHINE_PREFIX}{name}": pod_keys} if is_certain else {}
+            self._truth, {f"{NODE_CLAIM_PREFIX}{name}": pod_keys} if is_certain else {}
         ):
             shortfalls = [
                 str(f) for f in nomination.failures if f.constraint is Constraint.RESOURCES
@@ -339,20 +348,20 @@ class NominationChecker:
                 message = (
                     f"machine {name} was created for pod {nomination.name}: {'; '.join(shortfalls)}"
                 )
-                self._report(MACHINE_FITS_ITS_PODS, message)
+                self._report(NODE_CLAIM_FITS_ITS_PODS, message)
 
 
-def count_pods_per_machine(truth: GroundTruth, pod_uids: Collection[str]) -> dict[str, int]:
-    """Return, by Machine name, a lower bound on how many of the given pods nominated to it fit.
+def count_pods_per_node_claim(truth: GroundTruth, pod_uids: Collection[str]) -> dict[str, int]:
+    """Return, by NodeClaim name, a lower bound on how many of the given pods nominated to it fit.
 
-    Pods with placement constraints are not counted. A Machine that has only such pods gets a count
-    of one, provided that they all fit and none has a zonal spread, which a new Machine in another
-    zone could change.
+    Pods with placement constraints are not counted. A NodeClaim that has only such pods gets a
+    count of one, provided that they all fit and none has a zonal spread, which a new NodeClaim in
+    another zone could change.
     """
     by_target: dict[str, list[JSON]] = {}
     for pod in truth.all("Pod"):
         target, _ = truth.nominations.get(uid_of(pod), ("", 0.0))
-        if uid_of(pod) in pod_uids and target.startswith(MACHINE_PREFIX):
+        if uid_of(pod) in pod_uids and target.startswith(NODE_CLAIM_PREFIX):
             by_target.setdefault(target, []).append(pod)
     counts = {}
     for target, pods in by_target.items():
@@ -364,7 +373,7 @@ def count_pods_per_machine(truth: GroundTruth, pod_uids: Collection[str]) -> dic
             if not spare_capacity.has_placement_constraints(pod) and name_of(pod) not in rejected
         ]
         if unconstrained or not (rejected or any(map(spare_capacity.has_zonal_spread, pods))):
-            counts[target.removeprefix(MACHINE_PREFIX)] = max(len(unconstrained), 1)
+            counts[target.removeprefix(NODE_CLAIM_PREFIX)] = max(len(unconstrained), 1)
     return counts
 
 
@@ -388,8 +397,8 @@ def find_infeasible(
 ) -> Iterator[InfeasibleNomination]:
     """Yield the nominations whose pods do not fit their targets.
 
-    Placement is retried until no more pods fit, because one pod can depend on another. The Machines
-    in ``failed`` are treated as existing.
+    Placement is retried until no more pods fit, because one pod can depend on another. The
+    NodeClaims in ``failed`` are treated as existing.
     """
     target_by_pod = {key: target for target, keys in targets.items() for key in keys}
     bodies = (truth.get("Pod", name, namespace) for namespace, name in target_by_pod)
@@ -402,14 +411,14 @@ def find_infeasible(
         spare_capacity.build_true_state(truth, pods, overrides=failed)
     )
     run.watch(pods)
-    nodes: dict[str, ExistingNode | PendingMachine] = {node.name: node for node in run.existing}
-    nodes |= {node.name: node for node in run.machines}
+    nodes: dict[str, ExistingNode | PendingNodeClaim] = {node.name: node for node in run.existing}
+    nodes |= {node.name: node for node in run.node_claims}
     queue = sorted(
         (_fully_relaxed(run, pod) for pod in pods),
         key=lambda info: reference.queue_key(info.pod, info),
     )
 
-    def target_node(info: PodInfo) -> ExistingNode | PendingMachine | None:
+    def target_node(info: PodInfo) -> ExistingNode | PendingNodeClaim | None:
         return nodes.get(spare_capacity.scheduling_node_name(truth, target_by_pod[info.pod.key]))
 
     has_progress = True
@@ -434,7 +443,9 @@ def _fully_relaxed(run: reference.ReferenceScheduler, pod: Pod) -> PodInfo:
 
 
 def _try_place(
-    run: reference.ReferenceScheduler, pod_info: PodInfo, node: ExistingNode | PendingMachine | None
+    run: reference.ReferenceScheduler,
+    pod_info: PodInfo,
+    node: ExistingNode | PendingNodeClaim | None,
 ) -> FilterFailures | None:
     """Place the pod and return None, or return the filter failures."""
     if node is None:
@@ -445,8 +456,8 @@ def _try_place(
         if not failures:
             node.add_pod(pod_info)
         return failures or None
-    result = reference.fit_machine(pod_info, topology, node)
-    if not isinstance(result, reference.MachineFit):
+    result = reference.fit_node_claim(pod_info, topology, node)
+    if not isinstance(result, reference.NodeClaimFit):
         return result
     node.add_pod(pod_info, result.requirements, result.types)
     return None

@@ -1,4 +1,4 @@
-"""Invariants for provisioning: each new Machine is needed and within limits.
+"""Invariants for provisioning: each new NodeClaim is needed and within limits.
 
 The checks read raw objects and share no code with the policy. They excuse what unmoor cannot know
 yet because a watch hangs or another process has just acted.
@@ -25,32 +25,44 @@ from unmoor.sim.invariants.ground_truth import (
 )
 
 
-def check_machine_needed(
+def check_node_claim_needed(
     truth: GroundTruth, created: JSON, writer: str, staleness_s: float
 ) -> Iterator[str]:
-    """Yield a violation if there are more new Machines than pods that need capacity.
+    """Yield a violation if there are more new NodeClaims than pods that need capacity.
 
-    A pod needs no new Machine if it fits on an in-flight Machine that ``writer`` must have seen.
-    ``nominations.count_pods_per_machine`` says how pods with placement constraints are counted.
+    A pod needs no new NodeClaim if it fits on an in-flight NodeClaim that ``writer`` must have
+    seen. ``nominations.count_pods_per_node_claim`` says how pods with placement constraints are
+    counted.
     """
     cutoff = truth.time_s() - staleness_s
     pending_uids = truth.uids_needing_capacity(staleness_s)
-    pods_per_machine = nominations.count_pods_per_machine(truth, pending_uids)
+    pods_per_node_claim = nominations.count_pods_per_node_claim(truth, pending_uids)
     same_batch, covered, in_flight = 0, 0, []
-    for machine in truth.all("Machine"):
-        is_in_flight = not is_deleting(machine) and not (machine.get("status") or {}).get(
+    for node_claim in truth.all("Machine"):
+        is_in_flight = not is_deleting(node_claim) and not (node_claim.get("status") or {}).get(
             "nodeName"
         )
-        if machine is created or uid_of(machine) not in truth.created_machines or not is_in_flight:
+        if (
+            node_claim is created
+            or uid_of(node_claim) not in truth.created_node_claims
+            or not is_in_flight
+        ):
             continue
-        if replacements.is_replacement(machine) and name_of(machine) not in pods_per_machine:
+        if (
+            replacements.is_replacement(node_claim)
+            and name_of(node_claim) not in pods_per_node_claim
+        ):
             continue  # Reserved for a command's pods.
-        creator, at = truth.created_machines[uid_of(machine)]
-        if creator == writer and at > cutoff and uid_of(machine) not in truth.nominated_machines:
+        creator, at = truth.created_node_claims[uid_of(node_claim)]
+        if (
+            creator == writer
+            and at > cutoff
+            and uid_of(node_claim) not in truth.nominated_node_claims
+        ):
             same_batch += 1
-        elif (creator == writer or at <= cutoff) and name_of(machine) in pods_per_machine:
-            covered += pods_per_machine[name_of(machine)]
-            in_flight.append(name_of(machine))
+        elif (creator == writer or at <= cutoff) and name_of(node_claim) in pods_per_node_claim:
+            covered += pods_per_node_claim[name_of(node_claim)]
+            in_flight.append(name_of(node_claim))
     if covered + same_batch + 1 > len(pending_uids):
         pods = ", ".join(pending_uids) or "none"
         message = (
@@ -60,15 +72,15 @@ def check_machine_needed(
 
 
 class LimitSnapshot(msgspec.Struct, frozen=True):
-    """A Provisioner's limits when a Machine was created, and what counted against them.
+    """A NodePool's limits when a NodeClaim was created, and what counted against them.
 
-    ``machines`` holds Machine UIDs including the new one; ``nodes`` holds the UIDs of nodes without
-    a Machine.
+    ``node_claims`` holds NodeClaim UIDs including the new one; ``nodes`` holds the UIDs of nodes
+    without a NodeClaim.
     """
 
-    provisioner: str
+    node_pool: str
     limits: JSON
-    machines: frozenset[str]
+    node_claims: frozenset[str]
     nodes: frozenset[str]
 
     def violations(self, usage: Resources) -> Iterator[str]:
@@ -76,64 +88,64 @@ class LimitSnapshot(msgspec.Struct, frozen=True):
             message = (
                 f"{resources.render(usage)[name]} of {name}, over its limit of {self.limits[name]}"
             )
-            yield f"Provisioner {self.provisioner} would have {message}"
+            yield f"Provisioner {self.node_pool} would have {message}"
 
 
 class LimitsInvariant:
-    """A Provisioner stays within its limits.
+    """A NodePool stays within its limits.
 
-    Checked when a Machine is created, and again when the capacity of any counted Machine becomes
-    known. An unlaunched Machine counts as the largest type it allows, so a launch can only lower
-    the total. A node without a Machine still counts.
+    Checked when a NodeClaim is created, and again when the capacity of any counted NodeClaim
+    becomes known. An unlaunched NodeClaim counts as the largest type it allows, so a launch can
+    only lower the total. A node without a NodeClaim still counts.
     """
 
     def __init__(self, truth: GroundTruth) -> None:
         self._truth = truth
         self._types = {instance_type.name: instance_type for instance_type in truth.types}
         self._snapshots: dict[str, LimitSnapshot] = {}
-        """The limits and counted objects at each Machine's creation, by that Machine's UID."""
+        """The limits and counted objects at each NodeClaim's creation, by that NodeClaim's UID."""
 
-    def check_created(self, machine: JSON, writer: str, staleness_s: float) -> Iterator[str]:
-        """Yield a violation if the new Machine exceeds its Provisioner's limits.
+    def check_created(self, node_claim: JSON, writer: str, staleness_s: float) -> Iterator[str]:
+        """Yield a violation if the new NodeClaim exceeds its NodePool's limits.
 
-        A Machine created by a user counts only once launched, since its launch may be impossible.
+        A NodeClaim created by a user counts only once launched, since its launch may be impossible.
         """
-        truth, owner = self._truth, _provisioner_name(machine)
-        provisioner = truth.get("Provisioner", owner)
-        limits = {} if provisioner is None else get_limits(provisioner)
+        truth, owner = self._truth, _node_pool_name(node_claim)
+        node_pool = truth.get("Provisioner", owner)
+        limits = {} if node_pool is None else get_limits(node_pool)
         if not limits:
             return
-        counted = {uid_of(machine)}
-        replaced_ids = replacements.replaced_provider_ids(truth, machine)
+        counted = {uid_of(node_claim)}
+        replaced_ids = replacements.replaced_provider_ids(truth, node_claim)
         for other in truth.all("Machine"):
             provider_id = get_status(other).get("providerID", "")
-            creator, at = truth.created_machines.get(uid_of(other), ("", truth.time_s()))
+            creator, at = truth.created_node_claims.get(uid_of(other), ("", truth.time_s()))
             is_unseen = creator != writer and at > truth.time_s() - staleness_s
-            if _provisioner_name(other) != owner or (
+            if _node_pool_name(other) != owner or (
                 is_unseen and not _is_older(truth, other, staleness_s)
             ):
                 continue
             if (
-                not provider_id and uid_of(other) not in truth.created_machines
+                not provider_id and uid_of(other) not in truth.created_node_claims
             ) or provider_id in replaced_ids:
                 continue
             if not is_deleting(other) and not _is_node_deleting(truth, provider_id):
                 counted.add(uid_of(other))
-        nodes = (uid_of(node) for node in _nodes_without_machine(truth, owner, staleness_s))
+        nodes = (uid_of(node) for node in _nodes_without_node_claim(truth, owner, staleness_s))
         snapshot = LimitSnapshot(owner, limits, frozenset(counted), frozenset(nodes))
-        self._snapshots[uid_of(machine)] = snapshot
+        self._snapshots[uid_of(node_claim)] = snapshot
         yield from snapshot.violations(self._total_usage(snapshot))
 
-    def check_updated(self, old: JSON, machine: JSON) -> Iterator[str]:
-        """When a Machine's capacity changes, recheck every ``LimitSnapshot`` that counts it.
+    def check_updated(self, old: JSON, node_claim: JSON) -> Iterator[str]:
+        """When a NodeClaim's capacity changes, recheck every ``LimitSnapshot`` that counts it.
 
-        Machines in a snapshot still count if they have since begun terminating.
+        NodeClaims in a snapshot still count if they have since begun terminating.
         """
-        if self._machine_capacity(old) == self._machine_capacity(machine):
+        if self._node_claim_capacity(old) == self._node_claim_capacity(node_claim):
             return
         existing = {uid_of(other) for other in self._truth.all("Machine")}
         self._snapshots = {uid: s for uid, s in self._snapshots.items() if uid in existing}
-        affected = (s for s in self._snapshots.values() if uid_of(machine) in s.machines)
+        affected = (s for s in self._snapshots.values() if uid_of(node_claim) in s.node_claims)
         messages = (message for s in affected for message in s.violations(self._total_usage(s)))
         yield from dict.fromkeys(messages)
 
@@ -141,30 +153,30 @@ class LimitsInvariant:
         """Sum the snapshot's objects that still exist, counting each instance once."""
         capacities: list[Resources] = []
         seen: set[str] = set()
-        for machine in self._truth.all("Machine"):
-            provider_id = get_status(machine).get("providerID", "")
-            if uid_of(machine) in snapshot.machines and provider_id not in seen:
+        for node_claim in self._truth.all("Machine"):
+            provider_id = get_status(node_claim).get("providerID", "")
+            if uid_of(node_claim) in snapshot.node_claims and provider_id not in seen:
                 seen |= {provider_id} - {""}
-                capacities.append(self._machine_capacity(machine))
+                capacities.append(self._node_claim_capacity(node_claim))
         for node in self._truth.all("Node") if snapshot.nodes else ():
             if uid_of(node) in snapshot.nodes and node["spec"]["providerID"] not in seen:
                 seen.add(node["spec"]["providerID"])
                 capacities.append(resources.parse_resources(node["status"].get("capacity") or {}))
         return resources.total(capacities)
 
-    def _machine_capacity(self, machine: JSON) -> Resources:
-        status = machine.get("status") or {}
+    def _node_claim_capacity(self, node_claim: JSON) -> Resources:
+        status = node_claim.get("status") or {}
         provider_id = status.get("providerID", "")
         if provider_id:
             nodes = self._truth.nodes_for(provider_id)
             statuses = (status, *(node.get("status") or {} for node in nodes))
             capacity: JSON = next((s["capacity"] for s in statuses if s.get("capacity")), {})
             return resources.parse_resources(capacity)
-        labels = machine["metadata"].get("labels") or {}
+        labels = node_claim["metadata"].get("labels") or {}
         labelled_type = labels.get(names.INSTANCE_TYPE, "")
         type_names = [
             name
-            for req in machine["spec"].get("requirements") or ()
+            for req in node_claim["spec"].get("requirements") or ()
             if (req["key"], req["operator"]) == (names.INSTANCE_TYPE, "In")
             for name in req.get("values") or ()
         ]
@@ -174,31 +186,31 @@ class LimitsInvariant:
         return resources.max_resources(*(it.capacity for it in instance_types if it is not None))
 
 
-def _nodes_without_machine(truth: GroundTruth, owner: str, staleness_s: float) -> Iterator[JSON]:
-    """Yield the Provisioner's live nodes that have had no Machine for so long that unmoor must
+def _nodes_without_node_claim(truth: GroundTruth, owner: str, staleness_s: float) -> Iterator[JSON]:
+    """Yield the NodePool's live nodes that have had no NodeClaim for so long that unmoor must
     know.
     """
     cutoff = truth.time_s() - staleness_s
     for node in truth.all("Node"):
         provider_id = node["spec"].get("providerID", "")
-        if not provider_id or _provisioner_name(node) != owner or is_deleting(node):
+        if not provider_id or _node_pool_name(node) != owner or is_deleting(node):
             continue
         changed = (
             truth.capacity_changed_at.get(name_of(node), 0.0),
             truth.orphaned_at.get(provider_id, 0.0),
         )
-        if not truth.machines_for(provider_id) and max(changed) <= cutoff:
+        if not truth.node_claims_for(provider_id) and max(changed) <= cutoff:
             yield node
 
 
-def _is_older(truth: GroundTruth, machine: JSON, age_s: float) -> bool:
-    return (truth.now() - created_at(machine)).total_seconds() > age_s
+def _is_older(truth: GroundTruth, node_claim: JSON, age_s: float) -> bool:
+    return (truth.now() - created_at(node_claim)).total_seconds() > age_s
 
 
 def _is_node_deleting(truth: GroundTruth, provider_id: str) -> bool:
     return any(is_deleting(node) for node in truth.nodes_for(provider_id))
 
 
-def _provisioner_name(obj: JSON) -> str:
+def _node_pool_name(obj: JSON) -> str:
     labels = obj["metadata"].get("labels") or {}
     return names.get_pool_name(labels)

@@ -1,4 +1,4 @@
-"""Invariants for the replacement Machines of disruption commands."""
+"""Invariants for the replacement NodeClaims of disruption commands."""
 
 from __future__ import annotations
 
@@ -18,25 +18,25 @@ from unmoor.sim.invariants.ground_truth import (
 )
 
 
-def replacement_for(machine: JSON) -> str:
-    """Return the name of the command that the Machine is a replacement for, or ""."""
-    return get_annotations(machine).get(names.REPLACEMENT_FOR, "")
+def replacement_for(node_claim: JSON) -> str:
+    """Return the name of the command that the NodeClaim is a replacement for, or ""."""
+    return get_annotations(node_claim).get(names.REPLACEMENT_FOR, "")
 
 
-def is_replacement(machine: JSON) -> bool:
-    return bool(replacement_for(machine))
+def is_replacement(node_claim: JSON) -> bool:
+    return bool(replacement_for(node_claim))
 
 
 def check_replacement_created(
-    truth: GroundTruth, machine: JSON, staleness_s: float
+    truth: GroundTruth, node_claim: JSON, staleness_s: float
 ) -> Iterator[str]:
     """Yield a violation if no active command needs this replacement, or if the command has already
     launched it.
 
-    A command that has only just ended is excused, because the Machine's creator may not know that
+    A command that has only just ended is excused, because the NodeClaim's creator may not know that
     yet.
     """
-    name = replacement_for(machine)
+    name = replacement_for(node_claim)
     command = truth.get("Disruption", name)
     if truth.time_s() - truth.ended_at.get(name, -staleness_s) < staleness_s:
         return
@@ -45,11 +45,11 @@ def check_replacement_created(
         return
     listed = [replacement["name"] for replacement in command["spec"].get("replacements") or ()]
     status = command.get("status") or {}
-    if name_of(machine) not in listed:
+    if name_of(node_claim) not in listed:
         yield f"command {name} does not list this replacement"
     if status.get("phase") != "Launching":
         yield f"command {name} is {status.get('phase', 'Pending')}"
-    if name_of(machine) in (status.get("launched") or {}):
+    if name_of(node_claim) in (status.get("launched") or {}):
         yield f"command {name} has already launched this replacement"
 
 
@@ -57,31 +57,33 @@ def check_replacements_initialized(truth: GroundTruth, command: JSON) -> Iterato
     """Yield a violation for each of the command's replacements that never initialized."""
     launched = get_status(command).get("launched") or {}
     for replacement in command["spec"].get("replacements") or ():
-        if launched.get(replacement["name"]) not in truth.initialized_machines:
+        if launched.get(replacement["name"]) not in truth.initialized_node_claims:
             yield f"replacement {replacement['name']} was never initialized"
 
 
-def is_abandoned(truth: GroundTruth, machine: JSON) -> bool:
-    """Return whether the Machine is a replacement whose command has ended. Such a Machine may be
-    deleted while its instance runs.
+def is_abandoned(truth: GroundTruth, node_claim: JSON) -> bool:
+    """Return whether the NodeClaim is a replacement whose command has ended. Such a NodeClaim may
+    be deleted while its instance runs.
     """
-    command = truth.get("Disruption", replacement_for(machine))
-    return is_replacement(machine) and (command is None or not is_active(command))
+    command = truth.get("Disruption", replacement_for(node_claim))
+    return is_replacement(node_claim) and (command is None or not is_active(command))
 
 
-def workload_pods(truth: GroundTruth, machine: JSON) -> list[JSON]:
-    """Return the non-terminating workload pods on a Machine's node."""
-    provider_id = get_status(machine).get("providerID", "")
+def workload_pods(truth: GroundTruth, node_claim: JSON) -> list[JSON]:
+    """Return the non-terminating workload pods on a NodeClaim's node."""
+    provider_id = get_status(node_claim).get("providerID", "")
     nodes = truth.nodes_for(provider_id)
     pods = (p for node in nodes for p in truth.pods_on(name_of(node)))
     return [p for p in pods if is_workload(p) and not is_deleting(p)]
 
 
-def replaced_provider_ids(truth: GroundTruth, machine: JSON) -> frozenset[str]:
-    """Return the provider IDs of the nodes that this Machine replaces. They do not count against
-    the Provisioner's limits (R41).
+def replaced_provider_ids(truth: GroundTruth, node_claim: JSON) -> frozenset[str]:
+    """Return the provider IDs of the nodes that this NodeClaim replaces. They do not count against
+    the NodePool's limits (R41).
     """
-    command = truth.get("Disruption", replacement_for(machine)) if is_replacement(machine) else None
+    command = (
+        truth.get("Disruption", replacement_for(node_claim)) if is_replacement(node_claim) else None
+    )
     uids = {c["uid"] for c in command["spec"].get("nodes") or ()} if command else set()
     nodes = [node for node in truth.all("Node") if uid_of(node) in uids]
     return frozenset(node["spec"].get("providerID", "") for node in nodes)

@@ -44,7 +44,7 @@ from unmoor.sim.invariants.ground_truth import (
 def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord) -> Iterator[str]:
     """Yield a violation if unmoor writes to an object that it does not manage.
 
-    On a Provisioner it may change only the status and its own hash annotation.
+    On a NodePool it may change only the status and its own hash annotation.
     """
     obj = entry.old or entry.obj
     kind = obj.get("kind", "")
@@ -54,7 +54,7 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
                 truth.is_managed_node(obj) or _is_unclaimed(truth, obj)
             )
         case "Machine":
-            is_managed = truth.is_managed_machine(obj)
+            is_managed = truth.is_managed_node_claim(obj)
         case "Instance":
             is_managed = obj["spec"].get("cluster") == truth.cluster
         case "Pod":
@@ -74,12 +74,12 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
 
 
 def _is_unclaimed(truth: GroundTruth, node: JSON) -> bool:
-    """Return whether this cluster launched the node's instance, but the node has no Machine,
+    """Return whether this cluster launched the node's instance, but the node has no NodeClaim,
     managed-by annotation or finalizer.
     """
     provider_id = node["spec"].get("providerID", "")
     instance = truth.instance_for(provider_id)
-    if instance is None or truth.machines_for(provider_id):
+    if instance is None or truth.node_claims_for(provider_id):
         return False
     spec, meta = instance["spec"], node["metadata"]
     is_claimed = names.MANAGED_BY in get_annotations(node) or bool(meta.get("finalizers"))
@@ -286,18 +286,18 @@ def _instance_is_drained_first(
 def _launched_once(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A Machine has one instance, launched with a token that was persisted first."""
+    """A NodeClaim has one instance, launched with a token that was persisted first."""
     if entry.type != "ADDED":
         return
     token = entry.obj["spec"].get("token", "")
     checker.launches[token] = (name_of(entry.obj), write.writer, checker.truth.time_s())
     if token not in checker.truth.launch_tokens:
         yield f"token {token} was never written to a Machine"
-    machine = token.rpartition("-")[0]
+    node_claim = token.rpartition("-")[0]
     others = [
         name_of(instance)
         for instance in checker.truth.all("Instance")
-        if instance["spec"].get("token", "").rpartition("-")[0] == machine
+        if instance["spec"].get("token", "").rpartition("-")[0] == node_claim
         and instance is not entry.obj
         and not is_terminating(instance)
     ]
@@ -345,7 +345,7 @@ def user_cordon_is_kept(
 def _node_deletion_is_justified(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A node is deleted only along with its Machine or instance, or for a command.
+    """A node is deleted only along with its NodeClaim or instance, or for a command.
 
     The command's replacements must have initialized, and the node must be empty unless the
     command's method may evict pods.
@@ -354,8 +354,8 @@ def _node_deletion_is_justified(
     old = entry.old
     if old is None or is_deleting(old) or not _is_deletion(entry):
         return
-    machines = checker.truth.machines_for(old["spec"].get("providerID", ""))
-    if not machines or any(is_deleting(machine) for machine in machines):
+    node_claims = checker.truth.node_claims_for(old["spec"].get("providerID", ""))
+    if not node_claims or any(is_deleting(node_claim) for node_claim in node_claims):
         return
     instance = checker.truth.instance_for(old["spec"].get("providerID", ""))
     if instance is None or is_terminating(instance):
@@ -383,10 +383,10 @@ def _is_deletion(entry: WriteRecord) -> bool:
     return entry.type == "DELETED" or is_deleting(entry.obj)
 
 
-def _machine_deletion_is_justified(
+def _node_claim_deletion_is_justified(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A Machine is deleted only if its node or instance is terminating, or never came up."""
+    """A NodeClaim is deleted only if its node or instance is terminating, or never came up."""
     del write
     old = entry.old
     if old is None or is_deleting(old) or not _is_deletion(entry):
@@ -416,18 +416,18 @@ def _machine_deletion_is_justified(
         yield "its node is not being deleted and its instance is running"
 
 
-def _machine_is_needed(
+def _node_claim_is_needed(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A Machine is created only for pods that no in-flight Machine has room for, or as a command's
-    replacement.
+    """A NodeClaim is created only for pods that no in-flight NodeClaim has room for, or as a
+    command's replacement.
     """
     if entry.type == "ADDED" and replacements.is_replacement(entry.obj):
         yield from replacements.check_replacement_created(
             checker.truth, entry.obj, checker.tolerances.staleness_s
         )
     elif entry.type == "ADDED":
-        yield from provisioning.check_machine_needed(
+        yield from provisioning.check_node_claim_needed(
             checker.truth, entry.obj, write.writer, checker.tolerances.staleness_s
         )
 
@@ -435,7 +435,7 @@ def _machine_is_needed(
 def _no_spare_capacity(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """No Machine is created while all pending pods fit on existing capacity."""
+    """No NodeClaim is created while all pending pods fit on existing capacity."""
     staleness_s, skew_s = checker.tolerances.staleness_s, checker.tolerances.skew_s
     if entry.type == "ADDED" and not replacements.is_replacement(entry.obj):
         yield from spare_capacity.check_no_spare_capacity(
@@ -446,7 +446,7 @@ def _no_spare_capacity(
 def _limits_hold(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """No Provisioner exceeds its limits, at Machine creation or after the launch."""
+    """No NodePool exceeds its limits, at NodeClaim creation or after the launch."""
     if entry.type == "ADDED":
         yield from checker.limits.check_created(
             entry.obj, write.writer, checker.tolerances.staleness_s
@@ -458,7 +458,7 @@ def _limits_hold(
 def _method_is_enabled(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A command includes only nodes whose Provisioner enables its method (R6)."""
+    """A command includes only nodes whose NodePool enables its method (R6)."""
     del write
     if entry.type != "ADDED":
         return
@@ -471,8 +471,8 @@ def _method_is_enabled(
         node = checker.truth.get("Node", candidate["name"])
         if node is None or uid_of(node) != candidate["uid"]:
             continue
-        provisioner = checker.truth.provisioner_for(node)
-        if provisioner is None or not contract.is_enabled(provisioner):
+        node_pool = checker.truth.node_pool_for(node)
+        if node_pool is None or not contract.is_enabled(node_pool):
             yield f"no Provisioner enables {method} for node {candidate['name']}"
 
 
@@ -489,8 +489,8 @@ _CHECKS_BY_KIND: dict[str, tuple[tuple[str, SafetyCheck], ...]] = {
     ),
     "Machine": (
         ("the-finalizer-holds", _finalizer_outlasts_instance),
-        ("a-machine-goes-for-a-reason", _machine_deletion_is_justified),
-        ("a-machine-is-made-for-a-pod", _machine_is_needed),
+        ("a-machine-goes-for-a-reason", _node_claim_deletion_is_justified),
+        ("a-machine-is-made-for-a-pod", _node_claim_is_needed),
         ("a-machine-is-made-for-want-of-room", _no_spare_capacity),
         ("limits-hold", _limits_hold),
     ),

@@ -1,4 +1,4 @@
-"""Invariant: no Machine is created while the pending pods fit on existing capacity.
+"""Invariant: no NodeClaim is created while the pending pods fit on existing capacity.
 
 The reference scheduler runs on the server's true state. A violation is therefore a bug in the code
 that uses the scheduling simulation; the reference scheduler itself is tested in tests/engine.
@@ -16,8 +16,8 @@ from unmoor.engine.cluster_state import (
     VIEW_KINDS,
     ClusterState,
     Exclusions,
-    InFlightMachine,
-    to_machine_name,
+    InFlightNodeClaim,
+    to_node_claim_name,
     to_state_name,
 )
 from unmoor.engine.results import SchedulingResult
@@ -46,23 +46,23 @@ SCHEDULING_KINDS = sorted(
     served_as(kind, KarpenterApi.V1ALPHA5).kind
     for kind in {*STATE_KINDS, *VIEW_KINDS} - {NODE_POOLS.kind}
 )
-"""Provisioners are omitted, because these checks never launch new capacity."""
+"""NodePools are omitted, because these checks never launch new capacity."""
 
 
 def check_no_spare_capacity(
     truth: GroundTruth, created: JSON, writer: str, staleness_s: float, skew_s: float = 0.0
 ) -> Iterator[str]:
-    """Yield a violation if every pending pod would have fit without the Machine ``created``.
+    """Yield a violation if every pending pod would have fit without the NodeClaim ``created``.
 
     Capacity that unmoor may not have seen is ignored: capacity freed within ``staleness_s``,
-    Machines of the same batch, and Machines that another process just created. So are nodes that a
-    clock off by ``skew_s`` may see as unready for too long. If the cloud can run out of capacity,
-    an unlaunched Machine counts as its smallest type. Pods nominated to a node that is still
-    starting are placed first.
+    NodeClaims of the same batch, and NodeClaims that another process just created. So are nodes
+    that a clock off by ``skew_s`` may see as unready for too long. If the cloud can run out of
+    capacity, an unlaunched NodeClaim counts as its smallest type. Pods nominated to a node that is
+    still starting are placed first.
 
     Nothing is checked if a pod has a zonal spread. Nor is it if pods have placement constraints
-    while some capacity is uncertain or a pod has just stopped being pending. Creating a Machine to
-    satisfy a preference is allowed.
+    while some capacity is uncertain or a pod has just stopped being pending. Creating a NodeClaim
+    to satisfy a preference is allowed.
     """
     bodies = truth.pods_needing_capacity(staleness_s)
     cutoff = truth.time_s() - staleness_s
@@ -76,14 +76,14 @@ def check_no_spare_capacity(
     pods = [truth.typed(body) for body in bodies]
     late = [name_of(n) for n in truth.all("Node") if _is_late(truth, n, staleness_s + skew_s)]
     true_state = build_true_state(truth, pods, without=[name_of(created)], late=late)
-    in_flight: Iterable[InFlightMachine] = true_state.in_flight
+    in_flight: Iterable[InFlightNodeClaim] = true_state.in_flight
     if not truth.has_unlimited_capacity:
         typed = () if has_constrained else (m for m in in_flight if m.types)
         in_flight = map(_assume_smallest_type, typed)
     state = msgspec.structs.replace(
         true_state,
-        nodes=tuple(n for n in true_state.nodes if to_machine_name(n.name) not in uncertain),
-        in_flight=tuple(m for m in in_flight if to_machine_name(m.name) not in uncertain),
+        nodes=tuple(n for n in true_state.nodes if to_node_claim_name(n.name) not in uncertain),
+        in_flight=tuple(m for m in in_flight if to_node_claim_name(m.name) not in uncertain),
     )
     starting = {m.name for m in state.in_flight}
     starting |= {n.name for n in state.nodes if not n.is_initialized}
@@ -109,28 +109,28 @@ def has_zonal_spread(pod: JSON) -> bool:
 
 
 def _uncertain_targets(truth: GroundTruth, created: JSON, writer: str, cutoff: float) -> set[str]:
-    """Return the nodes and Machines that ``writer`` may not have seen in their current state, or
+    """Return the nodes and NodeClaims that ``writer`` may not have seen in their current state, or
     that are reserved as a command's replacements.
     """
     uncertain = {name for name, at in truth.capacity_changed_at.items() if at > cutoff}
-    for machine in truth.all("Machine"):
-        creator, at = truth.created_machines.get(uid_of(machine), (writer, 0.0))
-        is_same_batch = creator == writer and uid_of(machine) not in truth.nominated_machines
+    for node_claim in truth.all("Machine"):
+        creator, at = truth.created_node_claims.get(uid_of(node_claim), (writer, 0.0))
+        is_same_batch = creator == writer and uid_of(node_claim) not in truth.nominated_node_claims
         is_hidden = at > cutoff and (creator != writer or is_same_batch)
-        if machine is not created and (is_hidden or replacements.is_replacement(machine)):
-            uncertain.add(name_of(machine))
-            uncertain |= {name_of(node) for node in _nodes_for_machine(truth, machine)}
+        if node_claim is not created and (is_hidden or replacements.is_replacement(node_claim)):
+            uncertain.add(name_of(node_claim))
+            uncertain |= {name_of(node) for node in _nodes_for_node_claim(truth, node_claim)}
     return uncertain
 
 
-def _nodes_for_machine(truth: GroundTruth, machine: JSON) -> list[JSON]:
-    provider_id = get_status(machine).get("providerID", "")
+def _nodes_for_node_claim(truth: GroundTruth, node_claim: JSON) -> list[JSON]:
+    provider_id = get_status(node_claim).get("providerID", "")
     nodes = truth.all("Node") if provider_id else ()
     return [node for node in nodes if node["spec"].get("providerID") == provider_id]
 
 
-def _assume_smallest_type(in_flight: InFlightMachine) -> InFlightMachine:
-    """Replace the Machine's types with the per-resource minimum of them."""
+def _assume_smallest_type(in_flight: InFlightNodeClaim) -> InFlightNodeClaim:
+    """Replace the NodeClaim's types with the per-resource minimum of them."""
     first, *others = in_flight.types
     minimum = {
         name: min([amount, *(other.allocatable.get(name, 0) for other in others)])
@@ -152,8 +152,8 @@ def scheduling_node_name(truth: GroundTruth, target: str) -> str:
     ``target`` is ``node/NAME`` or ``machine/NAME``.
     """
     kind, _, name = target.partition("/")
-    machine = truth.get("Machine", name) if kind == "machine" else None
-    provider_id = ((machine or {}).get("status") or {}).get("providerID", "")
+    node_claim = truth.get("Machine", name) if kind == "machine" else None
+    provider_id = ((node_claim or {}).get("status") or {}).get("providerID", "")
     nodes = (n for n in truth.all("Node") if n["spec"].get("providerID") == provider_id)
     node = next(nodes, None) if provider_id else None
     if node is not None:
@@ -193,7 +193,7 @@ def build_true_state(
 ) -> ClusterState:
     """Build the true cluster state, with ``pods`` to be scheduled.
 
-    ``overrides`` adds or replaces Machines by name.
+    ``overrides`` adds or replaces NodeClaims by name.
     """
     bodies = (
         obj
@@ -211,7 +211,9 @@ def build_true_state(
         name_of(node)
         for node in truth.all("Node")
         if not truth.is_managed_node(node)
-        and any(map(is_deleting, (node, *truth.machines_for(node["spec"].get("providerID", "")))))
+        and any(
+            map(is_deleting, (node, *truth.node_claims_for(node["spec"].get("providerID", ""))))
+        )
     )
     exclusions = Exclusions(overdue_taint_nodes=frozenset(late), externally_drained=lingering)
     return build_cluster_state(
@@ -219,5 +221,5 @@ def build_true_state(
     )
 
 
-def _is_overridden(machines: Mapping[str, JSON], obj: JSON) -> bool:
-    return kind_of(obj) == "Machine" and name_of(obj) in machines
+def _is_overridden(node_claims: Mapping[str, JSON], obj: JSON) -> bool:
+    return kind_of(obj) == "Machine" and name_of(obj) in node_claims

@@ -101,14 +101,16 @@ class InterruptionInjector:
         return notices
 
     async def acknowledge(self, notice: Interruption) -> None:
-        """Check that the Machines of the notice were deleted, then delete its message.
+        """Check that the NodeClaims of the notice were deleted, then delete its message.
 
         The deletion sometimes fails, so that the message is delivered again.
         """
         for name in notice.instance_ids if notice.kind in _DELETING else ():
-            for machine in self._surviving_machines(name, self._checker.tolerances.staleness_s):
+            for node_claim in self._surviving_node_claims(
+                name, self._checker.tolerances.staleness_s
+            ):
                 message = f"{notice.id} was acknowledged before its Machine was deleted"
-                self._checker.report("no-message-is-lost", message, machine)
+                self._checker.report("no-message-is-lost", message, node_claim)
         if self._should_fail("duplicate message"):
             raise CloudError("failed", "the message was not deleted")
         await self._queue.acknowledge(notice)
@@ -130,8 +132,8 @@ class InterruptionInjector:
             instance = kinds.INSTANCES.ref(message_id.partition("/")[0])
             yield "no-message-is-lost", f"{message_id} is still in the queue", instance
         for name in sorted(self._checker.interrupted):
-            for machine in self._surviving_machines(name, 0.0):
-                yield "interrupted-machines-go", f"instance {name} was interrupted", machine
+            for node_claim in self._surviving_node_claims(name, 0.0):
+                yield "interrupted-machines-go", f"instance {name} was interrupted", node_claim
 
     async def check_drain(self) -> None:
         """Send a spot warning to the busiest node, and check that every pod that no PDB blocks is
@@ -164,15 +166,15 @@ class InterruptionInjector:
         ]
         return len(allowed) > 1 or allowed == [0]
 
-    def _surviving_machines(self, instance: str, known_for_s: float) -> Iterator[Ref]:
-        """Yield the live managed Machines that have had this instance for ``known_for_s``."""
+    def _surviving_node_claims(self, instance: str, known_for_s: float) -> Iterator[Ref]:
+        """Yield the live managed NodeClaims that have had this instance for ``known_for_s``."""
         truth = self._truth
-        for machine in truth.all("Machine"):
-            provider_id = (machine.get("status") or {}).get("providerID", "")
+        for node_claim in truth.all("Machine"):
+            provider_id = (node_claim.get("status") or {}).get("providerID", "")
             if (
                 provider_id.endswith(f"/{instance}")
-                and truth.is_managed_machine(machine)
-                and not is_deleting(machine)
-                and truth.launched_at[uid_of(machine)] <= truth.time_s() - known_for_s
+                and truth.is_managed_node_claim(node_claim)
+                and not is_deleting(node_claim)
+                and truth.launched_at[uid_of(node_claim)] <= truth.time_s() - known_for_s
             ):
-                yield Ref(machine["kind"], name_of(machine))
+                yield Ref(node_claim["kind"], name_of(node_claim))

@@ -1,7 +1,7 @@
 """Extra provisioning stress for a swarm run: constrained pods, slow boots and shortages.
 
 About a third of the seeds have it. It uses its own random generator, so the rest of the scenario is
-unaffected. Every constraint can be satisfied by a new Machine of the standard Provisioners once
+unaffected. Every constraint can be satisfied by a new NodeClaim of the standard NodePools once
 capacity is available again.
 """
 
@@ -22,7 +22,7 @@ from unmoor.sim.fixtures import Manifest
 ONE_IN = 3
 """One seed in this many has a provisioning scenario."""
 GREEN = "green"
-"""The name of an extra Provisioner with a higher weight and only two zones. It always has limits,
+"""The name of an extra NodePool with a higher weight and only two zones. It always has limits,
 because some pods cannot run on its machines.
 """
 LOGS = "logs"
@@ -58,7 +58,7 @@ class ProvisioningScenario(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     constraints: dict[str, tuple[str, ...]] = {}
-    provisioners: tuple[Manifest, ...] = ()
+    node_pools: tuple[Manifest, ...] = msgspec.field(default=(), name="provisioners")
     daemons: tuple[Manifest, ...] = ()
     boot_s: tuple[float, float] | None = None
     shortages: tuple[CapacityShortage, ...] = ()
@@ -97,7 +97,7 @@ def generate_provisioning_scenario(
     constraints = {app: tuple(_draw_constraints(rng)) for app in long_lived}
     return ProvisioningScenario(
         constraints={app: drawn for app, drawn in constraints.items() if drawn},
-        provisioners=tuple(_draw_provisioners(rng)),
+        node_pools=tuple(_draw_node_pools(rng)),
         daemons=tuple(_draw_daemon_sets(rng, namespace)),
         boot_s=rng.choice(BOOT_TIMES_S),
         shortages=tuple(_draw_shortages(rng)),
@@ -116,7 +116,7 @@ def _draw_constraints(rng: Random) -> Iterator[str]:
     yield from (name for name, is_on in zip((topology, size, port), enabled, strict=True) if is_on)
 
 
-def _draw_provisioners(rng: Random) -> Iterator[Manifest]:
+def _draw_node_pools(rng: Random) -> Iterator[Manifest]:
     if rng.randrange(4):
         zones = sorted(rng.sample(("us-east-1a", "us-east-1b", "us-east-1c"), 2))
         spec: JSON = {}

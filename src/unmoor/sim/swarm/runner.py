@@ -228,10 +228,10 @@ class SwarmRun:
             fixtures.manifest(kinds.NAMESPACES, APPS_NAMESPACE),
             fixtures.settings_config_map(CONFIG_MAP_NAME, NAMESPACE, scenario.settings),
             *((versions.NODE_CLASS,) if user.is_v1 else ()),
-            *scenario.provisioners,
+            *scenario.node_pools,
             *(
                 fixtures.machine(name, owner, cluster=CLUSTER, types=scenario.types)
-                for name, owner in scenario.machines
+                for name, owner in scenario.node_claims
             ),
             *scenario.apps[::2],
         )
@@ -239,7 +239,7 @@ class SwarmRun:
             await self._launch_foreign_instance(index)
         await self._chaos.start()
         await self._until(self._is_up, BOOT_LIMIT_S)
-        await self._create_foreign_machine()
+        await self._create_foreign_node_claim()
         await user.apply(*scenario.apps, *scenario.pdbs)
 
     async def _run_faults(self) -> None:
@@ -296,7 +296,7 @@ class SwarmRun:
             await self._env.clock.sleep(min(CHECK_INTERVAL_S, end - self._time_s()))
 
     def _is_up(self) -> bool:
-        expected = len(self._scenario.machines)
+        expected = len(self._scenario.node_claims)
         nodes = [node for node in self._truth.all("Node") if self._truth.is_managed_node(node)]
         return len(nodes) >= expected
 
@@ -311,14 +311,14 @@ class SwarmRun:
         request = LaunchRequest(
             token=f"karpenter-{index}-1",
             cluster=FOREIGN_CLUSTER,
-            machine=f"karpenter-{index}",
+            node_claim=f"karpenter-{index}",
             requirements=((INSTANCE_TYPE, "In", self._scenario.types),),
             labels={self._scenario.karpenter_api.terms.name_label: "red"} if index == 0 else {},
         )
         await self._env.cloud.create(request)
 
-    async def _create_foreign_machine(self) -> None:
-        """Give the first foreign node a Karpenter Machine and the shared finalizer."""
+    async def _create_foreign_node_claim(self) -> None:
+        """Give the first foreign node a Karpenter NodeClaim and the shared finalizer."""
         api = self._env.api
         for instance in list(self._truth.all("Instance")):
             name = name_of(instance)
@@ -326,13 +326,13 @@ class SwarmRun:
             node = self._truth.get("Node", name)
             if not is_first or node is None:
                 continue
-            machine, body = self._user.translate(
+            node_claim, body = self._user.translate(
                 fixtures.machine("karpenter-0", "red", cluster="", types=self._scenario.types)
             )
             body["metadata"]["finalizers"] = [TERMINATION_FINALIZER]
-            await api.create(machine, body)
+            await api.create(node_claim, body)
             status: JSON = {"providerID": node["spec"]["providerID"], "nodeName": name}
-            await api.patch(machine, {"status": status}, subresource="status")
+            await api.patch(node_claim, {"status": status}, subresource="status")
             finalizer_patch = {"metadata": {"finalizers": [TERMINATION_FINALIZER]}}
             await api.patch(kinds.NODES.ref(name), finalizer_patch)
 
@@ -357,7 +357,8 @@ class SwarmRun:
         verdict = "ok" if violation is None else f"FAILED {violation}"
         summary = (
             f"seed={self._scenario.seed} {verdict}; "
-            f"{pluralize(len(self._scenario.machines), claim_noun)}, {pluralize(total, 'write')}, "
+            f"{pluralize(len(self._scenario.node_claims), claim_noun)}, "
+            f"{pluralize(total, 'write')}, "
             f"{activity}; faults: {fault_summary}"
         )
         return SeedResult(

@@ -41,27 +41,27 @@ def oversized_types(seed: int, choices: Sequence[str]) -> tuple[str, ...]:
     return tuple(name for name in OVERSIZED_TYPES if name in choices) if _is_oversized(seed) else ()
 
 
-def with_disruption_settings(seed: int, provisioners: Sequence[Manifest]) -> Iterator[Manifest]:
-    """Add limits, consolidation, budgets and expiration to the Provisioners."""
-    consolidated = _with_consolidation(seed, _with_limits(seed, provisioners))
+def with_disruption_settings(seed: int, node_pools: Sequence[Manifest]) -> Iterator[Manifest]:
+    """Add limits, consolidation, budgets and expiration to the NodePools."""
+    consolidated = _with_consolidation(seed, _with_limits(seed, node_pools))
     yield from _with_expiration(seed, _with_budgets(seed, consolidated))
 
 
-def _with_limits(seed: int, provisioners: Sequence[Manifest]) -> Iterator[Manifest]:
+def _with_limits(seed: int, node_pools: Sequence[Manifest]) -> Iterator[Manifest]:
     rng = Random(f"swarm/limits/{seed}")
-    for ref, body in provisioners:
+    for ref, body in node_pools:
         cores = None if _is_oversized(seed) else rng.choice((None, None, 4, 16, 40))
         limits = {} if cores is None else {"limits": {"resources": {"cpu": str(cores)}}}
         yield ref, {**body, "spec": {**body["spec"], **limits}}
 
 
-def _with_consolidation(seed: int, provisioners: Iterable[Manifest]) -> Iterator[Manifest]:
-    """Sometimes enable consolidation on Provisioners without an emptiness TTL, or on all."""
+def _with_consolidation(seed: int, node_pools: Iterable[Manifest]) -> Iterator[Manifest]:
+    """Sometimes enable consolidation on NodePools without an emptiness TTL, or on all."""
     rng = Random(f"swarm/consolidation/{seed}")
     is_on, is_everywhere = rng.randrange(3) == 0, rng.randrange(2) == 0
     if _is_oversized(seed):
         is_on = is_everywhere = True
-    for ref, body in provisioners:
+    for ref, body in node_pools:
         has_ttl = "ttlSecondsAfterEmpty" in body["spec"]
         if not is_on or (has_ttl and not is_everywhere):
             yield ref, body
@@ -80,10 +80,10 @@ NODE_BUDGETS: tuple[list[JSON], ...] = (
 COOLDOWNS_S = {"5m": 300.0, "1h": 3600.0}
 
 
-def _with_budgets(seed: int, provisioners: Iterable[Manifest]) -> Iterator[Manifest]:
+def _with_budgets(seed: int, node_pools: Iterable[Manifest]) -> Iterator[Manifest]:
     rng = Random(f"swarm/node budgets/{seed}")
     is_on = rng.randrange(3) == 0
-    for ref, body in provisioners:
+    for ref, body in node_pools:
         budgets = rng.choice(NODE_BUDGETS)
         if not is_on or rng.randrange(3) == 0:
             if not _draw_concurrency_setting(seed):
@@ -115,7 +115,7 @@ def _draw_repack_settings(seed: int) -> dict[str, str]:
 
 
 def _draw_repack_pool(seed: int) -> tuple[list[Manifest], list[tuple[str, str]], list[Manifest]]:
-    """Return a Provisioner, its machines and a workload for a third of the scenarios that repack.
+    """Return a NodePool, its machines and a workload for a third of the scenarios that repack.
 
     Each pod needs a node of its own, so only several replacements save money on all of them.
     """
@@ -139,9 +139,9 @@ def _draw_repack_pool(seed: int) -> tuple[list[Manifest], list[tuple[str, str]],
     )
 
 
-def _with_expiration(seed: int, provisioners: Iterable[Manifest]) -> Iterator[Manifest]:
+def _with_expiration(seed: int, node_pools: Iterable[Manifest]) -> Iterator[Manifest]:
     rng = Random(f"swarm/expiration/{seed}")
-    for ref, body in provisioners:
+    for ref, body in node_pools:
         ttl_s = rng.choice((None, None, None, 900, 1800))
         expiration = {} if ttl_s is None else {"ttlSecondsUntilExpired": ttl_s}
         yield ref, {**body, "spec": {**body["spec"], **expiration}}
@@ -227,9 +227,9 @@ class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
 
     seed: int
     types: tuple[str, ...]
-    provisioners: tuple[Manifest, ...]
-    machines: tuple[tuple[str, str], ...]
-    """(name, Provisioner) of each managed Machine."""
+    node_pools: tuple[Manifest, ...] = msgspec.field(name="provisioners")
+    node_claims: tuple[tuple[str, str], ...] = msgspec.field(name="machines")
+    """(name, NodePool) of each managed NodeClaim."""
     foreign_nodes: int
     apps: tuple[Manifest, ...]
     pdbs: tuple[Manifest, ...]
@@ -245,16 +245,16 @@ class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
     """Mean time between user actions."""
     provisioning: ProvisioningScenario
     """Extra provisioning stress. Its objects and constraints are already included in
-    ``provisioners`` and ``apps``.
+    ``node_pools`` and ``apps``.
     """
     karpenter_api: KarpenterApi = KarpenterApi.V1ALPHA5
     """On v1, the manifests are translated when they are applied."""
 
     def describe(self) -> Iterator[str]:
-        provisioners = ", ".join(
-            f"{ref.name} ({_describe_provisioner(body)})" for ref, body in self.provisioners
+        node_pools = ", ".join(
+            f"{ref.name} ({_describe_node_pool(body)})" for ref, body in self.node_pools
         )
-        yield f"seed {self.seed}: {pluralize(len(self.machines), 'machine')} of {provisioners}"
+        yield f"seed {self.seed}: {pluralize(len(self.node_claims), 'machine')} of {node_pools}"
         yield f"  {pluralize(self.foreign_nodes, 'unmanaged node')}; types {', '.join(self.types)}"
         yield f"  API version: {self.karpenter_api}"
         yield f"  workloads: {', '.join(str(ref) for ref, _ in self.apps)}"
@@ -271,7 +271,7 @@ def _describe_pdb(body: JSON) -> str:
     return " ".join(f"{k}={v}" for k, v in body["spec"].items() if k != "selector")
 
 
-def _describe_provisioner(body: JSON) -> str:
+def _describe_node_pool(body: JSON) -> str:
     fields = {**body["spec"], **body["metadata"].get("annotations", {})}
     fields.pop("providerRef")
     return " ".join(f"{k}={v}" for k, v in fields.items()) or "no disruption settings"
@@ -287,9 +287,9 @@ def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
     choices = sorted(SWARM_INSTANCE_TYPES.intersection(types)) or sorted(types)
     default_types = tuple(sorted(rng.sample(choices, min(2, len(choices)))))
     types = oversized_types(seed, choices) or default_types
-    provisioners = tuple(with_disruption_settings(seed, _draw_provisioners(rng)))
-    machines = tuple(
-        (f"m{index}", rng.choice(provisioners)[0].name) for index in range(rng.randint(5, 9))
+    node_pools = tuple(with_disruption_settings(seed, _draw_node_pools(rng)))
+    node_claims = tuple(
+        (f"m{index}", rng.choice(node_pools)[0].name) for index in range(rng.randint(5, 9))
     )
     apps = tuple(_draw_apps(rng))
     provisioning = generate_provisioning_scenario(seed, APPS_NAMESPACE, apps)
@@ -299,12 +299,12 @@ def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
     cloud: dict[str, Any]
     cloud = {name: _draw_rate(rng, name) for name in CLOUD_FAULTS if f"cloud {name}" in faults}
     consistency = _draw_consistency(seed)
-    repack_pools, repack_machines, repack_apps = _draw_repack_pool(seed)
+    repack_pools, repack_node_claims, repack_apps = _draw_repack_pool(seed)
     return SwarmScenario(
         seed=seed,
         types=types,
-        provisioners=(*provisioners, *provisioning.provisioners, *repack_pools),
-        machines=(*machines, *repack_machines),
+        node_pools=(*node_pools, *provisioning.node_pools, *repack_pools),
+        node_claims=(*node_claims, *repack_node_claims),
         foreign_nodes=rng.randint(1, 2),
         apps=(*provisioning.apply(apps), *repack_apps),
         pdbs=pdbs,
@@ -339,8 +339,8 @@ def _draw_rate(rng: Random, name: str) -> Ratio:
     return rng.choice(RATES.get(name, DEFAULT_RATES))
 
 
-def _draw_provisioners(rng: Random) -> tuple[Manifest, ...]:
-    """Draw two Provisioners. Usually one or both have an emptiness TTL."""
+def _draw_node_pools(rng: Random) -> tuple[Manifest, ...]:
+    """Draw two NodePools. Usually one or both have an emptiness TTL."""
     ttls = rng.choice(((30, None), (60, None), (300, None), (30, 120), (0, 300), (None, None)))
     specs: list[JSON] = [{} if ttl_s is None else {"ttlSecondsAfterEmpty": ttl_s} for ttl_s in ttls]
     return (fixtures.provisioner("red", **specs[0]), fixtures.provisioner("blue", **specs[1]))
@@ -456,7 +456,7 @@ INVALID_SETTINGS = (
     {"no.such.key": "1"},
 )
 
-EDIT_PROVISIONER = "edit a provisioner"  # drawn separately, so other draws are unchanged
+EDIT_NODE_POOL = "edit a provisioner"  # drawn separately, so other draws are unchanged
 BASE_ACTIONS = (
     "delete a node",
     "delete a machine",
@@ -481,14 +481,14 @@ BASE_ACTIONS = (
     "delete a foreign node",
     "annotate a deadline",
 )
-USER_ACTIONS = (*BASE_ACTIONS, EDIT_PROVISIONER)
+USER_ACTIONS = (*BASE_ACTIONS, EDIT_NODE_POOL)
 """All user actions. Adding to or reordering ``BASE_ACTIONS`` changes the scenario of every seed."""
 
 
 def _draw_drift_edits(seed: int) -> tuple[tuple[str, int], ...]:
-    """In a third of the scenarios a user edits Provisioners, which causes drift."""
+    """In a third of the scenarios a user edits NodePools, which causes drift."""
     rng = Random(f"swarm/drift/{seed}")
-    return ((EDIT_PROVISIONER, rng.randint(1, 3)),) if rng.randrange(3) == 0 else ()
+    return ((EDIT_NODE_POOL, rng.randint(1, 3)),) if rng.randrange(3) == 0 else ()
 
 
 def _draw_action_weights(rng: Random) -> tuple[tuple[str, int], ...]:

@@ -23,10 +23,10 @@ from unmoor.sim.swarm.user_actions import UserClient
 INVARIANT = "a-started-drain-finishes"
 COVERAGE_POINT = "spread checked"
 NAME = "spread"
-"""The name of the Provisioner, its taint, the workload and the PDB."""
+"""The name of the NodePool, its taint, the workload and the PDB."""
 ZONES = ("us-east-1a", "us-east-1b", "us-east-1c")
 LIMITS = {"resources": {"cpu": "1000"}}
-"""Never reached. Other checks take a Provisioner without limits to have room for every pod."""
+"""Never reached. Other checks take a NodePool without limits to have room for every pod."""
 WATCH_S = 1200.0
 """How long the drains are watched, and the workload may take to start."""
 STUCK_S = 600.0

@@ -31,7 +31,7 @@ INVARIANT = "a-stalled-drain-stops-nothing-else"
 SETTINGS = {"timing.drainStallTimeout": "2m"}
 COVERAGE_POINTS = ("blocked", "checked")
 STUCK, SPARE = "stuck", "spare"
-"""The Provisioners of the final check. The first is also the name of its workload and PDB."""
+"""The NodePools of the final check. The first is also the name of its workload and PDB."""
 STEP_LIMIT_S = 600.0
 """How long the final check waits for each of its steps."""
 POLL_S = 5.0
@@ -145,9 +145,9 @@ class StallInjector:
         return "" if get_blocker() else f"disruption {name} went on although PDB {STUCK} forbids it"
 
     def _is_spare_gone_or_used(self) -> bool:
-        machine = self._truth.get("Machine", SPARE)
-        node = get_status(machine).get("nodeName")
-        return machine is None or bool(node and any(map(is_workload, self._truth.pods_on(node))))
+        node_claim = self._truth.get("Machine", SPARE)
+        node = get_status(node_claim).get("nodeName")
+        return node_claim is None or bool(node and any(map(is_workload, self._truth.pods_on(node))))
 
     def _list_pods(self) -> list[JSON]:
         return [pod for pod in self._truth.all("Pod") if name_of(pod).startswith(STUCK)]

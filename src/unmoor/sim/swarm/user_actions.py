@@ -54,8 +54,8 @@ class UserClient:
         self.scenario = scenario
         self.rng = Random(f"people/{scenario.seed}")
         self.tolerances = tolerances
-        self.provisioners = {ref.name: (ref, body) for ref, body in scenario.provisioners}
-        """The original manifests, for recreating a deleted Provisioner."""
+        self.node_pools = {ref.name: (ref, body) for ref, body in scenario.node_pools}
+        """The original manifests, for recreating a deleted NodePool."""
         self.cordons: set[str] = set()
         """UIDs of the nodes that the user has cordoned and not uncordoned."""
         self._name_count = 0
@@ -72,11 +72,9 @@ class UserClient:
             current = self.tolerances.deadline_s
             self.tolerances.deadline_s = deadline_s if current is None else min(current, deadline_s)
 
-    def provisioners_with(self, field: str) -> list[str]:
-        """Return the names of the Provisioners that set a spec field."""
-        return sorted(
-            name for name, (_, body) in self.provisioners.items() if field in body["spec"]
-        )
+    def node_pools_with(self, field: str) -> list[str]:
+        """Return the names of the NodePools that set a spec field."""
+        return sorted(name for name, (_, body) in self.node_pools.items() if field in body["spec"])
 
     @property
     def is_v1(self) -> bool:
@@ -94,13 +92,13 @@ class UserClient:
     async def all(self, resource: Resource[Any]) -> list[JSON]:
         return list((await self.api.list(self.served(resource).raw())).items)
 
-    async def managed_machines(self) -> list[JSON]:
-        machines = await self.all(kinds.MACHINES)
-        return [m for m in machines if get_annotations(m).get(names.MANAGED_BY) == CLUSTER]
+    async def managed_node_claims(self) -> list[JSON]:
+        node_claims = await self.all(kinds.MACHINES)
+        return [m for m in node_claims if get_annotations(m).get(names.MANAGED_BY) == CLUSTER]
 
-    async def nodes_with_machine(self) -> list[JSON]:
-        """Return the nodes that a Machine owns."""
-        return [node for node in await self.all(kinds.NODES) if machine_name(node)]
+    async def nodes_with_node_claim(self) -> list[JSON]:
+        """Return the nodes that a NodeClaim owns."""
+        return [node for node in await self.all(kinds.NODES) if node_claim_name(node)]
 
     # Writes.
 
@@ -144,13 +142,13 @@ def name_ref(obj: JSON) -> Ref:
     return Ref(obj["kind"], meta["name"], namespace=meta.get("namespace", ""))
 
 
-def machine_name(node: JSON) -> str:
-    """Return the name of the node's Machine, or ""."""
+def node_claim_name(node: JSON) -> str:
+    """Return the name of the node's NodeClaim, or ""."""
     owners = node["metadata"].get("ownerReferences") or []
     return next((str(owner["name"]) for owner in owners if kind_of(owner) == "Machine"), "")
 
 
-MAX_MACHINES = 9
+MAX_NODE_CLAIMS = 9
 INTERFERENCE_POLL_S = 2.0
 MAX_INTERFERENCE_POLLS = 300
 """``interfere`` polls at most this many times (ten minutes in all) for a disruption command to
@@ -163,32 +161,32 @@ EMPTY_TTL = "ttlSecondsAfterEmpty"
 
 async def delete_node(user: UserClient) -> None:
     """Delete a node, preferring one with pods."""
-    nodes = [node for node in await user.nodes_with_machine() if not is_deleting(node)]
+    nodes = [node for node in await user.nodes_with_node_claim() if not is_deleting(node)]
     used = {pod["spec"].get("nodeName") for pod in await user.all(kinds.PODS)}
     busy = [node for node in nodes if node["metadata"]["name"] in used]
     await user.delete_random(busy if busy and user.rng.randrange(3) else nodes)
 
 
-async def delete_machine(user: UserClient) -> None:
-    await user.delete_random(await user.managed_machines())
+async def delete_node_claim(user: UserClient) -> None:
+    await user.delete_random(await user.managed_node_claims())
 
 
 async def delete_foreign_node(user: UserClient) -> None:
     """Delete an unmanaged node, which unmoor must leave alone."""
-    await user.delete_random([n for n in await user.all(kinds.NODES) if not machine_name(n)])
+    await user.delete_random([n for n in await user.all(kinds.NODES) if not node_claim_name(n)])
 
 
-async def create_machine(user: UserClient) -> None:
-    """Create a Machine, unless there are already ``MAX_MACHINES``."""
-    if len(await user.managed_machines()) < MAX_MACHINES:
+async def create_node_claim(user: UserClient) -> None:
+    """Create a NodeClaim, unless there are already ``MAX_NODE_CLAIMS``."""
+    if len(await user.managed_node_claims()) < MAX_NODE_CLAIMS:
         name = user.next_name("n")
-        provisioner = user.rng.choice(sorted(user.provisioners))
-        await user.apply(_machine_manifest(user, name, provisioner))
+        node_pool = user.rng.choice(sorted(user.node_pools))
+        await user.apply(_node_claim_manifest(user, name, node_pool))
 
 
-async def create_invalid_machine(user: UserClient) -> None:
-    """Create a Machine that cannot be launched."""
-    ref, body = _machine_manifest(user, user.next_name("bad"), "red")
+async def create_invalid_node_claim(user: UserClient) -> None:
+    """Create a NodeClaim that cannot be launched."""
+    ref, body = _node_claim_manifest(user, user.next_name("bad"), "red")
     requirements: list[JSON] = body["spec"]["requirements"]
     requirements[0] = user.rng.choice(
         (
@@ -200,8 +198,8 @@ async def create_invalid_machine(user: UserClient) -> None:
     await user.apply((ref, body))
 
 
-def _machine_manifest(user: UserClient, name: str, provisioner: str) -> fixtures.Manifest:
-    return fixtures.machine(name, provisioner, cluster=CLUSTER, types=user.scenario.types)
+def _node_claim_manifest(user: UserClient, name: str, node_pool: str) -> fixtures.Manifest:
+    return fixtures.machine(name, node_pool, cluster=CLUSTER, types=user.scenario.types)
 
 
 async def cordon(user: UserClient) -> None:
@@ -222,7 +220,7 @@ async def uncordon(user: UserClient) -> None:
 
 async def protect_node(user: UserClient) -> None:
     """Toggle ``karpenter.sh/do-not-disrupt`` on a node."""
-    nodes = await user.nodes_with_machine()
+    nodes = await user.nodes_with_node_claim()
     if nodes:
         node = user.rng.choice(nodes)
         value = None if names.DO_NOT_DISRUPT in get_annotations(node) else names.TRUE
@@ -231,39 +229,39 @@ async def protect_node(user: UserClient) -> None:
 
 async def annotate_deadline(user: UserClient) -> None:
     """Set a drain deadline on a node; the value is sometimes invalid."""
-    nodes = await user.nodes_with_machine()
+    nodes = await user.nodes_with_node_claim()
     if nodes:
         value = user.rng.choice(("240s", "900s", "later"))
         body = {"metadata": {"annotations": {names.DRAIN_DEADLINE: value}}}
         await user.patch(user.rng.choice(nodes), body)
 
 
-# Provisioners, settings and commands.
+# NodePools, settings and commands.
 
 
-async def delete_provisioner(user: UserClient) -> None:
-    """Delete a Provisioner with background or foreground propagation, then recreate it."""
-    name = user.rng.choice(sorted(user.provisioners))
+async def delete_node_pool(user: UserClient) -> None:
+    """Delete a NodePool with background or foreground propagation, then recreate it."""
+    name = user.rng.choice(sorted(user.node_pools))
     background = DeleteOptions(propagation="Background")
     foreground = DeleteOptions(propagation="Foreground")
     options = user.rng.choice((background, foreground))
     await user.api.delete(user.served(kinds.PROVISIONERS).ref(name), options)
     await user.clock.sleep(user.rng.uniform(30, 600))
-    await user.apply(user.provisioners[name])
+    await user.apply(user.node_pools[name])
 
 
 async def change_ttl(user: UserClient) -> None:
-    """Change the emptiness TTL of a Provisioner that has one."""
-    with_ttl = user.provisioners_with(EMPTY_TTL)
+    """Change the emptiness TTL of a NodePool that has one."""
+    with_ttl = user.node_pools_with(EMPTY_TTL)
     if with_ttl:
         name = user.rng.choice(with_ttl)
         await user.api.get(user.served(kinds.PROVISIONERS).ref(name))
         await user.patch_pool(name, {EMPTY_TTL: user.rng.randint(0, 400)})
 
 
-async def edit_provisioner(user: UserClient) -> None:
-    """Edit a Provisioner so that its nodes drift."""
-    name = user.rng.choice(sorted(user.provisioners))
+async def edit_node_pool(user: UserClient) -> None:
+    """Edit a NodePool so that its nodes drift."""
+    name = user.rng.choice(sorted(user.node_pools))
     await user.api.get(user.served(kinds.PROVISIONERS).ref(name))
     edition = str(user.rng.randint(1, 3))
     await user.patch_pool(name, {"annotations": {"example.org/edition": edition}})
@@ -300,15 +298,17 @@ async def interfere(user: UserClient) -> None:
 
     The user uncordons the node, deletes the command, protects the node or binds a pod to it.
     """
-    with_ttl = user.provisioners_with(EMPTY_TTL)
+    with_ttl = user.node_pools_with(EMPTY_TTL)
     if not with_ttl:
         return
-    provisioner, name = user.rng.choice(with_ttl), user.next_name("e")
-    await user.apply(_machine_manifest(user, name, provisioner))
+    node_pool, name = user.rng.choice(with_ttl), user.next_name("e")
+    await user.apply(_node_claim_manifest(user, name, node_pool))
     should_cordon = user.rng.randrange(3) > 0
     for _ in range(MAX_INTERFERENCE_POLLS):
         await user.clock.sleep(INTERFERENCE_POLL_S)
-        node = next((n for n in await user.nodes_with_machine() if machine_name(n) == name), None)
+        node = next(
+            (n for n in await user.nodes_with_node_claim() if node_claim_name(n) == name), None
+        )
         if node is None:
             continue
         if is_deleting(node):
@@ -376,7 +376,7 @@ async def delete_pod(user: UserClient) -> None:
 
 async def force_delete_pods(user: UserClient) -> None:
     """Delete a node and force delete its pods; StatefulSet pods reappear elsewhere."""
-    managed = {node["metadata"]["name"]: node for node in await user.nodes_with_machine()}
+    managed = {node["metadata"]["name"]: node for node in await user.nodes_with_node_claim()}
     pods = [pod for pod in await user.all(kinds.PODS) if pod["spec"].get("nodeName") in managed]
     stateful = [pod for pod in pods if controller_ref(pod).get("kind") == "StatefulSet"]
     if not pods:
@@ -391,9 +391,9 @@ async def force_delete_pods(user: UserClient) -> None:
 
 ACTION_HANDLERS: dict[str, Callable[[UserClient], Awaitable[None]]] = {
     "delete a node": delete_node,
-    "delete a machine": delete_machine,
-    "create a machine": create_machine,
-    "create a bad machine": create_invalid_machine,
+    "delete a machine": delete_node_claim,
+    "create a machine": create_node_claim,
+    "create a bad machine": create_invalid_node_claim,
     "scale": scale,
     "scale to zero": scale_to_zero,
     "cordon": cordon,
@@ -408,11 +408,11 @@ ACTION_HANDLERS: dict[str, Callable[[UserClient], Awaitable[None]]] = {
     "interfere": interfere,
     "delete a command": delete_command,
     "protect a node": protect_node,
-    "delete a provisioner": delete_provisioner,
+    "delete a provisioner": delete_node_pool,
     "change a TTL": change_ttl,
     "delete a foreign node": delete_foreign_node,
     "annotate a deadline": annotate_deadline,
-    "edit a provisioner": edit_provisioner,
+    "edit a provisioner": edit_node_pool,
 }
 
 
@@ -440,8 +440,8 @@ class RandomUser(UserClient):
 
     async def remove_blockers(self) -> None:
         """Remove whatever would block drains forever or keep starting new ones."""
-        for provisioner in await self.all(kinds.PROVISIONERS):
-            if (name := provisioner["metadata"]["name"]) in self.provisioners_with(EXPIRATION_TTL):
+        for node_pool in await self.all(kinds.PROVISIONERS):
+            if (name := node_pool["metadata"]["name"]) in self.node_pools_with(EXPIRATION_TTL):
                 await self.patch_pool(name, {EXPIRATION_TTL: RECOVERY_EXPIRATION_TTL_S})
         for pdb in await self.all(kinds.PDBS):
             await self.delete(pdb)

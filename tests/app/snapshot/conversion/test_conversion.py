@@ -21,7 +21,7 @@ from unmoor.app.errors import Failure
 from unmoor.app.snapshot.loader import SnapshotOptions, from_files
 from unmoor.app.snapshot.types import ClusterSnapshot, NodeAutoscaler
 from unmoor.engine import node_classes
-from unmoor.lifecycle.machine import disruption_conditions
+from unmoor.lifecycle.node_claim import disruption_conditions
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import NAMESPACE
 from unmoor.model.core.meta import JSON
@@ -101,13 +101,13 @@ def test_node_claim_expire_after_overrides_pool(
     )
 
 
-def test_v1beta1_pool_coexists_with_provisioner_of_same_name() -> None:
+def test_v1beta1_pool_coexists_with_node_pool_of_same_name() -> None:
     beta = pool(expireAfter="1h") | {"apiVersion": "karpenter.sh/v1beta1"}
     old = obj("Provisioner", "main", spec={"providerRef": {"name": "x"}})
     old_node = node("b", NODE_LABELS | {names.PROVISIONER_NAME: "main", names.INITIALIZED: "true"})
     snapshot = load_snapshot(beta, old, old_node, *node_with_claim("a"))
     assert first_command(snapshot) == "expiration/delete a"
-    assert [machine.provisioner_name for machine in snapshot.store.sorted(kinds.MACHINES)] == [
+    assert [node_claim.node_pool_name for node_claim in snapshot.store.sorted(kinds.MACHINES)] == [
         "main",
         "main.nodepool",
     ]
@@ -115,13 +115,13 @@ def test_v1beta1_pool_coexists_with_provisioner_of_same_name() -> None:
 
 def test_karpenter_drift_condition_is_kept() -> None:
     snapshot = load_snapshot(pool(), *node_with_claim("a", "Drifted"))
-    (machine,), (owner,) = (
+    (node_claim,), (owner,) = (
         snapshot.store.sorted(kinds.MACHINES),
         snapshot.store.sorted(kinds.PROVISIONERS),
     )
     assert first_command(snapshot) == "drift/delete a"
     assert disruption_conditions.check_drift(
-        snapshot.store, machine, owner, snapshot.moment
+        snapshot.store, node_claim, owner, snapshot.moment
     ).condition
 
 
@@ -184,13 +184,13 @@ def test_v1_requirements_narrow_the_replacement() -> None:
     assert "catalog prices are for us-east-1, not for eu-west-1" in snapshot.notes
 
 
-def test_a_node_class_is_kept_beside_a_node_template_of_the_same_name() -> None:
+def test_a_node_class_is_kept_beside_a_node_class_of_the_same_name() -> None:
     template = obj("AWSNodeTemplate", "class", spec={"amiFamily": "Bottlerocket"})
     for others in ((), (template,)):
         store = load_snapshot(pool(), NODE_CLASS, *others).store
         (stored,) = store.sorted(kinds.NODE_POOLS)
 
-        config = node_classes.for_provisioner(store, stored).node_class
+        config = node_classes.for_node_pool(store, stored).node_class
         assert (config.ami_family, config.kubelet.max_pods) == ("AL2023", 20)
         assert config.selectors.subnet_terms == ({"aws-ids": "subnet-2"}, {"a": "b"})
         assert stored.node_labels[names.EC2_NODE_CLASS] == "class"
@@ -279,7 +279,7 @@ def test_recorded_karpenter_cluster() -> None:
 def test_node_groups(labels: JSON, groups: list[str]) -> None:
     nodes = [node(name, labels, providerID="") for name in "ab"]
     snapshot = load_snapshot(*nodes, pod("p", "a"), pod("q", "b"))
-    assert [provisioner.name for provisioner in snapshot.store.sorted(kinds.PROVISIONERS)] == groups
+    assert [node_pool.name for node_pool in snapshot.store.sorted(kinds.PROVISIONERS)] == groups
     assert first_command(snapshot) == "consolidation/delete a" * len(groups)
     assert (snapshot.controller, snapshot.prices) == (NodeAutoscaler.NONE, "unknown")
 

@@ -19,7 +19,7 @@ from unmoor.app.cli import main
 from unmoor.app.replay.world import Restored
 from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.loader import assemble
-from unmoor.engine.node_classes import for_provisioner, resolve_for_pool
+from unmoor.engine.node_classes import for_node_pool, resolve_for_pool
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.ec2_capacity import GIB
 from unmoor.model.cloudprovider.types import LaunchRequest, price_for_labels
@@ -135,7 +135,7 @@ def test_max_pods_above_the_eni_limit_allows_a_small_type(plan):
     assert new["instanceTypes"][0] == "c6a.large"
 
 
-def test_provisioner_kubelet_configuration_and_inline_provider_apply():
+def test_node_pool_kubelet_configuration_and_inline_provider_apply():
     provider = {"subnetSelector": {"a": "b"}, "securityGroupSelector": {"a": "b"}}
     spec = {
         "provider": provider | {"blockDeviceMappings": BIG_DISK},
@@ -399,9 +399,9 @@ def test_a_replay_starts_nodes_as_the_plan_models_them():
     request = LaunchRequest(
         token="t",
         cluster="c",
-        machine="m",
+        node_claim="m",
         requirements=((names.INSTANCE_TYPE, "In", ("c6a.large",)),),
-        node_class=for_provisioner(snapshot.store, owner).node_class,
+        node_class=for_node_pool(snapshot.store, owner).node_class,
     )
 
     async def launch():

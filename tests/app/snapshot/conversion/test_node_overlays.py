@@ -85,8 +85,8 @@ def test_capacity_lets_a_type_run_pods_that_request_it():
     fuse = overlay("fuse", requirement(names.INSTANCE_TYPE, "m5.xlarge"), capacity={"x.io/fuse": 2})
 
     assert first_command(load_snapshot(*items)) == ""
-    [machine] = propose(load_snapshot(*items, fuse)).command.replacements
-    assert machine.instance_types == ("m5.xlarge",)
+    [node_claim] = propose(load_snapshot(*items, fuse)).command.replacements
+    assert node_claim.instance_types == ("m5.xlarge",)
 
 
 @pytest.mark.parametrize(

@@ -46,10 +46,13 @@ async def test_pending_pods_get_instances_that_join_from_their_user_data(cluster
     await deploy(cluster, pool, 4, "100m", tolerations=[taint])
 
     await cluster.wait_for_pods(pool, "web", 4)
-    machines = await cluster.list_objects(kinds.MACHINES)
-    nodes = [await cluster.node(await cluster.wait_for_node(machine.name)) for machine in machines]
+    node_claims = await cluster.list_objects(kinds.MACHINES)
+    nodes = [
+        await cluster.node(await cluster.wait_for_node(node_claim.name))
+        for node_claim in node_claims
+    ]
     assert sorted(node.name for node in nodes) == sorted(cluster.account.live_instances())
-    assert all(item.terms.class_hash in item.metadata.annotations for item in machines)  # T415
+    assert all(item.terms.class_hash in item.metadata.annotations for item in node_claims)  # T415
     assert [node.status.capacity["pods"] for node in nodes] == ["2", "2"]
     assert all("dedicated" in {taint.key for taint in node.spec.taints} for node in nodes)
     assert all(names.INSTANCE_FAMILY in node.metadata.labels for node in nodes)
@@ -70,7 +73,8 @@ async def test_new_image_replaces_nodes_and_a_discovery_error_does_not(cluster):
 
     async def is_not_drifted():
         return not any(
-            machine.has(CLAIM_DRIFTED) for machine in await cluster.list_objects(kinds.MACHINES)
+            node_claim.has(CLAIM_DRIFTED)
+            for node_claim in await cluster.list_objects(kinds.MACHINES)
         )
 
     await cluster.consistently("no Machine drifts while discovery fails", is_not_drifted, for_s=6)
@@ -159,8 +163,8 @@ async def test_controller_killed_during_a_launch_leaves_one_instance(cluster):
     await cluster.unmoor.start()
 
     try:
-        (machine,) = await cluster.list_objects(kinds.MACHINES)
-        assert [await cluster.wait_for_node(machine.name)] == list(cluster.aws.fleets.launches)
+        (node_claim,) = await cluster.list_objects(kinds.MACHINES)
+        assert [await cluster.wait_for_node(node_claim.name)] == list(cluster.aws.fleets.launches)
         await cluster.wait_for_pods("restart", "web", 1)
         assert len(cluster.aws.fleets.launches) == 1
     finally:
@@ -170,7 +174,7 @@ async def test_controller_killed_during_a_launch_leaves_one_instance(cluster):
         )
 
 
-async def test_broken_pool_is_reported_and_deleting_a_provisioner_terminates_everything(cluster):
+async def test_broken_pool_is_reported_and_deleting_a_node_pool_terminates_everything(cluster):
     await cluster.pool("broken", template={"subnetSelector": {"team": "typo"}})
     await cluster.pool("doomed", requirements=[types("m5.large")])
     await deploy(cluster, "broken", 1)

@@ -107,10 +107,10 @@ class Cluster:
 
     def start(self, node: Node) -> None:
         """Make a node ready and remove its startup taints."""
-        machines = (*self.objects["Machine"].values(), *self.objects["NodeClaim"].values())
-        node_machines = (obj for obj in machines if dig(obj, "status.nodeName") == node.name)
+        node_claims = (*self.objects["Machine"].values(), *self.objects["NodeClaim"].values())
+        node_node_claims = (obj for obj in node_claims if dig(obj, "status.nodeName") == node.name)
         transient = {
-            taint["key"] for obj in node_machines for taint in dig(obj, "spec.startupTaints")
+            taint["key"] for obj in node_node_claims for taint in dig(obj, "spec.startupTaints")
         }
         transient |= {
             "node.kubernetes.io/not-ready",

@@ -52,9 +52,9 @@ class DisruptionRules:
             for pod in cluster.find_matches(term):
                 self._pdbs[pod].append(key)
         self._managed = {
-            dig(machine, "status").get("providerID")
-            for machine in cluster.objects["Machine"].values()
-            if MANAGED_BY in dig(machine, "metadata.annotations")
+            dig(node_claim, "status").get("providerID")
+            for node_claim in cluster.objects["Machine"].values()
+            if MANAGED_BY in dig(node_claim, "metadata.annotations")
         }
 
     def check_protections(self, method: str, node: Node, now: datetime) -> Violations:

@@ -75,7 +75,7 @@ async def create_storage(k: Kubectl) -> None:
     """Storage kinds, PriorityClasses and Leases."""
     source = {"persistentVolumeName": "p"}
     manifests = (
-        manifest("StorageClass", "fast", "storage.k8s.io/v1", provisioner="ebs.csi.aws.com"),
+        manifest("StorageClass", "fast", "storage.k8s.io/v1", node_pool="ebs.csi.aws.com"),
         manifest("CSINode", "node-nine", "storage.k8s.io/v1", spec={"drivers": []}),
         manifest(
             "VolumeAttachment",
@@ -93,10 +93,12 @@ async def create_storage(k: Kubectl) -> None:
 
 
 async def create_custom(k: Kubectl) -> None:
-    machine = objects.machine("one")
-    unknown_field = json.dumps({**machine, "spec": {"requirement": [], "taints": [{"value": "x"}]}})
+    node_claim = objects.machine("one")
+    unknown_field = json.dumps(
+        {**node_claim, "spec": {"requirement": [], "taints": [{"value": "x"}]}}
+    )
     status = '{"status":{"conditions":[{"type":"Ready","status":"True"}],"nodeName":"n"}}'
-    await k("create -f -", stdin=to_documents(machine, objects.disruption("two")))
+    await k("create -f -", stdin=to_documents(node_claim, objects.disruption("two")))
     await k(
         f"""
         get machines -o=wide
@@ -193,8 +195,8 @@ async def apply_server_side(k: Kubectl) -> None:
         "apply --server-side -f -", stdin=to_documents(workload("Deployment", "web", replicas=0))
     )
     await k("apply --server-side -f -", stdin=to_documents(objects.machine("applied")))
-    machine = objects.machine("applied", machineTemplateRef={"name": "u"})
-    await k("apply --server-side --field-manager=other -f -", stdin=to_documents(machine))
+    node_claim = objects.machine("applied", machineTemplateRef={"name": "u"})
+    await k("apply --server-side --field-manager=other -f -", stdin=to_documents(node_claim))
 
 
 async def diff(k: Kubectl) -> None:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from unmoor.app.snapshot.types import make_uid
 from unmoor.lifecycle.effects import owner_reference
-from unmoor.lifecycle.machine import disruption_conditions
+from unmoor.lifecycle.node_claim import disruption_conditions
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import (
     Condition,
@@ -59,22 +59,22 @@ def with_pool_label(obj: T, pool: str) -> T:
     return with_meta(obj, labels={**obj.metadata.labels, names.PROVISIONER_NAME: pool})
 
 
-def adopt(store: Store, machine: NodeClaim) -> None:
-    """Store a Machine as managed, and link its node to it and to its Provisioner."""
-    provisioner = store.provisioner(machine.provisioner_name)
-    machine = with_annotations(machine, {names.MANAGED_BY: store.identity.cluster})
-    ref = machine.spec.node_class_ref
-    if provisioner is not None and not (ref and ref.name):
-        spec = replace(machine.spec, node_class_ref=provisioner.node_class_ref)
-        machine = replace(machine, spec=spec)
-    overwrite(store, with_meta(machine, **_ownership_fields(provisioner)))
-    for node in store.nodes_by_provider_id(machine.provider_id):
+def adopt(store: Store, node_claim: NodeClaim) -> None:
+    """Store a NodeClaim as managed, and link its node to it and to its NodePool."""
+    node_pool = store.node_pool(node_claim.node_pool_name)
+    node_claim = with_annotations(node_claim, {names.MANAGED_BY: store.identity.cluster})
+    ref = node_claim.spec.node_class_ref
+    if node_pool is not None and not (ref and ref.name):
+        spec = replace(node_claim.spec, node_class_ref=node_pool.node_class_ref)
+        node_claim = replace(node_claim, spec=spec)
+    overwrite(store, with_meta(node_claim, **_ownership_fields(node_pool)))
+    for node in store.nodes_by_provider_id(node_claim.provider_id):
         taint_keys = [taint.key for taint in node.spec.taints if taint.key in DISRUPTION_TAINTS]
         is_foreign = taint_keys and not node.disruption
         annotations = {names.DISRUPTION: DISRUPTION_TAINTS[taint_keys[0]]} if is_foreign else {}
         annotations[names.MANAGED_BY] = store.identity.cluster
-        labelled = with_pool_label(with_annotations(node, annotations), machine.provisioner_name)
-        overwrite(store, with_meta(labelled, **_ownership_fields(machine)))
+        labelled = with_pool_label(with_annotations(node, annotations), node_claim.node_pool_name)
+        overwrite(store, with_meta(labelled, **_ownership_fields(node_claim)))
 
 
 def _ownership_fields(owner: Object | None) -> dict[str, Any]:
@@ -82,8 +82,8 @@ def _ownership_fields(owner: Object | None) -> dict[str, Any]:
     return {"owner_references": tuple(owners), "finalizers": (names.TERMINATION_FINALIZER,)}
 
 
-def adopt_node(store: Store, node: Node, provisioner: NodePool) -> None:
-    """Generate a Machine for a node that has none."""
+def adopt_node(store: Store, node: Node, node_pool: NodePool) -> None:
+    """Generate a NodeClaim for a node that has none."""
     scheme, meta = store.identity.scheme, node.metadata
     if (
         get_scheme(node.provider_id) != scheme
@@ -93,8 +93,8 @@ def adopt_node(store: Store, node: Node, provisioner: NodePool) -> None:
     overwrite(store, node)
     created_at = meta.creation_timestamp
     types = (*LIFECYCLE_CONDITIONS, READY) if node.is_initialized else LIFECYCLE_CONDITIONS[:-1]
-    grace_period = provisioner.spec.template.spec.termination_grace_period
-    machine = NodeClaim(
+    grace_period = node_pool.spec.template.spec.termination_grace_period
+    node_claim = NodeClaim(
         metadata=ObjectMeta(
             name=node.name,
             uid=make_uid("Machine", node.uid),
@@ -102,8 +102,8 @@ def adopt_node(store: Store, node: Node, provisioner: NodePool) -> None:
             labels=meta.labels,
         ),
         spec=NodeClaimSpec(termination_grace_period=grace_period),
-        api=provisioner.api,
-        origin=provisioner.origin,
+        api=node_pool.api,
+        origin=node_pool.origin,
         status=NodeClaimStatus(
             node_name=node.name,
             provider_id=node.provider_id,
@@ -114,29 +114,29 @@ def adopt_node(store: Store, node: Node, provisioner: NodePool) -> None:
             ),
         ),
     )
-    adopt(store, with_pool_label(machine, provisioner.name))
+    adopt(store, with_pool_label(node_claim, node_pool.name))
 
 
 def set_conditions(store: Store, moment: Moment) -> None:
     """Set the Expired and Empty conditions, dated as a running unmoor would have dated them."""
-    for machine in store.sorted(kinds.NODE_CLAIMS):
-        provisioner = store.provisioner(machine.provisioner_name)
-        if provisioner is None:
+    for node_claim in store.sorted(kinds.NODE_CLAIMS):
+        node_pool = store.node_pool(node_claim.node_pool_name)
+        if node_pool is None:
             continue
-        created_at = cost.get_creation_time(store, machine) or moment.wall
-        is_recorded = machine.status.last_pod_event_time is not None
+        created_at = cost.get_creation_time(store, node_claim) or moment.wall
+        is_recorded = node_claim.status.last_pod_event_time is not None
         transition_times = {
             disruption_conditions.check_expiration: add_seconds(
-                created_at, cost.get_ttl_s(machine, provisioner) or 0
+                created_at, cost.get_ttl_s(node_claim, node_pool) or 0
             ),
             disruption_conditions.check_emptiness: (
-                do_not_disrupt.get_last_pod_event(machine) if is_recorded else moment.wall
+                do_not_disrupt.get_last_pod_event(node_claim) if is_recorded else moment.wall
             ),
         }
-        conditions = {condition.type: condition for condition in machine.status.conditions}
+        conditions = {condition.type: condition for condition in node_claim.status.conditions}
         for evaluate, since in transition_times.items():
-            result = evaluate(store, machine, provisioner, moment)
-            if result.condition is not None and not machine.has(result.type):
+            result = evaluate(store, node_claim, node_pool, moment)
+            if result.condition is not None and not node_claim.has(result.type):
                 conditions[result.type] = replace(result.condition, last_transition_time=since)
-        status = replace(machine.status, conditions=tuple(conditions.values()))
-        overwrite(store, replace(machine, status=status))
+        status = replace(node_claim.status, conditions=tuple(conditions.values()))
+        overwrite(store, replace(node_claim, status=status))

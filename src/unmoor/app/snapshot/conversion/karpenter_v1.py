@@ -54,15 +54,13 @@ def convert(inventory: Inventory, store: Store, types: Sequence[InstanceType]) -
         overwrite(store, with_meta(node_class, name=_class_name(inventory, node_class.name)))
     for pool in inventory.sorted(kinds.NODE_POOLS):
         overwrite(store, convert_node_pool(inventory, pool, types))
-    for machine in inventory.sorted(kinds.MACHINES):
-        adopt(store, kinds.to_core(machine))
+    for node_claim in inventory.sorted(kinds.MACHINES):
+        adopt(store, kinds.to_core(node_claim))
     for claim in inventory.sorted(kinds.NODE_CLAIMS):
         adopt(store, _convert_node_claim(inventory, claim, store))
     for node in store.sorted(kinds.NODES):
-        owner = store.provisioner(
-            _provisioner_name(inventory, _pool_name(node)) or node.provisioner_name
-        )
-        if owner is not None and not store.machines_by_provider_id(node.provider_id):
+        owner = store.node_pool(_node_pool_name(inventory, _pool_name(node)) or node.node_pool_name)
+        if owner is not None and not store.node_claims_by_provider_id(node.provider_id):
             adopt_node(store, node, owner)
 
 
@@ -70,7 +68,7 @@ def _pool_name(obj: Object) -> str:
     return obj.metadata.labels.get(names.NODE_POOL, "")
 
 
-def _provisioner_name(inventory: Inventory, pool: str) -> str:
+def _node_pool_name(inventory: Inventory, pool: str) -> str:
     """Return the name of a NodePool in the view, with a suffix if a Provisioner has that name.
 
     During a migration, a Provisioner and a NodePool are often both called "default".
@@ -112,7 +110,7 @@ def convert_node_pool(
     after = _check_duration(inventory, pool, "consolidateAfter", disruption.consolidate_after)
     requirements, labels = _convert_requirements(inventory, pool, types)
     labels |= template.metadata.labels | _class_labels(ref) | {names.NODE_POOL: pool.name}
-    if (name := _provisioner_name(inventory, pool.name)) != pool.name:
+    if (name := _node_pool_name(inventory, pool.name)) != pool.name:
         labels[names.PROVISIONER_NAME] = name
     if (
         ref is not None
@@ -257,10 +255,10 @@ def _convert_requirements(
 
 
 def _convert_node_claim(inventory: Inventory, claim: NodeClaim, store: Store) -> NodeClaim:
-    owner = _provisioner_name(inventory, _pool_name(claim))
+    owner = _node_pool_name(inventory, _pool_name(claim))
     allowed = tuple(req for req in claim.spec.requirements if not _is_restricted(req))
     spec = _check_durations(inventory, claim, replace(claim.spec, requirements=allowed))
-    pool = store.provisioner(owner)
+    pool = store.node_pool(owner)
     if pool is not None and parse_seconds(spec.expire_after) == pool.expire_after_s:
         spec = replace(spec, expire_after="")  # An edit of the pool then applies to the claim too.
     event = claim.status.last_pod_event_time or claim.metadata.creation_timestamp

@@ -44,14 +44,14 @@ def list_subnets(inventory: Inventory) -> Iterator[Subnet]:
 
 
 def annotate(
-    inventory: Inventory, view: View, provisioner: NodePool, types: Sequence[InstanceType]
+    inventory: Inventory, view: View, node_pool: NodePool, types: Sequence[InstanceType]
 ) -> NodePool:
-    """Annotate the Provisioner with its node class data. ``view`` has the adopted nodes."""
-    machines = view.machines_launched_by(provisioner.name)
-    nodes = [node for m in machines for node in view.nodes_by_provider_id(m.provider_id)]
-    imported = _from_class(inventory, view, provisioner, nodes)
-    template = node_classes.find_template(view, provisioner)
-    converted = launch_config.from_provisioner(_with_imported(provisioner, imported), template)
+    """Annotate the NodePool with its node class data. ``view`` has the adopted nodes."""
+    node_claims = view.node_claims_launched_by(node_pool.name)
+    nodes = [node for m in node_claims for node in view.nodes_by_provider_id(m.provider_id)]
+    imported = _from_class(inventory, view, node_pool, nodes)
+    template = node_classes.find_template(view, node_pool)
+    converted = launch_config.from_node_pool(_with_imported(node_pool, imported), template)
     if not any(subnet.zone for subnet in (imported.selection or Selection()).subnets):
         imported = _restrict_to_node_zones(inventory, view, imported)
     by_name = {instance_type.name: instance_type for instance_type in types}
@@ -69,25 +69,25 @@ def annotate(
     converted = replace(converted, imported=imported)
     measured = _measure_allocatable(view, converted, nodes, by_name)
     return _with_imported(
-        provisioner, replace(imported, allocatable=measured, sizing=converted.sizing)
+        node_pool, replace(imported, allocatable=measured, sizing=converted.sizing)
     )
 
 
-def annotate_unread(inventory: Inventory, provisioner: NodePool) -> NodePool:
-    """If the input has no node templates at all, assume that the Provisioner's template is usable.
+def annotate_unread(inventory: Inventory, node_pool: NodePool) -> NodePool:
+    """If the input has no NodeClasses at all, assume that the NodePool's template is usable.
 
     This applies to clusters that unmoor manages.
     """
-    kind = kinds.served_as(kinds.NODE_TEMPLATES.kind, provisioner.api).kind
-    if _was_read(inventory, kind) or provisioner.inline_provider is not None:
-        return provisioner
-    return _with_imported(provisioner, ImportedNodeClass(is_trusted=True))
+    kind = kinds.served_as(kinds.NODE_TEMPLATES.kind, node_pool.api).kind
+    if _was_read(inventory, kind) or node_pool.inline_provider is not None:
+        return node_pool
+    return _with_imported(node_pool, ImportedNodeClass(is_trusted=True))
 
 
 def describe_unusable_pools(view: View) -> Iterator[str]:
     """Yield a note for each pool that is not ready, or whose node class keeps it from launching."""
     for pool in view.sorted(kinds.NODE_POOLS):
-        resolved_class = node_classes.for_provisioner(view, pool)
+        resolved_class = node_classes.for_node_pool(view, pool)
         if resolved_class.problem:
             pool_name = f"{pool.origin} {pool.name}"
             yield (
@@ -97,9 +97,9 @@ def describe_unusable_pools(view: View) -> Iterator[str]:
             yield f"{pool.display_name} launches no nodes: {pool.readiness_problem}"
 
 
-def _with_imported(provisioner: NodePool, imported: ImportedNodeClass) -> NodePool:
+def _with_imported(node_pool: NodePool, imported: ImportedNodeClass) -> NodePool:
     text = msgspec.json.encode(imported, order="sorted").decode()
-    return with_annotations(provisioner, {names.NODE_CLASS: text})
+    return with_annotations(node_pool, {names.NODE_CLASS: text})
 
 
 def _was_read(inventory: Inventory, kind: str) -> bool:
@@ -107,21 +107,21 @@ def _was_read(inventory: Inventory, kind: str) -> bool:
 
 
 def _from_class(
-    inventory: Inventory, view: View, provisioner: NodePool, nodes: Sequence[Node]
+    inventory: Inventory, view: View, node_pool: NodePool, nodes: Sequence[Node]
 ) -> ImportedNodeClass:
-    ref = provisioner.node_class_ref
-    if provisioner.origin is Origin.NODE_GROUP:
+    ref = node_pool.node_class_ref
+    if node_pool.origin is Origin.NODE_GROUP:
         modes = {node.metadata.labels.get(names.COMPUTE_TYPE) for node in nodes}
         return ImportedNodeClass(is_trusted=True, is_auto_mode=modes == {names.AUTO_MODE})
-    if provisioner.origin is Origin.PROVISIONER or ref is None:
-        template = node_classes.find_template(view, provisioner)
+    if node_pool.origin is Origin.PROVISIONER or ref is None:
+        template = node_classes.find_template(view, node_pool)
         if template is None:
             return ImportedNodeClass(is_trusted=not _was_read(inventory, kinds.NODE_TEMPLATES.kind))
         return ImportedNodeClass(selection=_selection_from_status(template.status))
     if ref.kind == karpenter_v1.AUTO_MODE_CLASSES.kind:
         return _from_auto_mode(inventory, ref.name)
     return (
-        _from_ec2(inventory, ref.name) if provisioner.is_aws else ImportedNodeClass(is_trusted=True)
+        _from_ec2(inventory, ref.name) if node_pool.is_aws else ImportedNodeClass(is_trusted=True)
     )
 
 
@@ -279,5 +279,5 @@ def _configured_resources(converted: LaunchConfig) -> set[str]:
 
 
 def _is_drifted(view: View, node: Node) -> bool:
-    machine = view.machine_for_node(node)
-    return machine is not None and machine.has(CLAIM_DRIFTED)
+    node_claim = view.node_claim_for_node(node)
+    return node_claim is not None and node_claim.has(CLAIM_DRIFTED)

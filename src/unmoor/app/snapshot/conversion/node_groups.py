@@ -129,17 +129,17 @@ def convert(inventory: Inventory, store: Store) -> str:
     minimums = minimum_sizes(inventory)
     unknown = []
     for name, nodes in groups.items():
-        provisioner = _build_provisioner(name, nodes)
+        node_pool = _build_node_pool(name, nodes)
         saved = nodes[0].metadata.annotations.get(names.MIN_NODES)
         if minimum := minimums.get(nodes[0].name, saved):
-            provisioner = replace(provisioner, min_nodes=parse_int(minimum))
+            node_pool = replace(node_pool, min_nodes=parse_int(minimum))
         else:
             unknown.append(name)
-        adoption.overwrite(store, provisioner)
+        adoption.overwrite(store, node_pool)
         for node in nodes:
             ready = dict.fromkeys((names.REGISTERED, names.INITIALIZED), names.TRUE)
             adoption.adopt_node(
-                store, with_meta(node, labels=node.metadata.labels | ready), provisioner
+                store, with_meta(node, labels=node.metadata.labels | ready), node_pool
             )
     note = f"{pluralize(len(groups), 'node group')} inferred from labels, with consolidation on"
     if unknown:
@@ -151,11 +151,11 @@ def convert(inventory: Inventory, store: Store) -> str:
 
 def _is_worker(node: Node) -> bool:
     labels = node.metadata.labels
-    is_machine = labels.items().isdisjoint(SERVERLESS_LABELS.items())
-    return is_machine and labels.keys().isdisjoint(CONTROL_PLANE_LABELS)
+    is_node_claim = labels.items().isdisjoint(SERVERLESS_LABELS.items())
+    return is_node_claim and labels.keys().isdisjoint(CONTROL_PLANE_LABELS)
 
 
-def _build_provisioner(name: str, nodes: Sequence[Node]) -> NodePool:
+def _build_node_pool(name: str, nodes: Sequence[Node]) -> NodePool:
     label_sets = [node.metadata.labels for node in nodes]
     shared = {
         key: value

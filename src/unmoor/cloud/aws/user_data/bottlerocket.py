@@ -32,7 +32,7 @@ def render(config: JoinConfig, user_data: str) -> str:
 
 def _merge(document: dict[str, Any], config: JoinConfig) -> dict[str, Any]:
     kubernetes = _ensure_table(document, "settings", "kubernetes")
-    # A taint that is not in the Provisioner would repel the pods that the node is launched for.
+    # A taint that is not in the NodePool would repel the pods that the node is launched for.
     kubernetes.pop("node-taints", None)
     kubernetes.update(_kubernetes_settings(config))
     _ensure_table(document, "settings", "kubernetes", "node-labels").update(config.labels)

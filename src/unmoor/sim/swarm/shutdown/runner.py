@@ -194,7 +194,7 @@ class _ShutdownRun(SwarmRun):
         """Yield the StatefulSet pods that are not Ready.
 
         Unschedulable ones are left to the ``pods-find-a-place`` check, which accounts for
-        Provisioner limits.
+        NodePool limits.
         """
         for owner in self._truth.all("StatefulSet"):
             for ordinal in range(owner["spec"]["replicas"]):

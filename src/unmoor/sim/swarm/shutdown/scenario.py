@@ -1,6 +1,6 @@
 """Derives a shutdown scenario from a seed.
 
-Faults and Provisioners are those of the same seed in the main swarm. The cluster is smaller, and
+Faults and NodePools are those of the same seed in the main swarm. The cluster is smaller, and
 its workloads have volumes and priorities.
 """
 
@@ -86,14 +86,14 @@ def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
     settings[OUT_OF_SERVICE_SETTING] = "true" if rng.randrange(4) else "false"
     if rng.randrange(2):
         settings[KEPT_PODS_SETTING] = str(rng.randrange(2))
-    provisioners = base.provisioners[:2]
+    node_pools = base.node_pools[:2]
     if rng.randrange(2):
-        provisioners = tuple(fixtures.provisioner(ref.name) for ref, _ in provisioners)
+        node_pools = tuple(fixtures.provisioner(ref.name) for ref, _ in node_pools)
     pdb = fixtures.pdb("db0", APPS_NAMESPACE, "db0", maxUnavailable=1)
     return replace(
         base,
-        provisioners=provisioners,
-        machines=base.machines[: rng.randint(2, 4)],
+        node_pools=node_pools,
+        node_claims=base.node_claims[: rng.randint(2, 4)],
         foreign_nodes=rng.choice((0, 0, 1)),
         apps=tuple(_draw_apps(rng)),
         pdbs=(pdb,) if rng.randrange(3) == 0 else (),

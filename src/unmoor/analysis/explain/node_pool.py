@@ -1,0 +1,181 @@
+"""Explains a NodePool: whether it can launch, its budgets, and verdicts for its nodes.
+
+Removals are not simulated; ``explain node`` and ``plan`` do that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from unmoor.analysis.explain import gates
+from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
+from unmoor.engine.cluster_state import NodeClaimTemplate
+from unmoor.engine.reasons import rank_limit_failures
+from unmoor.engine.scheduling.limits import RemainingLimits
+from unmoor.model import names, resources
+from unmoor.model.core.node import Node
+from unmoor.model.formatting import format_cost, format_names, join_limited, pluralize
+from unmoor.model.karpenter.node_pool import NodePool, validate
+from unmoor.model.kinds import NODES
+from unmoor.model.moment import MAX_TIME, Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode, pause
+from unmoor.policy.disruption import annotation_errors, budgets, candidates
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.savings import NodePricer
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.verdict import Reason
+
+
+def explain_node_pool(view: View, moment: Moment, node_pool: NodePool) -> Explanation:
+    """Explain a NodePool. The outcome is ``active``, or ``restricted`` if any check fails."""
+    nodes = [node for node in view.sorted(NODES) if node.node_pool_name == node_pool.name]
+    ctx = FocusedContext(view, moment, nodes)
+    launching = GateSection("Launching nodes", tuple(_launch_gates(ctx, node_pool)))
+    sections = (
+        gates.build_cluster_section(ctx),
+        launching,
+        GateSection("Removing nodes", (*_disruption_gates(ctx, node_pool),)),
+    )
+    method_sections = [_build_method_section(ctx, nodes, spec) for spec in methods_registry.METHODS]
+    eligible = join_limited(
+        f"{gate.evidence['nodes']} for {section.method}"
+        for section in method_sections
+        for gate in section.gates
+        if gate.result is GateResult.PASS
+    )
+    because = tuple(gate for section in sections for gate in section.failures)
+    answer = (
+        f"{node_pool.terms.kind} {node_pool.name} has {pluralize(len(nodes), 'node')} and "
+        f"{'cannot' if launching.failures else 'can'} launch more. Candidates for removal: "
+    )
+    answer += f"{eligible}; unmoor plan shows which can be removed." if eligible else "none."
+    return Explanation(
+        object=node_pool.display_ref,
+        outcome="restricted" if because else "active",
+        answer=answer,
+        because=because,
+        facts={
+            "cost": format_cost(NodePricer(view).get_total_price(nodes)),
+            "weight": str(node_pool.weight),
+            "requirements": join_limited(map(str, node_pool.requirements)) or "none",
+            "taints": join_limited(map(str, node_pool.spec.template.spec.taints)) or "none",
+        },
+        sections=(*sections, *method_sections),
+    )
+
+
+def build_limits_gate(template: NodeClaimTemplate) -> GateCheck:
+    """Return whether the limits allow a NodeClaim of any permitted instance type."""
+    remaining = RemainingLimits(
+        node_pool=template.node_pool, amounts=template.remaining, limits=template.limits
+    )
+    used = join_limited(
+        resources.format_usage(name, limit - template.remaining[name], limit)
+        for name, limit in sorted(template.limits.items())
+    )
+    if min(
+        (remaining.check(it.capacity) for it in template.types), key=rank_limit_failures, default=()
+    ):
+        message = f"no allowed instance type fits within its limits: {used} in use"
+        return GateCheck(
+            "limits", GateResult.REFUSE, message, remedy=f"raise {template.terms.limits}"
+        )
+    return GateCheck("limits", GateResult.PASS, f"{used} in use" if used else "none are set")
+
+
+def _launch_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]:
+    if errors := validate(pool):
+        reason = str(Reason.NODE_POOL_INVALID)
+        yield from (GateCheck("configuration", GateResult.REFUSE, str(e), reason) for e in errors)
+        return
+    yield GateCheck("configuration", GateResult.PASS, "it is valid")
+    templates = ctx.simulation.state.templates if ctx.simulation else ()
+    template = next((template for template in templates if template.node_pool == pool.name), None)
+    if template is None:
+        message = "it is being deleted" if pool.is_deleting else "no instance types are known"
+        yield GateCheck(
+            "deletion", GateResult.REFUSE, message, since=pool.metadata.deletion_timestamp
+        )
+        return
+    yield GateCheck(
+        "instance types",
+        GateResult.REFUSE if template.problem else GateResult.PASS,
+        template.problem or f"{pluralize(len(template.types), 'type')} allowed and available",
+        until=datetime.fromisoformat(template.retry_at) if template.retry_at else None,
+    )
+    if hold := template.hold:
+        result = GateResult.INFO if hold.allows_probe else GateResult.REFUSE
+        yield GateCheck("launch hold", result, hold.message)
+    yield build_limits_gate(template)
+
+
+def _disruption_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]:
+    yield from (
+        GateCheck("annotation", GateResult.INFO, str(error))
+        for error in annotation_errors.validate_annotations(pool)
+    )
+    pauses = {
+        f"remove the annotation {names.PAUSED}": pause.get_node_pool_pause(pool, ctx.moment),
+        f"remove the setting {pause.SETTING}": pause.get_cluster_pause(ctx.view, ctx.moment),
+    }
+    yield from [
+        GateCheck("pause", GateResult.REFUSE, str(p), str(Reason.PAUSED), remedy, until=p.until)
+        for remedy, p in pauses.items()
+        if p is not None
+    ] or [GateCheck("pause", GateResult.PASS, "it is not paused")]
+    observed = (
+        observe_mode.get_observe_reason(ctx.view, spec.method, pool)
+        for spec in methods_registry.METHODS
+    )
+    for message in dict.fromkeys(filter(None, observed)):
+        reason = Reason.OBSERVED
+        yield GateCheck(
+            "observe mode",
+            GateResult.REFUSE,
+            message,
+            str(reason),
+            gates.get_remedy(reason, pool.terms),
+        )
+    if (state := ctx.rollouts.get(pool.name)) and (held := state.rejection):
+        yield GateCheck("rollout", GateResult.REFUSE, held.message, str(held.reason))
+    elif state:
+        yield GateCheck("rollout", GateResult.PASS, f"its next command is a {state.stage}")
+    for kind in budgets.REASONS:
+        yield replace(gates.build_budget_gate(ctx, pool, kind), name=f"budget {kind}")
+
+
+def _build_method_section(
+    ctx: DisruptionContext, nodes: Sequence[Node], spec: methods_registry.MethodSpec
+) -> GateSection:
+    """Group the method's verdicts by reason, and return a section with one line per group.
+
+    Each line shows the message of the node whose verdict expires first.
+    """
+    nodes_by_name = {node.name: node for node in nodes}
+    groups: dict[Reason, dict[str, GateCheck]] = {}
+    for result in candidates.scan_nodes(
+        ctx.view, spec.method, spec.should_disrupt, ctx.moment, ctx.candidate_cache
+    ).results:
+        for verdict in result.verdicts:
+            if (node := nodes_by_name.get(verdict.subject.name)) is not None:
+                gate = gates.build_gate(ctx, node, "", verdict)
+                groups.setdefault(verdict.reason, {}).setdefault(node.name, gate)
+    checks = []
+    for group in sorted(groups.values(), key=len, reverse=True):
+        order = tuple(n for _, n in sorted((g.until or MAX_TIME, n) for n, g in group.items()))
+        first = group[order[0]]
+        checks.append(
+            replace(
+                first,
+                name=f"{len(order):,} of {pluralize(len(nodes), 'node')}",
+                message=first.message
+                + (f" ({format_names(order)})" if len(order) < len(nodes) else ""),
+                evidence={"nodes": len(order), "names": ",".join(order)},
+            )
+        )
+    return GateSection(f"Method: {spec.method}", tuple(checks), str(spec.method))

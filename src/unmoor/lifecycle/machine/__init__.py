@@ -1,1 +1,0 @@
-"""Machine launch, registration, conditions, deletion and garbage collection."""

@@ -1,0 +1,1 @@
+"""NodeClaim launch, registration, conditions, deletion and garbage collection."""

@@ -1,0 +1,19 @@
+"""Accessors for a Provisioner and its status in a test environment."""
+
+from __future__ import annotations
+
+from tests.support.lifecycle.environment import FakeEnvironment
+from unmoor.model.core.meta import Condition, find_condition
+from unmoor.model.karpenter.node_pool import NodePool
+
+
+def get_node_pool(env: FakeEnvironment, name: str = "default") -> NodePool:
+    node_pool = env.view.node_pool(name)
+    assert node_pool is not None
+    return node_pool
+
+
+def active_condition(env: FakeEnvironment, name: str = "default") -> Condition:
+    condition = find_condition(get_node_pool(env, name).status.conditions, "Active")
+    assert condition is not None
+    return condition
