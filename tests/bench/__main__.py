@@ -24,7 +24,7 @@ RESULTS_FILE = ROOT / ".benchmarks" / "measured.json"
 """The latest results, by benchmark."""
 
 
-def describe_node_claim() -> dict[str, str]:
+def describe_machine() -> dict[str, str]:
     """Describe the hardware and software versions."""
     model_line = Path("/proc/cpuinfo").read_text().partition("model name")[2].partition("\n")[0]
     model = model_line.partition(":")[2].strip()
@@ -82,7 +82,7 @@ def main() -> None:
         record = {
             "when": f"{datetime.now(UTC):%Y-%m-%d %H:%M} UTC",
             "load": load,
-            "machine": describe_node_claim(),
+            "machine": describe_machine(),
             "size": size._asdict(),
             "figures": [figure._asdict() for figure in figures],
             "raw": raw,

@@ -87,6 +87,11 @@ MISS_REASONS = {
     ("end-to-end", "1,000 nodes, unmoor: price / bound at minute 10"): _BOUND,
     ("end-to-end", "300 nodes, unmoor: moves per USD/h saved"): _MOVES.format(67),
     ("end-to-end", "1,000 nodes, unmoor: moves per USD/h saved"): _MOVES.format(57),
+    (
+        "end-to-end",
+        "recorded cluster, unmoor: price after 20 minutes",
+    ): "measured before repacking",
+    ("end-to-end", "recorded cluster, unmoor: unplanned machines"): "measured before repacking",
     ("repack", "300 nodes: price / bound"): _REPACK_BOUND,
     ("repack", "1,000 nodes: price / bound"): _REPACK_BOUND,
     ("repack", "300 nodes: moves per moved pod"): _REPACK_MOVES,
