@@ -9,12 +9,14 @@ import pytest
 from tests.support.engine.states import required, term
 from tests.support.sim.nomination_harness import (
     AFFINITY_TO_LEADER,
+    DEFAULT_TYPE,
     HOST_ANTI_AFFINITY,
     HOST_SPREAD,
+    SMALL_TYPE,
     NominationHarness,
 )
 from unmoor.model import names
-from unmoor.model.kinds import NODES, PODS
+from unmoor.model.kinds import MACHINES, NODES, PODS
 from unmoor.sim.invariants.nominations import NOMINATION_IS_FEASIBLE
 
 Case = Callable[[NominationHarness], None]
@@ -123,6 +125,15 @@ def host_anti_affinity_pod_just_bound(harness: NominationHarness) -> None:
     harness.nominate_now(p="node/a")
 
 
+def node_claim_just_launched_as_its_smaller_type(harness: NominationHarness) -> None:
+    harness.node_claim("m", SMALL_TYPE, DEFAULT_TYPE)
+    harness.pod("p", cpu="3")
+    advance_time(harness)
+    patch = {"metadata": {"labels": {names.INSTANCE_TYPE: SMALL_TYPE}}}
+    harness.server.patch(MACHINES.ref("m"), patch)
+    harness.nominate_now(p="machine/m")
+
+
 @pytest.mark.parametrize(
     "case",
     [
@@ -136,6 +147,7 @@ def host_anti_affinity_pod_just_bound(harness: NominationHarness) -> None:
         zone_anti_affinity_pod_just_bound,
         node_just_deleted,
         host_anti_affinity_pod_just_bound,
+        node_claim_just_launched_as_its_smaller_type,
     ],
 )
 def test_recent_relevant_change_excuses_the_nomination(case: Case) -> None:

@@ -184,7 +184,8 @@ def _scheduling_fields(obj: JSON) -> Any:
         case "Machine":
             ignored = {"conditions", "lastPodEventTime"}
             status_fields = {k: v for k, v in status.items() if k not in ignored}
-            return [status_fields, is_deleting(obj)]
+            # A launch writes the labels of the chosen instance type before the status.
+            return [meta.get("labels"), status_fields, is_deleting(obj)]
         case "Provisioner" | "DaemonSet":
             return [obj.get("spec"), is_deleting(obj)]
         case _:
