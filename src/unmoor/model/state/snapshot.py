@@ -166,6 +166,7 @@ class View:
         }
         self._observations: defaultdict[QueryKind, dict[str, Observation[Any]]] = defaultdict(dict)
         self._undecodable: dict[str, dict[Key, DecodeFailure]] = by_kind(dict)
+        self._caches: dict[tuple[str, Key], dict[object, Any]] = {}
 
     @classmethod
     def from_objects(
@@ -359,7 +360,7 @@ class View:
         """Return a snapshot that later changes to the live View do not affect."""
         frozen: View = View.__new__(View)
         frozen.settings, frozen.identity = self.settings, self.identity
-        frozen.version = self.version
+        frozen.version, frozen._caches = self.version, {}
         frozen._objects = {kind: _as_snapshot(objects) for kind, objects in self._objects.items()}
         frozen._indexes = {name: _as_snapshot(entries) for name, entries in self._indexes.items()}
         copied = {kind: dict(items) for kind, items in self._observations.items()}
@@ -379,6 +380,21 @@ class View:
         if not isinstance(snapshot, TableSnapshot) or earlier.version > self.version:
             return None
         return snapshot.changed_keys(self._objects[resource.kind])
+
+    def snapshot(self, resource: Resource[T]) -> TableSnapshot[Key, T]:
+        """Return the objects of one kind as they are now. It is much cheaper than ``freeze``."""
+        return _as_snapshot(self._objects[resource.kind])
+
+    def get_cache(self, obj: T, create: Callable[[T], V]) -> V:
+        """Return ``create(obj)``, which is kept until this object of the view changes.
+
+        A cache may save work, but must never change the result of a decision.
+        """
+        caches = self._caches.setdefault((KIND_BY_TYPE[type(obj)], obj.key), {})
+        if create not in caches:
+            caches[create] = create(obj)
+        cache: V = caches[create]
+        return cache
 
     def _lookup(self, index: str, kind: str, entry: Hashable) -> tuple[Any, ...]:
         keys = self._indexes[index].get(entry)
@@ -410,6 +426,8 @@ class View:
             self._reindex(kind, key, old, None)
 
     def _reindex(self, kind: str, key: Key, old: Any | None, new: Any | None) -> None:
+        if self._caches:
+            self._caches.pop((stored_kind(kind), key), None)
         for index in _INDEXES_BY_KIND[kind]:
             before = index.index_fn(old) if old is not None else ()
             after = index.index_fn(new) if new is not None else ()
