@@ -26,11 +26,13 @@ from unmoor.model.config import aliases, settings
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts
 from unmoor.model.formatting import join_limited, pluralize
-from unmoor.model.karpenter import node_class, node_pool, v1alpha5
+from unmoor.model.karpenter import node_class, node_pool, v1alpha1, v1alpha5
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
+from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY
 from unmoor.model.karpenter.provisioner import ProvisionerSpec
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339, to_utc
@@ -53,6 +55,9 @@ EDIT_PATTERN = re.compile(
 )
 _V1ALPHA5_ONLY = {*ProvisionerSpec.__struct_encode_fields__} - {"limits", "weight"}
 NOT_V1 = re.compile(rf"metadata\.|spec\.(limits\.resources|{'|'.join(sorted(_V1ALPHA5_ONLY))})\b")
+_TEMPLATE_PATH = re.compile(
+    r"spec\.((subnet|securityGroup|ami)Selector|amiFamily|instanceProfile|launchTemplate)\b"
+)
 _AFTER = re.compile(r"([0-9]+[smh])+|Never|null")
 _PERCENT = re.compile(r"(100|[0-9]{1,2})%")
 _EDITABLE = ("spec.", "metadata.labels.", "metadata.annotations.")
@@ -120,7 +125,8 @@ def set_fields(projection: Projection, texts: Collection[str]) -> None:
                 "(or annotations), or settings.KEY=VALUE"
             )
         old = _find_object(projection, match["object"], KINDS)
-        edit = _with_pool_field if isinstance(old, NodePool) else _with_wire_field
+        editors: dict[type, Any] = {NodePool: _with_pool_field, NodeClass: _with_class_field}
+        edit = editors.get(type(old), with_field)
         edited[kinds.object_ref(old)] = new = edit(
             old, match["path"], match["value"], match["object"]
         )
@@ -183,8 +189,22 @@ def _validate(obj: Any) -> None:
             raise WhatIfError(str(errors[0]))
 
 
-def _with_wire_field(old: Any, path: str, text: str, subject: str) -> Any:
-    return kinds.to_core(with_field(kinds.to_wire(old), path, text, subject))
+def _with_class_field(old: NodeClass, path: str, text: str, subject: str) -> Any:
+    """Edit a node class. An EC2NodeClass also takes the fields of an AWSNodeTemplate."""
+    if old.template_spec is None and not _TEMPLATE_PATH.match(path):
+        return with_field(old, path, text, subject)
+    written = v1alpha1.write_node_class(old)
+    after = v1alpha1.read_node_class(with_field(written, path, text, subject))
+    new = _apply_change(old, v1alpha1.read_node_class(written), after)
+    if old.template_spec is not None or new is old:
+        return new
+    spec = replace(new.spec, role=None) if new.spec.instance_profile else new.spec
+    if spec.alias and spec.ami_family not in {None, spec.alias_family, CUSTOM_AMI_FAMILY}:
+        spec = replace(spec, ami_selector_terms=())  # The alias named the previous family.
+    if not spec.alias:
+        spec = replace(spec, ami_family=after.ami_family)
+    is_template_only = after.launch_template or after.ami_family == "Ubuntu"
+    return replace(new, spec=spec, template_spec=after.template_spec if is_template_only else None)
 
 
 def _with_pool_field(pool: NodePool, path: str, value: str, subject: str) -> Any:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
-from msgspec.structs import asdict
+import msgspec
+from msgspec.structs import asdict, replace
 
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.discovery import NAME_KEY, OWNERS_KEY
@@ -16,7 +17,12 @@ from unmoor.model.karpenter.node_class import (
     Volume,
     VolumeMapping,
 )
-from unmoor.model.karpenter.node_template import ID_FILTERS, AWSNodeTemplate, AWSNodeTemplateStatus
+from unmoor.model.karpenter.node_template import (
+    ID_FILTERS,
+    AWSNodeTemplate,
+    AWSNodeTemplateSpec,
+    AWSNodeTemplateStatus,
+)
 
 
 def read_node_class(template: AWSNodeTemplate) -> NodeClass:
@@ -48,14 +54,34 @@ def read_node_class(template: AWSNodeTemplate) -> NodeClass:
 
 
 def write_node_class(node_class: NodeClass) -> AWSNodeTemplate:
-    """Return the AWSNodeTemplate that a NodeClass was read from, with its metadata and status."""
-    assert node_class.template_spec is not None
+    """Return the AWSNodeTemplate that a NodeClass was read from, or else the closest one."""
     status = node_class.status
     return AWSNodeTemplate(
         metadata=node_class.metadata,
-        spec=node_class.template_spec,
+        spec=node_class.template_spec or _write_spec(node_class),
         status=AWSNodeTemplateStatus(status.subnets, status.security_groups, status.amis),
     )
+
+
+def _write_spec(node_class: NodeClass) -> AWSNodeTemplateSpec:
+    """Return the fields of an EC2NodeClass that an AWSNodeTemplate has too."""
+    spec = node_class.spec
+    return replace(
+        msgspec.convert(msgspec.to_builtins(spec), AWSNodeTemplateSpec),
+        ami_family=node_class.ami_family,
+        subnet_selector=_write_selector(spec.subnet_selector_terms),
+        security_group_selector=_write_selector(spec.security_group_selector_terms),
+        ami_selector=_write_selector(spec.ami_selector_terms),
+    )
+
+
+def _write_selector(terms: Sequence[SelectorTerm]) -> dict[str, str]:
+    """Return the IDs of the terms, or else the first term: a selector has no alternatives."""
+    if ids := [term.id for term in terms if term.id]:
+        return {ID_FILTERS[0]: ",".join(ids)}
+    first = terms[0] if terms else SelectorTerm()
+    selector = first.tags | {NAME_KEY: first.name, OWNERS_KEY: first.owner}
+    return {key: value for key, value in selector.items() if value}
 
 
 def _read_selector(selector: Mapping[str, str]) -> tuple[SelectorTerm, ...]:

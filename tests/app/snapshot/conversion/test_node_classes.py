@@ -112,6 +112,33 @@ TWO_FAMILIES = (names.INSTANCE_FAMILY, "In", "m5", "c6a")
 ONE_NODE_ONE_POD = (*node_with_claim("a"), pod("p", "a"))
 
 
+@pytest.mark.parametrize(
+    ("edits", "code", "expected"),
+    [
+        ("amiSelector.aws-ids=ami-1", 0, "a (consolidation)"),
+        ('subnetSelector={"net":"b"}', 0, "a (consolidation)"),
+        ("securityGroupSelector.team=x", 0, "a (consolidation)"),
+        ("amiFamily=AL2023", 0, "a (consolidation)"),
+        ("amiFamily=Bottlerocket", 0, "a (drift)"),
+        ("amiFamily=Ubuntu", 0, "a (drift)"),
+        ("launchTemplate=own amiFamily=null securityGroupSelector=null", 0, "a (drift)"),
+        ("instanceProfile=own", 0, "a (drift)"),
+        ("tags.team=x", 0, "a (drift)"),
+        ("amiSelectorTerms[0].alias=al2023@v20260101", 0, "a (consolidation)"),
+        ("amiFamily=AL7", 2, "spec.amiFamily"),
+        ("subnetSelector=null", 2, "spec.subnetSelectorTerms"),
+    ],
+)
+def test_ec2_node_class_is_edited_by_the_fields_of_either_version(edits, code, expected):
+    flags = [f"--set=ec2nodeclass/class.spec.{edit}" for edit in edits.split()]
+    dump = encode_list(pool(TWO_FAMILIES), node_class(), *ONE_NODE_ONE_POD)
+
+    result = CliRunner().invoke(main, ["plan", "--from", "-", "--steps=1", *flags], dump)
+
+    assert result.exit_code == code, result.output
+    assert expected in result.output
+
+
 def test_no_replacement_gets_more_pods_than_max_pods():
     pods = [
         pod(f"{node_name}{number}", node_name, cpu="10m")
@@ -124,7 +151,7 @@ def test_no_replacement_gets_more_pods_than_max_pods():
     command = propose(
         load_snapshot(pool(TWO_FAMILIES), node_class(kubelet={"maxPods": 4}), *nodes, *pods)
     )
-    assert [len(new.pods) for new in command.command.replacements] == [2]  # one fits on b
+    assert [len(new.pods) for new in command.command.replacements] == [3, 3]  # not one with 6
 
 
 def test_max_pods_above_the_eni_limit_allows_a_small_type(plan):

@@ -51,7 +51,11 @@ def convert(inventory: Inventory, store: Store, types: Sequence[InstanceType]) -
     for node_class in inventory.sorted(kinds.NODE_CLASSES):
         for problem in describe_unsupported_fields(node_class):
             inventory.report(node_class, problem)
-        overwrite(store, with_meta(node_class, name=_class_name(inventory, node_class.name)))
+        spec = node_class.spec
+        if not (spec.role or spec.instance_profile):  # The dumps of 0.1.0 omit the role.
+            spec = replace(spec, role="unknown")
+        name = _class_name(inventory, node_class.name)
+        overwrite(store, with_meta(replace(node_class, spec=spec), name=name))
     for pool in inventory.sorted(kinds.NODE_POOLS):
         overwrite(store, convert_node_pool(inventory, pool, types))
     for node_claim in inventory.sorted(kinds.MACHINES):
