@@ -10,14 +10,14 @@ UNMOOR = Path(sys.executable).with_name("unmoor")
 DEPLOY = Path(__file__).parents[3] / "deploy"
 
 
-def service_account_kubeconfig(plane: ControlPlane) -> Path:
+def service_account_kubeconfig(plane: ControlPlane, name="unmoor", namespace="karpenter") -> Path:
     """Write a kubeconfig for the controller's ServiceAccount."""
-    token = plane.kubectl("create", "token", "unmoor", "--namespace=karpenter").stdout.strip()
+    token = plane.kubectl("create", "token", name, f"--namespace={namespace}").stdout.strip()
     config = json.loads(plane.kubeconfig.read_text())
     cluster = config["clusters"][0]["name"]
     config["users"] = [{"name": "unmoor", "user": {"token": token}}]
     config["contexts"] = [{"name": "x", "context": {"cluster": cluster, "user": "unmoor"}}]
     config["current-context"] = "x"
-    path = plane.directory / "unmoor.kubeconfig"
+    path = plane.directory / f"{name}.kubeconfig"
     path.write_text(json.dumps(config))
     return path

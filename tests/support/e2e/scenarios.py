@@ -10,6 +10,7 @@ from random import Random
 import pytest
 
 from tests.support import controlplane
+from tests.support.e2e.account import Account, audited_plane
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.settings import SETTINGS
@@ -20,6 +21,7 @@ from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
 from unmoor.model.crds.definitions import all_crds
 from unmoor.runtime.clock import SystemClock
+from unmoor.runtime.leader_election import LeaseTimes
 from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.ports import Api
 from unmoor.runtime.reconcile.executor import ThreadExecutor
@@ -36,7 +38,7 @@ from unmoor.sim.node.kubelet import HollowKubelets
 def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.ControlPlane]:
     """A control plane with unmoor's CRDs and settings."""
     controlplane.binaries_or_skip()
-    with controlplane.ControlPlane(directory=tmp_path_factory.mktemp("plane")) as started:
+    with audited_plane(tmp_path_factory.mktemp("plane")) as started:
         started.wait_for_service_account()
         started.create(*all_crds())
         names = [crd["metadata"]["name"] for crd in all_crds()]
@@ -75,7 +77,7 @@ class _RealProcess:
                 cloud=SimulatedCloud(interceptor),
                 jitter=Random(self._starts).random,
             ),
-            OperatorOptions(namespace=NAMESPACE, lease=None),
+            OperatorOptions(namespace=NAMESPACE, lease=LeaseTimes()),
         )
         self._task = asyncio.create_task(self._run(controller, recorder))
 
@@ -95,11 +97,13 @@ class _RealProcess:
 
 
 @asynccontextmanager
-async def real_scenario_env(plane: controlplane.ControlPlane) -> AsyncIterator[ScenarioCluster]:
+async def real_scenario_env(plane: controlplane.ControlPlane, account: Account | None = None) -> AsyncIterator[ScenarioCluster]:
+    """unmoor runs under `account`, or else as the administrator."""
     clock = SystemClock()
     types = {instance_type.name: instance_type for instance_type in ec2_types()}
     rest_config = config_loader.load(path=str(plane.kubeconfig))
-    async with KubeApi(rest_config, clock=clock, random=Random(0)) as api:
+    own_config = config_loader.load(path=str((account or plane).kubeconfig))
+    async with KubeApi(rest_config, clock=clock, random=Random(0)) as api, KubeApi(own_config, clock=clock, random=Random(0)) as own_api:
         context = ControllerContext(api, clock, Random(1), workers=16)
         components_task = asyncio.create_task(
             context.run(
@@ -109,7 +113,7 @@ async def real_scenario_env(plane: controlplane.ControlPlane) -> AsyncIterator[S
                 ]
             )
         )
-        unmoor = _RealProcess(api)
+        unmoor = _RealProcess(own_api)
         await unmoor.start()
         try:
             yield ScenarioCluster(

@@ -1,0 +1,110 @@
+"""The controller's ServiceAccount, and what the API server's audit log says about it."""
+
+import json
+from contextlib import suppress
+
+import pytest
+import yaml
+
+from tests.support.controlplane import ControlPlane, ControlPlaneError, eventually
+from tests.support.e2e import chart
+from tests.support.e2e.deployment import DEPLOY, service_account_kubeconfig
+
+READS = {"get", "list", "watch"}
+V1_RESOURCES = ("nodepools", "nodeclaims", "ec2nodeclasses")
+RBAC_KINDS = {"ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding"}
+
+
+def audited_plane(directory, **options) -> ControlPlane:
+    """A control plane that logs the requests of ServiceAccounts, and authorizes owner references."""
+    policy = directory / "audit-policy.json"
+    rule = {"level": "Metadata", "userGroups": ["system:serviceaccounts"]}
+    header = {"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"]}
+    policy.write_text(json.dumps(header | {"rules": [rule]}))
+    args = (
+        f"--audit-policy-file={policy}",
+        f"--audit-log-path={directory / 'audit.log'}",
+        "--enable-admission-plugins=OwnerReferencesPermissionEnforcement",
+    )
+    return ControlPlane(directory=directory, extra_args={"kube-apiserver": args}, **options)
+
+
+class Account:
+    """Creates the ServiceAccount and the roles among `manifests`. The namespace must exist."""
+
+    def __init__(self, plane: ControlPlane, manifests) -> None:
+        self.plane, self.manifests = plane, manifests
+        [own] = (item["metadata"] for item in manifests if item["kind"] == "ServiceAccount")
+        self.user = f"system:serviceaccount:{own['namespace']}:{own['name']}"
+        self.grant()
+        self.kubeconfig = service_account_kubeconfig(plane, own["name"], own["namespace"])
+
+    @classmethod
+    def from_chart(cls, plane, mode, values=None, **names):
+        return cls(plane, chart.render(mode, values, **names))
+
+    @classmethod
+    def from_deploy(cls, plane, files=("rbac.yaml", "rbac-simulated.yaml")):
+        """Use the files that are rendered from the chart in standalone mode. It needs no helm."""
+        texts = ((DEPLOY / file).read_text() for file in files)
+        return cls(plane, [item for text in texts for item in yaml.safe_load_all(text)])
+
+    @property
+    def args(self) -> list[str]:
+        """The container's arguments, followed by those that a process outside a pod needs."""
+        local = ("--address=127.0.0.1", "--metrics-port=0", "--health-port=0")
+        return [*chart.get_container(self.manifests)["args"], *local]
+
+    def grant(self) -> None:
+        items = [item for item in self.manifests if item["kind"] in RBAC_KINDS]
+        body = {"apiVersion": "v1", "kind": "List", "items": items}
+        self.plane.kubectl("apply", "--filename=-", input=json.dumps(body))
+
+    def read_requests(self):
+        """Return the account's requests, as pairs such as ("patch nodes", 200)."""
+        *lines, _unfinished = (self.plane.directory / "audit.log").read_text().split("\n")
+        events = (e for e in map(json.loads, lines) if e["user"].get("username") == self.user)
+        return [(_describe(e), e.get("responseStatus", {}).get("code", 0)) for e in events]
+
+    def list_writes(self) -> list[str]:
+        """Return the writes that succeeded."""
+        done = (request for request, code in self.read_requests() if 200 <= code < 300)
+        return [request for request in done if request.split()[0] not in READS]
+
+    def find_forbidden(self) -> set[str]:
+        return {request for request, code in self.read_requests() if code == 403}
+
+    def find_unused_writes(self) -> set[str]:
+        """Return the write permissions that no request has used.
+
+        Those on `finalizers` are left out: admission checks them, so no request names them.
+        """
+        granted = {
+            f"{verb} {resource}"
+            for manifest in self.manifests
+            for rule in manifest.get("rules", ())
+            for resource in rule["resources"]
+            for verb in set(rule["verbs"]) - READS
+            if not resource.endswith("/finalizers")
+        }
+        return granted - set(self.list_writes())
+
+    def expect_least_privilege(self, unused=frozenset()) -> None:
+        """Nothing was forbidden, and soon every write permission but `unused` has been used."""
+        with suppress(ControlPlaneError):
+            eventually("use of all", lambda: self.find_unused_writes() <= unused, timeout_s=60)
+        assert self.find_forbidden() == set()
+        assert self.find_unused_writes() - unused == set()
+
+
+def skip_if_tests_are_selected(request) -> None:
+    """Skip a test that judges what all the earlier tests of its module did."""
+    options = request.config.option
+    if options.keyword or options.lf or any("::" in arg for arg in request.config.args):
+        pytest.skip("it needs the other tests of its module")
+
+
+def _describe(event) -> str:
+    ref = event.get("objectRef", {})
+    resource = "/".join(filter(None, (ref.get("resource"), ref.get("subresource"))))
+    return f"{event['verb']} {resource or event['requestURI']}"
