@@ -13,6 +13,7 @@ spec:
         - name: unmoor
           args:
             - run
+            - --wait-for-setup
             - --cloud=aws
           env:
             - name: AWS_REGION

@@ -83,6 +83,7 @@ spec:
           imagePullPolicy: {{ $v.image.pullPolicy }}
           args:
             - run
+            - --wait-for-setup
             {{- /* Each entry is a flag, its value, and the default at which it is left out. */}}
             {{- range list
               (list "mode" $v.mode "standalone")

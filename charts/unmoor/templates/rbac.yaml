@@ -62,7 +62,7 @@ rules:
     verbs: [get, create, patch]
   - apiGroups: [unmoor.dev]
     resources: [disruptions]
-    verbs: [get, list, watch, create, patch, delete]
+    verbs: [get, list, watch, create{{ if $acts }}, patch{{ end }}, delete]
   - apiGroups: [unmoor.dev]
     resources: [disruptions/status]
     verbs: [patch]

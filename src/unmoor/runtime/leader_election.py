@@ -70,6 +70,8 @@ class LeaderElector:
         self._has_written = False
         self._has_other_holder = False
         self._observed: tuple[str, float] = ("", 0.0)
+        self.is_forbidden = False
+        """Whether the last attempt failed for lack of a permission."""
 
     def may_act(self) -> bool:
         if self._renewed_at is None:
@@ -92,7 +94,9 @@ class LeaderElector:
                 # Time out early enough to try again before the renew deadline.
                 async with asyncio.timeout(self._times.renew_deadline_s / 2):
                     self._renewed_at = started_at if await self._try_acquire_or_renew() else None
+                self.is_forbidden = False
             except (PortError, TimeoutError) as error:
+                self.is_forbidden = isinstance(error, ApiError) and error.code == _FORBIDDEN
                 # A held Lease stays valid until its renew deadline.
                 on_problem(self._describe_error(error))
             is_leading = self.may_act()
@@ -103,7 +107,7 @@ class LeaderElector:
 
     def _describe_error(self, error: PortError | TimeoutError) -> str:
         message = f"failed to acquire or renew {self._ref}: {str(error) or 'timed out'}"
-        if isinstance(error, ApiError) and error.code == _FORBIDDEN:
+        if self.is_forbidden:
             message += (
                 '; the controller does nothing without it. Grant this service account "get", '
                 '"create" and "patch" on leases.coordination.k8s.io in namespace '

@@ -1,4 +1,4 @@
-"""Runs `unmoor run --mode beside` next to real Karpenter."""
+"""Runs `unmoor run --mode beside` next to real Karpenter, with the chart's arguments and roles."""
 
 import json
 import os
@@ -6,6 +6,7 @@ import subprocess
 from contextlib import contextmanager
 
 from tests.support.controlplane import eventually
+from tests.support.e2e.account import Account
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import NAMESPACE, Karpenter, conditions
 from unmoor.model import names
@@ -27,18 +28,16 @@ FAST_SETTINGS = {
 class Beside:
     """The controller's process, and queries for its effects. ``start`` is its only entry point."""
 
-    def __init__(self, karpenter: Karpenter) -> None:
+    def __init__(self, karpenter: Karpenter, mode: str = "beside") -> None:
         self.karpenter, self.plane = karpenter, karpenter.plane
-        self.kubeconfig = self.plane.kubeconfig
-        """The controller's credentials. Set it before ``start`` to run under another account."""
-        self.log_file = self.plane.directory / "unmoor.log"
+        self.account = Account.from_chart(self.plane, mode, release=mode, namespace=NAMESPACE)
+        self.log_file = self.plane.directory / f"{mode}.log"
         self.process = None
 
     def start(self, *args: str) -> None:
         command = [
-            *(UNMOOR, "run", "--mode=beside", f"--kubeconfig={self.kubeconfig}"),
-            *(f"--namespace={NAMESPACE}", "--identity=unmoor", "--log-format=text"),
-            *("--address=127.0.0.1", "--metrics-port=0", "--health-port=0", *args),
+            *(UNMOOR, *self.account.args, f"--kubeconfig={self.account.kubeconfig}"),
+            *("--identity=unmoor", "--log-format=text", *args),
         ]
         environment = {**os.environ, "HOME": str(self.plane.directory)}
         with self.log_file.open("a") as log:
@@ -48,6 +47,12 @@ class Beside:
         if self.process is not None:
             self.process.kill()
             self.process.wait()
+
+    def stop(self) -> None:
+        """Stop the controller as the kubelet would, so that it releases its Lease."""
+        self.process.terminate()
+        self.process.wait()
+        self.process = None
 
     def restart(self, *args: str) -> None:
         self.kill()
@@ -158,8 +163,8 @@ def is_drifted(claim) -> bool:
 
 
 @contextmanager
-def run_beside(karpenter: Karpenter):
-    beside = Beside(karpenter)
+def run_beside(karpenter: Karpenter, mode: str = "beside"):
+    beside = Beside(karpenter, mode)
     beside.configure()
     beside.start()
     try:
@@ -167,3 +172,4 @@ def run_beside(karpenter: Karpenter):
     finally:
         beside.kill()
     assert "Traceback" not in beside.log_file.read_text(), beside.log_tail()
+    assert beside.account.find_forbidden() == set()

@@ -14,6 +14,7 @@ from contextlib import contextmanager
 
 from tests.support import ports
 from tests.support.controlplane import BUILD, ControlPlane, binaries_or_skip, eventually
+from tests.support.e2e.account import audited_plane
 from tests.support.e2e.deployment import UNMOOR
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import names, resources
@@ -202,7 +203,7 @@ class Karpenter:
 @contextmanager
 def karpenter_cluster(directory, *, args=(), type_names=TYPES, speed=10) -> Iterator[Karpenter]:
     """Run a control plane, hollow kubelets and Karpenter. ``args`` are flags for Karpenter."""
-    plane = ControlPlane(directory=directory)
+    plane = audited_plane(directory)
     karpenter = Karpenter(plane, args)
     with plane:
         karpenter.install(type_names)

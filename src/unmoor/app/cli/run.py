@@ -137,6 +137,14 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     ),
 )
 @click.option(
+    "--wait-for-setup",
+    is_flag=True,
+    help=(
+        "If a CRD or a permission is missing at startup, or Karpenter must stop first, fail the "
+        "readiness probe and try again instead of exiting."
+    ),
+)
+@click.option(
     "--address",
     default="0.0.0.0",  # noqa: S104  # probes and scrapes come from outside the pod
     show_default=True,

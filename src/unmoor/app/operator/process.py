@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from http import HTTPStatus
 from random import Random
 from typing import Any
 
@@ -54,6 +55,7 @@ REQUIRED_CRDS: tuple[Resource[Any], ...] = (
     kinds.DISRUPTIONS,
 )
 """The kinds that ``unmoor crds`` installs."""
+SETUP_RETRY_S = 3.0
 
 log = structlog.get_logger()
 
@@ -76,6 +78,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     identity: str = "unmoor"
     has_lease: bool = True
     observe: bool = False
+    wait_for_setup: bool = False
     address: str = "0.0.0.0"  # noqa: S104  # probes and scrapes come from outside the pod
     metrics_port: int = 8000
     health_port: int = 8081
@@ -126,8 +129,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
     async with AsyncExitStack() as stack:
         api = await stack.enter_async_context(connect(options.kubeconfig, options.context, clock))
         api.clock_skew.on_skew = log_observer.log_clock_skew
-        options = await _check_cluster(api, clock, options)
-        initial_settings = await _read_initial_settings(api, options)
+        options, initial_settings = await _await_setup(api, clock, options)
         recorder = EventRecorder(api, clock, instance=options.identity)
         live = _LiveSettings(initial_settings, options.cluster_name)
         cloud = await _connect_cloud(stack, options, live, api, clock)
@@ -163,14 +165,44 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         handlers = ProbeHandlers(
             lambda: _not_ready_reason(controller), lambda: metrics.scrape(scrape_executor)
         )
-        async with serve_probes(
-            handlers,
-            address=options.address,
-            metrics_port=options.metrics_port,
-            health_port=options.health_port,
-        ) as bound:
+        async with _serve_probes(handlers, options) as bound:
             on_bound(await _start_ui(stack, options, controller, bound))
             await _run_controller(controller, recorder, notifier, options)
+
+
+async def _await_setup(api: Api, clock: Clock, options: RunOptions) -> tuple[RunOptions, Settings]:
+    """Check the cluster and read the settings.
+
+    With ``wait_for_setup`` a Failure is logged once, and ``/readyz`` reports it until it is fixed.
+    """
+    problems: list[str] = []
+    handlers = ProbeHandlers(lambda: problems[-1], lambda: asyncio.sleep(0, b""))
+    async with AsyncExitStack() as stack:
+        while True:
+            try:
+                checked = await _check_cluster(api, clock, options)
+                return checked, await _read_initial_settings(api, options)
+            except Failure as failure:
+                if not options.wait_for_setup:
+                    raise
+                problem = failure.message
+            if problem not in problems[-1:]:
+                log.error("cannot start yet", problem=problem)
+                problems.append(problem)
+                if len(problems) == 1:
+                    await stack.enter_async_context(_serve_probes(handlers, options))
+            await clock.sleep(SETUP_RETRY_S)
+
+
+def _serve_probes(
+    handlers: ProbeHandlers, options: RunOptions
+) -> AbstractAsyncContextManager[BoundPorts]:
+    return serve_probes(
+        handlers,
+        address=options.address,
+        metrics_port=options.metrics_port,
+        health_port=options.health_port,
+    )
 
 
 async def _check_cluster(api: Api, clock: Clock, options: RunOptions) -> RunOptions:
@@ -315,6 +347,10 @@ async def _warn_on_unmanaged_claims(controller: Operator, options: RunOptions) -
 
 
 def _not_ready_reason(controller: Operator) -> str:
+    if forbidden := controller.informer.forbidden:
+        return f"forbidden to list or watch {', '.join(sorted(forbidden))}"
+    if controller.leader is not None and controller.leader.is_forbidden:
+        return "forbidden to acquire or renew the leader lease"
     return "" if controller.is_ready else "waiting for caches to sync"
 
 
@@ -359,6 +395,11 @@ async def _read_initial_settings(api: Api, options: RunOptions) -> Settings:
     try:
         body = await api.get(ref)
     except ApiError as error:
+        if error.code == HTTPStatus.FORBIDDEN:
+            raise Failure(
+                f"cannot read the settings ({error.message}): grant get, list and watch on {ref}, "
+                "or check --namespace and --settings-name"
+            ) from None
         if not error.is_not_found(ref):
             raise
         log.info(

@@ -142,6 +142,8 @@ class Informer:
         self._timing = timing
         self._unsynced: set[str] = set()
         self._synced = asyncio.Event()
+        self.forbidden: set[str] = set()
+        """The plurals of the required kinds whose last list or watch was forbidden."""
 
     @property
     def is_synced(self) -> bool:
@@ -175,11 +177,15 @@ class Informer:
                     cursor = _Cursor()
                     continue
                 cursor.failures += 1
+                problem = str(error)
                 if isinstance(error, ApiError):
                     cursor.retry_after_s = error.retry_after_s or 0.0
                     if error.code == _GONE:
                         cursor.version = ""
-                self._report(resource, str(error))
+                    elif error.code == _FORBIDDEN:
+                        self.forbidden.add(resource.plural)
+                        problem += f"; grant list and watch on {resource.plural}"
+                self._report(resource, problem)
             if cursor.failures and cursor.failures % MAX_WATCH_FAILURES == 0:
                 cursor.version = ""
             await self._back_off(cursor)
@@ -210,6 +216,7 @@ class Informer:
             self._mark_synced(resource)
         opened_at, before = self._clock.now().mono, cursor.version
         is_healthy = False
+        self.forbidden.discard(resource.plural)
         try:
             await self._watch(resource, query, cursor)
         finally:

@@ -9,8 +9,10 @@ import pytest
 
 from tests.support.aws.account import SELECTOR, Account
 from tests.support.aws.kubelets import Kubelets
-from tests.support.controlplane import ControlPlane, binaries_or_skip
-from tests.support.e2e.deployment import DEPLOY, UNMOOR, service_account_kubeconfig
+from tests.support.controlplane import binaries_or_skip
+from tests.support.e2e.account import Account as ServiceAccount
+from tests.support.e2e.account import audited_plane
+from tests.support.e2e.deployment import DEPLOY, UNMOOR
 from tests.support.model import v1_manifests
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
@@ -45,14 +47,18 @@ AWS_SETTINGS = {
 def plane(tmp_path_factory):
     """The CRDs of both versions are installed, and each test chooses one with --api."""
     binaries_or_skip()
-    with ControlPlane(directory=tmp_path_factory.mktemp("plane")) as started:
+    with audited_plane(tmp_path_factory.mktemp("plane")) as started:
         started.wait_for_service_account()
         started.create(*all_crds(), *karpenter_crds("v1"))
         started.kubectl("wait", "--for=condition=Established", "crds", "--all")
-        for file in ("namespace.yaml", "rbac.yaml"):
-            started.kubectl("apply", f"--filename={DEPLOY / file}")
+        started.kubectl("apply", f"--filename={DEPLOY / 'namespace.yaml'}")
         started.create(objects.settings("karpenter", **SETTINGS | AWS_SETTINGS)[1])
         yield started
+
+
+@pytest.fixture(scope="module")
+def service_account(plane):
+    return ServiceAccount.from_deploy(plane, ["rbac.yaml"])
 
 
 class ControllerProcess:
@@ -174,10 +180,10 @@ def api(request):
 
 
 @pytest.fixture
-async def cluster(aws, plane, tmp_path, api):
+async def cluster(aws, plane, service_account, tmp_path, api):
     """After each test: no instance is left, nothing crashed, and no secret was written."""
     controller = ControllerProcess(
-        service_account_kubeconfig(plane), tmp_path / "unmoor.log", KarpenterApi(api)
+        service_account.kubeconfig, tmp_path / "unmoor.log", KarpenterApi(api)
     )
     access = config_loader.load(path=str(plane.kubeconfig))
     async with KubeApi(access, clock=SystemClock(), random=Random(0)) as client:

@@ -5,6 +5,7 @@ import threading
 
 import pytest
 
+from tests.support.e2e.account import V1_RESOURCES, skip_if_tests_are_selected
 from tests.support.aws import events
 from tests.support.aws.account import IMAGE_PARAMETERS
 from tests.support.scenarios import objects
@@ -212,3 +213,11 @@ async def test_t419_inline_provider_launches_and_deleting_the_node_terminates(cl
     await cluster.delete(kinds.NODES.ref(launch.instance_id))  # T449
 
     await cluster.until_instances("the instance is terminated", lambda live: not live)
+
+
+def test_nothing_was_forbidden_and_every_write_to_the_v1_kinds_was_needed(service_account, request):
+    skip_if_tests_are_selected(request)
+    unused = service_account.find_unused_writes()
+
+    assert service_account.find_forbidden() == set()
+    assert [write for write in unused if any(kind in write for kind in V1_RESOURCES)] == []
