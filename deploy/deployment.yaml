@@ -75,6 +75,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - run
+            - --wait-for-setup
             - --cluster-name=CHANGE-ME
             # For your own prices, apply deploy/prices.yaml and uncomment these lines and the volume.
             # - --cloud=simulated
