@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.support.e2e.beside import find_starting, get_phase, is_drifted, is_tainted
+from tests.support.e2e.account import skip_if_tests_are_selected
+from tests.support.e2e.beside import find_starting, get_phase, is_drifted, is_tainted, run_beside
 from tests.support.e2e.karpenter import NAMESPACE, deployment, node_pool, requirement
 from unmoor.model import names
 from unmoor.sim.node.kubelet import READY, STOP_SECONDS
@@ -10,6 +11,12 @@ from unmoor.sim.node.kubelet import READY, STOP_SECONDS
 pytestmark = pytest.mark.timeout(600)
 
 ALL_AT_ONCE = {"budgets": [{"nodes": "100%"}]}
+NO_HISTORY = {
+    "unmoor.disruptionHistoryLimit": "0",
+    "unmoor.workloadMoveCooldown": "0s",
+    "timing.workloadRecoveryTimeout": "1s",
+    "timing.eventDedupeTTL": "1s",
+}
 
 
 def test_it_deletes_and_replaces_nodes_until_the_pool_is_released(karpenter, beside):
@@ -138,3 +145,64 @@ def test_it_runs_an_applied_plan(karpenter, beside, tmp_path):
     assert (command["spec"]["action"], get_phase(command)) == ("replace", "Succeeded")
     assert names.PLAN in command["metadata"]["annotations"]
     assert beside.count_karpenters_claims("plan") == 1
+
+
+def test_the_tests_above_needed_exactly_the_granted_writes(beside, request):
+    skip_if_tests_are_selected(request)
+    beside.configure(NO_HISTORY)
+
+    beside.account.expect_least_privilege()
+
+
+def test_an_observer_needs_exactly_the_granted_writes(karpenter, beside):
+    beside.stop()
+    karpenter.create_pool(node_pool("trial", types=["c6a.large"], disruption=ALL_AT_ONCE))
+    beside.cli("adopt", "nodepool/trial")
+    karpenter.deploy(deployment("trial", pool="trial"))
+    claims, kubectl = karpenter.claims("trial"), karpenter.plane.kubectl
+    kubectl("scale", "deployment/trial", "--replicas=0")
+
+    with run_beside(karpenter, "observe") as observer:
+        observer.configure(NO_HISTORY)
+        first = observer.wait_for_phase(claims, "Observed")
+        # The decision is recorded again, which repeats its event.
+        kubectl("delete", "disruption", first["metadata"]["name"])
+        observer.wait_for_phase(claims, "Observed")
+        kubectl("scale", "deployment/trial", "--replicas=1")
+
+        observer.account.expect_least_privilege()
+    assert list_live(karpenter.claims("trial")) == list_live(claims)
+
+
+def test_uninstall_in_the_middle_of_a_command_terminates_no_node(karpenter, beside):
+    disruption = ALL_AT_ONCE | {"consolidateAfter": "Never"}
+    karpenter.create_pool(node_pool("leave", types=["c6a.large"], disruption=disruption))
+    beside.cli("adopt", "nodepool/leave")
+    karpenter.deploy(deployment("leave", pool="leave"))
+    old, plane = karpenter.claims("leave"), karpenter.plane
+    beside.configure()
+    beside.restart()
+    startup = {"startupTaints": [{"key": "starting", "effect": "NoSchedule"}]}
+    beside.patch("nodepool", "leave", {"spec": {"template": {"spec": startup}}})
+    beside.until("replacement", lambda: find_starting(beside, "leave"))
+    beside.wait_for_phase(old, "Launching")
+    beside.stop()
+    # Otherwise Karpenter would replace the drifted node itself, once it has the pool back.
+    plane.kubectl("annotate", "pods", "--selector=app=leave", "karpenter.sh/do-not-disrupt=true")
+    claims, nodes = karpenter.claims("leave"), beside.nodes("leave")
+    assert any(map(is_tainted, nodes))
+
+    beside.cli("uninstall", "--yes")
+
+    pool = plane.get("nodepool", "leave")
+    assert names.ADOPTED not in pool["metadata"]["annotations"]
+    assert pool["spec"]["disruption"]["budgets"] == ALL_AT_ONCE["budgets"]
+    assert "unmoor.dev" not in str([node["spec"] for node in plane.get("nodes")["items"]])
+    assert [get_phase(command) for command in beside.commands(old)] == ["Cancelled"]
+    assert len(list_live(nodes)) == 2
+    assert list_live(beside.nodes("leave")) == list_live(nodes)
+    assert list_live(karpenter.claims("leave")) == list_live(claims)
+
+
+def list_live(objects):
+    return [o["metadata"]["uid"] for o in objects if "deletionTimestamp" not in o["metadata"]]

@@ -16,7 +16,7 @@ RBAC_KINDS = {"ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRo
 
 
 def audited_plane(directory, **options) -> ControlPlane:
-    """A control plane that logs the requests of ServiceAccounts, and authorizes owner references."""
+    """A control plane that audits ServiceAccounts, and authorizes owner references."""
     policy = directory / "audit-policy.json"
     rule = {"level": "Metadata", "userGroups": ["system:serviceaccounts"]}
     header = {"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"]}

@@ -97,13 +97,18 @@ class _RealProcess:
 
 
 @asynccontextmanager
-async def real_scenario_env(plane: controlplane.ControlPlane, account: Account | None = None) -> AsyncIterator[ScenarioCluster]:
-    """unmoor runs under `account`, or else as the administrator."""
+async def real_scenario_env(
+    plane: controlplane.ControlPlane, account: Account | None = None
+) -> AsyncIterator[ScenarioCluster]:
+    """Unmoor runs under `account`, or else as the administrator."""
     clock = SystemClock()
     types = {instance_type.name: instance_type for instance_type in ec2_types()}
     rest_config = config_loader.load(path=str(plane.kubeconfig))
     own_config = config_loader.load(path=str((account or plane).kubeconfig))
-    async with KubeApi(rest_config, clock=clock, random=Random(0)) as api, KubeApi(own_config, clock=clock, random=Random(0)) as own_api:
+    async with (
+        KubeApi(rest_config, clock=clock, random=Random(0)) as api,
+        KubeApi(own_config, clock=clock, random=Random(0)) as own_api,
+    ):
         context = ControllerContext(api, clock, Random(1), workers=16)
         components_task = asyncio.create_task(
             context.run(

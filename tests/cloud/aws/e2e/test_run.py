@@ -5,9 +5,9 @@ import threading
 
 import pytest
 
-from tests.support.e2e.account import V1_RESOURCES, skip_if_tests_are_selected
 from tests.support.aws import events
 from tests.support.aws.account import IMAGE_PARAMETERS
+from tests.support.e2e.account import V1_RESOURCES, skip_if_tests_are_selected
 from tests.support.scenarios import objects
 from unmoor.model import kinds, names
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
