@@ -73,7 +73,7 @@ def test_the_probe_fails_and_one_line_has_the_remedy(plane, mode, tmp_path):
         revoke(plane, cluster_role, "jobs")
         plane.create(DISRUPTION_CRD)
         expect("cannot read the settings", "check --namespace and --settings-name")
-        [rules] = (m for m in account.manifests if m["kind"] == "Role" and "configmaps" in str(m))
+        rules = next(m for m in account.manifests if m["kind"] == "Role")
         plane.kubectl("apply", "--filename=-", input=json.dumps(rules))
         expect("forbidden to list or watch jobs", "grant list and watch on jobs")
         expect_recovery()

@@ -62,7 +62,7 @@ rules:
     verbs: [get, create, patch]
   - apiGroups: [unmoor.dev]
     resources: [disruptions]
-    verbs: [get, list, watch, create{{ if $acts }}, patch{{ end }}, delete]
+    verbs: [get, list, watch, create, delete]
   - apiGroups: [unmoor.dev]
     resources: [disruptions/status]
     verbs: [patch]
