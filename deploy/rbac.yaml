@@ -55,7 +55,7 @@ rules:
     verbs: [get, create, patch]
   - apiGroups: [unmoor.dev]
     resources: [disruptions]
-    verbs: [get, list, watch, create, patch, delete]
+    verbs: [get, list, watch, create, delete]
   - apiGroups: [unmoor.dev]
     resources: [disruptions/status]
     verbs: [patch]

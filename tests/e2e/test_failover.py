@@ -18,7 +18,7 @@ from tests.support.controlplane import eventually
 from tests.support.e2e.account import Account, audited_plane
 from tests.support.e2e.deployment import DEPLOY, UNMOOR
 from tests.support.e2e.karpenter import conditions, requirement
-from tests.support.e2e.observe_mode import for_provisioner, settings, web_deployment
+from tests.support.e2e.observe_mode import for_node_pool, settings, web_deployment
 from tests.support.e2e.processes import machine, provisioner
 from unmoor.model import names
 from unmoor.model.crds.definitions import all_crds
@@ -89,14 +89,14 @@ class Cluster:
         on_demand = requirement(names.CAPACITY_TYPE, names.ON_DEMAND)
         startup = [{"key": "starting", "effect": "NoSchedule"}]
         pool = provisioner(startupTaints=startup, requirements=[on_demand])
-        large = for_provisioner("dear", machine("large"))
+        large = for_node_pool("dear", machine("large"))
         large["spec"]["requirements"] = [requirement(names.INSTANCE_TYPE, "m5.4xlarge"), on_demand]
         selectors = {"subnetSelector": {"a": "b"}, "securityGroupSelector": {"a": "b"}}
         self.plane.create(
             settings(**{"featureGates.driftEnabled": "true"}),
             {**CLASS, "metadata": {"name": "any"}, "spec": selectors},
             provisioner(labels={"team": "a"}),
-            for_provisioner("dear", pool),
+            for_node_pool("dear", pool),
             large,
         )
         self.wait("machine/large", "--for=condition=MachineInitialized")

@@ -12,6 +12,7 @@ from tests.support.e2e.account import Account
 from tests.support.e2e.chart import MODES
 from tests.support.e2e.deployment import DEPLOY
 from tests.support.e2e.processes import TIMEOUT_S, run_process
+from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.crds.definitions import all_crds
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(400)]
@@ -73,7 +74,7 @@ def test_the_probe_fails_and_one_line_has_the_remedy(plane, mode, tmp_path):
         revoke(plane, cluster_role, "jobs")
         plane.create(DISRUPTION_CRD)
         expect("cannot read the settings", "check --namespace and --settings-name")
-        rules = next(m for m in account.manifests if m["kind"] == "Role")
+        [rules] = (m for m in account.manifests if CONFIG_MAP_NAME in str(m.get("rules")))
         plane.kubectl("apply", "--filename=-", input=json.dumps(rules))
         expect("forbidden to list or watch jobs", "grant list and watch on jobs")
         expect_recovery()

@@ -16,7 +16,7 @@ async def pending_pods_get_a_node_claim(cluster: ScenarioCluster) -> None:
 
     (node,) = {pod.node_name for pod in pods}
     (node_claim,) = await list_node_claims(cluster, pool)
-    assert node_claim.node_name == node
+    assert await cluster.wait_for_node(node_claim.name) == node
     assert node_claim.metadata.annotations[names.MANAGED_BY] == objects.CLUSTER
     assert [owner.name for owner in node_claim.metadata.owner_references] == [pool]
     node_object = await cluster.node(node)

@@ -6,6 +6,7 @@ from tests.support.e2e.account import skip_if_tests_are_selected
 from tests.support.e2e.beside import find_starting, get_phase, is_drifted, is_tainted, run_beside
 from tests.support.e2e.karpenter import NAMESPACE, deployment, node_pool, requirement
 from unmoor.model import names
+from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.sim.node.kubelet import READY, STOP_SECONDS
 
 pytestmark = pytest.mark.timeout(600)
@@ -149,7 +150,9 @@ def test_it_runs_an_applied_plan(karpenter, beside, tmp_path):
 
 def test_the_tests_above_needed_exactly_the_granted_writes(beside, request):
     skip_if_tests_are_selected(request)
-    beside.configure(NO_HISTORY)
+    beside.configure(NO_HISTORY | {"unmoor.minSavingsRatio": "much"})
+    beside.wait_for_event(CONFIG_MAP_NAME, "InvalidSetting")
+    beside.restart()  # The event is repeated, which patches it.
 
     beside.account.expect_least_privilege()
 
