@@ -13,6 +13,7 @@ fields or template change.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from functools import cache
 from typing import TypeAlias
 
 import msgspec
@@ -166,12 +167,18 @@ def mark_unavailable(
 
 def get_unavailable_offerings(view: View, moment: Moment) -> dict[str, str]:
     """Return the offerings with a recent capacity error, and when each is retried."""
-    unavailable = {}
-    for name, observation in view.observations(QueryKind.UNAVAILABLE_OFFERING):
-        backoff_s = _get_capacity_backoff_s(view, observation.result or 1)
-        if moment.mono < observation.at.after(backoff_s):
-            unavailable[name] = rfc3339(add_seconds(observation.at.wall, backoff_s))
-    return unavailable
+
+    @cache  # One failed launch marks hundreds of offerings at the same moment.
+    def get_retry_time(failed_at: Moment, attempts: int) -> str:
+        backoff_s = _get_capacity_backoff_s(view, attempts)
+        is_skipped = moment.mono < failed_at.after(backoff_s)
+        return rfc3339(add_seconds(failed_at.wall, backoff_s)) if is_skipped else ""
+
+    return {
+        name: retry_time
+        for name, observation in view.observations(QueryKind.UNAVAILABLE_OFFERING)
+        if (retry_time := get_retry_time(observation.at, observation.result or 1))
+    }
 
 
 def count_capacity_errors(view: View, offering: str, moment: Moment) -> int:
