@@ -29,8 +29,11 @@ from unmoor.engine.scheduling.nodes import available_offerings
 from unmoor.engine.snapshot.builder import ClusterStateBuilder, build_cluster_state
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.meta import with_meta
 from unmoor.model.core.taint import Taint
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.requirement import Requirements
+from unmoor.model.state.snapshot import OperatorIdentity, View
 
 SMALL, LARGE = instance_type("m.small", cpu=2), instance_type("m.large", cpu=8)
 CUSTOM_TAINT = Taint(key="example.org/mine", effect="NoSchedule")
@@ -324,6 +327,17 @@ def limited(**limits: str | float) -> Any:
 )
 def test_remaining_limits(objects: tuple[Any, ...], cpu_left: int) -> None:
     assert template(limited(cpu="20"), *objects).remaining == {"cpu": cpu_left}
+
+
+@pytest.mark.parametrize("api", KarpenterApi)
+@pytest.mark.parametrize("label", [names.NODE_POOL, names.PROVISIONER_NAME])
+def test_node_without_a_claim_counts_under_the_label_of_the_api_version(api, label) -> None:
+    orphan = with_meta(node("a"), labels={label: "default"})
+    view = View.from_objects(limited(cpu="20"), orphan, identity=OperatorIdentity(api=api))
+
+    (built,) = build_cluster_state(view, (SMALL,)).templates
+
+    assert built.remaining == {"cpu": 16_000 if label == api.terms.name_label else 20_000}
 
 
 def test_excluded_nodes_do_not_count_against_limits() -> None:

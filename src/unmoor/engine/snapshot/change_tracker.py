@@ -152,6 +152,7 @@ class ChangeTracker:
                     node_pods,
                     before.csi_node,
                     nominated=before.nominated,
+                    pool_label=before.pool_label,
                 )
                 changed.append(node_key)
         return changed
@@ -215,6 +216,7 @@ class _ViewReader:
             has_overdue_taints=name in self._overdue,
             is_externally_drained=is_deleting,
             nominated=get_nominated_pods(self._view, name),
+            pool_label=self._view.identity.api.terms.name_label,
         )
 
     def node_claim_sources(self, node_claim: NodeClaim | None) -> NodeSources | None:

@@ -52,6 +52,8 @@ class NodeSources(msgspec.Struct, frozen=True):
     has_name_conflict: bool = False
     """An unrelated node has this machine's name."""
     nominated: tuple[Pod, ...] = ()
+    pool_label: str = names.PROVISIONER_NAME
+    """Names the pool of a node without a claim. The other version's pool may have the same name."""
 
     def is_same_node(self, other: NodeSources) -> bool:
         """Check by identity that the two differ at most in their pods."""
@@ -64,6 +66,7 @@ class NodeSources(msgspec.Struct, frozen=True):
             and self.is_externally_drained == other.is_externally_drained
             and self.has_name_conflict == other.has_name_conflict
             and self.nominated == other.nominated
+            and self.pool_label == other.pool_label
         )
 
     def is_named(self, candidates: Collection[str]) -> bool:
@@ -151,10 +154,7 @@ def _from_node(sources: NodeSources, node: Node) -> StateNode:
         allocatable=allocatable or {},
         is_initialized=is_initialized,
         is_ready=node.is_ready,
-        # A node without a claim may belong to Karpenter's NodePool of the same name.
-        node_pool=names.get_pool_name(labels)
-        if node_claim
-        else labels.get(names.PROVISIONER_NAME, ""),
+        node_pool=names.get_pool_name(labels) if node_claim else labels.get(sources.pool_label, ""),
     )
 
 
