@@ -330,7 +330,7 @@ def test_a_rollout_is_planned_as_a_canary_a_bake_and_a_wave() -> None:
 
 
 @pytest.mark.slow
-def test_blocker_estimate_in_a_large_cluster_is_a_minimum() -> None:
+def test_blocker_estimate_in_a_large_cluster_is_close_to_a_full_plan() -> None:
     count = blockers.MAX_FULLY_ESTIMATED_NODES + 1
     objects = [
         obj
@@ -343,6 +343,6 @@ def test_blocker_estimate_in_a_large_cluster_is_a_minimum() -> None:
     )
     [blocker], [replanned] = plan.blockers, exact.blockers
 
-    assert (blocker.is_partial, replanned.is_partial) == (True, False)
-    assert 0 < blocker.saving_per_hour <= replanned.saving_per_hour
-    assert plan_summary.describe_blocker_saving(plan, blocker).startswith("at least ")
+    assert (blocker.is_approximate, replanned.is_approximate) == (True, False)
+    assert blocker.saving_per_hour == pytest.approx(replanned.saving_per_hour, rel=0.15)
+    assert plan_summary.describe_blocker_saving(plan, blocker).startswith("about ")

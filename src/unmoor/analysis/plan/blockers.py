@@ -2,11 +2,11 @@
 blocker would save.
 
 Blockers are removed one at a time, each from a copy of the cluster as the plan leaves it, and the
-methods search the nodes that it blocked. Except in a small cluster, the first command that moves
-pods ends the estimate, which is then a minimum. The workload cooldown is ignored there, since
-after a large plan it would hide every saving; the estimate therefore assumes a long wait. With
-``PlanScope.price_all_blockers``, the blocker is instead removed before the first command and
-everything is planned again.
+methods search the nodes that it blocked. The workload cooldown is ignored there, since after a
+large plan it would hide every saving; the estimate therefore assumes a long wait. In a large
+cluster that takes too long, so the saving is approximated as the price of the blocked nodes less
+the cost of their pods elsewhere. With ``PlanScope.price_all_blockers``, the blocker is instead
+removed before the first command and everything is planned again.
 
 Only a cause that appears in a method's verdict is a blocker.
 """
@@ -14,7 +14,7 @@ Only a cause that appears in a method's verdict is a blocker.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import filterfalse
 from typing import Any, NamedTuple
@@ -52,7 +52,7 @@ MAX_NODE_PASSES = 4_000
 this.
 """
 MAX_FULLY_ESTIMATED_NODES = 40
-"""If a plan ends with more nodes, each blocker's estimate stops at its first large command."""
+"""If a plan ends with more nodes, the savings of blockers are approximated, not simulated."""
 BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
     removal.SPOT_TO_SPOT_SETTING: (True, "set it to true, and accept more interruptions"),
     removal.MIN_SAVINGS_SETTING: (
@@ -94,8 +94,7 @@ def rank_blockers(
 ) -> tuple[PlanBlocker, ...]:
     """Return the blockers of a plan that began at ``initial``.
 
-    Those with a simulated saving come before those with only an upper bound, and larger savings
-    come first.
+    Those with only an upper bound come after the others, and larger savings come first.
     """
     projection = planner.projection
     blocked, edits = _collect_causes(projection, planner.verdicts)
@@ -103,6 +102,8 @@ def rank_blockers(
     prices = {node.name: projection.get_price(node) for node in projection.sorted(kinds.NODES)}
     upper = {cause: sum_usd(prices[name] for name in nodes) for cause, nodes in unblocked.items()}
     passes, blockers = MAX_NODE_PASSES // max(len(prices), 1), list[PlanBlocker]()
+    is_large = len(prices) > MAX_FULLY_ESTIMATED_NODES and not planner.scope.price_all_blockers
+    excess = _estimate_excess_costs(planner, unblocked.values(), prices) if is_large else {}
     # Settings block many nodes and need many passes, so they are evaluated last.
     for cause in sorted(blocked, key=lambda c: (c.kind == SETTING_KIND, -(upper[c] or 0), c)):
         saving, is_simulated = upper[cause], not unblocked[cause]
@@ -111,59 +112,58 @@ def rank_blockers(
             f"{cause.name}"
         )
         exact = None if saving is None else _get_replanned_saving(initial, planner, edits[cause])
-        remedy, is_partial = cause.remedy, False
-        if not exact and saving and (passes > 1 or planner.scope.price_all_blockers):
+        remedy, is_approximate = cause.remedy, bool(saving and excess)
+        if is_approximate:
+            saving = sum(excess[name] for name in unblocked[cause])
+        # Prices do not show whether the rules for spot allow any replacement, but one pass does.
+        can_skip = is_approximate and cause.name != removal.SPOT_TO_SPOT_SETTING
+        if saving and not (exact or can_skip) and (passes > 1 or planner.scope.price_all_blockers):
             steps = len(unblocked[cause]) + 1 if planner.scope.price_all_blockers else passes
-            scope = replace(planner.scope, deleted=(), steps=steps)
+            scope = replace(planner.scope, deleted=(), steps=1 if is_approximate else steps)
             # The workload cooldown ends for all nodes, so search them all. Searching only the
             # blocked nodes would find different commands than the controller does.
             if not (is_cooling := planner.is_complete and cause.name == cooldown.WORKLOAD_SETTING):
                 scope = replace(scope, nodes=frozenset(unblocked[cause]))
             no_cooldown = _override_setting(cooldown.WORKLOAD_SETTING, 0.0)
-            is_short = len(prices) > MAX_FULLY_ESTIMATED_NODES and not scope.price_all_blockers
-            continuation = Planner(
-                _apply_edits(projection, [no_cooldown, *edits[cause]]),
-                scope,
-                planner.caches,
-                is_scored=is_cooling and not is_short,
-            )
-            savings, is_complete = _collect_savings(continuation, is_short=is_short)
+            edited = _apply_edits(projection, [no_cooldown, *edits[cause]])
+            continuation = Planner(edited, scope, planner.caches, is_scored=is_cooling)
+            savings, is_complete = _collect_savings(continuation)
             passes -= len(savings) + continuation.is_complete
-            is_partial = not is_complete and (sum_usd(savings) or 0.0) > 0
-            if is_complete or is_partial:
-                saving, is_simulated = sum_usd(savings), True
+            if is_complete:
+                saving, is_simulated, is_approximate = sum_usd(savings), True, False
             if continuation.is_final and not savings and unblocked[cause] == [*blocked[cause]]:
                 remedy = _describe_next_obstacle(continuation.verdicts, unblocked[cause][0])
         if exact is not None:
             saving, is_simulated = exact, True
         amounts = round_hourly(saving), to_monthly(saving)
-        blockers.append(
-            PlanBlocker(
-                *cause._replace(remedy=remedy),
-                tuple(blocked[cause]),
-                *amounts,
-                is_simulated,
-                exact is not None,
-                is_partial and exact is None,
-            )
-        )
+        flags = is_simulated, exact is not None, is_approximate
+        described = cause._replace(remedy=remedy)
+        blockers.append(PlanBlocker(*described, tuple(blocked[cause]), *amounts, *flags))
     return tuple(sorted(blockers, key=_sort_key))
 
 
-def _collect_savings(continuation: Planner, *, is_short: bool) -> tuple[list[float | None], bool]:
-    """Return the saving of each command, and whether no further command follows.
+def _estimate_excess_costs(
+    planner: Planner, groups: Iterable[list[str]], prices: Mapping[str, float | None]
+) -> dict[str, float]:
+    """Return each node's price less what its pods would cost on well-filled nodes, in USD per hour.
 
-    With ``is_short``, stop after a command that moves pods, unless a node budget limited it.
+    It is 0 for a node whose pods can run nowhere else. The result is empty without instance types.
     """
+    node_names = sorted({name for group in groups for name in group})
+    if not node_names or (simulation := planner.new_context().simulation) is None:
+        return {}
+    excess = {n: max((prices[n] or 0.0) - simulation.estimate_pod_cost(n), 0.0) for n in node_names}
+    return excess | dict.fromkeys(simulation.find_unremovable(node_names), 0.0)
+
+
+def _collect_savings(continuation: Planner) -> tuple[list[float | None], bool]:
+    """Return the saving of each command, and whether no further command follows."""
     savings, left = [], set(continuation.scope.nodes)
     for command in continuation:
         savings.append(command.saving_per_hour)
         left.difference_update(command.nodes)
         if continuation.scope.nodes and not left:
             return savings, True
-        is_limited = any(b.kind != kinds.PDBS.kind and b.used >= b.allowed for b in command.budgets)
-        if is_short and command.moves and not is_limited and (sum_usd(savings) or 0.0) > 0:
-            break
     return savings, continuation.is_complete
 
 
@@ -199,7 +199,11 @@ def is_cooldown(blocker: PlanBlocker) -> bool:
 
 def _sort_key(blocker: PlanBlocker) -> tuple[object, ...]:
     saving = blocker.saving_per_hour or 0.0
-    group = (saving <= 0, is_cooldown(blocker), not blocker.is_simulated)
+    group = (
+        saving <= 0,
+        is_cooldown(blocker),
+        not (blocker.is_simulated or blocker.is_approximate),
+    )
     return (*group, -saving, -len(blocker.nodes), blocker.kind, blocker.name)
 
 

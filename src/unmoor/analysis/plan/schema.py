@@ -210,8 +210,8 @@ class PlanBlocker(ReportStruct):
     The saving is in addition to the plan's. Without isSimulated it is an upper bound: the price of
     the nodes that nothing else blocks. With isReplanned it is the difference to a full plan without
     the blocker, and may be negative. Otherwise it is an estimate for removing the blocker after the
-    last command, once workload cooldowns have expired. With isPartial, the estimate covers only the
-    first commands that follow, and later ones may save more.
+    last command, once workload cooldowns have expired. With isApproximate, it is neither simulated
+    nor a bound: it is the price of those nodes less the cost of their pods on well-filled nodes.
     """
 
     kind: str
@@ -223,7 +223,7 @@ class PlanBlocker(ReportStruct):
     saving_per_month: float | None
     is_simulated: bool
     is_replanned: bool = False
-    is_partial: bool = False
+    is_approximate: bool = False
 
 
 class PlanPod(ReportStruct):

@@ -385,6 +385,12 @@ def describe_blocker_estimates(plan: PlanDocument) -> str:
         text = f"Cooldowns expire by themselves, so they rank below other savings. {text}"
     if all(blocker.is_replanned for blocker in plan.blockers):
         return f"{text}: the difference from a full plan without it, with the same --wait."
+    if any(blocker.is_approximate for blocker in plan.blockers):
+        return (
+            f"{text}. Estimated as the price of its nodes less the cost of their pods on "
+            "well-filled nodes. Unless the plan is truncated, --all-blockers gives the exact "
+            "figure for removing it now."
+        )
     return (
         f"{text}. Estimated by removing it after the last command, once workload cooldowns have "
         "expired, as with --wait 1h; a shorter wait may show less. Unless the plan is truncated, "
@@ -402,10 +408,12 @@ def describe_blocker_saving(plan: PlanDocument, blocker: PlanBlocker) -> str:
             "higher"
         )
     if blocker.saving_per_month == 0:
-        return "no saving by itself"
-    bound = "at least " if blocker.is_partial else "" if blocker.is_simulated else "at most "
+        return f"{'probably ' if blocker.is_approximate else ''}no saving by itself"
+    bound = "about " if blocker.is_approximate else "" if blocker.is_simulated else "at most "
     amount = f"{bound}{format_monthly(blocker.saving_per_month)}"
-    if blocker.is_simulated and not blocker.is_replanned:
+    if blocker.is_approximate:
+        amount += " (estimated from prices)"
+    elif blocker.is_simulated and not blocker.is_replanned:
         amount += " (estimated with --wait 1h)"
     elif not blocker.is_simulated:
         amount += " (not simulated: the price of its nodes)"
