@@ -219,3 +219,23 @@ def test_direct_mode_does_not_start_with_a_node_that_deadlocks(tmp_path: Path) -
     nodes = [protected_node("a", BIG), node("held"), node("x")]
     ctx = build_context(tmp_path, *nodes, *pods, pod("x-0", "x"), pdb("web", 1))
     assert select_first_node(ctx, [ctx.view.node("held"), ctx.view.node("x")]).name == "x"
+
+
+@pytest.mark.parametrize(("other_node", "is_down"), [("held", True), ("a", False)])
+def test_consolidation_keeps_the_node_of_replicas_that_cannot_leave_each_other(
+    tmp_path: Path, other_node: str, *, is_down: bool
+) -> None:
+    places = enumerate(("held", other_node))
+    pods = [pod(f"web-{n}", name, affinity=pod_affinity("web")) for n, name in places]
+    ctx = build_context(tmp_path, protected_node("a", BIG), node("held"), *pods)
+    proposal = consolidation_method.propose(ctx)
+    assert (proposal.command is None) == is_down
+    messages = " ".join(verdict.message for verdict in proposal.verdicts)
+    assert ("ReplicaSet default/web would have no ready pod" in messages) == is_down
+
+
+def test_expiration_that_takes_a_workload_down_is_a_named_risk(tmp_path: Path) -> None:
+    pods = [pod(f"web-{n}", "c", affinity=pod_affinity("web")) for n in range(2)]
+    dump = write_dump(tmp_path, *last_zone_dump(pods, "ab")[:-1])
+    (command,) = run_plan(dump, "--method=expiration", "--steps=1")["commands"]
+    assert any("would have no ready pod" in risk["message"] for risk in command["risks"])

@@ -52,7 +52,7 @@ class PlacementPredictor:
         self.evict_first: tuple[EvictionPriority, ...] = ()
         """Owners whose pods the last command evicts first."""
         self.deadlock: RemovalRejection | None = None
-        """Why the last command, if it is a manual deletion, would never finish."""
+        """Why the last command would never finish, or would take a workload down."""
 
     def predict(self, command: Command, ctx: DisruptionContext) -> Command:
         """Return the command with its pods placed as the scheduler would place them.
@@ -64,6 +64,8 @@ class PlacementPredictor:
         node_names = [ref.name for ref in command.nodes]
         if command.method is Method.TERMINATION:
             self.deadlock = predict_drain(ctx, Drain(node_names, command.plan)).deadlock
+        elif not any(spec.is_cost_driven for spec in select_methods({command.method})):
+            self.deadlock = predict_drain(ctx, Drain(node_names, command.plan)).outage
         if not self._is_enabled or len(self._projection.all(kinds.NODES)) > MAX_ORDER_SEARCH_NODES:
             return command
         projection = Projection(self._projection, self._projection.moment)

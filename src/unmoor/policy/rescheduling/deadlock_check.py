@@ -5,6 +5,9 @@ for spread and affinity until they are evicted. Bin packing and provisioning bot
 cluster without such nodes. So a replacement pod can stay Pending while its PDB keeps the next pod,
 and with it the node, in place, and no NodeClaim is launched to end that.
 
+The wait for a ready replica holds a pod in the same way. It has a time limit, so that drain ends,
+but with the workload down.
+
 Only pods that can take part in such a deadlock are simulated. The others are assumed to be on their
 planned nodes. Most drains have no such pods and need no simulation.
 """
@@ -33,7 +36,8 @@ from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.reasons import FilterFailure
 from unmoor.engine.scheduling.topology import filter_topology
 from unmoor.model import names
-from unmoor.model.core.meta import Key
+from unmoor.model.core.meta import Key, ObjectMeta
+from unmoor.model.core.pdb import PodDisruptionBudget, PodDisruptionBudgetStatus
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
 from unmoor.model.formatting import pluralize
@@ -42,10 +46,10 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership
 from unmoor.policy.disruption import pdb_deadlock
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.pdb_deadlock import Deadlock
+from unmoor.policy.disruption.pdb_deadlock import Deadlock, PdbLookup
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.rescheduling.drain_simulation import Drain, list_nodes, with_cordon
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, last_replica
 from unmoor.policy.termination.eviction_waves import make_group_lookup
 
 
@@ -58,22 +62,53 @@ class TopologyDeadlock(NamedTuple):
     nodes: Sequence[StateNode]
 
     @property
-    def message(self) -> str:
-        pdb, held, waiting = self.deadlock
-        pdb_name, needed = "/".join(pdb.key), pluralize(len(waiting) + len(held), "disruption")
+    def cause(self) -> str:
         cause = "it fits on no other node"
         if (failure := self.failure) is not None:
             cause = f"its {failure.constraint} on {failure.subject} rejects the other nodes"
             cause += f" ({failure.message})"
         return (
-            f"the drain would never finish: pod {'/'.join(self.pod.key)} would stay Pending, "
-            f"because {cause} while the cordoned node {held[0].node_name} exists, and "
+            f"pod {'/'.join(self.pod.key)} would stay Pending, because {cause} while the cordoned "
+            f"node {self.deadlock.held[0].node_name} exists"
+        )
+
+    @property
+    def message(self) -> str:
+        pdb, held, waiting = self.deadlock
+        pdb_name, needed = "/".join(pdb.key), pluralize(len(waiting) + len(held), "disruption")
+        return (
+            f"the drain would never finish: {self.cause}, and "
             f"PodDisruptionBudget {pdb_name} would keep pod {'/'.join(held[0].key)} on that node; "
             f"let the PDB allow {needed}, or relax the constraint"
         )
 
 
-def select_pods_at_risk(view: View, node_names: Sequence[str]) -> list[Pod]:
+def build_replica_waits(view: View, node_names: Sequence[str]) -> PdbLookup | None:
+    """Return a lookup of PDBs in which each wait for a ready replica is one more PDB.
+
+    Return None if no pod with a topology constraint would wait.
+    """
+    pods = {
+        pod.uid: pod
+        for name in node_names
+        for pod in view.pods_on(name)
+        if _is_constrained(view, pod)
+    }
+    waits: dict[Key, tuple[PodDisruptionBudget]] = {}
+    for uid in last_replica.predict_kept_pods(view, node_names, pods.values()) & pods.keys():
+        workload = last_replica.get_workload(view, pods[uid])
+        ready = [pod.key for pod in workload.list_pods(view) if pod.is_ready] if workload else []
+        wait = PodDisruptionBudget(
+            metadata=ObjectMeta(name=str(workload)),
+            status=PodDisruptionBudgetStatus(disruptions_allowed=len(ready) - 1),
+        )
+        waits |= dict.fromkeys(ready, (wait,))
+    return (lambda pod: (*drain.get_pdbs(view, pod), *waits.get(pod.key, ()))) if waits else None
+
+
+def select_pods_at_risk(
+    view: View, node_names: Sequence[str], get_pdbs: PdbLookup | None = None
+) -> list[Pod]:
     """Return the pods of these nodes that a deadlock could involve, in node order.
 
     They are the pods of each PDB that cannot release them all at once and covers a pod with a
@@ -88,7 +123,8 @@ def select_pods_at_risk(view: View, node_names: Sequence[str]) -> list[Pod]:
     repelling = [(pod, selector) for pod in pods for selector in _get_repelled(view, pod)]
     if not repelling and not any(map(_has_spread_or_affinity, pods)):
         return []
-    pdbs = {pod.key: drain.get_consumed_pdbs(view, pod) for pod in pods}
+    get_pdbs = get_pdbs or partial(drain.get_pdbs, view)
+    pdbs = {pod.key: [pdb for pdb in get_pdbs(pod) if pdb.is_consumed_by(pod)] for pod in pods}
     counts = Counter(pdb.key for covering in pdbs.values() for pdb in covering)
     repelled = {selector.content: selector for _, selector in repelling}.values()
     at_risk = {
@@ -135,7 +171,7 @@ def _list_selectors(view: View, pod: Pod) -> Iterator[PodSelector]:
 
 
 def find_deadlock(
-    ctx: DisruptionContext, request: Drain, pods: Sequence[Pod]
+    ctx: DisruptionContext, request: Drain, pods: Sequence[Pod], get_pdbs: PdbLookup | None = None
 ) -> TopologyDeadlock | None:
     """Return a deadlock among the ``pods`` at risk once the planned replacements are ready."""
     if not pods or ctx.simulation is None:
@@ -149,7 +185,7 @@ def find_deadlock(
         placements = {pod: to for pod, to in placements.items() if get_batch(by_key[pod]) <= first}
     existing = [node for node in nodes.values() if node.is_node]
     drained = frozenset(request.node_names)
-    return DeadlockCheck(ctx.view, ctx.usage, existing, drained, placements).find(pods)
+    return DeadlockCheck(ctx.view, ctx.usage, existing, drained, placements).find(pods, get_pdbs)
 
 
 class DeadlockCheck(NamedTuple):
@@ -161,16 +197,15 @@ class DeadlockCheck(NamedTuple):
     drained: Collection[str]
     placements: Mapping[Key, str]
 
-    def find(self, pods: Sequence[Pod]) -> TopologyDeadlock | None:
+    def find(self, pods: Sequence[Pod], get_pdbs: PdbLookup | None) -> TopologyDeadlock | None:
         """Return a deadlock among the ``pods`` at risk, or None.
 
         Evictions under one PDB race with each other, so several orders are simulated, and the drain
         must finish in all of them.
         """
-        nodes = self._build_nodes(pods)
+        nodes, get_pdbs = self._build_nodes(pods), get_pdbs or partial(drain.get_pdbs, self.view)
         for order in _list_orders(pods):
             cluster = _DrainingCluster(self, nodes)
-            get_pdbs = partial(drain.get_pdbs, self.view)
             for deadlock in pdb_deadlock.simulate_evictions(order, get_pdbs, cluster):
                 for pod in filter(is_reschedulable, deadlock.waiting):
                     return TopologyDeadlock(

@@ -15,6 +15,7 @@ from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.pdb_deadlock import PdbLookup
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.rescheduling import deadlock_check, order_search, surge, unschedulable_check
@@ -82,12 +83,15 @@ class DrainPrediction:
 
     @cached_property
     def rejection(self) -> RemovalRejection | None:
-        """Why the drain must not begin: it would not finish, or a pod would stay Pending."""
+        """Why the drain must not begin: it would not finish, or a pod would stay Pending.
+
+        A saving is also no reason to take a workload down.
+        """
         if self._over_budget:
             message = "too many pods would move at once to simulate their drain"
             return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
-        if self.deadlock is not None:
-            return self.deadlock
+        if self._held is not None:
+            return self._held
         risk = self._pending_risk
         return RemovalRejection(Reason.PODS_UNSCHEDULABLE, risk.message) if risk else None
 
@@ -114,6 +118,34 @@ class DrainPrediction:
         return RemovalRejection(Reason.PODS_UNSCHEDULABLE, found.message, evidence)
 
     @cached_property
+    def outage(self) -> RemovalRejection | None:
+        """Why a topology constraint would leave a workload without a ready replica."""
+        ctx, request = self._ctx, self._request
+        found = deadlock_check.find_deadlock(ctx, request, self._waiting_pods, self._replica_waits)
+        # Only a real PDB has a namespace.
+        if found is None or found.failure is None or found.deadlock.pdb.namespace:
+            return None
+        message = (
+            f"{found.deadlock.pdb.name} would have no ready pod: {found.cause}, and the last "
+            "replica is evicted after unmoor.lastReplicaWait; relax the constraint"
+        )
+        evidence = {"pod": "/".join(found.pod.key), HELD_NODE: found.deadlock.held[0].node_name}
+        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message, evidence)
+
+    @property
+    def _held(self) -> RemovalRejection | None:
+        return self.deadlock or (self.outage if self._request.is_cost_driven else None)
+
+    @cached_property
+    def _replica_waits(self) -> PdbLookup | None:
+        return deadlock_check.build_replica_waits(self._ctx.view, self._request.node_names)
+
+    @cached_property
+    def _waiting_pods(self) -> list[Pod]:
+        view, node_names, waits = self._ctx.view, self._request.node_names, self._replica_waits
+        return deadlock_check.select_pods_at_risk(view, node_names, waits) if waits else []
+
+    @cached_property
     def without_deadlock(self) -> SchedulingResult | None:
         """The plan with the NodeClaims that prevent a deadlock, if any are needed and help."""
         return surge.add_deadlock_node_claims(self._ctx, self._request, self._pods_at_risk)
@@ -128,8 +160,8 @@ class DrainPrediction:
         view = self._ctx.view
         if self._over_budget:
             return self._over_budget
-        if self.deadlock is not None:
-            return (self.deadlock.evidence[HELD_NODE],)
+        if self._held is not None:
+            return (self._held.evidence[HELD_NODE],)
         # In a small cluster, retries could use up the scores that the final set's check needs.
         if len(view.all(NODES)) <= MAX_FULLY_SCORED_NODES or self._pending_risk is None:
             return ()
@@ -146,7 +178,8 @@ class DrainPrediction:
         size = len(ctx.view.all(NODES))
         if len(node_names) == 1 or size <= MAX_FULLY_SCORED_NODES or not ctx.simulation:
             return ()
-        pods = self._pods_at_risk if len(self._pods_at_risk) > MAX_PODS_AT_RISK else []
+        at_risk = (self._waiting_pods if self._request.is_cost_driven else []) or self._pods_at_risk
+        pods = at_risk if len(at_risk) > MAX_PODS_AT_RISK else []
         if len(self._moved) * size > MAX_REQUIRED_SCORES:
             pods = [*pods, *unschedulable_check.list_pods_to_simulate(ctx, self._request)]
         costly, half = {pod.node_name for pod in pods}, len(node_names) // 2
