@@ -22,6 +22,7 @@ from tests.support.builders import at, condition, owner, pdb, replace_fields
 from tests.support.policy.priced_cluster import SMALL, consolidating_pool, make_context, node, pod
 from unmoor.analysis.check.finding import RULES, Finding
 from unmoor.analysis.check.runner import run_checks
+from unmoor.analysis.explain.pod import explain_pod
 from unmoor.lifecycle.shutdown import node_patches
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Condition, without_nulls
@@ -47,6 +48,16 @@ def anti_affinity(key: str, app: str = "web") -> dict[str, Any]:
     term = {"topologyKey": key, "labelSelector": {"matchLabels": {"app": app}}}
     required = {"requiredDuringSchedulingIgnoredDuringExecution": [term]}
     return {"affinity": {"podAntiAffinity": required}}
+
+
+def self_affinity() -> dict[str, Any]:
+    return {
+        "affinity": {"podAffinity": anti_affinity(names.HOSTNAME)["affinity"]["podAntiAffinity"]}
+    }
+
+
+def allowing_pdb(allowed: int) -> Any:
+    return replace_fields(max_unavailable_pdb(allowed), status__disruptions_allowed=allowed)
 
 
 def daemon_set(cpu: str) -> DaemonSet:
@@ -242,6 +253,12 @@ CASES: list[tuple[str, Any, Any, Any]] = [
         database_with_plugin(1000),
         database_with_plugin(2_000_000_000),
     ),
+    (
+        "pdb-topology-deadlock",
+        (*NODE_A, *(pod(f"web-{n}", "a", spec=self_affinity()) for n in range(2))),
+        allowing_pdb(1),
+        allowing_pdb(2),
+    ),
     ("eviction-fails-job", NODE_A, job_with_pod(0), job_with_pod(1)),
     (
         "scheduler-not-simulated",
@@ -284,3 +301,12 @@ def test_finding_includes_object_cause_cost_and_fix() -> None:
     assert finding.why == "minAvailable is 100%: it needs 2 of 2 pods"
     assert "2,336 USD a month" in finding.cost
     assert "lower minAvailable" in finding.fix
+
+
+def test_explanation_of_a_pod_says_that_its_job_would_fail() -> None:
+    job, job_pod = job_with_pod(0)
+    ctx = make_context(NODE_A, job, job_pod)
+
+    because = explain_pod(ctx.view, ctx.moment, job_pod).because
+
+    assert any("an eviction fails Job shop/run" in gate.message for gate in because)

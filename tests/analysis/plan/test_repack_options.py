@@ -32,7 +32,7 @@ def test_text_has_the_table_and_says_how_to_turn_repacking_on():
 
     text = " ".join(CliRunner().invoke(main, args).stdout.split())
 
-    assert "USD/h per pod nodes removed pods moved USD/month" in text
+    assert "USD/h per pod nodes removed pods moved USD/month after" in text
     assert "--set settings.unmoor.repack=true" in text
 
 

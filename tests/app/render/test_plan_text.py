@@ -29,7 +29,7 @@ def test_summary_precedes_details() -> None:
     for part in (
         "2 commands, from 4 to 2 nodes (estimate): saves 292 USD a month (50.0%).",
         "First node-0 (consolidation)",
-        "Top blocker PDB shop/b3: removing it saves 219 USD a month",
+        "Top blocker PDB shop/b3: the fix saves 219 USD a month",
         "Before 4 0.8000 584 After 2 0.4000 292",
         "234 USD a month, from total resource requests. The plan ends 58 USD a month above it.",
         "1. consolidation: delete 1 node nodes node-0",

@@ -34,6 +34,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     ),
     "pdb-overlap": (Severity.ERROR, _DRAIN_HANGS),
     "pdb-invalid": (Severity.ERROR, "it may block every eviction in its namespace"),
+    "pdb-topology-deadlock": (Severity.WARNING, _DRAIN_HANGS),
     "pdb-selects-nothing": (Severity.WARNING, "the pods that it should protect are unprotected"),
     "pod-without-owner": (Severity.WARNING, "the pod is lost when its node is removed"),
     "eviction-fails-job": (Severity.WARNING, "the Job fails when one of these nodes is drained"),

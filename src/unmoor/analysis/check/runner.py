@@ -29,6 +29,10 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     shutdowns.check_outages,
     shutdowns.check_leftover_pods,
 )
+_SLOW_CHECKS = {
+    "pod-immovable": workloads.check_immovable_pods,
+    "pdb-topology-deadlock": workloads.check_deadlocks,
+}
 
 
 def run_checks(
@@ -40,7 +44,7 @@ def run_checks(
 ) -> tuple[Finding, ...]:
     """Return the findings sorted by severity, rule and cost, except ``ignored`` rules."""
     cluster = CheckContext(view, moment, progress)
-    slow = () if "pod-immovable" in ignored else (workloads.check_immovable_pods,)
+    slow = (check for rule, check in _SLOW_CHECKS.items() if rule not in ignored)
     results = [finding for check in (*_CHECKS, *slow) for finding in check(cluster)]
     results += shutdowns.check_graceful_shutdown(cluster, overrides)
     return tuple(sorted((f for f in results if f.rule not in ignored), key=_sort_key))

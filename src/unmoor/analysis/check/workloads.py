@@ -22,7 +22,9 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.kinds import DAEMON_SETS, NODES
 from unmoor.policy.disruption import do_not_disrupt, job_failure, unsimulated
+from unmoor.policy.methods import static_replacement
 from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.rescheduling.prediction import Drain, may_deadlock, predict_drain
 from unmoor.policy.termination import drain
 
 SPOT_NOTICE_S = 120.0
@@ -153,22 +155,42 @@ def check_immovable_pods(cluster: CheckContext) -> Iterator[Finding]:
         return
     nodes = [c for group in cluster.managed.values() for c in group if c.pods]
     stuck: list[Pod] = []
+    by_name = {candidate.node.name: candidate for candidate in nodes}
     for index, candidate in enumerate(nodes):
         cluster.progress(f"simulating the removal of node {index + 1:,} of {len(nodes):,}")
-        unschedulable = simulation.simulate_removal([candidate.node.name]).unschedulable
+        unschedulable = static_replacement.simulate_removal(cluster.ctx, candidate).unschedulable
         stuck += [pod for pod in candidate.pods if pod.key in unschedulable]
     for index, (name, pods) in enumerate(cluster.group_by_workload(stuck).items()):
         cluster.progress(f"explaining {name}")
         message = f"{pluralize(len(pods), 'pod')} would fit on no other node, existing or new"
         fix = f"see unmoor explain pod/{'/'.join(pods[0].key)}"
         if index * len(cluster.pods) < MAX_DIAGNOSED_PODS:
-            plan = simulation.simulate_removal([pods[0].node_name]).plan
+            plan = static_replacement.simulate_removal(cluster.ctx, by_name[pods[0].node_name]).plan
             failures = plan.unschedulable[pods[0].key]
             closest = tuple(f for f in failures if f.destination == failures[0].destination)
             message += f"; closest: {join_limited(map(str, closest), '; ')}"
             if remedy := remedies.describe_fix(cluster.view, [closest]):
                 fix = f"to fit it {remedy}; {fix}"
         yield cluster.make_finding("pod-immovable", name, message, fix, (p.node_name for p in pods))
+
+
+def check_deadlocks(cluster: CheckContext) -> Iterator[Finding]:
+    """Find PDBs that, with a topology constraint, keep the drain of a single node from ending."""
+    if cluster.ctx.simulation is None:
+        return
+    by_pdb: dict[str, dict[str, str]] = {}
+    for candidate in (c for group in cluster.managed.values() for c in group):
+        if not may_deadlock(cluster.view, name := candidate.node.name):
+            continue
+        cluster.progress(f"simulating the drain of node {name}")
+        outcome = static_replacement.simulate_removal(cluster.ctx, candidate)
+        prediction = predict_drain(cluster.ctx, Drain([name], outcome.plan))
+        if outcome.is_feasible and prediction.deadlock and not prediction.without_deadlock:
+            found = prediction.deadlock
+            by_pdb.setdefault(found.evidence["budget"], {})[name] = found.message
+    for pdb, messages in by_pdb.items():
+        message, _, fix = messages[min(messages)].rpartition("; ")
+        yield cluster.make_finding("pdb-topology-deadlock", f"pdb/{pdb}", message, fix, messages)
 
 
 def check_one_pod_per_node(cluster: CheckContext) -> Iterator[Finding]:

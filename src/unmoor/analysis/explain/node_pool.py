@@ -111,7 +111,15 @@ def _launch_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]
     if hold := template.hold:
         result = GateResult.INFO if hold.allows_probe else GateResult.REFUSE
         yield GateCheck("launch hold", result, hold.message)
-    yield build_limits_gate(template)
+    if pool.max_nodes is None or template.limits:
+        yield build_limits_gate(template)
+    if pool.max_nodes is not None:
+        size = len(ctx.view.node_claims_launched_by(pool.name))
+        message = f"{size} of {pluralize(pool.max_nodes, 'node')} in use"
+        if size < pool.max_nodes:
+            yield GateCheck("limits", GateResult.PASS, message)
+        else:
+            yield GateCheck("limits", GateResult.REFUSE, message, remedy="raise limits.nodes")
 
 
 def _disruption_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]:

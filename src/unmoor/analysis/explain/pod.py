@@ -24,8 +24,9 @@ from unmoor.model.formatting import join_limited
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.disruption import causes, do_not_disrupt
+from unmoor.policy.disruption import causes, do_not_disrupt, job_failure
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.methods import static_replacement
 from unmoor.policy.provisioning import offerings, pending_pods
 from unmoor.policy.verdict import Reason
 
@@ -62,13 +63,14 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
     plan = SchedulingResult()
     if drain_class.may_block:
         checks.append(eviction.build_pdb_gate(view, pod))
-        if pod in pending_pods.list_displaced_pods(view, moment):
-            plan = _simulate_provisioning(view, moment)
-        elif ctx.simulation is not None:
-            plan = ctx.simulation.simulate_removal([node.name]).plan
+        plan = _simulate_move(ctx, pod)
         if pod.is_unmanaged:
             message = "it has no controller, so it is not recreated after eviction"
             checks.append(GateCheck(gates.PLACEMENT, GateResult.INFO, message))
+        if failure := job_failure.describe_job_failure(view, pod):
+            checks.append(
+                GateCheck(gates.PLACEMENT, GateResult.INFO, failure, remedy=job_failure.REMEDY)
+            )
         checks += _placement_gates(view, plan, pod)
         needs_new_node = any(pod.key in node_claim.pods for node_claim in plan.node_claims)
         simulation = ctx.simulation if needs_new_node else None
@@ -97,6 +99,16 @@ def _build_annotation_gate(
                 name, GateResult.REFUSE, message, reason, protected.remedy, until=protected.until
             )
     return GateCheck(name, GateResult.PASS, "no annotation forbids its eviction")
+
+
+def _simulate_move(ctx: DisruptionContext, pod: Pod) -> SchedulingResult:
+    if pod in pending_pods.list_displaced_pods(ctx.view, ctx.moment):
+        return _simulate_provisioning(ctx.view, ctx.moment)
+    if ctx.simulation is None:
+        return SchedulingResult()
+    if candidate := ctx.candidate_cache.candidates.get(pod.node_name):
+        return static_replacement.simulate_removal(ctx, candidate).plan
+    return ctx.simulation.simulate_removal([pod.node_name]).plan
 
 
 def _simulate_provisioning(view: View, moment: Moment) -> SchedulingResult:

@@ -57,8 +57,9 @@ BLOCKING_REASONS = {
     Reason.DO_NOT_DISRUPT,
     Reason.PAUSED,
     Reason.NODE_POOL_CONSTRAINT,
+    Reason.PODS_UNSCHEDULABLE,
 }
-"""Reasons for which a budget or an annotation blocks an otherwise eligible node."""
+"""Reasons for which a budget, an annotation or a pod blocks an otherwise eligible node."""
 BLOCKER_PHRASES: dict[str, str] = {
     Reason.PDB_BLOCKED: "the PDB does not allow the evictions",
     Reason.MULTIPLE_PDBS: "more than one PDB selects a pod",
@@ -165,7 +166,7 @@ def summarize(plan: PlanDocument) -> list[LabeledText]:
     rows += _blocked_rollout_rows(plan)
     rows += _scale_up_rows(plan)
     if top := next((blocker for blocker in plan.blockers if not is_cooldown(blocker)), None):
-        verb = "removing it saves " if plan.is_safe else "removing it might save "
+        verb = "the fix saves " if plan.is_safe else "the fix might save "
         verb *= (top.saving_per_month or 0) > 0
         saving = describe_blocker_saving(plan, top)
         rows.append(("Top blocker", f"{top.kind} {top.name}: {verb}{saving}"))

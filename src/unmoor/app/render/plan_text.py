@@ -185,7 +185,7 @@ def _print_repack(out: _Printer, plan: PlanDocument) -> None:
     if not isinstance(repack := plan.repack, PlanRepack):
         return
     out.heading("Repacking: savings against moves", plan_summary.describe_repack(repack))
-    headers = ("USD/h per pod", "nodes removed", "pods moved", "USD/month")
+    headers = ("USD/h per pod", "nodes removed", "pods moved", "USD/month after")
     numbers = (Column(name, justify="right") for name in headers)
     table = Table(*numbers, "", box=None, padding=(0, 0, 0, 2), header_style="dim")
     for option in repack.options:

@@ -65,7 +65,10 @@ def optional_duration_parser(min_s: float) -> Callable[[str], float | None]:
     parse_duration = duration_parser(min_s)
 
     def parse_optional(raw: str) -> float | None:
-        return None if raw == OFF else parse_duration(raw)
+        try:
+            return None if raw == OFF else parse_duration(raw)
+        except ValueError as error:
+            raise ValueError(f"{error}, or {OFF}") from None
 
     return parse_optional
 

@@ -78,6 +78,13 @@ def simulate(
             yield SchedulingOutcome(replace(plan, node_claims=(*plan.node_claims, empty)))
 
 
+def simulate_removal(ctx: DisruptionContext, candidate: Candidate) -> SchedulingOutcome:
+    """Simulate the removal of a node of any pool. One of a static pool gets its replacement."""
+    assert ctx.simulation is not None, "instance types are known"
+    replaced = next(simulate(ctx, candidate), None) if candidate.node_pool.is_static else None
+    return replaced or ctx.simulation.simulate_removal([candidate.node.name])
+
+
 def explain_no_replacement(ctx: DisruptionContext, candidate: Candidate) -> RemovalRejection:
     """Return the rejection for a node for which ``simulate`` has no outcome."""
     pool, cause = candidate.node_pool, "no instance type has room for the DaemonSets"

@@ -207,3 +207,25 @@ def test_valid_v1_values_are_accepted(disruption, kubelet):
     )
 
     assert (first_command(snapshot), snapshot.left_out) == ("consolidation/replace a", ())
+
+
+def test_pod_of_a_static_pool_can_move_to_the_replacement():
+    items = [node_pool(replicas=1), *member("a"), pod("p", "a")]
+
+    assert "pod-immovable" not in read_report(items, "check")
+    assert "would be scheduled to a new" in read_report(items, "explain", "pod/shop/p")
+
+
+def test_node_limit_is_explained():
+    items = [node_pool(limits={"nodes": 2}), *members(2)]
+
+    report = read_report(items, "explain", "nodepool/main")
+
+    assert "2 of 2 nodes in use" in report
+    assert "none are set" not in report
+
+
+def test_drifted_node_whose_pod_fits_nowhere_is_in_the_summary():
+    items = [node_pool(), *member("a", "Drifted"), pod("p", "a", nodeSelector={"disk": "ssd"})]
+
+    assert "1 node eligible for drift: a (no-place)" in read_report(items, "plan")
