@@ -61,7 +61,8 @@ def test_price_example_is_disabled_by_default() -> None:
         "template"
     ]["spec"]
 
-    assert pod["containers"][0]["args"] == ["run", f"--cluster-name={CLUSTER_NAME_PLACEHOLDER}"]
+    name = f"--cluster-name={CLUSTER_NAME_PLACEHOLDER}"
+    assert pod["containers"][0]["args"] == ["run", "--wait-for-setup", name]
     assert "volumes" not in pod
 
 

@@ -28,7 +28,7 @@ def seconds_between(earlier: str, later: str) -> float:
 # Immediate deletion
 
 
-@pytest.mark.parametrize("kind", ["node", "machine", "config_map"])
+@pytest.mark.parametrize("kind", ["node", "node_claim", "config_map"])
 async def test_object_is_deleted_immediately(env: ApiEnv, kind: str) -> None:
     ref: Ref = await getattr(env, kind)()
     uid = (await env.api.get(ref))["metadata"]["uid"]

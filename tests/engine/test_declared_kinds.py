@@ -9,13 +9,14 @@ from collections.abc import Iterator, Mapping
 from random import Random
 from typing import Any
 
-from tests.support.builders import machine, node, pod, provisioner
+from tests.support.builders import machine, node, pod, provisioner, replace_fields
 from tests.support.engine.objects import daemon_set
 from tests.support.engine.random_states import ByteChooser, random_pods, random_state
 from unmoor.engine import solver
 from unmoor.engine.cluster_state import VIEW_KINDS
 from unmoor.engine.scheduling import reference
 from unmoor.engine.snapshot.builder import STATE_KINDS, ClusterStateBuilder
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.state.snapshot import INDEXES, View
 
 STATE_COUNT = 40
@@ -66,7 +67,8 @@ def test_simulation_reads_only_view_kinds() -> None:
 
 
 def test_builder_reads_only_state_kinds() -> None:
-    view = View.from_objects(node("a"), machine("m-a"), pod(on="a"), daemon_set(), provisioner())
+    pool = replace_fields(provisioner(), origin=Origin.NODE_POOL)  # Only these have overlays.
+    view = View.from_objects(node("a"), machine("m-a"), pod(on="a"), daemon_set(), pool)
     parts = record_reads(view)
     ClusterStateBuilder().build(view, ())
 

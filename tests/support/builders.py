@@ -15,7 +15,7 @@ from unmoor.model import disruption as model_disruption
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
 from unmoor.model.core.label_selector import LabelSelector
-from unmoor.model.core.meta import Condition, ObjectMeta, OwnerReference
+from unmoor.model.core.meta import Condition, ObjectMeta, OwnerReference, TimedCondition
 from unmoor.model.core.node import Node, NodeSpec, NodeStatus
 from unmoor.model.core.pdb import (
     PodDisruptionBudget,
@@ -107,6 +107,7 @@ def node(name: str = "a", **overrides: Unpack[NodeFields]) -> Node:
         {names.DISRUPTION: disruption, names.CORDONED: disruption} if disruption else {}
     )
     registered_labels = _labels(name) | {names.REGISTERED: "true", names.INITIALIZED: "true"}
+    ready = "True" if overrides.get("is_ready", True) else "False"
     return Node(
         metadata=ObjectMeta(
             name=name,
@@ -130,9 +131,7 @@ def node(name: str = "a", **overrides: Unpack[NodeFields]) -> Node:
         status=NodeStatus(
             capacity=overrides.get("capacity", CAPACITY),
             allocatable=overrides.get("allocatable", CAPACITY),
-            conditions=(
-                condition("Ready", "True" if overrides.get("is_ready", True) else "False"),
-            ),
+            conditions=(TimedCondition("Ready", ready, last_transition_time=LONG_AGO),),
         ),
     )
 

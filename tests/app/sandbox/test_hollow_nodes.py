@@ -27,7 +27,7 @@ def instance(phase: str) -> Instance:
 
 
 def test_instance_is_reported_by_phase() -> None:
-    detail = "m5.large z spot, machine/m"
+    detail = "m5.large z spot, for m"
 
     assert describe_change("Instance", None, instance(""), none_hollow) == [
         ("instance/i-1", "Pending", detail)

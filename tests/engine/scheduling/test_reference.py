@@ -322,8 +322,7 @@ def test_limit_failure_reports_smallest_shortfall() -> None:
     ((reason,),) = plan.unschedulable.values()
     assert (reason.constraint, reason.subject, reason.shortfall) == (Constraint.LIMITS, "cpu", 500)
     assert reason.message == (
-        "provisioner default is limited to 1.5 (spec.limits.resources), 0 in use, this machine "
-        "needs 2"
+        "provisioner default is limited to 1.5 (spec.limits.resources), 0 in use, this node needs 2"
     )
 
 

@@ -256,6 +256,9 @@ UPSTREAM_TIMINGS = {
     "log_dedupe_ttl_s": 86400,
 }
 UNMOOR_TIMINGS = {
+    "karpenter_launch_timeout_s": 45,
+    "karpenter_nomination_ttl_s": 20,
+    "node_pool_hash_delay_s": 5,
     "scheduled_events_poll_interval_s": 60,
     "drift_check_interval_s": 120,
     "node_template_refresh_interval_s": 60,

@@ -34,11 +34,15 @@ def test_fields_are_kept_defaulted_and_validated():
     )
 
 
-@pytest.mark.parametrize("features", [LENIENT, CONFORMANT], ids=["lenient", "conformant"])
-def test_only_the_chosen_api_is_served(features):
+@pytest.mark.parametrize(
+    ("features", "optional"),
+    [(LENIENT, {"nodeoverlays"}), (CONFORMANT, set())],
+    ids=["lenient", "conformant"],
+)
+def test_only_the_chosen_api_is_served(features, optional):
     served = {r.plural for r in start(features).resources() if r.group.startswith("karpenter.")}
 
-    assert served == {"nodepools", "nodeclaims", "ec2nodeclasses"}
+    assert served == {"nodepools", "nodeclaims", "ec2nodeclasses"} | optional
 
 
 @pytest.mark.parametrize(

@@ -118,10 +118,15 @@ class ConditionState(Struct):
         return self.status == "True"
 
 
-class Condition(ConditionState):
-    """API reference: metav1.Condition. An object has at most one per type."""
+class TimedCondition(ConditionState):
+    """A condition of a Node or a Job. These have no ``observedGeneration``."""
 
     last_transition_time: datetime | None = None
+
+
+class Condition(TimedCondition):
+    """API reference: metav1.Condition. An object has at most one per type."""
+
     observed_generation: int = 0
 
 

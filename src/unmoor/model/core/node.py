@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import field
 
 from unmoor.model import names
-from unmoor.model.core.meta import Condition, Object, Struct, find_condition
+from unmoor.model.core.meta import Object, Struct, TimedCondition, find_condition
 from unmoor.model.core.taint import Taint, is_soft_taint
 
 
@@ -29,7 +29,7 @@ class NodeStatus(Struct):
 
     capacity: dict[str, str | int | float] = {}
     allocatable: dict[str, str | int | float] = {}
-    conditions: tuple[Condition, ...] = ()
+    conditions: tuple[TimedCondition, ...] = ()
     volumes_in_use: tuple[str, ...] = ()
     volumes_attached: tuple[AttachedVolume, ...] = ()
 

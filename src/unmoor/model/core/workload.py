@@ -9,7 +9,7 @@ from __future__ import annotations
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.label_selector import LabelSelector
-from unmoor.model.core.meta import Condition, Object, Struct
+from unmoor.model.core.meta import Object, Struct, TimedCondition
 from unmoor.model.core.pod import Pod, PodSpec
 from unmoor.model.core.taint import Toleration
 from unmoor.model.requirement import parse_int
@@ -177,7 +177,7 @@ class JobStatus(Struct):
     active: int = 0
     succeeded: int = 0
     failed: int = 0
-    conditions: tuple[Condition, ...] = ()
+    conditions: tuple[TimedCondition, ...] = ()
 
 
 class ExitCodesPattern(Struct):

@@ -19,7 +19,7 @@ from unmoor.lifecycle.effects import Publish
 from unmoor.model import names
 from unmoor.model.cluster import Lease
 from unmoor.model.core import taint
-from unmoor.model.core.meta import JSON, Condition, find_condition
+from unmoor.model.core.meta import JSON, TimedCondition, find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import NO_EXECUTE, NO_SCHEDULE, Taint
@@ -200,7 +200,7 @@ def _desired_taints(node: Node, moment: Moment) -> tuple[Taint, ...]:
     return (*kept, *added)
 
 
-def _not_ready_key(ready: Condition | None) -> str:
+def _not_ready_key(ready: TimedCondition | None) -> str:
     if ready is not None and ready.is_true:
         return ""
     return names.UNREACHABLE if ready and ready.status == "Unknown" else names.NOT_READY
