@@ -9,7 +9,9 @@ from collections.abc import Iterator, Mapping
 from random import Random
 from typing import Any
 
-from tests.support.builders import machine, node, pod, provisioner, replace_fields
+from msgspec.structs import replace
+
+from tests.support.builders import machine, node, pod, provisioner
 from tests.support.engine.objects import daemon_set
 from tests.support.engine.random_states import ByteChooser, random_pods, random_state
 from unmoor.engine import solver
@@ -67,7 +69,7 @@ def test_simulation_reads_only_view_kinds() -> None:
 
 
 def test_builder_reads_only_state_kinds() -> None:
-    pool = replace_fields(provisioner(), origin=Origin.NODE_POOL)  # Only these have overlays.
+    pool = replace(provisioner(), origin=Origin.NODE_POOL)  # Only these have overlays.
     view = View.from_objects(node("a"), machine("m-a"), pod(on="a"), daemon_set(), pool)
     parts = record_reads(view)
     ClusterStateBuilder().build(view, ())

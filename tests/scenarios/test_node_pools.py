@@ -263,7 +263,7 @@ def karpenter_hash(value):
     return {names.KARPENTER_POOL_HASH: value, f"{names.KARPENTER_POOL_HASH}-version": "v3"}
 
 
-async def hand_to_karpenter(cluster):
+async def _hand_to_karpenter(cluster):
     """Make the three claims look like Karpenter's: current, Drifted, and with an old hash."""
     await cluster.api.patch(POOL, {"metadata": {"annotations": karpenter_hash("1")}})
     claims = cluster.all(kinds.NODE_CLAIMS)
@@ -285,7 +285,7 @@ async def test_takeover_keeps_instances_and_drifts_only_what_had_drifted(cluster
     await cluster.create_pool()
     await cluster.deploy(3)
     await cluster.unmoor.stop()
-    await hand_to_karpenter(cluster)
+    await _hand_to_karpenter(cluster)
     before = cluster.all(kinds.NODE_CLAIMS)
     await cluster.unmoor.start()
     await cluster.advance(60)

@@ -154,7 +154,7 @@ def selected_node_annotation_pins_claim() -> ConformanceCase:
     )
 
 
-def no_node_pool_class_needs_available_volume() -> ConformanceCase:
+def no_provisioner_class_needs_available_volume() -> ConformanceCase:
     obj = storage_class("local", node_pool="kubernetes.io/no-provisioner")
     cluster = [*_zones(), obj, claim("data", storage_class="local")]
     free = volume("v", zone="2", storage_class="local")

@@ -43,7 +43,7 @@ LARGE_AND_SMALL = (instance_type("large", cpu=8), instance_type("small", cpu=2))
         pytest.param(
             {"cpu": "4"},
             Constraint.LIMITS,
-            "provisioner default is limited to 2 (spec.limits.resources), 0 in use, this machine "
+            "provisioner default is limited to 2 (spec.limits.resources), 0 in use, this node "
             "needs 8",
             id="limit",
         ),

@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from unmoor.model.core.meta import Condition, Object
+from unmoor.model.core.meta import Object, TimedCondition
 from unmoor.model.crds import definitions
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.machine import Machine
@@ -159,6 +159,6 @@ def test_condition_schema_matches_struct() -> None:
         "conditions"
     ]
 
-    assert {field.encode_name for field in msgspec.structs.fields(Condition)} == set(
+    assert {field.encode_name for field in msgspec.structs.fields(TimedCondition)} == set(
         schema["items"]["properties"]
     ) - {"severity"}

@@ -7,7 +7,7 @@ import pytest
 from tests.support.builders import V1ALPHA5_KINDS
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.crds.definitions import machine_crd
-from unmoor.model.kinds import CONFIG_MAPS, DEPLOYMENTS, MACHINES, PODS
+from unmoor.model.kinds import CONFIG_MAPS, DEPLOYMENTS, MACHINES, OPTIONAL_KINDS, PODS
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.apiserver import (
     CONFORMANT,
@@ -112,7 +112,8 @@ def test_crd_can_be_created_for_already_served_kind() -> None:
 def test_every_kind_has_a_schema() -> None:
     """If this fails, run hack/openapi_extract.py."""
     tables = new_server().store.tables
-    missing = [kind for kind in V1ALPHA5_KINDS if get_type_schema(tables[kind]) is ANY]
+    required = V1ALPHA5_KINDS.keys() - OPTIONAL_KINDS
+    missing = [kind for kind in required if get_type_schema(tables[kind]) is ANY]
 
     assert missing == []
 

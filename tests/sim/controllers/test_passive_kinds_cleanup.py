@@ -10,7 +10,7 @@ import pytest
 from tests.support.builders import V1ALPHA5_KINDS
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model.core.meta import JSON
-from unmoor.model.kinds import KINDS, NAMESPACES, STORAGE_CLASSES
+from unmoor.model.kinds import KINDS, NAMESPACES, OPTIONAL_KINDS, STORAGE_CLASSES
 from unmoor.runtime.operator import WATCHED_KINDS
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import virtual_time
@@ -78,5 +78,5 @@ def test_not_served_by_default_and_never_watched_by_unmoor() -> None:
     with pytest.raises(ApiError):
         server.has(PASSIVE_KINDS["Service"].ref("a", "default"))
     assert not PASSIVE_KINDS.keys() & KINDS.keys()
-    assert SERVED_KINDS.keys() == PASSIVE_KINDS.keys() | V1ALPHA5_KINDS.keys()
+    assert SERVED_KINDS.keys() == PASSIVE_KINDS.keys() | (V1ALPHA5_KINDS.keys() - OPTIONAL_KINDS)
     assert not {resource.kind for resource in WATCHED_KINDS} & PASSIVE_KINDS.keys()

@@ -119,7 +119,7 @@ class ConditionState(Struct):
 
 
 class TimedCondition(ConditionState):
-    """A condition of a Node or a Job. These have no ``observedGeneration``."""
+    """A condition of a Node, a Job or a v1alpha5 kind, which have no ``observedGeneration``."""
 
     last_transition_time: datetime | None = None
 

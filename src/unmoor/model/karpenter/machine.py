@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import field
 
-from unmoor.model.core.meta import Condition, Object, Struct
+from unmoor.model.core.meta import Object, Struct, TimedCondition
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.karpenter.node_claim import NodeClaimResources
@@ -37,7 +37,7 @@ class MachineStatus(Struct):
     provider_id: str = field(default="", name="providerID")
     capacity: dict[str, str | int | float] = field(default_factory=dict)
     allocatable: dict[str, str | int | float] = field(default_factory=dict)
-    conditions: tuple[Condition, ...] = ()
+    conditions: tuple[TimedCondition, ...] = ()
 
 
 class Machine(Object):

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from datetime import datetime
+
 from msgspec import field
 
-from unmoor.model.core.meta import Object, Struct
+from unmoor.model.core.meta import Object, Struct, TimedCondition
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.karpenter.machine import TemplateRef
-from unmoor.model.karpenter.node_pool import NodePoolStatus
 from unmoor.model.requirement import NodeSelectorRequirement
 
 
@@ -42,8 +43,16 @@ class ProvisionerSpec(Struct):
     consolidation: Consolidation | None = None
 
 
+class ProvisionerStatus(Struct):
+    """Total capacity, the creation time of the newest Machine, and conditions."""
+
+    resources: dict[str, str | int | float] = field(default_factory=dict)
+    last_scale_time: datetime | None = None
+    conditions: tuple[TimedCondition, ...] = ()
+
+
 class Provisioner(Object):
     """``karpenter.sh/v1alpha5`` Provisioner, cluster-scoped."""
 
     spec: ProvisionerSpec = ProvisionerSpec()
-    status: NodePoolStatus = NodePoolStatus()
+    status: ProvisionerStatus = ProvisionerStatus()

@@ -9,12 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import datetime
+from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
 from unmoor.model import names
-from unmoor.model.core.meta import Condition
+from unmoor.model.core.meta import Condition, TimedCondition
 from unmoor.model.core.workload import TemplateMeta
 from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.karpenter.machine import Machine, MachineSpec, MachineStatus, TemplateRef
@@ -35,8 +36,15 @@ from unmoor.model.karpenter.node_pool import (
     NodePool,
     NodePoolDisruption,
     NodePoolSpec,
+    NodePoolStatus,
 )
-from unmoor.model.karpenter.provisioner import Consolidation, Limits, Provisioner, ProvisionerSpec
+from unmoor.model.karpenter.provisioner import (
+    Consolidation,
+    Limits,
+    Provisioner,
+    ProvisionerSpec,
+    ProvisionerStatus,
+)
 from unmoor.model.moment import to_utc
 from unmoor.model.requirement import NOT_IN, NodeSelectorRequirement, parse_int
 
@@ -47,9 +55,13 @@ class _AnnotatedBudget(Budget, forbid_unknown_fields=True):
     """A budget in ``unmoor.dev/budgets``, where no API server catches a misspelled field."""
 
 
+_C = TypeVar("_C", bound=TimedCondition)
+
+
 def read_pool(provisioner: Provisioner, origin: Origin | None = None) -> NodePool:
     """Convert a Provisioner. Pass ``origin`` if it was written from another kind of pool."""
-    spec, annotations = provisioner.spec, provisioner.metadata.annotations
+    spec, status = provisioner.spec, provisioner.status
+    annotations = provisioner.metadata.annotations
     origin = origin or _read_origin(annotations)
     converted = {} if origin is Origin.PROVISIONER else annotations
     budgets, budgets_error = _read_budgets(annotations.get(names.BUDGETS, "[]"))
@@ -84,7 +96,9 @@ def read_pool(provisioner: Provisioner, origin: Origin | None = None) -> NodePoo
     return NodePool(
         metadata=provisioner.metadata,
         spec=NodePoolSpec(template, disruption, limits, spec.weight),
-        status=provisioner.status,
+        status=NodePoolStatus(
+            status.resources, status.last_scale_time, _convert(status.conditions, Condition)
+        ),
         api=API,
         origin=origin,
         min_nodes=parse_int(converted.get(names.MIN_NODES, "")),
@@ -112,7 +126,9 @@ def write_pool(pool: NodePool) -> Provisioner:
         weight=pool.spec.weight,
         consolidation=Consolidation(enabled=True) if consolidates else None,
     )
-    return Provisioner(metadata=pool.metadata, spec=spec, status=pool.status)
+    conditions = _convert(pool.status.conditions, TimedCondition)
+    status = ProvisionerStatus(pool.status.resources, pool.status.last_scale_time, conditions)
+    return Provisioner(metadata=pool.metadata, spec=spec, status=status)
 
 
 def read_claim(machine: Machine) -> NodeClaim:
@@ -133,7 +149,7 @@ def read_claim(machine: Machine) -> NodeClaim:
             provider_id=status.provider_id,
             capacity=status.capacity,
             allocatable=status.allocatable,
-            conditions=rename_conditions(status.conditions),
+            conditions=rename_conditions(_convert(status.conditions, Condition)),
             last_pod_event_time=_read_time(annotations.get(names.LAST_POD_EVENT, "")),
         ),
         api=API,
@@ -158,7 +174,7 @@ def write_claim(claim: NodeClaim) -> Machine:
             provider_id=status.provider_id,
             capacity=status.capacity,
             allocatable=status.allocatable,
-            conditions=rename_conditions(status.conditions),
+            conditions=_convert(rename_conditions(status.conditions), TimedCondition),
         ),
     )
 
@@ -166,6 +182,12 @@ def write_claim(claim: NodeClaim) -> Machine:
 def rename_conditions(conditions: Iterable[Condition]) -> tuple[Condition, ...]:
     """Convert a Machine's conditions to a NodeClaim's, or the reverse."""
     return tuple(replace(c, type=API.condition_type(c.type)) for c in conditions)
+
+
+def _convert(conditions: Iterable[TimedCondition], kind: type[_C]) -> tuple[_C, ...]:
+    return tuple(
+        kind(c.type, c.status, c.reason, c.message, c.last_transition_time) for c in conditions
+    )
 
 
 def _read_origin(annotations: Mapping[str, str]) -> Origin:
