@@ -1,0 +1,180 @@
+"""Commands with several nodes, and several commands at once, beside real Karpenter.
+
+The tests end each state that they inspect themselves, so none depends on the machine's speed.
+"""
+
+import json
+import re
+
+import pytest
+
+from tests.support.e2e.beside import find_starting, get_phase, is_drifted, is_tainted
+from tests.support.e2e.karpenter import NAMESPACE, conditions, deployment, node_pool
+from unmoor.model import names
+from unmoor.sim.node.kubelet import READY
+
+pytestmark = pytest.mark.timeout(900)
+
+SMALL, LARGE = "c6a.large", "r6a.xlarge"
+CPU = "1500m"
+"""A small node has room for one such pod, and a large node for two."""
+
+
+def create_fleet(beside, pool, *, instance_type=SMALL, pods, budget):
+    """Create a handed-over pool with ``pods`` Deployments of one pod. Return its NodeClaims."""
+    karpenter = beside.karpenter
+    beside.configure()
+    disruption = {"consolidateAfter": "Never", "budgets": [{"nodes": budget}]}
+    karpenter.create_pool(node_pool(pool, types=[instance_type], disruption=disruption))
+    beside.cli("adopt", f"nodepool/{pool}")
+    workloads = [deployment(f"{pool}-{number}", pool=pool, cpu=CPU) for number in range(pods)]
+    beside.plane.create(*workloads)
+    karpenter.wait("deployments", *map(get_name, workloads), "--for=condition=Available")
+    karpenter.wait("nodeclaims", f"--selector={names.NODE_POOL}={pool}", "--for=condition=Ready")
+    return karpenter.claims(pool)
+
+
+def get_name(obj) -> str:
+    return obj["metadata"]["name"]
+
+
+def has_ended(command) -> bool:
+    return "finishedAt" in command.get("status", {})
+
+
+def list_pods(beside, pool):
+    pods = beside.plane.get("pods")["items"]
+    return [pod for pod in pods if pod["spec"]["nodeSelector"][names.NODE_POOL] == pool]
+
+
+def assert_each_node_has_a_ready_pod(beside, pool) -> None:
+    pods = list_pods(beside, pool)
+    assert {conditions(pod)["Ready"] for pod in pods} == {"True"}
+    assert sorted(p["spec"]["nodeName"] for p in pods) == sorted(map(get_name, beside.nodes(pool)))
+
+
+def count_created_pods(beside, pool) -> int:
+    """Count the pods that the pool's Deployments have ever had."""
+    events = beside.plane.get("events", "--field-selector=reason=SuccessfulCreate")["items"]
+    return sum(event["involvedObject"]["name"].startswith(f"{pool}-") for event in events)
+
+
+def set_template(beside, pool, template) -> None:
+    beside.patch("nodepool", pool, {"spec": {"template": template}})
+
+
+def wait_until_replaced(beside, pool, old):
+    """Wait until these NodeClaims are gone and their commands have ended. Return the commands."""
+
+    def is_done():
+        is_left = {*map(get_name, old)} & {*map(get_name, beside.karpenter.claims(pool))}
+        return not is_left and all(map(has_ended, beside.commands(old)))
+
+    beside.until("removal of the old NodeClaims", is_done)
+    beside.wait_until_clean(pool)
+    return beside.commands(old)
+
+
+def test_it_repacks_two_nodes_into_four_cheaper_ones(karpenter, beside):
+    old = create_fleet(beside, "repack", instance_type=LARGE, pods=4, budget="100%")
+    assert len(old) == 2
+    # Karpenter marks the claims one by one, and unmoor must not begin with the first alone.
+    beside.configure({"unmoor.paused": "true"})
+    set_template(beside, "repack", node_pool("repack", types=[LARGE, SMALL])["spec"]["template"])
+    beside.patch("nodepool", "repack", {"spec": {"disruption": {"consolidateAfter": "0s"}}})
+    karpenter.wait("nodeclaims", *map(get_name, old), "--for=condition=Consolidatable")
+
+    beside.configure()
+
+    [command] = wait_until_replaced(beside, "repack", old)
+    assert (command["spec"]["method"], get_phase(command)) == ("consolidation", "Succeeded")
+    new = karpenter.claims("repack")
+    assert [claim["metadata"]["labels"][names.INSTANCE_TYPE] for claim in new] == [SMALL] * 4
+    assert set(command["status"]["launched"]) == set(map(get_name, new))
+    assert not any(map(is_drifted, new))
+    assert_each_node_has_a_ready_pod(beside, "repack")
+    assert count_created_pods(beside, "repack") == 2 * 4
+    assert beside.count_karpenters_claims("repack") == 2
+
+
+def test_drift_uses_the_budget_after_a_canary_and_runs_commands_at_once(karpenter, beside):
+    old = create_fleet(beside, "wave", pods=4, budget="2")
+
+    def wait_for_launches(count):
+        """Return the waiting replacements, and the size of each command that is launching."""
+        beside.until("replacements", lambda: len(find_starting(beside, "wave")) >= count)
+        launching = (c for c in beside.commands(old) if get_phase(c) == "Launching")
+        return find_starting(beside, "wave"), [len(c["spec"]["nodes"]) for c in launching]
+
+    startup = {"startupTaints": [{"key": "starting", "effect": "NoSchedule"}]}
+    set_template(beside, "wave", {"spec": startup})
+    karpenter.wait("nodeclaims", *map(get_name, old), "--for=condition=Drifted")
+    [canary], sizes = wait_for_launches(1)
+    assert sizes == [1]
+
+    beside.plane.kubectl("taint", "node", canary, "starting-")
+    beside.wait_for_phase(old, "Succeeded")
+    # The canary's old node counts against the budget until it is gone, which may split the wave.
+    starting, sizes = wait_for_launches(2)
+    assert len(starting) == sum(sizes) == sum(map(is_tainted, beside.nodes("wave"))) == 2
+
+    wider = [{"op": "replace", "path": "/spec/disruption/budgets/0/nodes", "value": "3"}]
+    beside.plane.kubectl("patch", "nodepool/wave", "--type=json", f"--patch={json.dumps(wider)}")
+    starting, all_sizes = wait_for_launches(3)
+    assert sorted(all_sizes) == sorted([*sizes, 1])
+
+    beside.plane.kubectl("taint", "node", *starting, "starting-")
+    commands = wait_until_replaced(beside, "wave", old)
+    assert {(c["spec"]["method"], get_phase(c)) for c in commands} == {("drift", "Succeeded")}
+    assert not any(map(is_drifted, karpenter.claims("wave")))
+    assert_each_node_has_a_ready_pod(beside, "wave")
+    assert count_created_pods(beside, "wave") == 2 * 4
+    assert beside.count_karpenters_claims("wave") == 4
+
+
+def halt_rollout(beside, pool, old):
+    """Wait for a canary whose pod is not ready, end its time, and return the event's command."""
+    known = {get_name(c) for c in beside.commands(old) if has_ended(c)}
+
+    def find_canary():
+        started = [c for c in beside.commands(old) if get_name(c) not in known]
+        is_bound = all(pod["spec"].get("nodeName") for pod in list_pods(beside, pool))
+        return is_bound and [get_phase(c) for c in started] == ["Settling"] and started[0]
+
+    name = get_name(beside.until("canary that waits for its pod", find_canary))
+    beside.configure({"timing.workloadRecoveryTimeout": "1s"})
+
+    def find_event():
+        messages = beside.wait_for_event(pool, "RolloutHalted").splitlines()
+        return next((m for m in messages if f"halted after {name}" in m), None)
+
+    message = beside.until("event of the halt", find_event)
+    beside.until("end", lambda: all(map(has_ended, beside.commands(old))))
+    beside.configure()
+    assert re.search(rf"pod default/{pool}-\S+ is not ready on the new node", message)
+    return message.partition("try again with kubectl ")[2].split()
+
+
+def test_a_bad_template_halts_its_rollout_until_it_is_resumed_or_fixed(karpenter, beside):
+    old = create_fleet(beside, "halt", pods=3, budget="100%")
+
+    def count_old():
+        return len({*map(get_name, old)} & {*map(get_name, karpenter.claims("halt"))})
+
+    set_template(beside, "halt", {"metadata": {"labels": {READY: "false"}}})
+    resume = halt_rollout(beside, "halt", old)
+    left = next(c for c in karpenter.claims("halt") if is_drifted(c))["status"]["nodeName"]
+    assert "is halted" in beside.cli("explain", f"node/{left}", f"--namespace={NAMESPACE}")
+    assert (len(beside.commands(old)), count_old()) == (1, 2)
+
+    beside.plane.kubectl(*resume)
+    halt_rollout(beside, "halt", old)
+    assert (len(beside.commands(old)), count_old()) == (2, 1)
+
+    mixed = karpenter.claims("halt")
+    set_template(beside, "halt", {"metadata": {"labels": {READY: "true"}}})
+    commands = wait_until_replaced(beside, "halt", mixed)
+    assert {get_phase(command) for command in commands} == {"Succeeded"}
+    assert not any(map(is_drifted, karpenter.claims("halt")))
+    assert_each_node_has_a_ready_pod(beside, "halt")
+    assert beside.count_karpenters_claims("halt") == 3
