@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.analysis.plan_vs_run import PlanTrial
 from tests.support.analysis.random_dumps import run_plan
@@ -95,6 +96,33 @@ def test_cordoned_node_is_still_a_domain(
     if found:
         parts = (f"topology spread on {key}", "pod default/web-c0", "Budget default/web")
         assert all(part in found.message for part in parts)
+
+
+@pytest.mark.parametrize("is_marked", [False, True])
+@pytest.mark.parametrize(
+    ("is_beside", "tolerated", "is_deadlocked"),
+    [
+        (False, names.UNSCHEDULABLE, True),
+        (False, names.DISRUPTED, False),
+        (True, names.UNSCHEDULABLE, False),
+        (True, names.DISRUPTED, True),
+    ],
+)
+def test_drained_node_is_a_domain_for_pods_that_tolerate_the_taint_of_the_mode(
+    tmp_path: Path, tolerated: str, *, is_beside: bool, is_deadlocked: bool, is_marked: bool
+) -> None:
+    """``is_marked``: a running command is validated again, so its node has the taint already."""
+    nodes, pods = three_zones("c"), spread_pods({"a": 2, "b": 2, "c": 2}, nodeTaintsPolicy="Honor")
+    for manifest in pods:
+        manifest["spec"]["tolerations"] = [{"key": tolerated, "operator": "Exists"}]
+    if is_marked:
+        key = names.DISRUPTED if is_beside else names.UNSCHEDULABLE
+        taints = [{"key": key, "effect": "NoSchedule"}]
+        nodes[-1]["spec"] |= {"taints": taints, "unschedulable": not is_beside}
+    snapshot = load_snapshot(tmp_path, *nodes, *pods, pdb("web", 1))
+    snapshot.store.identity = replace(snapshot.store.identity, is_beside=is_beside)
+    ctx = DisruptionContext(snapshot.store, snapshot.moment)
+    assert bool(predict_drain(ctx, Drain(["c"])).deadlock) == is_deadlocked
 
 
 @pytest.mark.parametrize(("policy", "is_deadlocked"), [("Honor", False), ("Ignore", True)])

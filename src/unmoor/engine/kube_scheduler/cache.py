@@ -329,7 +329,7 @@ class Cache:
             name=node.name,
             labels=node.metadata.labels,
             taints=node.spec.taints,
-            is_cordoned=node.is_cordoned,
+            is_cordoned=node.spec.unschedulable,
             allocatable=allocatable,
             pods=tuple(pod for pod in pods if not pod.is_terminal),
             nominated=get_nominated_pods(self.view, node.name),

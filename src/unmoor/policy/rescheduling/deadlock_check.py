@@ -48,7 +48,7 @@ from unmoor.policy.disruption import pdb_deadlock
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.pdb_deadlock import Deadlock, PdbLookup
 from unmoor.policy.disruption.simulation import is_reschedulable
-from unmoor.policy.rescheduling.drain_simulation import Drain, list_nodes, with_cordon
+from unmoor.policy.rescheduling.drain_simulation import Drain, as_drained, list_nodes
 from unmoor.policy.termination import drain, last_replica
 from unmoor.policy.termination.eviction_waves import make_group_lookup
 
@@ -227,7 +227,7 @@ class DeadlockCheck(NamedTuple):
         for node in self.nodes:
             if node.name in occupied:
                 left = (pod for pod in node.pods if pod.key in keys or pod.is_daemon_or_static)
-                nodes.append(with_cordon(replace(node, pods=tuple(left))))
+                nodes.append(as_drained(self.view, replace(node, pods=tuple(left))))
             elif node.name in incoming:
                 nodes.append(replace(node, pods=(*node.pods, *incoming[node.name])))
             elif node.name not in self.drained and not self._is_about_to_go(node.name):

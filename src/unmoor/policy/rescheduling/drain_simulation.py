@@ -330,8 +330,16 @@ def simulate_remainder(
     ).simulate_removal(request.node_names)
 
 
-def with_cordon(node: StateNode) -> StateNode:
-    return replace(node, is_cordoned=True, taints=(*node.taints, taint.CORDON))
+def as_drained(view: View, state: StateNode) -> StateNode:
+    """Return the node as a command marks it: cordoned, or beside Karpenter only tainted.
+
+    The difference matters to a pod that tolerates just one of the two taints.
+    """
+    if not view.identity.is_beside:
+        return replace(state, is_cordoned=True, taints=(*state.taints, taint.CORDON))
+    node = view.node(state.name)  # ``state`` also counts the taint as a cordon.
+    is_cordoned = node is not None and node.spec.unschedulable
+    return replace(state, is_cordoned=is_cordoned, taints=(*state.taints, taint.DISRUPTED))
 
 
 def _is_deadline_near(ctx: DisruptionContext, name: str) -> bool:
@@ -357,7 +365,7 @@ def _as_during_drain(
         # Capacity reserved for pending pods does not count for spread or affinity yet.
         state = replace(state, pods=tuple(pod for pod in state.pods if pod.node_name))
     if state.name in drained:
-        return with_cordon(state)
+        return as_drained(view, state)
     is_tainted = state.name in tainted
     return replace(state, taints=(*state.taints, taint.SOFT_TAINT)) if is_tainted else state
 

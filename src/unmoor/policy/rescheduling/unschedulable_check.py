@@ -40,10 +40,10 @@ from unmoor.policy.rescheduling.drain_simulation import (
     DrainSimulation,
     PodBinder,
     SimulationResult,
+    as_drained,
     is_down,
     list_nodes,
     simulate_remainder,
-    with_cordon,
     with_expected_nodes,
 )
 from unmoor.policy.rescheduling.order_search import OrderSearchMode
@@ -188,7 +188,7 @@ def _check_pending_competitors(
     node_names, usage = request.node_names, ctx.usage
     state_nodes = list_nodes(simulation, request.plan).values()
     remaining = [node for node in state_nodes if node.name not in node_names]
-    drained = [with_cordon(n) for n in state_nodes if n.name in node_names]
+    drained = [as_drained(view, n) for n in state_nodes if n.name in node_names]
     # If a pending pod of the same workload takes the capacity after the eviction, the workload is
     # no worse off.
     owners = [pod.metadata.controller for pod in moved if not pod.is_unmanaged]
