@@ -160,11 +160,11 @@ endif
 	@$(PYTEST_E2E) -m e2e
 
 .PHONY: e2e-aws
-e2e-aws: $(STAMP) controlplane ## Run `unmoor run --cloud aws` on that control plane and a fake AWS account
+e2e-aws: $(STAMP) controlplane chart-tools ## Run `unmoor run --cloud aws` on that control plane and a fake AWS account
 	@$(PYTEST) -v -m e2e tests/cloud/aws/e2e
 
 .PHONY: e2e-karpenter
-e2e-karpenter: $(STAMP) controlplane ## Run unmoor beside real Karpenter on that control plane
+e2e-karpenter: $(STAMP) controlplane chart-tools ## Run unmoor beside real Karpenter on that control plane
 	@$(PYTEST_E2E) -m ci_karpenter
 
 ##@ Stages of .ci/run and make soak
@@ -178,7 +178,7 @@ ci-swarm: $(STAMP) ## The swarm seeds of .ci/run beyond those of swarm-twice (CI
 	@$(BIN)/unmoor swarm --seeds $(CI_SEEDS) --hours 1 --jobs $(WORKERS)
 
 .PHONY: ci-e2e
-ci-e2e: $(STAMP) controlplane ## The end-to-end tests of .ci/run: scenarios, API contracts, commands
+ci-e2e: $(STAMP) controlplane chart-tools ## The end-to-end tests of .ci/run: scenarios, API contracts, commands
 	@$(PYTEST_E2E) -m ci_e2e
 
 .PHONY: soak
@@ -191,7 +191,7 @@ soak-slow: $(STAMP) ## Planted bugs, crash points, plan sweeps, generated HTTP r
 
 .PHONY: soak-e2e
 soak-e2e: E2E_WORKERS = 4
-soak-e2e: $(STAMP) controlplane ## kube-scheduler comparisons, kubectl, logind, the browser, network faults
+soak-e2e: $(STAMP) controlplane chart-tools ## kube-scheduler comparisons, kubectl, logind, the browser, network faults
 	@$(PYTEST_E2E) -m soak_e2e
 
 .PHONY: install
