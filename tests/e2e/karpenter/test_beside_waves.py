@@ -149,7 +149,11 @@ def halt_rollout(beside, pool, old):
         return next((m for m in messages if f"halted after {name}" in m), None)
 
     message = beside.until("event of the halt", find_event)
-    beside.until("end", lambda: all(map(has_ended, beside.commands(old))))
+    # The command can end while Karpenter still removes its node.
+    [removed] = beside.plane.get("disruption", name)["spec"]["nodes"]
+    wait_until_replaced(
+        beside, pool, [c for c in old if c["metadata"]["uid"] == removed["machineUID"]]
+    )
     beside.configure()
     assert re.search(rf"pod default/{pool}-\S+ is not ready on the new node", message)
     return message.partition("try again with kubectl ")[2].split()
@@ -172,9 +176,14 @@ def test_a_bad_template_halts_its_rollout_until_it_is_resumed_or_fixed(karpenter
     assert (len(beside.commands(old)), count_old()) == (2, 1)
 
     mixed = karpenter.claims("halt")
+    beside.configure({"timing.nodePoolHashDelay": "1h"})
     set_template(beside, "halt", {"metadata": {"labels": {READY: "true"}}})
+    karpenter.wait("nodeclaims", *map(get_name, mixed), "--for=condition=Drifted")
+    beside.configure()
+
     commands = wait_until_replaced(beside, "halt", mixed)
     assert {get_phase(command) for command in commands} == {"Succeeded"}
+    assert beside.commands(old)[-1] != commands[0], "the canary must be a node of the bad template"
     assert not any(map(is_drifted, karpenter.claims("halt")))
     assert_each_node_has_a_ready_pod(beside, "halt")
     assert beside.count_karpenters_claims("halt") == 3

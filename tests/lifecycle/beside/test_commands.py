@@ -205,6 +205,38 @@ async def test_an_edit_of_the_pool_drifts_the_replacement(cluster):
     await expect_cancelled(cluster, "ReplacementFailed", "it drifted before it was ready")
 
 
+@pytest.mark.parametrize("has_canary", ["true", "false"])
+@pytest.mark.parametrize("is_edited", [True, False])
+@in_virtual_time
+async def test_a_drifted_replacement_is_replaced_only_after_an_edit(cluster, is_edited, has_canary):
+    add_oversized(cluster, disruption={"consolidateAfter": "Never"})
+    cluster.set_conditions(OLD, "Drifted")
+    await cluster.start(unmoor__driftCanary=has_canary, unmoor__driftBakeTime="0s")
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"])
+
+    if is_edited:
+        cluster.server.patch(POOL, {"metadata": {"annotations": {names.KARPENTER_POOL_HASH: "2"}}})
+    cluster.set_conditions(NODE_CLAIMS.ref(cluster.created[0]["metadata"]["name"]), "Drifted")
+    await cluster.run_for(90)
+
+    assert len(cluster.created) == 1 + is_edited
+    assert ("in the same way" in cluster.events("DeprovisioningBlocked")) != is_edited
+
+
+@in_virtual_time
+async def test_no_canary_starts_before_karpenter_has_had_time_to_hash_an_edit(cluster):
+    add_oversized(cluster, disruption={"consolidateAfter": "Never"})
+    await cluster.start(timing__nodePoolHashDelay="60s")
+    await cluster.run_for(90)
+
+    cluster.server.patch(POOL, {"spec": {"template": {"metadata": {"labels": {"version": "2"}}}}})
+    cluster.set_conditions(OLD, "Drifted")
+    await cluster.run_for(50)
+
+    assert cluster.phases() == []
+    await cluster.until(cluster.phases)
+
+
 @in_virtual_time
 async def test_no_claim_is_created_right_after_the_template_changes(cluster):
     add_oversized(cluster)

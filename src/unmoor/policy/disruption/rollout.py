@@ -23,7 +23,7 @@ from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
-from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.rollout_health import Undecided, judge
 from unmoor.policy.disruption.types import Command, RemovalRejection
@@ -148,6 +148,8 @@ def get_rollout(view: View, pool: NodePool, moment: Moment) -> Rollout | None:
         return Rollout(Stage.HALTED, halt.rejection)
     if not _is_rolling_out(view, pool):
         return None
+    if rejection := _check_recent_edit(view, pool, moment):
+        return Rollout(Stage.WAITING, rejection)
     results = {c.name: judge(view, c, pool.name, moment) for c in _list_current(view, pool)}
     is_proven = any(map(_is_healthy, results.values()))
     for name, result in results.items():
@@ -162,6 +164,21 @@ def get_rollout(view: View, pool: NodePool, moment: Moment) -> Rollout | None:
             rejection = RemovalRejection(Reason.ROLLOUT_WAITING, message, evidence)
             return Rollout(Stage.WAITING, rejection)
     return Rollout(Stage.WAVE if is_proven else Stage.CANARY)
+
+
+def _check_recent_edit(view: View, pool: NodePool, moment: Moment) -> RemovalRejection | None:
+    """Give Karpenter time to hash an edited template, and to mark the nodes of the previous one.
+
+    The hash changes the revision again, so an earlier canary would never be judged.
+    """
+    if not view.identity.is_beside or pool.written is None:
+        return None
+    left_s = pool.written.seen_at + view.settings.timing.node_pool_hash_delay_s - moment.mono
+    if left_s <= 0:
+        return None
+    message = f"the rollout of {pool.display_name} waits for Karpenter to read its template"
+    evidence = {"until": rfc3339(add_seconds(moment.wall, left_s))}
+    return RemovalRejection(Reason.ROLLOUT_WAITING, message, evidence)
 
 
 def _is_healthy(result: Health | Undecided | None) -> bool:

@@ -22,7 +22,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy.disruption import budgets
+from unmoor.policy.disruption import budgets, rollout
 from unmoor.policy.disruption.candidates import evaluate_node
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
@@ -180,6 +180,8 @@ def _check_replacement_drifted(
     backoff_s = ctx.view.settings.timing.max_replacement_backoff_s
     if created_at is None or ctx.moment.since_s(created_at) >= backoff_s:
         return None
+    if ctx.view.identity.is_beside and _is_edited_since(ctx, candidate, command):
+        return None
     old_names = [name for node in command.spec.nodes for name in (node.name, node.node_claim)]
     reason = rolling_replacement.strip_names(command.spec.reason, old_names)
     # A Disruption records the drift that it was meant to fix only as text, in spec.reason.
@@ -195,6 +197,18 @@ def _check_replacement_drifted(
     )
     evidence = {"disruption": command.name, "until": until}
     return RemovalRejection(Reason.REPLACEMENT_DRIFTED, message, evidence)
+
+
+def _is_edited_since(ctx: DisruptionContext, candidate: Candidate, command: Disruption) -> bool:
+    """Return whether the template has changed since the command launched this replacement.
+
+    Karpenter's condition has the same text after every edit, so it cannot tell.
+    """
+    pool = candidate.node_pool
+    if (revision := command.spec.revisions.get(pool.name)) is not None:
+        return revision != rollout.get_revision(ctx.view, pool)
+    key = names.KARPENTER_POOL_HASH
+    return candidate.node_claim.metadata.annotations.get(key) != pool.metadata.annotations.get(key)
 
 
 def _get_drift_signature(candidate: Candidate) -> str:
