@@ -68,7 +68,9 @@ def binaries_or_skip(build: Path = BUILD, what: str = "the real Kubernetes contr
     return Path(result.stdout.strip())
 
 
-def eventually(description: str, probe: Callable[[], T], *, timeout_s: float = 30.0) -> T:
+def eventually(
+    description: str, probe: Callable[[], T], *, timeout_s: float = 30.0, poll_s: float = POLL_S
+) -> T:
     """Poll until the result is truthy, and return it. Uses real time."""
     deadline = time.monotonic() + timeout_s  # noqa: TID251 - see the docstring
     while not (result := probe()):
@@ -76,7 +78,7 @@ def eventually(description: str, probe: Callable[[], T], *, timeout_s: float = 3
             raise ControlPlaneError(
                 f"no {description} within {timeout_s:g} s; last answer: {result!r}"
             )
-        time.sleep(POLL_S)  # noqa: TID251
+        time.sleep(poll_s)  # noqa: TID251
     return result
 
 

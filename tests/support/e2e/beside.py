@@ -13,6 +13,8 @@ from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 
 TIMEOUT_S = 150.0
+POLL_S = 0.5
+"""Each probe starts kubectl, which would otherwise take the CPU from the cluster."""
 FAST_SETTINGS = {
     "timing.disruptionInterval": "1s",
     "timing.consolidationValidationDelay": "1s",
@@ -83,7 +85,7 @@ class Beside:
             return probe()
 
         try:
-            return eventually(what, checked, timeout_s=TIMEOUT_S)
+            return eventually(what, checked, timeout_s=TIMEOUT_S, poll_s=POLL_S)
         except BaseException as error:
             error.add_note(self.log_tail())
             raise
