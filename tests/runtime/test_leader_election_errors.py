@@ -45,6 +45,18 @@ def test_forbidden_error_names_the_missing_permissions() -> None:
     run_election(scenario, 1)
 
 
+def test_missing_namespace_error_says_how_to_create_it() -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(1.0)
+        status = {"details": {"kind": "namespaces", "name": "karpenter"}}
+        election.candidates[0].api.inject("patch", api_error(404, "NotFound", status=status))
+        await advance_time(TIMES.retry_s)
+        (problem,) = election.candidates[0].problems
+        assert "`kubectl create namespace karpenter`, or pass --namespace" in problem
+
+    run_election(scenario, 1)
+
+
 def test_transient_404_keeps_leadership() -> None:
     async def scenario(election: Election) -> None:
         await advance_time(1.0)

@@ -9,11 +9,11 @@ from typing import Literal
 import msgspec
 
 from unmoor.app.errors import Failure
-from unmoor.model import handover
+from unmoor.model import handover, names
 from unmoor.model.core.meta import JSON
 from unmoor.model.formatting import format_names
-from unmoor.model.kinds import NODE_POOLS
-from unmoor.runtime.ports import Api, ApiError
+from unmoor.model.kinds import NODE_POOLS, NODES
+from unmoor.runtime.ports import Api, ApiError, PortError, Query
 
 MAX_ATTEMPTS = 5
 """Karpenter updates a pool's status often, and each update makes a patch conflict."""
@@ -51,10 +51,26 @@ async def change_pools(
     selected = [pools[name] for name in dict.fromkeys(pool_names or sorted(pools))]
     changes = [_plan_change(action, pool, is_named=is_named) for pool in selected]
     for pool, change in zip(selected, changes, strict=True):
-        if change.patch is None or send == "no":
-            yield change
-        else:
-            yield await _patch(api, action, pool, dry_run=send == "dry-run")
+        made = change
+        if change.patch is not None and send != "no":
+            made = await _patch(api, action, pool, dry_run=send == "dry-run")
+        if action == "release" and (tainted := await _describe_tainted_nodes(api, made.name)):
+            made = msgspec.structs.replace(made, note="; ".join(filter(None, (made.note, tainted))))
+        yield made
+
+
+async def _describe_tainted_nodes(api: Api, pool_name: str) -> str:
+    """Point out the nodes of an unfinished command, whose taint only a controller removes."""
+    try:
+        page = await api.list(NODES, Query(labels=f"{names.NODE_POOL}={pool_name}"))
+    except PortError:  # A release needs no permission to read nodes.
+        return ""
+    if not (tainted := [node.name for node in page.items if node.has_disrupted_taint]):
+        return ""
+    return (
+        f"the taint {names.DISRUPTED} is still on {format_names(tainted)}. A running controller "
+        "removes it; if you have stopped it, start it again or run `unmoor uninstall`"
+    )
 
 
 async def _list_pools(api: Api) -> dict[str, JSON]:

@@ -113,6 +113,11 @@ class LeaderElector:
                 '"create" and "patch" on leases.coordination.k8s.io in namespace '
                 f"{self._ref.namespace}, as in deploy/rbac.yaml"
             )
+        elif isinstance(error, ApiError) and error.is_namespace_missing:
+            message += (
+                "; the controller does nothing without it. Run `kubectl create namespace "
+                f"{self._ref.namespace}`, or pass --namespace"
+            )
         return message
 
     async def release(self) -> None:

@@ -60,6 +60,12 @@ class ApiError(PortError):
         self.retry_after_s = retry_after_s
         self.status = status or {}
 
+    @property
+    def is_namespace_missing(self) -> bool:
+        details = self.status.get("details")
+        kind = details.get("kind") if isinstance(details, dict) else None
+        return self.code == HTTPStatus.NOT_FOUND and kind == "namespaces"
+
     def is_not_found(self, ref: Ref) -> bool:
         """True when the Status reports that this very object does not exist.
 

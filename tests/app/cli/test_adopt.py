@@ -85,6 +85,21 @@ async def test_adopt_and_release_show_the_change_and_can_be_repeated(cluster):
     assert (await cluster.get("web"))["spec"] == before["spec"]
 
 
+async def test_release_names_the_nodes_that_a_stopped_controller_left_tainted(cluster):
+    taints = [{"key": names.DISRUPTED, "effect": "NoSchedule"}]
+    for name, pool, spec in (("a", "web", taints), ("b", "web", []), ("c", "batch", taints)):
+        metadata = {"name": name, "labels": {names.NODE_POOL: pool}}
+        node = {"apiVersion": "v1", "kind": "Node", "metadata": metadata, "spec": {"taints": spec}}
+        await cluster.api.create(Ref("Node", name), node)
+    await cluster.run("adopt", "web")
+
+    result = await cluster.run("release", "web")
+
+    assert result.exit_code == 0
+    assert "unmoor.dev/disrupted is still on a. " in result.stderr
+    assert "`unmoor uninstall`" in result.stderr
+
+
 async def test_all_skips_the_pools_that_cannot_be_adopted(cluster):
     result = await cluster.run("adopt", "--all", "-o", "json")
 

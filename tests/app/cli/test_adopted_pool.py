@@ -34,10 +34,36 @@ def count_commands(text):
 @pytest.mark.parametrize(
     "command", [("plan",), ("check",), ("explain", "node/a"), ("explain", "nodepool/main")]
 )
-def test_the_handover_does_not_change_a_report(command):
+def test_the_handover_changes_only_a_note_of_a_report(command):
     own = with_budgets({"nodes": "1"})
 
-    assert report(dump(adopted(own)), *command) == report(dump(own), *command) != ""
+    before, after = (report(dump(p), *command).splitlines() for p in (own, adopted(own)))
+
+    (added,) = [line for line in after if "handed over" in line]
+    assert added.endswith("NodePools handed over to `unmoor run --mode beside`: main")
+    notes = (added, "Note: Karpenter manages", "! See ")  # The last one counts the warnings.
+    assert [line for line in after if not line.startswith(notes)] == [
+        line for line in before if not line.startswith(notes)
+    ]
+
+
+def test_a_note_names_the_pools_that_are_left_to_karpenter():
+    other = merge(pool(), {"metadata": {"name": "batch", "uid": "batch"}})
+    text = encode_list(adopted(pool()), other, *node_with_claim("a"))
+
+    notes = json.loads(report(text, "explain", "node/a", "-o", "json"))["input"]["notes"]
+
+    assert notes[0].endswith(": main; left to Karpenter, whatever this output shows: batch")
+
+
+def test_the_top_blocker_names_the_budgets_and_not_just_the_pool():
+    text = dump(with_budgets({"nodes": "0"}))
+
+    assert "the budgets of NodePool main" in report(text, "plan", "--nodepool", "main")
+
+
+def test_explain_accepts_the_name_that_kubectl_prints():
+    assert "NodePool main has" in report(dump(pool()), "explain", "nodepool.karpenter.sh/main")
 
 
 @pytest.mark.parametrize(("budget", "commands"), [({"nodes": "1"}, 1), (ZERO_BUDGET, 0)])

@@ -52,7 +52,7 @@ def check(
     overrides: ShutdownOverrides,
     output: str,
 ) -> None:
-    """Find PDBs, pods and provisioners that block or harm node disruption.
+    """Find PDBs, pods and NodePools that block or harm node disruption.
 
     Each finding names the object, why it is a problem, its impact and how to fix it. Incomplete
     input counts as an error. Read-only.

@@ -53,7 +53,7 @@ def explain(
 ) -> None:
     """Explain why a node is kept or removed, or why a pod is unschedulable. Read-only.
 
-    OBJECT is node/NAME, pod/[NAMESPACE/]NAME, provisioner/NAME (or nodepool/NAME), or
+    OBJECT is node/NAME, pod/[NAMESPACE/]NAME, nodepool/NAME (or provisioner/NAME), or
     disruption/NAME. The conclusion comes first, then every check in the controller's order, with
     the fix and the expiry time of each blocker.
 
@@ -75,12 +75,13 @@ def explain(
         raise click.UsageError(
             "the shutdown options apply only to: unmoor explain shutdown node/NAME"
         )
-    kind = _KIND_ALIASES.get(kind_arg.lower().removesuffix("s"))
+    # `kubectl get -o name` prints the API group after the kind.
+    kind = _KIND_ALIASES.get(kind_arg.lower().partition(".")[0].removesuffix("s"))
     is_named = all(parts) and 1 <= len(parts) <= 1 + (kind == "pod")
     if kind is None or not is_named or (is_shutdown and kind != "node"):
         raise click.UsageError(
             f"cannot explain {' '.join(target)!r}: expected node/NAME, pod/NAMESPACE/NAME, "
-            "provisioner/NAME, nodepool/NAME, disruption/NAME or shutdown node/NAME"
+            "nodepool/NAME, disruption/NAME or shutdown node/NAME"
         )
     topic, extra_args = (
         ("shutdown", [overrides]) if is_shutdown else (kind.replace("provisioner", "node_pool"), [])

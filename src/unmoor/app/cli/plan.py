@@ -57,7 +57,7 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
         "unmoor plan --cloud aws",
         "unmoor plan --sample -o html > plan.html",
         "unmoor plan --from dump.json --image ami-new --method drift",
-        "unmoor plan --set provisioner/default.spec.ttlSecondsUntilExpired=86400 --at +2d",
+        "unmoor plan --set nodepool/default.spec.template.spec.expireAfter=24h --at +2d",
         "unmoor plan --set nodepool/default.spec.disruption.consolidateAfter=5m",
     ),
 )
@@ -75,8 +75,13 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     multiple=True,
     help="Plan this method only. May be repeated.",
 )
-@_repeatable_option(
-    "--provisioner", "node_pools", "NAME", "Remove nodes of this Provisioner or pool only."
+@click.option(
+    "--nodepool",
+    "--provisioner",
+    "node_pools",
+    multiple=True,
+    metavar="NAME",
+    help="Remove nodes of this pool only. May be repeated.",
 )
 @_repeatable_option("--node", "nodes", "NAME", "Remove this node only.")
 @click.option(

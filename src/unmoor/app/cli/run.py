@@ -133,7 +133,7 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     is_flag=True,
     help=(
         "Record what would be done (kubectl get disruptions) without modifying any node, pod or "
-        "machine."
+        "instance."
     ),
 )
 @click.option(

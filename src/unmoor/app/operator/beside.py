@@ -24,7 +24,7 @@ from unmoor.kube.client import KubeApi
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import find_condition, with_annotations
-from unmoor.model.formatting import format_names
+from unmoor.model.formatting import format_names, format_price_book
 from unmoor.model.karpenter.node_claim import READY
 from unmoor.model.karpenter.node_pool import NodePool, WrittenTemplate
 from unmoor.model.state.observations import QueryKind
@@ -110,7 +110,8 @@ class KarpenterCatalog:
         self._store.prepare_pools()
         if self._reported != (catalog.prices, *notes):
             self._reported = (catalog.prices, *notes)
-            log.info("instance types loaded", types=len(self._types), prices=catalog.prices)
+            prices = format_price_book(catalog.prices)
+            log.info("instance types loaded", types=len(self._types), prices=prices)
             for note in notes:
                 log.warning("prices may be inaccurate", problem=note)
         return self._types

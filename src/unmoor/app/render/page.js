@@ -284,7 +284,7 @@ function drawRepack({ note, setting, options }) {
 
 function addGroup(name) {
   const group = { nodes: [], summary: muted(""), tiles: element("div", "tiles") };
-  group.box = element("div", "", element("h2", "", `${name || "no provisioner"} `, group.summary), group.tiles);
+  group.box = element("div", "", element("h2", "", `${name || "no pool"} `, group.summary), group.tiles);
   groups.set(name, group);
   return group;
 }

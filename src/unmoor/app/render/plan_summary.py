@@ -169,7 +169,8 @@ def summarize(plan: PlanDocument) -> list[LabeledText]:
         verb = "the fix saves " if plan.is_safe else "the fix might save "
         verb *= (top.saving_per_month or 0) > 0
         saving = describe_blocker_saving(plan, top)
-        rows.append(("Top blocker", f"{top.kind} {top.name}: {verb}{saving}"))
+        part = "the budgets of " if top.reason == Reason.BUDGET_EXHAUSTED else ""
+        rows.append(("Top blocker", f"{part}{top.kind} {top.name}: {verb}{saving}"))
         rows.append(("Fix", top.remedy))
     rows.append(("End" if plan.is_complete else "Truncated", plan.end))
     return rows

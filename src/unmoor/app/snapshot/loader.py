@@ -25,7 +25,7 @@ from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import AWS_SCHEME, SIMULATED_SCHEME
 from unmoor.model.config import settings
-from unmoor.model.formatting import join_limited
+from unmoor.model.formatting import format_names, join_limited
 from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.karpenter.ignored_fields import (
     describe_ignored_values,
@@ -132,7 +132,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         if found.objects["NodePool"] and store.identity.api is KarpenterApi.V1ALPHA5:
             notes.append("unmoor manages this cluster and ignores the nodes of its NodePools")
     else:
-        notes = [] if controller is NodeAutoscaler.NONE else [controller_note(controller)]
+        notes = [_describe_handover(found) or controller_note(controller)]
         notes += _convert(found, store, catalog.types, has_pools=has_pools)
         for pool in store.sorted(kinds.NODE_POOLS):
             adoption.overwrite(store, node_classes.annotate(found, store, pool, catalog.types))
@@ -174,7 +174,22 @@ def _report_ignored_values(inventory: Inventory, *, is_managed: bool) -> None:
 
 
 def controller_note(controller: NodeAutoscaler) -> str:
-    return f"{controller} manages this cluster; the output shows what unmoor would do"
+    """Return the note that another autoscaler manages the cluster, or ""."""
+    if controller in {NodeAutoscaler.NONE, NodeAutoscaler.UNMOOR}:
+        return ""
+    name = "Karpenter" if controller is NodeAutoscaler.KARPENTER else controller
+    return f"{name} manages this cluster; the output shows what unmoor would do"
+
+
+def _describe_handover(inventory: Inventory) -> str:
+    """Return which NodePools are handed over and which are not, or "" if none is."""
+    pools = inventory.sorted(kinds.NODE_POOLS)
+    if not (adopted := [pool.name for pool in pools if permission.is_handed_over(pool)]):
+        return ""
+    note = f"NodePools handed over to `unmoor run --mode beside`: {format_names(adopted)}"
+    if others := [pool.name for pool in pools if not permission.is_handed_over(pool)]:
+        note += f"; left to Karpenter, whatever this output shows: {format_names(others)}"
+    return note
 
 
 def consolidation_hint(pool: str) -> str:

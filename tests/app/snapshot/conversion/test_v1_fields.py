@@ -182,7 +182,7 @@ def test_ignored_values_are_reported_in_a_cluster_that_unmoor_manages():
 
     report = read_report([owner, node, claim, overlay(price="x")], "check")
 
-    assert "karpenter manages" not in report
+    assert "Karpenter manages" not in report
     assert report.count("consolidationPolicy Balanced") == report.count("spec.price is 'x'") == 1
 
 
