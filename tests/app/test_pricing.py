@@ -137,7 +137,7 @@ def test_demo_names_price_book_and_excludes_unknown_prices(book: Path) -> None:
     output = demo("-v", "--prices", str(book)).stdout
 
     assert "cluster prices: mine.json" in output
-    assert re.search(r"created machine general-\w+ for .* from 0\.2 USD/h \(mine\.json\)", output)
+    assert re.search(r"created NodeClaim general-\w+ for .* from 0\.2 USD/h \(mine\.json\)", output)
     assert re.search(
         r"launched general-\w+: m5.large in us-east-1a, on-demand, 0\.2 USD/h \(mine\.json\)",
         output,
@@ -147,8 +147,8 @@ def test_demo_names_price_book_and_excludes_unknown_prices(book: Path) -> None:
     )
     assert "(prices: mine.json)" in " ".join(output.split())
     flat = " ".join(output.split())
-    assert re.search(r"cost now: at least 0\.\d+ USD/h \(\d machines? without a price\)", flat)
-    assert re.search(r" s: at least 0\.\d+ USD \(\d+ machines? without a price\)", flat)
+    assert re.search(r"cost now: at least 0\.\d+ USD/h \(\d nodes? without a price\)", flat)
+    assert re.search(r" s: at least 0\.\d+ USD \(\d+ nodes? without a price\)", flat)
     assert "without a price: sim:///" in flat
 
 

@@ -19,6 +19,7 @@ from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.lifecycle.disruption import rollout as rollout_controller
 from unmoor.model import kinds, names
 from unmoor.model.disruption import Disruption
+from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.policy.disruption import rollout
 from unmoor.policy.disruption.rollout import Stage
 from unmoor.runtime.operator import OperatorOptions
@@ -189,8 +190,10 @@ async def test_crashing_pods_halt_every_method_and_their_node_is_replaced_first(
     old = fleet.nodes
     [event] = await fleet.halt(**CRASHING)
     [bad] = fleet.nodes - old
-    await fleet.patch({"spec": {"template": {"spec": {"expireAfter": "1s"}}}})
+    for claim in fleet.store.sorted(kinds.NODE_CLAIMS):  # An edit to the pool would end the halt.
+        await fleet.env.api.patch(kinds.object_ref(claim), {"spec": {"expireAfter": "1s"}})
     await fleet.idle(120)
+    assert all(claim.has(CLAIM_EXPIRED) for claim in fleet.store.sorted(kinds.NODE_CLAIMS))
 
     assert f"is not ready on the new node {bad}; fix the template" in event
     view, now = fleet.store.freeze(), fleet.env.clock.now()

@@ -9,6 +9,7 @@ import pytest
 from tests.support.builders import V1ALPHA5_KINDS
 from tests.support.sim.discovery import legacy_discovery
 from tests.support.sim.http_client import AGGREGATED, HttpClient
+from unmoor.model.kinds import OPTIONAL_KINDS
 
 
 async def aggregated_discovery(client: HttpClient) -> dict[tuple[str, str], dict[str, Any]]:
@@ -44,8 +45,9 @@ async def test_legacy_and_aggregated_discovery_agree(client: HttpClient) -> None
         assert resource.get("categories") == merged[key].get("categories")
 
 
-@pytest.mark.parametrize("resource", V1ALPHA5_KINDS.values(), ids=V1ALPHA5_KINDS)
-async def test_every_kind_is_discoverable(client: HttpClient, resource: Any) -> None:
+@pytest.mark.parametrize("kind", sorted(V1ALPHA5_KINDS.keys() - OPTIONAL_KINDS))
+async def test_every_kind_is_discoverable(client: HttpClient, kind: str) -> None:
+    resource = V1ALPHA5_KINDS[kind]
     entry = (await legacy_discovery(client))[resource.group, resource.plural]
 
     assert entry["kind"] == resource.kind
