@@ -87,7 +87,7 @@ def main() -> None:
             "figures": [figure._asdict() for figure in figures],
             "raw": raw,
         }
-        if size == BenchSize():
+        if size == BenchSize(real_minutes=size.real_minutes):
             save_result(benchmark.name, record)
 
 

@@ -163,7 +163,7 @@ class ChurnRun:
         return [self._replaceable[key] for key in drawn]
 
     def _on_change(self, _kind: str, old: Any, new: Any) -> None:
-        if isinstance(new, Pod) and _is_recreated(new):
+        if isinstance(new, Pod) and is_recreated(new):
             self._replaceable[new.key] = new
         elif isinstance(old, Pod):
             self._replaceable.pop(old.key, None)
@@ -174,7 +174,7 @@ class ChurnRun:
             self.crashes.append(record.crash)
 
 
-def _is_recreated(pod: Pod) -> bool:
+def is_recreated(pod: Pod) -> bool:
     is_excluded = pod.is_daemon_or_static or pod.is_terminal or pod.is_deleting or pod.is_unmanaged
     return bool(pod.node_name) and not is_excluded
 

@@ -11,9 +11,11 @@ from tests.bench import (
     aws_terminations,
     catalog,
     engine,
+    head_to_head,
     interruption,
     repack,
     rollout,
+    sizing,
     zone_outage,
 )
 from tests.bench.harness import GIB, Benchmark, BenchSize, Figure, run_client
@@ -284,6 +286,7 @@ BENCHMARKS = (
         read_end_to_end,
     ),
     repack.BENCHMARK,
+    head_to_head.BENCHMARK,
     Benchmark(
         "churn",
         "Churn",
@@ -303,5 +306,6 @@ BENCHMARKS = (
     aws_terminations.BENCHMARK,
     catalog.BENCHMARK,
     rollout.BENCHMARK,
+    sizing.BENCHMARK,
 )
 """All benchmarks, in the order of docs/performance.md."""

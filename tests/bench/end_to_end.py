@@ -14,6 +14,7 @@ import argparse
 import asyncio
 import json
 from collections.abc import Awaitable, Callable
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -117,7 +118,10 @@ class StepObserver:
 
 
 async def build_environment(
-    mix: ClusterProfile, overrides: dict[str, str], delays: SimDelays
+    mix: ClusterProfile,
+    overrides: dict[str, str],
+    delays: SimDelays,
+    epoch: datetime = virtual_time.EPOCH,
 ) -> Environment:
     """Return an environment with a generated cluster and these settings."""
     types = {instance_type.name: instance_type for instance_type in ec2_types()}
@@ -128,6 +132,7 @@ async def build_environment(
         types=types,
         manners=LENIENT_ALL_KINDS,
         delays=delays,
+        epoch=epoch,
     )
     objects = [*generator.generate(mix, offers)]
     objects += [

@@ -37,6 +37,8 @@ class BenchSize(NamedTuple):
     """The largest batch of pods to schedule."""
     placed_in_all: int = 5_000
     """Smaller batches are repeated until this many pods have been scheduled."""
+    real_minutes: int = 20
+    """The duration of the head-to-head. Its results state it, so they are saved for any value."""
 
 
 class Figure(NamedTuple):

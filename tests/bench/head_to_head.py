@@ -1,0 +1,289 @@
+"""Consolidates one cluster twice on real control planes: with Karpenter, and with unmoor beside it.
+
+make bench BENCH="head-to-head --real-minutes 10"
+
+Karpenter provisions the cluster with consolidation off, and the Deployments are scaled down at
+random. Both runs start from a copy of that etcd database, and run at the same time, so they share
+the machine's load. Both controllers have their default settings. The logs stay in
+``.benchmarks/head-to-head``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import shutil
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, ExitStack, contextmanager
+from pathlib import Path
+from random import Random
+from typing import Any
+
+from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
+from tests.bench.instruments import cpu_s, memory_mb
+from tests.bench.projected_cluster import get_node_price
+from tests.support.controlplane import ControlPlane, eventually
+from tests.support.e2e.beside import Beside, get_phase
+from tests.support.e2e.deployment import UNMOOR
+from tests.support.e2e.karpenter import Karpenter, deployment, node_pool, requirement
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.kube.client import KubeApi
+from unmoor.kube.config import loader as config_loader
+from unmoor.model import kinds, names
+from unmoor.model.core.pod import Pod
+from unmoor.runtime.cache.informer import Informer
+from unmoor.runtime.cache.store import Store
+from unmoor.runtime.clock import SystemClock
+
+DIRECTORY = ROOT / ".benchmarks" / "head-to-head"
+POOL = "default"
+NODES, DEPLOYMENTS_PER_NODE = 100, 1.1
+CPU_CHOICES = (0.1, 0.1, 0.25, 0.25, 0.25, 0.5, 0.5, 0.5, 0.5, 1, 1, 1, 2, 2, 4, 8)
+CLIENT_LIMITS = ("--kube-api-qps=1000", "--kube-api-burst=1000")
+SETTLE_S, SETUP_LIMIT_S = 30, 900
+CONSOLIDATE = {"consolidationPolicy": "WhenEmptyOrUnderutilized", "consolidateAfter": "0s"}
+RUNS = ALONE, BESIDE = "Karpenter", "unmoor"
+
+
+def build_workload(name: str, rng: Random) -> Iterator[dict[str, Any]]:
+    """Yield a Deployment with random requests and constraints, and perhaps its PDB."""
+    cpu, selector = rng.choice(CPU_CHOICES), {"matchLabels": {"app": name}}
+    workload = deployment(name, pool=POOL, replicas=rng.randint(2, 19), cpu=str(cpu))
+    pod = workload["spec"]["template"]["spec"]
+    memory_mi = min(max(round(cpu * 1024 * rng.choice((1, 2, 4, 8))), 128), 32 * 1024)
+    pod["containers"][0]["resources"]["requests"]["memory"] = f"{memory_mi}Mi"
+    if rng.random() < 0.5:
+        pod["nodeSelector"][names.CAPACITY_TYPE] = names.ON_DEMAND
+    if (draw := rng.random()) < 0.15:
+        spread = {"maxSkew": 1, "topologyKey": names.ZONE, "whenUnsatisfiable": "DoNotSchedule"}
+        pod["topologySpreadConstraints"] = [spread | {"labelSelector": selector}]
+    elif draw < 0.25:
+        terms = [{"topologyKey": names.HOSTNAME, "labelSelector": selector}]
+        pod["affinity"] = {
+            "podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}
+        }
+    yield workload
+    if rng.random() < 0.1:
+        pdb = {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": name}}
+        yield pdb | {"spec": {"maxUnavailable": 1, "selector": selector}}
+
+
+def build_fixed_objects() -> Iterator[dict[str, Any]]:
+    """Yield a spot and on-demand NodePool that does not consolidate yet, and a DaemonSet."""
+    idle = {"consolidateAfter": "Never", "budgets": [{"nodes": "100%"}]}
+    pool = node_pool(POOL, disruption=idle)
+    pool["spec"]["template"]["spec"]["requirements"][-1] = requirement(
+        names.CAPACITY_TYPE, names.ON_DEMAND, names.SPOT
+    )
+    yield pool
+    agent = deployment("agent", pool=POOL, cpu="100m") | {"kind": "DaemonSet"}
+    del agent["spec"]["replicas"]
+    yield agent
+
+
+@contextmanager
+def run_cluster(directory: Path, *, database: Path | None = None) -> Iterator[Karpenter]:
+    """Run a control plane with hollow kubelets, on a copy of ``database`` if one is given."""
+    directory.mkdir(parents=True)
+    if database is not None:
+        shutil.copytree(database, directory / "etcd")
+    limits = dict.fromkeys(("kube-controller-manager", "kube-scheduler"), CLIENT_LIMITS)
+    with ControlPlane(directory=directory, extra_args=limits) as plane:
+        command = [UNMOOR, "sim", "nodes", f"--kubeconfig={plane.kubeconfig}"]
+        kubelets, karpenter = plane.spawn(command, directory / "kubelets.log"), Karpenter(plane)
+        try:
+            yield karpenter
+        finally:
+            karpenter.stop()
+            kubelets.kill()
+            kubelets.wait()
+
+
+def wait_for_workloads(plane: ControlPlane) -> None:
+    """Wait until every Deployment has exactly its replicas, all ready."""
+
+    def is_settled() -> bool:
+        time.sleep(3)
+        return all(
+            d["status"].get("readyReplicas", 0) == d["spec"]["replicas"]
+            for d in plane.get("deployments")["items"]
+        )
+
+    eventually("ready Deployments", is_settled, timeout_s=SETUP_LIMIT_S)
+
+
+def prepare_database(nodes: int, database: Path) -> None:
+    """Provision about ``nodes`` nodes, remove two fifths of the pods, and save etcd's data."""
+    rng = Random(11)
+    count = round(nodes * DEPLOYMENTS_PER_NODE)
+    objects = [obj for number in range(count) for obj in build_workload(f"app-{number}", rng)]
+    with run_cluster(DIRECTORY / "provisioning") as karpenter:
+        plane = karpenter.plane
+        karpenter.install()
+        plane.wait_for_service_account()
+        plane.create(*build_fixed_objects(), *objects)
+        karpenter.start()
+        wait_for_workloads(plane)
+        for obj in (obj for obj in objects if obj["kind"] == "Deployment"):
+            share = 0 if rng.random() < 0.05 else rng.uniform(0.2, 1)
+            obj["spec"]["replicas"] = round(obj["spec"]["replicas"] * share)
+        scaled = {"apiVersion": "v1", "kind": "List", "items": objects}
+        plane.kubectl("apply", "--filename=-", input=json.dumps(scaled), timeout_s=SETUP_LIMIT_S)
+        wait_for_workloads(plane)
+        time.sleep(SETTLE_S)
+        karpenter.stop()
+        plane.kubectl("delete", "leases", "--all", "--namespace=kube-system")
+        plane.stop_component("etcd")
+        shutil.copytree(plane.directory / "etcd", database)
+
+
+class Recorder:
+    """Watches the nodes and pods of one cluster. DaemonSet pods do not count."""
+
+    def __init__(self, karpenter: Karpenter, pids: dict[str, int]) -> None:
+        self.karpenter, self.pids, self.store = karpenter, pids, Store()
+        self._types = {instance_type.name: instance_type for instance_type in ec2_types()}
+        self.evicted: set[str] = set()
+        self.down: set[str] = set()
+        self.minutes: list[dict[str, float]] = []
+        self.pending_pod_s = 0.0
+
+    async def connect(self, stack: AsyncExitStack) -> None:
+        """Start watching, and wait for the first lists."""
+        access = config_loader.load(path=str(self.karpenter.plane.kubeconfig))
+        api = await stack.enter_async_context(
+            KubeApi(access, clock=SystemClock(), random=Random(1))
+        )
+        informer = Informer(api, self.store, SystemClock(), jitter=Random(0).random)
+        stack.callback(asyncio.create_task(informer.run((kinds.NODES, kinds.PODS))).cancel)
+        while not (self.store.all(kinds.NODES) and self.store.all(kinds.PODS)):  # noqa: ASYNC110
+            await asyncio.sleep(1)
+        self.initial_pods = {pod.uid for pod in self._list_pods()}
+        deployments = self.karpenter.plane.get("deployments")["items"]
+        self._replicated = {d["metadata"]["name"] for d in deployments if d["spec"]["replicas"] > 1}
+        self.store.subscribe(self._on_change)
+
+    def _list_pods(self) -> Iterator[Pod]:
+        return (pod for pod in self.store.all(kinds.PODS).values() if not pod.is_daemon_or_static)
+
+    def _on_change(self, _kind: str, old: Any, new: Any) -> None:
+        is_removed = new is None or new.is_deleting
+        if not isinstance(old, Pod) or old.is_daemon_or_static or old.is_deleting or not is_removed:
+            return
+        self.evicted.add(old.uid)
+        siblings = self.store.pods_owned_by(old.metadata.controller.uid)
+        if not any(p.is_ready and not p.is_deleting and p.uid != old.uid for p in siblings):
+            self.down |= {old.metadata.labels["app"]} & self._replicated
+
+    def sample(self, elapsed_s: float) -> None:
+        """Charge the time since the last sample to the pods that have no node."""
+        self.pending_pod_s += elapsed_s * sum(not pod.node_name for pod in self._list_pods())
+
+    def record_minute(self) -> dict[str, float]:
+        """Record the running totals."""
+        nodes = self.store.sorted(kinds.NODES)
+        log = self.karpenter.log_file.read_text().splitlines()
+        created = (json.loads(line) for line in log if '"created nodeclaim"' in line)
+        row = {
+            "usd_per_h": sum(get_node_price(self._types, node) for node in nodes),
+            "nodes": len(nodes),
+            "evictions": len(self.evicted),
+            "moved_pods": len(self.evicted & self.initial_pods),
+            "pending_pod_s": self.pending_pod_s,
+            "workloads_down": len(self.down),
+            "unplanned_nodes": sum(entry["controller"] == "provisioner" for entry in created),
+            "load": os.getloadavg()[0],
+        }
+        for name, pid in self.pids.items():
+            row |= {f"{name} cpu_s": cpu_s(pid), f"{name} peak_mb": memory_mb("VmHWM", str(pid))}
+        self.minutes.append(row)
+        return row
+
+
+async def consolidate(recorders: dict[str, Recorder], minutes: int) -> None:
+    """Switch consolidation on in every cluster, and record them."""
+    async with AsyncExitStack() as stack:
+        for recorder in recorders.values():
+            await recorder.connect(stack)
+            recorder.record_minute()
+        patch = json.dumps({"spec": {"disruption": CONSOLIDATE}})
+        for recorder in recorders.values():
+            recorder.karpenter.plane.kubectl("patch", "nodepool", POOL, "--type=merge", "-p", patch)
+        started_at = sampled_at = time.monotonic()
+        for minute in range(1, minutes + 1):
+            while sampled_at < started_at + minute * 60:
+                await asyncio.sleep(0.5)
+                before, sampled_at = sampled_at, time.monotonic()
+                for recorder in recorders.values():
+                    recorder.sample(sampled_at - before)
+            for name, recorder in recorders.items():
+                row = {key: round(value, 1) for key, value in recorder.record_minute().items()}
+                print(f"minute {minute} of {minutes}, {name}: {row}", file=sys.stderr)
+
+
+def run(size: BenchSize) -> dict[str, Any]:
+    """Return each controller's totals by minute, and unmoor's commands."""
+    shutil.rmtree(DIRECTORY, ignore_errors=True)
+    database = DIRECTORY / "database"
+    prepare_database(min(size.nodes, NODES), database)
+    with ExitStack() as stack:
+        clusters = {
+            name: stack.enter_context(run_cluster(DIRECTORY / name, database=database))
+            for name in RUNS
+        }
+        for karpenter in clusters.values():
+            shutil.copy(
+                DIRECTORY / "provisioning" / karpenter.types_file.name, karpenter.types_file
+            )
+            karpenter.start()
+        beside = Beside(clusters[BESIDE])
+        beside.cli("adopt", f"nodepool/{POOL}")
+        beside.start()
+        stack.callback(beside.kill)
+        time.sleep(SETTLE_S)
+        recorders = {name: Recorder(k, {ALONE: k.process.pid}) for name, k in clusters.items()}
+        recorders[BESIDE].pids[BESIDE] = beside.process.pid
+        asyncio.run(consolidate(recorders, size.real_minutes))
+        assert beside.process.poll() is None, beside.log_tail()
+        commands = beside.plane.get("disruptions")
+        (DIRECTORY / BESIDE / "disruptions.json").write_text(json.dumps(commands))
+    phases = [get_phase(command) for command in commands["items"]]
+    return {name: recorder.minutes for name, recorder in recorders.items()} | {"phases": phases}
+
+
+def read(raw: dict[str, Any]) -> Iterator[Figure]:
+    """Yield the same figures for both controllers. Only unmoor's have goals."""
+    minutes = len(raw[ALONE]) - 1
+    yield Figure("duration", minutes, "min")
+    yield Figure("nodes before", raw[ALONE][0]["nodes"], "")
+    yield Figure("mean load", sum(row["load"] for row in raw[ALONE]) / (minutes + 1), "")
+    cpu = {name: raw[name][-1][f"{name} cpu_s"] - raw[name][0][f"{name} cpu_s"] for name in RUNS}
+    for name in RUNS:
+        first, last = raw[name][0], raw[name][-1]
+        zero, max_cpu_s = (0, cpu[ALONE]) if name == BESIDE else (None, None)
+        for minute, row in enumerate(raw[name]):
+            yield Figure(f"{name}: price at minute {minute}", row["usd_per_h"], "USD/h")
+        yield Figure(f"{name}: nodes after", last["nodes"], "")
+        yield Figure(f"{name}: evictions", last["evictions"], "")
+        moves = last["evictions"] / max(last["moved_pods"], 1)
+        yield Figure(f"{name}: moves per moved pod", moves, "", 1.1 if name == BESIDE else None)
+        yield Figure(f"{name}: pod-seconds without a node", last["pending_pod_s"], "")
+        yield Figure(f"{name}: multi-replica workloads down", last["workloads_down"], "", zero)
+        unplanned = last["unplanned_nodes"] - first["unplanned_nodes"]
+        yield Figure(f"{name}: unplanned nodes", unplanned, "", zero)
+        yield Figure(f"{name}: CPU time", cpu[name], "s", max_cpu_s)
+        yield Figure(f"{name}: peak memory", last[f"{name} peak_mb"], "MB")
+    beside_s = raw[BESIDE][-1][f"{ALONE} cpu_s"] - raw[BESIDE][0][f"{ALONE} cpu_s"]
+    yield Figure("CPU time of Karpenter beside unmoor", beside_s, "s")
+
+
+BENCHMARK = Benchmark(
+    "head-to-head",
+    "Beside Karpenter",
+    "Real Karpenter consolidates a cluster on a real control plane, and unmoor a copy of it.",
+    run,
+    read,
+)
