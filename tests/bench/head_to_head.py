@@ -28,7 +28,13 @@ from tests.bench.projected_cluster import get_node_price
 from tests.support.controlplane import ControlPlane, eventually
 from tests.support.e2e.beside import Beside, get_phase
 from tests.support.e2e.deployment import UNMOOR
-from tests.support.e2e.karpenter import Karpenter, deployment, node_pool, requirement
+from tests.support.e2e.karpenter import (
+    Karpenter,
+    deployment,
+    instance_types,
+    node_pool,
+    requirement,
+)
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
@@ -92,8 +98,13 @@ def run_cluster(directory: Path, *, database: Path | None = None) -> Iterator[Ka
         shutil.copytree(database, directory / "etcd")
     limits = dict.fromkeys(("kube-controller-manager", "kube-scheduler"), CLIENT_LIMITS)
     with ControlPlane(directory=directory, extra_args=limits) as plane:
+        karpenter = Karpenter(plane)
+        if database is None:
+            karpenter.install()
+        else:
+            karpenter.types_file.write_text(json.dumps(instance_types()))
         command = [UNMOOR, "sim", "nodes", f"--kubeconfig={plane.kubeconfig}"]
-        kubelets, karpenter = plane.spawn(command, directory / "kubelets.log"), Karpenter(plane)
+        kubelets = plane.spawn(command, directory / "kubelets.log")
         try:
             yield karpenter
         finally:
@@ -122,7 +133,6 @@ def prepare_database(nodes: int, database: Path) -> None:
     objects = [obj for number in range(count) for obj in build_workload(f"app-{number}", rng)]
     with run_cluster(DIRECTORY / "provisioning") as karpenter:
         plane = karpenter.plane
-        karpenter.install()
         plane.wait_for_service_account()
         plane.create(*build_fixed_objects(), *objects)
         karpenter.start()
@@ -235,9 +245,6 @@ def run(size: BenchSize) -> dict[str, Any]:
             for name in RUNS
         }
         for karpenter in clusters.values():
-            shutil.copy(
-                DIRECTORY / "provisioning" / karpenter.types_file.name, karpenter.types_file
-            )
             karpenter.start()
         beside = Beside(clusters[BESIDE])
         beside.cli("adopt", f"nodepool/{POOL}")

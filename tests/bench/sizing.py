@@ -63,7 +63,7 @@ async def measure_controller(kubeconfig: Path, calls: Counter[str], seconds: flo
         stderr=asyncio.subprocess.PIPE,
     )
     try:
-        await process.stderr.readuntil(b'"acting"')
+        await process.stderr.readuntil(b'"leading"')
         log = asyncio.create_task(process.stderr.read())
         calls.clear()
         watch, before_s = Stopwatch(), cpu_s(process.pid)

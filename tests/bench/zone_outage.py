@@ -200,7 +200,7 @@ async def run_over_http(nodes: int, kubeconfig: str) -> dict[str, float]:
             stderr=asyncio.subprocess.PIPE,
         )
         assert process.stderr is not None
-        await process.stderr.readuntil(b'"acting"')
+        await process.stderr.readuntil(b'"leading"')
         started.append((process, asyncio.create_task(process.stderr.read())))
 
     clock, access = SystemClock(), config_loader.load(path=kubeconfig)
