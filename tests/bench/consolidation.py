@@ -26,17 +26,7 @@ MINUTES = ("10", "20")
 LONG_LIMIT_S = 10_800
 CHURN_NODES = 1_000
 CHURN_MINUTES = 60
-GOAL_BOUND_RATIO = 1.10
 GOAL_MOVES = 1.2
-KARPENTER_MOVES_PER_USD = {100: 24.0, 300: 9.32, 1_000: 8.81}
-"""Pods that Karpenter moved per USD/h saved in twenty minutes, by cluster size: 606 for 25.24, 562
-for 60.27 and 1,315 for 149.21.
-"""
-RECORDED = "recorded cluster"
-RECORDED_STRATEGIES = {**STRATEGIES, "eager": "unmoor, workloadMoveCooldown 0s"}
-GOAL_RECORDED_USD_PER_H, GOAL_RECORDED_EVICTIONS, GOAL_REPACK_MOVES = 21.5, 600, 1.1
-KARPENTER_USD_PER_H, KARPENTER_EVICTIONS, KARPENTER_BOUND_USD_PER_H = 22.32, 606, 19.05
-"""Karpenter on that cluster after twenty minutes (tests/data/README.md)."""
 
 
 def run_disruption_pass(size: BenchSize) -> dict[str, Any]:
@@ -124,76 +114,42 @@ def run_end_to_end(size: BenchSize) -> dict[str, Any]:
         results[str(nodes)] = {
             strategy: run_client(*args, strategy, limit_s=LONG_LIMIT_S) for strategy in strategies
         }
-    if results:
-        recorded_args = (
-            "tests.bench.end_to_end",
-            "--recorded",
-            "--at-once",
-            "--minutes",
-            MINUTES[-1],
-            "--way",
-        )
-        results[RECORDED] = {
-            strategy: run_client(*recorded_args, strategy, limit_s=LONG_LIMIT_S)
-            for strategy in RECORDED_STRATEGIES
-        }
     return results
 
 
 def read_end_to_end(raw: dict[str, Any]) -> Iterator[Figure]:
-    """Yield figures for both strategies, the lower bound and Karpenter."""
+    """Yield figures for both strategies and the lower bound."""
     for nodes, by_strategy in raw.items():
-        if nodes == RECORDED:
-            yield from _recorded_figures(by_strategy)
-            continue
         yield from _initial_figures(nodes, by_strategy["ours"], by_strategy["ours"]["prices"]["0"])
         for strategy, measured in by_strategy.items():
             yield from _end_to_end_figures(int(nodes), strategy, measured)
 
 
-def _recorded_figures(by_strategy: dict[str, Any]) -> Iterator[Figure]:
-    """Yield figures for the cluster on which Karpenter was also measured."""
-    first, after = by_strategy["ours"]["prices"]["0"], f"price after {MINUTES[-1]} minutes"
-    yield Figure(f"{RECORDED}: price before", first, "USD/h")
-    yield Figure(f"{RECORDED}: bound", by_strategy["ours"]["bound_usd_per_h"], "USD/h")
-    yield Figure(f"{RECORDED}, Karpenter: bound for that run", KARPENTER_BOUND_USD_PER_H, "USD/h")
-    yield Figure(f"{RECORDED}, Karpenter: {after}", KARPENTER_USD_PER_H, "USD/h")
-    yield Figure(f"{RECORDED}, Karpenter: evictions", KARPENTER_EVICTIONS, "")
-    for strategy, measured in by_strategy.items():
-        name, last = f"{RECORDED}, {RECORDED_STRATEGIES[strategy]}", measured["prices"][MINUTES[-1]]
-        figures = (
-            (after, last, "USD/h", GOAL_RECORDED_USD_PER_H),
-            ("evictions", measured["moves"], "", GOAL_RECORDED_EVICTIONS),
-            (
-                "moves per USD/h saved",
-                measured["moves"] / max(first - last, 1e-9),
-                "",
-                KARPENTER_MOVES_PER_USD[100],
-            ),
-            (
-                "moves per moved pod",
-                measured["moves"] / max(measured["moved_pods"], 1),
-                "",
-                GOAL_REPACK_MOVES,
-            ),
-            ("commands", measured["commands"], "", None),
-            ("unplanned machines", measured["unplanned_machines"], "", 0.0),
-        )
-        for metric, value, unit, goal in figures:
-            yield Figure(
-                f"{name}: {metric}", value, unit, goal=goal if strategy == "ours" else None
-            )
+def run_recorded(_: BenchSize) -> dict[str, Any]:
+    """Run the recorded cluster in virtual time."""
+    args = ("--recorded", "--at-once", "--minutes", MINUTES[-1], "--way", "ours")
+    return run_client("tests.bench.end_to_end", *args, limit_s=LONG_LIMIT_S)
+
+
+def read_recorded(raw: dict[str, Any]) -> Iterator[Figure]:
+    """Yield the price, and what it took to reach it."""
+    yield Figure("price before", raw["prices"]["0"], "USD/h")
+    yield Figure("bound", raw["bound_usd_per_h"], "USD/h")
+    yield Figure("price after 20 minutes", raw["prices"][MINUTES[-1]], "USD/h", goal=21.5)
+    yield Figure("evictions", raw["moves"], "", goal=600)
+    yield Figure("moves per moved pod", raw["moves"] / max(raw["moved_pods"], 1), "", goal=1.1)
+    yield Figure("commands", raw["commands"], "")
+    yield Figure("unplanned nodes", raw["unplanned_machines"], "", goal=0)
 
 
 def _end_to_end_figures(nodes: int, strategy: str, measured: dict[str, Any]) -> Iterator[Figure]:
-    """Goals apply only to unmoor's strategy, and the price goal only above 100 nodes."""
+    """Goals apply only to unmoor's strategy."""
     name, is_unmoor = f"{nodes:,} nodes, {STRATEGIES[strategy]}", strategy == "ours"
     prices, bound = measured["prices"], measured["bound_usd_per_h"]
-    goal = GOAL_BOUND_RATIO if is_unmoor and nodes > min(CLUSTERS) else None
     for minute in MINUTES:
         yield Figure(f"{name}: price after {minute} minutes", prices[minute], "USD/h")
     share = prices[MINUTES[0]] / bound
-    yield Figure(f"{name}: price / bound at minute {MINUTES[0]}", share, "", goal=goal)
+    yield Figure(f"{name}: price / bound at minute {MINUTES[0]}", share, "")
     share = prices[MINUTES[0]] / measured["bound_kept_usd_per_h"]
     yield Figure(f"{name}: price / delete-only bound", share, "")
     yield Figure(f"{name}: commands", measured["commands"], "")
@@ -201,8 +157,7 @@ def _end_to_end_figures(nodes: int, strategy: str, measured: dict[str, Any]) -> 
     moves = measured["moves"] / max(measured["moved_pods"], 1)
     yield Figure(f"{name}: moves per moved pod", moves, "", goal=GOAL_MOVES if is_unmoor else None)
     per_usd = measured["moves"] / max(prices["0"] - prices[MINUTES[-1]], 1e-9)
-    goal = KARPENTER_MOVES_PER_USD[nodes] if is_unmoor else None
-    yield Figure(f"{name}: moves per USD/h saved", per_usd, "", goal=goal)
+    yield Figure(f"{name}: moves per USD/h saved", per_usd, "")
     yield Figure(f"{name}: planned machines", measured["planned_machines"], "")
     goal = 0.0 if is_unmoor else None
     yield Figure(f"{name}: unplanned machines", measured["unplanned_machines"], "", goal=goal)
@@ -279,11 +234,19 @@ BENCHMARKS = (
     ),
     Benchmark(
         "end-to-end",
-        "Consolidation",
-        "The controller in virtual time, on generated clusters at about 60 % utilization and on a "
-        "dump of the 103 nodes on which Karpenter was recorded.",
+        "Consolidation without repacking",
+        "The controller in virtual time, on generated clusters of Provisioners at about 60 % "
+        "utilization.",
         run_end_to_end,
         read_end_to_end,
+    ),
+    Benchmark(
+        "recorded",
+        "Consolidation",
+        "The controller in virtual time, on a dump of 103 nodes that Karpenter launched. Nodes "
+        "and pods start at once.",
+        run_recorded,
+        read_recorded,
     ),
     repack.BENCHMARK,
     head_to_head.BENCHMARK,

@@ -64,7 +64,6 @@ NO_DELAYS = SimDelays(
 """Machines and pods start instantly, as in the Karpenter measurement."""
 STRATEGY_SETTINGS: dict[str, dict[str, str]] = {
     "ours": {},
-    "eager": {"unmoor.workloadMoveCooldown": "0s"},
     "unsteered": {"unmoor.softTaints": "false"},
     "plain": {
         "unmoor.softTaints": "false",

@@ -25,7 +25,7 @@ from typing import Any
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
 from tests.bench.instruments import cpu_s, memory_mb
 from tests.bench.projected_cluster import get_node_price
-from tests.support.controlplane import ControlPlane, eventually
+from tests.support.controlplane import ControlPlane, NodeMonitor, eventually
 from tests.support.e2e.beside import Beside, get_phase
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import (
@@ -49,7 +49,9 @@ POOL = "default"
 NODES, DEPLOYMENTS_PER_NODE = 100, 1.1
 CPU_CHOICES = (0.1, 0.1, 0.25, 0.25, 0.25, 0.5, 0.5, 0.5, 0.5, 1, 1, 1, 2, 2, 4, 8)
 CLIENT_LIMITS = ("--kube-api-qps=1000", "--kube-api-burst=1000")
-SETTLE_S, SETUP_LIMIT_S = 30, 900
+LONG_GRACE = NodeMonitor(grace_s=7200, startup_grace_s=7200)
+"""A late heartbeat on a busy machine must not evict pods."""
+SETTLE_S, SETUP_LIMIT_S = 20, 900
 CONSOLIDATE = {"consolidationPolicy": "WhenEmptyOrUnderutilized", "consolidateAfter": "0s"}
 RUNS = ALONE, BESIDE = "Karpenter", "unmoor"
 
@@ -97,7 +99,7 @@ def run_cluster(directory: Path, *, database: Path | None = None) -> Iterator[Ka
     if database is not None:
         shutil.copytree(database, directory / "etcd")
     limits = dict.fromkeys(("kube-controller-manager", "kube-scheduler"), CLIENT_LIMITS)
-    with ControlPlane(directory=directory, extra_args=limits) as plane:
+    with ControlPlane(directory=directory, extra_args=limits, node_monitor=LONG_GRACE) as plane:
         karpenter = Karpenter(plane)
         if database is None:
             karpenter.install()
@@ -113,14 +115,20 @@ def run_cluster(directory: Path, *, database: Path | None = None) -> Iterator[Ka
             kubelets.wait()
 
 
-def wait_for_workloads(plane: ControlPlane) -> None:
+def check_running(karpenter: Karpenter) -> None:
+    """Fail if Karpenter has exited, as it does when a busy machine makes it lose its Lease."""
+    assert karpenter.process.poll() is None, f"Karpenter exited; see {karpenter.log_file}"
+
+
+def wait_for_workloads(karpenter: Karpenter) -> None:
     """Wait until every Deployment has exactly its replicas, all ready."""
 
     def is_settled() -> bool:
         time.sleep(3)
+        check_running(karpenter)
         return all(
             d["status"].get("readyReplicas", 0) == d["spec"]["replicas"]
-            for d in plane.get("deployments")["items"]
+            for d in karpenter.plane.get("deployments")["items"]
         )
 
     eventually("ready Deployments", is_settled, timeout_s=SETUP_LIMIT_S)
@@ -136,13 +144,13 @@ def prepare_database(nodes: int, database: Path) -> None:
         plane.wait_for_service_account()
         plane.create(*build_fixed_objects(), *objects)
         karpenter.start()
-        wait_for_workloads(plane)
+        wait_for_workloads(karpenter)
         for obj in (obj for obj in objects if obj["kind"] == "Deployment"):
             share = 0 if rng.random() < 0.05 else rng.uniform(0.2, 1)
             obj["spec"]["replicas"] = round(obj["spec"]["replicas"] * share)
         scaled = {"apiVersion": "v1", "kind": "List", "items": objects}
         plane.kubectl("apply", "--filename=-", input=json.dumps(scaled), timeout_s=SETUP_LIMIT_S)
-        wait_for_workloads(plane)
+        wait_for_workloads(karpenter)
         time.sleep(SETTLE_S)
         karpenter.stop()
         plane.kubectl("delete", "leases", "--all", "--namespace=kube-system")
@@ -194,6 +202,7 @@ class Recorder:
 
     def record_minute(self) -> dict[str, float]:
         """Record the running totals."""
+        check_running(self.karpenter)
         nodes = self.store.sorted(kinds.NODES)
         log = self.karpenter.log_file.read_text().splitlines()
         created = (json.loads(line) for line in log if '"created nodeclaim"' in line)

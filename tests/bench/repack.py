@@ -4,7 +4,7 @@ python -m tests.bench.repack --nodes 300 --pods 0
 
 The generated clusters are planned until they settle. ``UNMOOR_BENCH_DUMP`` names a dump with one
 NodePool, which then runs in virtual time, and ``UNMOOR_BENCH_PRICES`` its price file. The recorded
-103-node cluster is part of the ``end-to-end`` benchmark.
+103-node cluster has its own benchmark, ``recorded``.
 """
 
 from __future__ import annotations
