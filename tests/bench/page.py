@@ -30,16 +30,20 @@ KEY_FIGURES = {
     "engine-changed": ("whole update",),
     "engine-growth": ("exponent of a simulation",),
     "agent": ("signal to first kill", "idle memory"),
-    "end-to-end": (
-        "1,000 nodes: price before",
-        "1,000 nodes, unmoor: price after 10 minutes",
-        "1,000 nodes, unmoor: moves per moved pod",
-        "recorded cluster: price before",
-        "recorded cluster, unmoor: evictions",
-        "recorded cluster, unmoor, workloadMoveCooldown 0s: price after 20 minutes",
-        "recorded cluster, unmoor, workloadMoveCooldown 0s: evictions",
+    "recorded": (
+        "price before",
+        "bound",
+        "price after 20 minutes",
+        "evictions",
+        "moves per moved pod",
+        "unplanned nodes",
     ),
     "churn": ("controller CPU time per later minute",),
+    "consolidation": (
+        "first pass without a command",
+        "pass after 1 % of the pods changed",
+        "peak memory, with the cluster",
+    ),
     "planning": ("time to the first command", "time to the whole plan", "peak memory"),
     "zone": (
         "over HTTP: until all nodes are tainted",
@@ -52,8 +56,6 @@ KEY_FIGURES = {
 }
 """The figures that the page always shows, by benchmark. It also shows every missed goal."""
 _SHARED_CORES = "wall time on shared cores"
-_BOUND = "`unmoor.workloadMoveCooldown` delays replacements by 30 minutes; the bound does not wait"
-_MOVES = "the last savings take the most moves; Karpenter had reached {} % of its possible saving"
 _GIL = "provisioning shares the interpreter with the consolidation pass"
 _REPACK_BOUND = "the bound ignores constraints between pods, and a repack leaves spot nodes alone"
 _REPACK_MOVES = "later commands remove nodes that the first repack left out and filled"
@@ -83,15 +85,6 @@ MISS_REASONS = {
         "consolidation",
         "longest pause during a later pass",
     ): f"garbage collection, and {_SHARED_CORES}",
-    ("end-to-end", "300 nodes, unmoor: price / bound at minute 10"): _BOUND,
-    ("end-to-end", "1,000 nodes, unmoor: price / bound at minute 10"): _BOUND,
-    ("end-to-end", "300 nodes, unmoor: moves per USD/h saved"): _MOVES.format(67),
-    ("end-to-end", "1,000 nodes, unmoor: moves per USD/h saved"): _MOVES.format(57),
-    (
-        "end-to-end",
-        "recorded cluster, unmoor: price after 20 minutes",
-    ): "measured before repacking",
-    ("end-to-end", "recorded cluster, unmoor: unplanned machines"): "measured before repacking",
     ("repack", "300 nodes: price / bound"): _REPACK_BOUND,
     ("repack", "1,000 nodes: price / bound"): _REPACK_BOUND,
     ("repack", "300 nodes: moves per moved pod"): _REPACK_MOVES,
@@ -134,12 +127,35 @@ def render_rows(saved: dict[str, Any]) -> Iterator[str]:
         figures = load_figures(saved[name]).values() if name in saved else ()
         shown = [f for f in figures if f.name in KEY_FIGURES.get(name, ()) or not f.is_met]
         if shown:
-            yield f"| **{benchmark.title}** (`{name}`). {benchmark.description} | | | |"
+            run = f"`{name}`, {saved[name]['when'][:10]}, load {saved[name]['load']:.0f}"
+            yield f"| **{benchmark.title}** ({run}). {benchmark.description} | | | |"
         for figure in shown:
             value, goal, result = format_figure(figure)
             if not figure.is_met:
                 result = f"**missed**: {MISS_REASONS.get((name, figure.name), UNKNOWN)}"
             yield f"| {figure.name} | {value} | {goal} | {result} |"
+
+
+def render_head_to_head(record: dict[str, Any]) -> str:
+    """Return the head-to-head as a sentence and a table with a column for each controller."""
+    figures = load_figures(record)
+    text = {name: format_figure(figure)[0] for name, figure in figures.items()}
+    minutes = int(figures["duration"].value)
+    shown = {0, 1, 2, 5, 10, 15, minutes}
+    hidden = {f"price at minute {minute}" for minute in range(minutes) if minute not in shown}
+    labels = (name.removeprefix("unmoor: ") for name in figures if name.startswith("unmoor: "))
+    lines = (
+        f"One run of {minutes} minutes from {text['nodes before']} nodes, at a mean load of "
+        f"{text['mean load']}:\n",
+        "| | Karpenter 1.14 | unmoor beside it |\n| --- | ---: | ---: |",
+        *(
+            f"| {label} | {text[f'Karpenter: {label}']} | {text[f'unmoor: {label}']} |"
+            for label in labels
+            if label not in hidden
+        ),
+        f"\nBeside unmoor, Karpenter used another {text['CPU time of Karpenter beside unmoor']}.",
+    )
+    return "\n".join(lines)
 
 
 def render_page(saved: dict[str, Any]) -> str:
@@ -152,6 +168,7 @@ def render_page(saved: dict[str, Any]) -> str:
         met=sum(figure.is_met for figure in goals),
         goals=len(goals),
         rows="\n".join(render_rows(saved)),
+        head_to_head=render_head_to_head(saved["head-to-head"]) if "head-to-head" in saved else "",
     )
 
 
