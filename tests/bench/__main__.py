@@ -1,6 +1,6 @@
 """Runs the benchmarks and saves the results (``make bench``, ``make performance``).
 
-    python -m tests.bench              all benchmarks, about an hour of CPU time
+    python -m tests.bench              all benchmarks, over an hour
     python -m tests.bench sync watch   selected benchmarks
 
 A missed goal is reported but does not fail the run, since results depend on the machine.
@@ -22,6 +22,8 @@ from tests.bench.harness import ROOT, BenchSize, Figure
 
 RESULTS_FILE = ROOT / ".benchmarks" / "measured.json"
 """The latest results, by benchmark."""
+STATED_SIZES = ("real_nodes", "real_minutes", "sizing_nodes")
+"""Results state these, so any value is saved. Other sizes must have their defaults."""
 
 
 def describe_machine() -> dict[str, str]:
@@ -87,7 +89,7 @@ def main() -> None:
             "figures": [figure._asdict() for figure in figures],
             "raw": raw,
         }
-        if size == BenchSize(real_minutes=size.real_minutes):
+        if size == BenchSize(**{field: args[field] for field in STATED_SIZES}):
             save_result(benchmark.name, record)
 
 

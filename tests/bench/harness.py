@@ -37,8 +37,11 @@ class BenchSize(NamedTuple):
     """The largest batch of pods to schedule."""
     placed_in_all: int = 5_000
     """Smaller batches are repeated until this many pods have been scheduled."""
+    real_nodes: int = 100
     real_minutes: int = 20
-    """The duration of the head-to-head. Its results state it, so they are saved for any value."""
+    """The size and duration of the head-to-head."""
+    sizing_nodes: int = 5_000
+    """The largest cluster in the sizing table."""
 
 
 class Figure(NamedTuple):

@@ -5,7 +5,7 @@ make bench BENCH="head-to-head --real-minutes 10"
 Karpenter provisions the cluster with consolidation off, and the Deployments are scaled down at
 random. Both runs start from a copy of that etcd database, and run at the same time, so they share
 the machine's load. Both controllers have their default settings. The logs stay in
-``.benchmarks/head-to-head``.
+``.benchmarks/head-to-head``. It needs a whole core: on a busier machine Karpenter loses its Lease.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from tests.support.controlplane import ControlPlane, NodeMonitor, eventually
 from tests.support.e2e.beside import Beside, get_phase
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import (
+    NO_LEADER_ELECTION,
     Karpenter,
     deployment,
     instance_types,
@@ -46,12 +47,12 @@ from unmoor.runtime.clock import SystemClock
 
 DIRECTORY = ROOT / ".benchmarks" / "head-to-head"
 POOL = "default"
-NODES, DEPLOYMENTS_PER_NODE = 100, 1.1
+DEPLOYMENTS_PER_NODE = 1.1
 CPU_CHOICES = (0.1, 0.1, 0.25, 0.25, 0.25, 0.5, 0.5, 0.5, 0.5, 1, 1, 1, 2, 2, 4, 8)
 CLIENT_LIMITS = ("--kube-api-qps=1000", "--kube-api-burst=1000")
 LONG_GRACE = NodeMonitor(grace_s=7200, startup_grace_s=7200)
 """A late heartbeat on a busy machine must not evict pods."""
-SETTLE_S, SETUP_LIMIT_S = 20, 900
+SAMPLE_S, POLL_S, SETTLE_S, SETUP_LIMIT_S = 0.5, 3, 20, 900
 CONSOLIDATE = {"consolidationPolicy": "WhenEmptyOrUnderutilized", "consolidateAfter": "0s"}
 RUNS = ALONE, BESIDE = "Karpenter", "unmoor"
 
@@ -124,7 +125,7 @@ def wait_for_workloads(karpenter: Karpenter) -> None:
     """Wait until every Deployment has exactly its replicas, all ready."""
 
     def is_settled() -> bool:
-        time.sleep(3)
+        time.sleep(POLL_S)
         check_running(karpenter)
         return all(
             d["status"].get("readyReplicas", 0) == d["spec"]["replicas"]
@@ -143,6 +144,7 @@ def prepare_database(nodes: int, database: Path) -> None:
         plane = karpenter.plane
         plane.wait_for_service_account()
         plane.create(*build_fixed_objects(), *objects)
+        karpenter.args.append(NO_LEADER_ELECTION)
         karpenter.start()
         wait_for_workloads(karpenter)
         for obj in (obj for obj in objects if obj["kind"] == "Deployment"):
@@ -153,7 +155,6 @@ def prepare_database(nodes: int, database: Path) -> None:
         wait_for_workloads(karpenter)
         time.sleep(SETTLE_S)
         karpenter.stop()
-        plane.kubectl("delete", "leases", "--all", "--namespace=kube-system")
         plane.stop_component("etcd")
         shutil.copytree(plane.directory / "etcd", database)
 
@@ -178,7 +179,7 @@ class Recorder:
         informer = Informer(api, self.store, SystemClock(), jitter=Random(0).random)
         stack.callback(asyncio.create_task(informer.run((kinds.NODES, kinds.PODS))).cancel)
         while not (self.store.all(kinds.NODES) and self.store.all(kinds.PODS)):  # noqa: ASYNC110
-            await asyncio.sleep(1)
+            await asyncio.sleep(POLL_S)
         self.initial_pods = {pod.uid for pod in self._list_pods()}
         deployments = self.karpenter.plane.get("deployments")["items"]
         self._replicated = {d["metadata"]["name"] for d in deployments if d["spec"]["replicas"] > 1}
@@ -234,7 +235,7 @@ async def consolidate(recorders: dict[str, Recorder], minutes: int) -> None:
         started_at = sampled_at = time.monotonic()
         for minute in range(1, minutes + 1):
             while sampled_at < started_at + minute * 60:
-                await asyncio.sleep(0.5)
+                await asyncio.sleep(SAMPLE_S)
                 before, sampled_at = sampled_at, time.monotonic()
                 for recorder in recorders.values():
                     recorder.sample(sampled_at - before)
@@ -247,12 +248,13 @@ def run(size: BenchSize) -> dict[str, Any]:
     """Return each controller's totals by minute, and unmoor's commands."""
     shutil.rmtree(DIRECTORY, ignore_errors=True)
     database = DIRECTORY / "database"
-    prepare_database(min(size.nodes, NODES), database)
+    prepare_database(size.real_nodes, database)
     with ExitStack() as stack:
         clusters = {
             name: stack.enter_context(run_cluster(DIRECTORY / name, database=database))
             for name in RUNS
         }
+        clusters[ALONE].args.append(NO_LEADER_ELECTION)
         for karpenter in clusters.values():
             karpenter.start()
         beside = Beside(clusters[BESIDE])

@@ -1,4 +1,4 @@
-"""Writes docs/performance.md from the results that ``make bench`` saved.
+"""Writes docs/performance.md and the sizing table from the results that ``make bench`` saved.
 
 python -m tests.bench.page
 """
@@ -16,6 +16,8 @@ from tests.bench.consolidation import BENCHMARKS
 from tests.bench.harness import ROOT, Figure
 
 PAGE = ROOT / "docs/performance.md"
+INSTALL_PAGE = ROOT / "docs/install.md"
+SIZING_HEADER = "| cluster | CPU | peak memory | API calls | load average of the run |\n"
 TEMPLATE = Path(__file__).with_name("page.md.tmpl")
 KEY_FIGURES = {
     "sync": ("time to sync", "peak memory of the client"),
@@ -145,8 +147,10 @@ def render_head_to_head(record: dict[str, Any]) -> str:
     hidden = {f"price at minute {minute}" for minute in range(minutes) if minute not in shown}
     labels = (name.removeprefix("unmoor: ") for name in figures if name.startswith("unmoor: "))
     lines = (
-        f"One run of {minutes} minutes from {text['nodes before']} nodes, at a mean load of "
-        f"{text['mean load']}:\n",
+        (
+            f"One run of {minutes} minutes from {text['nodes before']} nodes, at a mean load of "
+            f"{text['mean load']}:\n"
+        ),
         "| | Karpenter 1.14 | unmoor beside it |\n| --- | ---: | ---: |",
         *(
             f"| {label} | {text[f'Karpenter: {label}']} | {text[f'unmoor: {label}']} |"
@@ -172,6 +176,17 @@ def render_page(saved: dict[str, Any]) -> str:
     )
 
 
+def replace_sizing_table(text: str, record: dict[str, Any]) -> str:
+    """Return the text of docs/install.md with the measured rows under ``SIZING_HEADER``."""
+    rows: dict[str, str] = {}
+    for name, figure in load_figures(record).items():
+        cluster = name.partition(":")[0]
+        rows[cluster] = f"{rows.get(cluster, f'| {cluster} |')} {format_figure(figure)[0]} |"
+    before, after = text.split(SIZING_HEADER)
+    table = "\n".join(("|---|--:|--:|--:|--:|", *rows.values()))
+    return "".join((before, SIZING_HEADER, table, *after.partition("\n\n")[1:]))
+
+
 def _merge_published(measured: dict[str, Any], file: Path) -> dict[str, Any]:
     """Merge into the published results, keeping benchmarks that were not run again."""
     saved: dict[str, Any] = json.loads(file.read_text()) if file.exists() else {}
@@ -190,6 +205,9 @@ def write_page(measured: Path, to: Path) -> int:
     results = json.loads(measured.read_text()) if measured.exists() else {}
     saved = _merge_published(results, to.with_suffix(".json"))
     to.write_text(render_page(saved))
+    if "sizing" in saved:
+        install = to.with_name(INSTALL_PAGE.name)
+        install.write_text(replace_sizing_table(install.read_text(), saved["sizing"]))
     print(f"performance: wrote {to}")
     unknown = [
         f"{name}: {figure.name}"

@@ -112,7 +112,7 @@ def run(size: BenchSize) -> dict[str, Any]:
     seconds = ("--seconds", str(2 * size.seconds))
     return {
         f"{nodes:,} nodes": run_client(__name__, "--nodes", str(nodes), *seconds, limit_s=1800)
-        for nodes in sorted({min(nodes, size.nodes) for nodes in CLUSTERS})
+        for nodes in sorted({min(nodes, size.sizing_nodes) for nodes in CLUSTERS})
     }
 
 

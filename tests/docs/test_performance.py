@@ -6,11 +6,13 @@ import json
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.bench import interruption, page
 from tests.bench.__main__ import format_figure, format_number
 from tests.bench.engine import BENCHMARKS
-from tests.bench.harness import Benchmark, BenchSize, Figure
+from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
+from unmoor.model import quantity
 
 TINY = BenchSize(
     nodes=12, pods=300, rate=500, seconds=0.5, face_pods=20, placed_pods=100, placed_in_all=100
@@ -89,7 +91,7 @@ def test_page_counts_goals_and_explains_misses() -> None:
     assert "1 of 2 goals are met" in text
     assert "some, some, some" in text
     assert "| minor |" not in text
-    assert "(`planning`)" not in text
+    assert "(`planning`" not in text
 
 
 def test_unexplained_missed_goal_fails(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -116,3 +118,20 @@ def test_page_matches_published_results() -> None:
     assert set(PUBLISHED) == {benchmark.name for benchmark in page.BENCHMARKS}
     assert page.PAGE.read_text() == page.render_page(PUBLISHED), "run `make performance`"
     assert page.UNKNOWN not in page.PAGE.read_text()
+
+
+def test_sizing_table_matches_published_results() -> None:
+    text = page.INSTALL_PAGE.read_text()
+
+    assert text == page.replace_sizing_table(text, PUBLISHED["sizing"]), "run `make performance`"
+
+
+def test_default_requests_cover_the_smallest_measured_cluster() -> None:
+    values = yaml.safe_load((ROOT / "charts/unmoor/values.yaml").read_text())
+    requests = {
+        name: quantity.parse(v) / 1e9 for name, v in values["resources"]["requests"].items()
+    }
+    figures = page.load_figures(PUBLISHED["sizing"])
+
+    assert requests["cpu"] >= figures["100 nodes: CPU"].value
+    assert requests["memory"] >= figures["100 nodes: peak memory"].value * 2**20

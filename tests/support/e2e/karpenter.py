@@ -23,6 +23,7 @@ from unmoor.sim.node.kubelet import HOLLOW_LABEL
 
 NAMESPACE = "kube-system"
 LEASE = "karpenter-leader-election"
+NO_LEADER_ELECTION = "--disable-leader-election"
 TYPES = tuple(
     f"{family}.{size}"
     for family in ("c6a", "m5", "r6a")
@@ -149,7 +150,8 @@ class Karpenter:
             assert self.process.poll() is None, self.log_file.read_text()[-2000:]
             return self.leader() not in {"", previous}
 
-        eventually("Karpenter that leads", leads, timeout_s=TIMEOUT_S)
+        if NO_LEADER_ELECTION not in self.args:
+            eventually("Karpenter that leads", leads, timeout_s=TIMEOUT_S)
 
     def stop(self) -> None:
         """Kill Karpenter. Its Lease is left to expire, as it is after SIGTERM with kwok."""
