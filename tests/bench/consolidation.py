@@ -13,6 +13,7 @@ from tests.bench import (
     engine,
     head_to_head,
     interruption,
+    planning,
     repack,
     rollout,
     sizing,
@@ -210,6 +211,10 @@ def read_planning(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("peak memory", raw["peak_mb"] / GIB, "GiB", goal=3.0)
     yield Figure("explain a protected node, after reading", raw["blocked_s"], "s", goal=1.0)
     yield Figure("explain a node that needs a simulation", raw["simulated_s"], "s", goal=1.0)
+
+
+def read_small_plans(raw: dict[str, Any]) -> Iterator[Figure]:
+    """Yield the CPU time of each command."""
     yield Figure("whole `unmoor plan` at 300 nodes", raw["small_s"], "s", goal=3.0)
     yield Figure("whole `unmoor plan` on the recorded cluster", raw["recorded_s"], "s", goal=3.0)
 
@@ -263,6 +268,13 @@ BENCHMARKS = (
         "An 878 MB dump of 5,000 nodes and 100,000 pods. CPU time.",
         run_planning,
         read_planning,
+    ),
+    Benchmark(
+        "small-plans",
+        "Planning small clusters",
+        "CPU time, including startup and reading.",
+        lambda size: planning.measure_small(size.nodes),
+        read_small_plans,
     ),
     zone_outage.BENCHMARK,
     interruption.BENCHMARK,

@@ -129,6 +129,7 @@ def wait_for_workloads(karpenter: Karpenter) -> None:
         check_running(karpenter)
         return all(
             d["status"].get("readyReplicas", 0) == d["spec"]["replicas"]
+            and not d["status"].get("terminatingReplicas")
             for d in karpenter.plane.get("deployments")["items"]
         )
 

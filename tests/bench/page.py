@@ -46,6 +46,7 @@ KEY_FIGURES = {
         "pass after 1 % of the pods changed",
         "peak memory, with the cluster",
     ),
+    "repack": ("1,000 nodes: price before", "1,000 nodes: price after"),
     "planning": ("time to the first command", "time to the whole plan", "peak memory"),
     "zone": (
         "over HTTP: until all nodes are tainted",
@@ -97,18 +98,23 @@ MISS_REASONS = {
     ): "the scheduler spreads pods over the new nodes, so a few large ones fit only on old nodes",
     ("planning", "explain a node that needs a simulation"): "the engine first indexes every pod",
     (
-        "planning",
+        "small-plans",
         "whole `unmoor plan` at 300 nodes",
-    ): "each command needs a search and drain simulations, and each blocker a search",
+    ): "the searches and drain checks place pods one by one, in many simulations",
     (
-        "planning",
+        "small-plans",
         "whole `unmoor plan` on the recorded cluster",
-    ): "each command needs a search, and drain simulations that score every node for every pod",
+    ): "the same, and the search for a repack",
     ("interruption", "warning to launch, first after startup"): _GIL,
     ("interruption", "warning to launch, slowest"): f"{_GIL}, and waits for its own running pass",
 }
 """Why a goal is missed, by benchmark and figure. Shown only while it is missed."""
 UNKNOWN = "cause unknown"
+NO_HEAD_TO_HEAD = (
+    "No run has been published yet. In an earlier run of this kind, Karpenter took the recorded "
+    "cluster from 47.6 to 22.3 USD/h\nin 20 minutes, with 606 evictions. unmoor's figures for that "
+    "cluster, in the first table, are from virtual time."
+)
 
 
 def load_figures(record: dict[str, Any]) -> dict[str, Figure]:
@@ -167,12 +173,13 @@ def render_page(saved: dict[str, Any]) -> str:
     figures = [figure for record in saved.values() for figure in load_figures(record).values()]
     goals = [figure for figure in figures if figure.goal is not None]
     machines = {"{processor}, {memory}, {python}".format(**r["machine"]) for r in saved.values()}
+    compared = saved.get("head-to-head")
     return TEMPLATE.read_text().format(
         hardware="; ".join(sorted(machines)),
         met=sum(figure.is_met for figure in goals),
         goals=len(goals),
         rows="\n".join(render_rows(saved)),
-        head_to_head=render_head_to_head(saved["head-to-head"]) if "head-to-head" in saved else "",
+        head_to_head=render_head_to_head(compared) if compared else NO_HEAD_TO_HEAD,
     )
 
 

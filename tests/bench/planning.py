@@ -58,14 +58,19 @@ def write_dump(file: Path, nodes: int, pods: int) -> None:
 def measure(nodes: int, pods: int) -> dict[str, float]:
     """Seconds of processor time."""
     with TemporaryDirectory() as directory:
-        large, small = Path(directory, "large.json"), Path(directory, "small.json")
+        large = Path(directory, "large.json")
         with ProcessPoolExecutor(1) as writer:
             writer.submit(write_dump, large, nodes, pods).result()
-            writer.submit(write_dump, small, min(nodes, SMALL), 0).result()
-        return _measure_large(large) | {
-            "small_s": _measure_cli_s("--from", small),
-            "recorded_s": _measure_cli_s(*RECORDED_ARGS),
-        }
+        return _measure_large(large)
+
+
+def measure_small(nodes: int) -> dict[str, float]:
+    """Return the CPU seconds of the whole command, on a generated and on the recorded cluster."""
+    with TemporaryDirectory() as directory:
+        small = Path(directory, "small.json")
+        write_dump(small, min(nodes, SMALL), 0)
+        small_s = _measure_cli_s("--from", small)
+    return {"small_s": small_s, "recorded_s": _measure_cli_s(*RECORDED_ARGS)}
 
 
 def _measure_large(file: Path) -> dict[str, float]:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.bench import interruption, page
+from tests.bench import head_to_head, interruption, page
 from tests.bench.__main__ import format_figure, format_number
 from tests.bench.engine import BENCHMARKS
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
@@ -115,7 +115,9 @@ def test_key_figures_and_explained_misses_are_published() -> None:
 
 
 def test_page_matches_published_results() -> None:
-    assert set(PUBLISHED) == {benchmark.name for benchmark in page.BENCHMARKS}
+    missing = {"head-to-head"} if page.NO_HEAD_TO_HEAD in page.PAGE.read_text() else set()
+
+    assert set(PUBLISHED) == {benchmark.name for benchmark in page.BENCHMARKS} - missing
     assert page.PAGE.read_text() == page.render_page(PUBLISHED), "run `make performance`"
     assert page.UNKNOWN not in page.PAGE.read_text()
 
@@ -135,3 +137,23 @@ def test_default_requests_cover_the_smallest_measured_cluster() -> None:
 
     assert requests["cpu"] >= figures["100 nodes: CPU"].value
     assert requests["memory"] >= figures["100 nodes: peak memory"].value * 2**20
+
+
+def test_head_to_head_counts_from_the_start_and_has_a_column_for_each_controller() -> None:
+    def row(usd_per_h, count, cpu_s):
+        counts = ("evictions", "moved_pods", "pending_pod_s", "workloads_down", "unplanned_nodes")
+        usage = {
+            f"{name} {key}": cpu_s for name in head_to_head.RUNS for key in ("cpu_s", "peak_mb")
+        }
+        return (
+            {"usd_per_h": usd_per_h, "nodes": 9, "load": 1} | dict.fromkeys(counts, count) | usage
+        )
+
+    raw = {"Karpenter": [row(8, 1, 5), row(6, 4, 7)], "unmoor": [row(8, 1, 1), row(5, 1, 4)]}
+    figures = list(head_to_head.read(raw))
+    text = page.render_head_to_head(make_record(*figures))
+
+    assert "| price at minute 1 | 6 USD/h | 5 USD/h |" in text
+    assert "| unplanned nodes | 3 | 0 |" in text
+    assert "| CPU time | 2 s | 3 s |" in text
+    assert "unmoor: CPU time" in {figure.name for figure in figures if not figure.is_met}
