@@ -85,7 +85,9 @@ def test_every_scenario_has_the_documented_size_and_fault_count() -> None:
     for seed in range(1, 201):
         scenario = generate_scenario(seed, sorted(planted_bugs.TYPES_BY_NAME))
 
-        assert 5 <= len(scenario.node_claims) <= 9
+        in_repack_pool = sum(pool == "repack" for _, pool in scenario.node_claims)
+        assert 5 <= len(scenario.node_claims) - in_repack_pool <= 9
+        assert in_repack_pool in {0, 3, 4, 5}
         assert scenario.foreign_nodes >= 1
         assert len(scenario.faults) >= MIN_FAULTS
 
