@@ -11,8 +11,8 @@ import pytest
 from tests.support.controlplane import ControlPlane, ControlPlaneError, eventually
 from tests.support.model import v1_manifests
 from unmoor.model.crds import definitions
-from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.karpenter.v1alpha5 import read_claim, read_pool
 
 PROVISIONER = {"apiVersion": "karpenter.sh/v1alpha5", "kind": "Provisioner"}
@@ -62,9 +62,9 @@ def test_object_round_trips(plane: ControlPlane) -> None:
 
     stored = plane.get("provisioner", "kept")
     assert stored["spec"] == spec
-    decoded = read_pool(msgspec.convert(stored, NodePool, strict=False))
+    decoded = read_pool(msgspec.convert(stored, Provisioner, strict=False))
     assert decoded.weight == 5
-    assert decoded.spec.requirements[0].operator == "In"
+    assert decoded.spec.template.spec.requirements[0].operator == "In"
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,7 @@ def test_columns_are_readable(plane: ControlPlane) -> None:
     assert values[:5] == ["m1", "m5.large", "zone-a", "n1", "True"]
     assert values[6:] == ["spot", "default", "template", "0.0864", "mine.json"]
     assert (
-        read_claim(msgspec.convert(plane.get("machine", "m1"), NodeClaim, strict=False)).node_name
+        read_claim(msgspec.convert(plane.get("machine", "m1"), Machine, strict=False)).node_name
         == "n1"
     )
 

@@ -4,13 +4,14 @@ import msgspec
 import pytest
 
 from tests.support import builders
+from tests.support.model import v1_manifests
 from unmoor.model import kinds, names
 from unmoor.model.karpenter import v1alpha5
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.machine import Machine
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
-from unmoor.model.karpenter.node_pool import Budget, NodePool
+from unmoor.model.karpenter.node_pool import Budget, NodePool, validate
 from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.operator import OperatorOptions
@@ -99,3 +100,9 @@ def test_watched_kinds_follow_from_the_api_version():
 
     assert old - new >= {"Provisioner", "Machine"}
     assert new - old >= {"NodePool", "NodeClaim"}
+
+
+def test_negative_replicas_make_a_pool_invalid() -> None:
+    pool = msgspec.convert(v1_manifests.node_pool(replicas=-1), NodePool)
+
+    assert [error.field for error in validate(pool)] == ["spec.replicas"]

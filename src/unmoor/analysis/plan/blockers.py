@@ -51,7 +51,7 @@ MAX_NODE_PASSES = 4_000
 """Limits the work for all blockers together: by default, planning passes times nodes stays below
 this.
 """
-MAX_FULLY_ESTIMATED_NODES = 40
+MAX_FULLY_ESTIMATED_NODES = 50
 """If a plan ends with more nodes, the savings of blockers are approximated, not simulated."""
 BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
     removal.SPOT_TO_SPOT_SETTING: (True, "set it to true, and accept more interruptions"),

@@ -337,6 +337,7 @@ def validate(pool: NodePool) -> tuple[FieldError, ...]:
         kubelet.check(errs, terms.kubelet, spec.kubelet)
     errs.check_amounts(terms.limits, pool.limits)
     errs.check_range("spec.weight", pool.spec.weight, MIN_WEIGHT, MAX_WEIGHT)
+    errs.check_min("spec.replicas", pool.spec.replicas, 0, "use zero or more")
     return errs.errors
 
 

@@ -2,7 +2,7 @@
 
 A budget is a node count or percentage, optionally limited to some reasons and to scheduled windows
 in UTC. The most restrictive active budget applies. An invalid budget allows no disruptions. A
-NodePool has its budgets in the annotation ``unmoor.dev/budgets``.
+Provisioner has its budgets in the annotation ``unmoor.dev/budgets``.
 
 Forced disruptions (interruptions, ``kubectl delete node``) ignore budgets but consume them.
 """

@@ -1,6 +1,6 @@
-"""The emptiness method: deletes nodes empty for ``ttlSecondsAfterEmpty`` (R5, R6).
+"""The emptiness method: deletes nodes that have been empty for ``consolidateAfter`` (R5, R6).
 
-The TTL runs from the lastTransitionTime of the NodeClaim's ``MachineEmpty`` condition. All expired
+The TTL runs from the lastTransitionTime of the NodeClaim's ``Empty`` condition. All expired
 nodes form one command. A node that receives a pod meanwhile is excluded, and the others continue
 (R30).
 """

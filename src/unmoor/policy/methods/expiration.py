@@ -1,6 +1,6 @@
-"""The expiration method: replaces nodes older than ``ttlSecondsUntilExpired`` (R6).
+"""The expiration method: replaces nodes older than ``expireAfter`` (R6).
 
-It acts on the NodeClaim's ``MachineExpired`` condition. Like the other methods, it respects PDBs,
+It acts on the NodeClaim's ``Expired`` condition. Like the other methods, it respects PDBs,
 budgets and do-not-disrupt annotations.
 """
 
