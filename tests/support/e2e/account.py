@@ -60,11 +60,13 @@ class Account:
         body = {"apiVersion": "v1", "kind": "List", "items": items}
         self.plane.kubectl("apply", "--filename=-", input=json.dumps(body))
 
+    def _read_events(self):
+        *lines, _unfinished = (self.plane.directory / "audit.log").read_text().split("\n")
+        return [e for e in map(json.loads, lines) if e["user"].get("username") == self.user]
+
     def read_requests(self):
         """Return the account's requests, as pairs such as ("patch nodes", 200)."""
-        *lines, _unfinished = (self.plane.directory / "audit.log").read_text().split("\n")
-        events = (e for e in map(json.loads, lines) if e["user"].get("username") == self.user)
-        return [(_describe(e), e.get("responseStatus", {}).get("code", 0)) for e in events]
+        return [(_describe(event), _get_code(event)) for event in self._read_events()]
 
     def list_writes(self) -> list[str]:
         """Return the writes that succeeded."""
@@ -72,7 +74,38 @@ class Account:
         return [request for request in done if request.split()[0] not in READS]
 
     def find_forbidden(self) -> set[str]:
-        return {request for request, code in self.read_requests() if code == 403}
+        """Return the requests that were answered with 403.
+
+        A restarted API server denies everything until it has read the roles, so each denial by the
+        authorizer is checked again.
+        """
+        denied = (event for event in self._read_events() if _get_code(event) == 403)
+        return {_describe(event) for event in denied if not self._is_allowed_now(event)}
+
+    def _is_allowed_now(self, event) -> bool:
+        decision = event.get("annotations", {}).get("authorization.k8s.io/decision")
+        if decision != "forbid" or "objectRef" not in event:
+            return False
+        ref = event["objectRef"]
+        attributes = {
+            key: ref.get(key, "") for key in ("resource", "subresource", "namespace", "name")
+        }
+        attributes |= {"verb": event["verb"], "group": ref.get("apiGroup", "")}
+        spec = {
+            "user": self.user,
+            "groups": event["user"]["groups"],
+            "resourceAttributes": attributes,
+        }
+        review = {
+            "apiVersion": "authorization.k8s.io/v1",
+            "kind": "SubjectAccessReview",
+            "spec": spec,
+        }
+        path = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
+        reply = self.plane.kubectl(
+            "create", f"--raw={path}", "--filename=-", input=json.dumps(review)
+        )
+        return json.loads(reply.stdout)["status"]["allowed"]
 
     def find_unused_writes(self) -> set[str]:
         """Return the write permissions that no request has used.
@@ -102,6 +135,10 @@ def skip_if_tests_are_selected(request) -> None:
     options = request.config.option
     if options.keyword or options.lf or any("::" in arg for arg in request.config.args):
         pytest.skip("it needs the other tests of its module")
+
+
+def _get_code(event) -> int:
+    return event.get("responseStatus", {}).get("code", 0)
 
 
 def _describe(event) -> str:
