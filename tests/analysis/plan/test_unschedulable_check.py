@@ -139,15 +139,22 @@ def test_returning_pod_would_provision_volume_on_drained_node(
 
 
 @pytest.mark.parametrize(
-    ("key", "allowed", "is_blocked"),
-    [(names.HOSTNAME, 1, True), (names.HOSTNAME, 2, False), (names.ZONE, 1, False)],
+    ("key", "allowed", "wait", "blocker"),
+    [
+        (names.HOSTNAME, 1, "5m", "PodDisruptionBudget default/web"),
+        (names.HOSTNAME, 2, "off", ""),
+        (names.HOSTNAME, 2, "5m", "ReplicaSet default/web would have no ready pod"),
+        (names.ZONE, 1, "5m", ""),
+    ],
+    ids=["the PDB holds it", "nothing holds it", "the replica wait holds it", "same zone"],
 )
 def test_pdb_keeps_affinity_peer_on_cordoned_node(
-    tmp_path: Path, key: str, allowed: int, *, is_blocked: bool
+    tmp_path: Path, key: str, allowed: int, wait: str, blocker: str
 ) -> None:
     pods = (pod(f"web-{number}", "old", affinity=pod_affinity("web", key)) for number in range(2))
-    message = get_block_message(tmp_path, *pods, pdb("web", allowed))
-    assert "PodDisruptionBudget default/web" in message if is_blocked else not message
+    config = settings_config_map(CONFIG_MAP_NAME, NAMESPACE, {"unmoor.lastReplicaWait": wait})[1]
+    message = get_block_message(tmp_path, *pods, pdb("web", allowed), config)
+    assert blocker in message if blocker else not message
 
 
 def test_affinity_pdb_deadlock_is_detected_in_large_cluster(tmp_path: Path) -> None:
