@@ -54,11 +54,16 @@ class Loss(NamedTuple):
     restarts: bool = False
 
 
-def _without_caches(step: Step[Any]) -> Step[Any]:
-    if not isinstance(step.memory, msgspec.Struct):
-        return step
-    memory = msgspec.structs.asdict(step.memory) | dict.fromkeys(CACHE_FIELDS)
-    return msgspec.structs.replace(step, memory=memory)
+def _without_caches(value: Any) -> Any:
+    """Blank the caches of a step's memory, and of the memories nested in it."""
+    if isinstance(value, Step):
+        return msgspec.structs.replace(value, memory=_without_caches(value.memory))
+    if isinstance(value, msgspec.Struct):
+        fields = msgspec.structs.asdict(value) | dict.fromkeys(CACHE_FIELDS)
+        return type(value), _without_caches(fields)
+    if isinstance(value, dict):
+        return {key: _without_caches(item) for key, item in value.items()}
+    return value
 
 
 class FaultInjector:
