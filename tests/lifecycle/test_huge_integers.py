@@ -45,6 +45,12 @@ QUANTITY = "any resource"
 FIRST = EvictionPriority(kind="ReplicaSet", namespace="shop", name="web", uid="u-web")
 MOVED = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="u-web")
 ACTUAL = ActualCosts(nodes=(PricedNode(name="a"),), replacements=(PricedNode(name="b"),))
+REQUIRED_FIELDS = {
+    "conditions": {"type": "Ready", "status": "True"},
+    "requirements": {"key": names.INSTANCE_TYPE, "operator": "Exists"},
+    "stalled": {"reason": "Pod"},
+}
+"""What a struct that ``with_value`` creates needs besides the integer, by its parent's field."""
 
 
 def integer_paths(kind: inspect.Type, at: Path = (), seen: tuple[type, ...] = ()) -> Iterator[Path]:
@@ -129,8 +135,11 @@ def with_value(obj: Object, path: Path, value: int) -> Object:
     """Copy the object with ``value`` at ``path``."""
     body: Any = msgspec.to_builtins(obj)
     parent = body
+    field = ""
     for part, following in zip(path, (*path[1:], None), strict=True):
-        child: Any = value if following is None else [] if following == 0 else {}
+        field = part if isinstance(part, str) else field
+        empty = [] if following == 0 else dict(REQUIRED_FIELDS.get(field, {}))
+        child: Any = value if following is None else empty
         if isinstance(part, int):
             if not parent:
                 parent.append(child)
