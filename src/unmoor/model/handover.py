@@ -5,7 +5,7 @@ unmoor to ignore that one budget. A pool that lacks either half is not handed ov
 budget counts as the user's.
 
 A user may have a budget that is identical to unmoor's. The annotation records how many there were,
-so that none is mistaken for unmoor's after somebody has reverted the list of budgets.
+so that none is mistaken for unmoor's after a user has reverted the list of budgets.
 """
 
 from __future__ import annotations

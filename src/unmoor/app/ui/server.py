@@ -1,6 +1,6 @@
 """Serves the live page on loopback: the plan in a frame, below its age and the latest commands.
 
-There is no authentication; whoever may use ``kubectl port-forward`` on the pod can read it.
+There is no authentication; any user who may use ``kubectl port-forward`` on the pod can read it.
 """
 
 from __future__ import annotations
