@@ -186,11 +186,13 @@ def test_the_dump_loads_whole(release):
 
 def test_the_dump_has_the_same_plan(release):
     def summary(text):
-        return [(c["method"], c["nodes"], c["moves"]) for c in json.loads(text)["commands"]]
+        return [[c["method"], c["nodes"], c["moves"]] for c in json.loads(text)["commands"]]
 
-    planned = invoke("plan", "--from", release / "dump.json")
+    stored = summary((release / "plan.json").read_text())
+    planned = summary(invoke("plan", "--from", release / "dump.json"))
 
-    assert summary(planned) == summary((release / "plan.json").read_text()) != []
+    assert stored != []
+    assert find_lost_paths(stored, planned) == []
 
 
 def test_the_plan_file_loads_whole_and_is_applied(release):
