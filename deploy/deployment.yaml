@@ -20,6 +20,7 @@ metadata:
 spec:
   replicas: 2
   strategy:
+    type: RollingUpdate
     rollingUpdate:
       # With as many nodes as replicas, an additional pod could not be scheduled.
       maxUnavailable: 1

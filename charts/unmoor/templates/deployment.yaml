@@ -13,6 +13,7 @@ metadata:
 spec:
   replicas: {{ $v.replicas }}
   strategy:
+    type: RollingUpdate
     rollingUpdate:
       # With as many nodes as replicas, an additional pod could not be scheduled.
       maxUnavailable: 1
