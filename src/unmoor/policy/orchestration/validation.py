@@ -82,7 +82,9 @@ def _validate_by_simulation(
     outcome = _simulate(ctx, command, node_names)
     message = _check_fit(command, outcome)
     is_rolling = spec is not None and spec.is_rolling
-    if spec and is_rolling and command.phase in _NOT_STARTED and nodes[0].node_pool.is_static:
+    # The list is empty if all of the command's nodes are already being deleted.
+    is_static = bool(nodes) and nodes[0].node_pool.is_static
+    if spec and is_rolling and command.phase in _NOT_STARTED and is_static:
         options = rolling_replacement.list_static_outcomes(
             ctx, spec.method, spec.should_disrupt, nodes[0]
         )
