@@ -81,3 +81,26 @@ async def main():
 asyncio.run(main())
 """
     subprocess.run([sys.executable, "-c", program], check=True, timeout=30)
+
+
+FIRST_DECODE_ON_TWO_THREADS = """
+import asyncio, msgspec
+from unmoor.runtime.reconcile.executor import ThreadExecutor
+
+async def main():
+    executors = [ThreadExecutor(), ThreadExecutor()]
+    for _ in range(50):
+        fields = [(f"f{i}", msgspec.defstruct("Inner", [("a", int, 0)]), None) for i in range(40)]
+        outer = msgspec.defstruct("Outer", fields)
+        decode = lambda: msgspec.json.decode(b'{"f39": {"a": 1}}', type=outer).f39.a
+        assert await asyncio.gather(*(executor.run(decode) for executor in executors)) == [1, 1]
+
+asyncio.run(main())
+"""
+
+
+def test_two_passes_can_decode_a_type_for_the_first_time_at_once() -> None:
+    """With msgspec 0.22, one thread uses the other's half-built decoder and the process crashes."""
+    command = [sys.executable, "-c", FIRST_DECODE_ON_TWO_THREADS]
+
+    assert subprocess.run(command, check=False).returncode == 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import faulthandler
 import os
 import re
 import socket
@@ -196,6 +197,7 @@ def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
     from unmoor.app.operator import probes, process  # noqa: PLC0415 - heavy
 
     configure_logging(level=log_level, log_format=log_format)
+    faulthandler.enable(file=2)  # Otherwise a crash in a C extension leaves nothing in the log.
     prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
     provider = _load_provider(kwargs["cloud"])
     beside, price_book, price_warning = None, None, ""
