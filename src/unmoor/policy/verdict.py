@@ -62,6 +62,12 @@ class Reason(StrEnum):
     continues.
     """
     DO_NOT_EVICT = "do-not-evict"
+    OTHER_SCHEDULER = "scheduler-not-simulated"
+    """A pod's ``schedulerName`` is not the default, and not in ``unmoor.equivalentSchedulers``."""
+    REPLICAS_LOST = "workload-not-recovered"
+    """The node has a ready pod of a workload whose pods have not come back since an earlier command
+    evicted them.
+    """
     AWAITING_NEXT_COMMAND = "next-command"
     CIRCUIT_BREAKER_OPEN = "braked"
     """A cluster-wide condition stops all disruption methods."""

@@ -247,20 +247,23 @@ def test_template_that_cannot_be_simulated_keeps_the_node(template, cause):
 
 
 @pytest.mark.parametrize(
-    ("running", "template", "listed", "risks"),
+    ("running", "template", "listed", "stays"),
     [
-        ("volcano", "default-scheduler", (), 1),
-        ("default-scheduler", "volcano", (), 1),
-        ("volcano", "volcano", ("volcano",), 0),
-        ("default-scheduler", "", (), 0),
+        ("volcano", "default-scheduler", (), True),
+        ("default-scheduler", "volcano", ("yunikorn",), True),
+        ("volcano", "volcano", ("volcano",), False),
+        ("volcano", "volcano", ("*",), False),
+        ("default-scheduler", "", (), False),
     ],
 )
-def test_other_scheduler_is_a_risk(running, template, listed, risks):
+def test_other_scheduler_keeps_the_node(running, template, listed, stays):
     settings = Settings(equivalent_schedulers=listed)
     plan = plan_move({"schedulerName": template}, {"schedulerName": running}, settings=settings)
 
-    [command] = plan.commands
-    assert [risk.kind for risk in command.risks].count("not-simulated") == risks
+    cause = 'pod shop/web-1 has spec.schedulerName "volcano"'
+    assert any(cause in reason.message for reason in plan.nodes[0].skip_reasons) is stays
+    assert len(plan.commands) == (0 if stays else 1)
+    assert (unsimulated.SETTING in [blocker.name for blocker in plan.blockers]) is stays
 
 
 def test_ephemeral_volume_needs_storage_that_is_not_simulated():

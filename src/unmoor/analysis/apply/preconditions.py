@@ -56,6 +56,7 @@ TRANSIENT_REASONS = frozenset(
         Reason.NOT_EXPIRED,
         Reason.LOW_SAVINGS_OR_COOLDOWN,
         Reason.PDB_BLOCKED,
+        Reason.REPLICAS_LOST,
         Reason.BUDGET_EXHAUSTED,
         Reason.CONCURRENCY_LIMIT,
     }

@@ -38,7 +38,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "pdb-selects-nothing": (Severity.WARNING, "the pods that it should protect are unprotected"),
     "pod-without-owner": (Severity.WARNING, "the pod is lost when its node is removed"),
     "eviction-fails-job": (Severity.WARNING, "the Job fails when one of these nodes is drained"),
-    "scheduler-not-simulated": (Severity.WARNING, "its pods may be evicted with nowhere to go"),
+    "scheduler-not-simulated": (Severity.WARNING, "these nodes are never replaced or consolidated"),
     "pod-tolerates-cordon": (Severity.WARNING, "one drain may evict its pods several times"),
     "grace-exceeds-deadline": (
         Severity.WARNING,

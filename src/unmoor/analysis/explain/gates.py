@@ -36,7 +36,7 @@ class GateSpec(NamedTuple):
 
 # The trigger gate checks whether a method applies to the node, for example because it drifted.
 TRIGGER, PDBS, NODE_BUDGET = "trigger", "PDBs", "disruption budget"
-PLACEMENT, SAVING = "placement", "savings"
+PLACEMENT, SAVING, WORKLOADS = "placement", "savings", "workloads"
 
 ELIGIBILITY = (
     GateSpec("managed", "it belongs to a {terms.noun}", (Reason.NOT_MANAGED, Reason.NO_NODE_CLAIM)),
@@ -63,6 +63,11 @@ PROTECTION = (
     GateSpec("pod specs", "all of its pods can be read", (Reason.UNREADABLE_POD,)),
     GateSpec(PDBS, "no PodDisruptionBudget applies", (Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS)),
     GateSpec("pod annotations", "no annotation forbids eviction", (Reason.DO_NOT_EVICT,)),
+    GateSpec(
+        WORKLOADS,
+        "their scheduler is simulated, and pods evicted earlier are back",
+        (Reason.OTHER_SCHEDULER, Reason.REPLICAS_LOST),
+    ),
 )
 """The gates that protect a node from every method. All are evaluated, so that no failure hides
 another.

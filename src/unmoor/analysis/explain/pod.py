@@ -24,11 +24,11 @@ from unmoor.model.formatting import join_limited
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.disruption import causes, do_not_disrupt, job_failure
+from unmoor.policy.disruption import candidates, causes, do_not_disrupt, job_failure
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.methods import static_replacement
 from unmoor.policy.provisioning import offerings, pending_pods
-from unmoor.policy.verdict import Reason
+from unmoor.policy.verdict import Method, Reason
 
 _SUMMARIES = {
     "movable": "can be evicted and does not block its node",
@@ -63,6 +63,7 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
     plan = SchedulingResult()
     if drain_class.may_block:
         checks.append(eviction.build_pdb_gate(view, pod))
+        checks += _workload_gates(ctx, node, pod)
         plan = _simulate_move(ctx, pod)
         if pod.is_unmanaged:
             message = "it has no controller, so it is not recreated after eviction"
@@ -99,6 +100,17 @@ def _build_annotation_gate(
                 name, GateResult.REFUSE, message, reason, protected.remedy, until=protected.until
             )
     return GateCheck(name, GateResult.PASS, "no annotation forbids its eviction")
+
+
+def _workload_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCheck]:
+    if (candidate := ctx.candidate_cache.candidates.get(node.name)) is None:
+        return
+    alone, cache = replace(candidate, pods=(pod,)), ctx.candidate_cache
+    for verdict in (
+        *candidates.check_schedulers(cache, alone, [pod], Method.LIFECYCLE),
+        *candidates.check_lost_replicas(cache, alone, Method.LIFECYCLE),
+    ):
+        yield gates.build_gate(ctx, node, gates.WORKLOADS, verdict)
 
 
 def _simulate_move(ctx: DisruptionContext, pod: Pod) -> SchedulingResult:

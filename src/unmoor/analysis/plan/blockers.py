@@ -41,6 +41,7 @@ from unmoor.policy.disruption import (
     do_not_disrupt,
     pdb_deadlock,
     removal,
+    unsimulated,
 )
 from unmoor.policy.disruption.savings import sum_usd
 from unmoor.policy.disruption.types import Candidate
@@ -66,6 +67,10 @@ BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
     cooldown.INSTANCE_TYPE_SETTING: (0.0, "none needed: the cooldown expires"),
     budget_accounting.NODE_POOL_LIMIT_KEY: (None, "raise it"),
     budget_accounting.CLUSTER_LIMIT_KEY: (None, "raise it"),
+    unsimulated.SETTING: (
+        (unsimulated.ANY_SCHEDULER,),
+        "add the pods' spec.schedulerName, if it accepts the same nodes as kube-scheduler",
+    ),
     pause.SETTING: ("", "remove it"),
     observe_mode.SETTING: ((), "remove it"),
 }

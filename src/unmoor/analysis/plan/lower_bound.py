@@ -46,6 +46,7 @@ PERMANENT_BLOCKERS = frozenset(
         Reason.DO_NOT_EVICT,
         Reason.MULTIPLE_PDBS,
         Reason.UNREADABLE_POD,
+        Reason.OTHER_SCHEDULER,
     }
 )
 """Reasons that block a node until a user changes something."""

@@ -23,6 +23,7 @@ from unmoor.app.snapshot.conversion import adoption, node_groups
 from unmoor.app.snapshot.types import INPUT_KINDS, Inventory
 from unmoor.model import duration, names, requirement
 from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.config.parsers import parse_names
 from unmoor.model.core.meta import JSON, ObjectMeta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod_spec import KUBELET_PLUGINS, HostPathSource
@@ -391,6 +392,9 @@ class Anonymizer:
         identifying: dict[str, Callable[[str], str]] = {
             "aws.clusterName": self.anonymize_name,
             "unmoor.paused": _anonymize_pause,
+            "unmoor.equivalentSchedulers": lambda value: ",".join(
+                name if name == "*" else self.anonymize_name(name) for name in parse_names(value)
+            ),
         }
         return {key: identifying.get(key, str)(v) for key, v in data.items() if v is not None}
 

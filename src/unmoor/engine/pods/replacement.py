@@ -101,9 +101,7 @@ def predict_replacement(view: View, pod: Pod) -> Pod:
         volumes=_add_missing(spec.volumes, template.volumes, _get_name),
         resource_claims=_add_missing(spec.resource_claims, template.resource_claims, _get_name),
         scheduling_gates=_add_missing(spec.scheduling_gates, template.scheduling_gates, _get_name),
-        scheduler_name=spec.scheduler_name
-        if template.scheduler_name in ("", names.DEFAULT_SCHEDULER)
-        else template.scheduler_name,
+        scheduler_name=_merge_scheduler(spec, template),
         host_network=spec.host_network or template.host_network,
     )
     if merged.resources is not None or template.resources is not None:
@@ -111,6 +109,16 @@ def predict_replacement(view: View, pod: Pod) -> Pod:
     if isinstance(owner, StatefulSet) and owner.may_be_outdated(pod):
         merged = _with_template_tolerations(merged, template)
     return pod if merged == spec else replace(pod, spec=merged)
+
+
+def predict_scheduler(view: View, pod: Pod) -> str:
+    """Return the ``schedulerName`` of the pod's replacement, without predicting the rest."""
+    return _merge_scheduler(pod.spec, _get_template(get_owner(view, pod), pod) or pod.spec)
+
+
+def _merge_scheduler(running: PodSpec, template: PodSpec) -> str:
+    is_default = template.scheduler_name in ("", names.DEFAULT_SCHEDULER)
+    return running.scheduler_name if is_default else template.scheduler_name
 
 
 def _is_hard(spread: TopologySpreadConstraint) -> bool:

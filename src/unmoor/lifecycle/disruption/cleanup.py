@@ -23,6 +23,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import backoff, rollout
 from unmoor.policy.disruption.circuit_breakers import list_recent_failures
+from unmoor.policy.disruption.workload_recovery import LostReplicas
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_DELETIONS_PER_STEP = 100
@@ -86,13 +87,13 @@ def _roll_back(node: Node, cause: str, *, was_uncordoned: bool = False) -> Step[
 def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     """Return a batch of finished commands beyond the history limit, oldest first.
 
-    Observe-mode commands are counted separately. Commands that a cooldown, a backoff, a rollout or
-    the circuit breaker still depends on are kept regardless of the limit.
+    Observe-mode commands are counted separately. Commands that a cooldown, a backoff, a rollout, an
+    unrecovered workload or the circuit breaker still depends on are kept regardless of the limit.
     """
     finished = [command for command in view.sorted(DISRUPTIONS) if command.phase.is_final]
     # A replacement NodeClaim's cleanup depends on the outcome of its command.
     referenced = {m.replacement_for for m in replacement_cleanup.find_replacements(view)}
-    needed = set(rollout.find_needed_history(view))
+    needed = {*rollout.find_needed_history(view), *LostReplicas(view).list_needed_history()}
     finished = [c for c in finished if not c.is_deleting and c.name not in referenced]
     finished.sort(key=lambda command: command.sort_key)
     prunable: list[Disruption] = []

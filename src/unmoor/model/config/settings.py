@@ -155,8 +155,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         tuple[str, ...],
         "unmoor.equivalentSchedulers",
         parsers.parse_names,
-        "comma-separated schedulers that accept the same nodes as the default one; `plan` and "
-        "`check` warn about pods of any other",
+        "comma-separated schedulers that accept the same nodes as the default one, or `*` for "
+        "all; a pod of any other keeps its node from voluntary disruption",
     ] = ()
     returning_pods_threshold: Annotated[
         int,

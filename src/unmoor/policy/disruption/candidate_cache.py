@@ -1,8 +1,8 @@
 """Per-node data that all disruption methods share within one pass over the cluster.
 
 A node's entry is reused in the next pass if it has the same pod objects, none of them is
-terminating or has a do-not-disrupt annotation with a duration, and no PDB changed in their
-namespaces.
+terminating or has a do-not-disrupt annotation with a duration, no PDB changed in their
+namespaces, and neither a pod template nor the accepted schedulers changed.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from unmoor.engine.pods.replacement import are_templates_unchanged
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
@@ -25,7 +26,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError
 from unmoor.policy import observe_mode, ownership, pods
 from unmoor.policy.beside.conditions import with_derived_conditions
-from unmoor.policy.disruption import do_not_disrupt
+from unmoor.policy.disruption import do_not_disrupt, workload_recovery
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Method, Verdict
@@ -45,6 +46,11 @@ class _Entry(msgspec.Struct, frozen=True, gc=False):
         """Return whether the entry can be reused for these pods at any later time."""
         is_same = len(self.pods) == len(node_pods) and all(map(is_, self.pods, node_pods))
         return is_same and self.is_time_independent
+
+
+def _are_schedulers_unchanged(view: View, earlier: View) -> bool:
+    is_same = view.settings.equivalent_schedulers == earlier.settings.equivalent_schedulers
+    return is_same and are_templates_unchanged(view, earlier)
 
 
 class CandidateCache:
@@ -68,6 +74,8 @@ class CandidateCache:
         self._errors: dict[int, tuple[FieldError, ...]] = {}
         self.entries: dict[str, _Entry] = {}
         """The entries computed so far, by node name. Later passes never modify them."""
+        if previous and not _are_schedulers_unchanged(view, previous.view):
+            previous = None
         changed = None if previous is None else view.changed_since(previous.view, PDBS)
         self._stale_namespaces = frozenset(namespace for namespace, _ in changed or ())
         self._previous_entries = {} if previous is None or changed is None else previous.entries
@@ -79,6 +87,10 @@ class CandidateCache:
     def nodes(self) -> list[Node]:
         """The nodes that the methods evaluate, sorted by name."""
         return self.view.sorted(NODES)
+
+    @cached_property
+    def lost_replicas(self) -> workload_recovery.LostReplicas:
+        return workload_recovery.LostReplicas(self.view)
 
     def restrict(self, predicate: Callable[[Node], bool]) -> None:
         """Evaluate only the matching nodes. The others can still receive pods."""

@@ -25,7 +25,7 @@ from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pause, pods
 from unmoor.policy.beside import permission
-from unmoor.policy.disruption import backoff, do_not_disrupt, pdb_deadlock
+from unmoor.policy.disruption import backoff, do_not_disrupt, pdb_deadlock, unsimulated
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
@@ -122,6 +122,7 @@ def _evaluate_candidate(
         *_check_node_metadata(node, node_claim, method),
         *_check_node_state(cache, candidate, method),
         *cache.get_pod_verdicts(candidate, method, partial(_check_pods, cache, candidate, method)),
+        *islice(check_lost_replicas(cache, candidate, method), MAX_VERDICTS_PER_REASON),
     )
     if verdict.is_blocking:
         return _blocked_result(verdict, *blocked)
@@ -291,7 +292,7 @@ def _check_replacement_backoff(
 
 
 def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> Iterator[Verdict]:
-    """Check PDBs, then annotations, reporting a few verdicts per reason.
+    """Check PDBs, annotations and schedulers, reporting a few verdicts per reason.
 
     A pod that cannot be decoded blocks the node, since it could be protected.
     """
@@ -312,6 +313,32 @@ def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> 
         evidence = {"until": rfc3339(protected.until)} if protected.until else {}
         yield build_blocked_verdict(
             node, node_claim, method, Reason.DO_NOT_EVICT, message, **evidence
+        )
+    yield from islice(check_schedulers(cache, candidate, blocking, method), MAX_VERDICTS_PER_REASON)
+
+
+def check_schedulers(
+    cache: CandidateCache, candidate: Candidate, blocking: Sequence[Pod], method: Method
+) -> Iterator[Verdict]:
+    view, node, node_claim = cache.view, candidate.node, candidate.node_claim
+    for cause in filter(None, (unsimulated.describe_other_scheduler(view, p) for p in blocking)):
+        message, setting = f"{cause}; {unsimulated.SCHEDULER_REMEDY}", unsimulated.SETTING
+        yield build_blocked_verdict(
+            node, node_claim, method, Reason.OTHER_SCHEDULER, message, setting=setting
+        )
+
+
+def check_lost_replicas(
+    cache: CandidateCache, candidate: Candidate, method: Method
+) -> Iterator[Verdict]:
+    node, node_claim = candidate.node, candidate.node_claim
+    for command, workload in cache.lost_replicas.find_blocking(candidate.pods, node_claim.name):
+        message = (
+            f"after disruption {command.name} evicted its pods, {workload}; fix the workload, "
+            f"or run kubectl delete disruption {command.name} to evict more of them"
+        )
+        yield build_blocked_verdict(
+            node, node_claim, method, Reason.REPLICAS_LOST, message, disruption=command.name
         )
 
 

@@ -3,19 +3,22 @@
 Before a command, the ready pod count of each affected owner is recorded. The next command waits
 until each owner reaches that count again. Pods that were not ready, bare pods and finished Jobs do
 not count. An owner that was scaled down needs only its new replica count.
+
+That wait is limited. An owner that has not recovered by then loses no further ready pod.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 
 import msgspec
 
 from unmoor.model.core.meta import find_condition
+from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Job
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, MovedOwner
-from unmoor.model.kinds import KINDS, STATEFUL_SETS
+from unmoor.model.kinds import DISRUPTIONS, KINDS, STATEFUL_SETS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
@@ -96,6 +99,76 @@ def find_unrecovered(
                 )
             )
     return tuple(unrecovered)
+
+
+class LostReplicas:
+    """The workloads that lack ready pods after a command that no longer waits for them.
+
+    The next command would take the lower count as its baseline. Whatever keeps new pods from
+    starting, such as a quota or a failing probe, later commands would then take them all.
+    """
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._records: dict[str, list[tuple[Disruption, MovedOwner]]] = {}
+        self._found: dict[str, tuple[Disruption, UnrecoveredWorkload] | None] = {}
+        for command in view.sorted(DISRUPTIONS):
+            for owner in command.moved if _has_stopped_waiting(view, command) else ():
+                self._records.setdefault(owner.uid, []).append((command, owner))
+
+    def find_blocking(
+        self, node_pods: Iterable[Pod], node_claim: str
+    ) -> Iterator[tuple[Disruption, UnrecoveredWorkload]]:
+        """Yield each such workload that has a ready pod among a node's pods, with its command.
+
+        A node that halted a rollout is exempt, since the workload recovers by leaving it.
+        """
+        owners = (p.metadata.controller for p in node_pods if p.is_ready) if self._records else ()
+        for uid in dict.fromkeys(owner.uid for owner in owners if owner):
+            if (found := self._find(uid)) and not _is_failed_replacement(found[0], node_claim):
+                yield found
+
+    def list_needed_history(self) -> list[str]:
+        """Name the commands that protect a ready pod, so that they are not pruned."""
+        found = filter(None, map(self._find, self._records))
+        return [command.name for command, workload in found if workload.ready]
+
+    def _find(self, uid: str) -> tuple[Disruption, UnrecoveredWorkload] | None:
+        if uid not in self._found:
+            unrecovered = (
+                (command, workload)
+                for command, owner in self._records.get(uid, ())
+                for workload in find_unrecovered(self._view, [owner])
+                if not self._had_recovered(command, workload)
+            )
+            self._found[uid] = next(unrecovered, None)
+        return self._found[uid]
+
+    def _had_recovered(self, command: Disruption, workload: UnrecoveredWorkload) -> bool:
+        """Return whether a later command found all pods ready, so that there is another cause."""
+        later = (c for c in self._view.sorted(DISRUPTIONS) if c.created_at > command.created_at)
+        counts = (o.ready for c in later for o in c.moved if o.uid == workload.owner.uid)
+        return max(counts, default=0) >= workload.desired
+
+
+def _has_stopped_waiting(view: View, command: Disruption) -> bool:
+    """Return whether the command has evicted pods, and moved on without seeing them recover."""
+    if command.is_observed or command.is_deleting:
+        return False
+    if command.phase is DisruptionPhase.SUCCEEDED:
+        return bool(command.status.message)
+    if command.phase is DisruptionPhase.CANCELLED:
+        return command.status.actual is not None and has_moved_pods(view, command)
+    return bool(command.stall) or _has_failed_health(command)
+
+
+def _has_failed_health(command: Disruption) -> bool:
+    return any(health.is_failure for health in command.status.health.values())
+
+
+def _is_failed_replacement(command: Disruption, node_claim: str) -> bool:
+    is_replacement = any(r.name == node_claim for r in command.spec.replacements)
+    return is_replacement and _has_failed_health(command)
 
 
 def _count_ready(view: View, uid: str) -> int:
