@@ -9,9 +9,10 @@ A node that recently replaced another is not itself replaced by that other node'
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from unmoor.model import names
+from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.policy.disruption import workload_recovery
@@ -70,6 +71,26 @@ def check_workload_cooldown(
             }
             return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, evidence)
     return None
+
+
+def describe_repeated_move(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> str:
+    """Return why replacing these nodes now would move a workload again too soon, or "".
+
+    This also covers a workload whose cooldown has not begun because its command is still running.
+    """
+    if rejection := check_workload_cooldown(ctx, nodes, is_deletion=False):
+        return rejection.message
+    if not ctx.view.settings.workload_move_cooldown_s:
+        return ""
+    owners = {uid for candidate in nodes for uid in _get_owner_uids(candidate)}
+    draining = (DisruptionPhase.DELETING, DisruptionPhase.WORKLOAD_RECOVERY)
+    for command in (c for c in ctx.other_commands if c.phase in draining and not c.stall):
+        for owner in (owner for owner in command.moved if owner.uid in owners):
+            return (
+                f"{owner.kind} {owner.namespace}/{owner.name} is being moved by {command.name}; "
+                f"a replacement cannot move it again so soon ({WORKLOAD_SETTING})"
+            )
+    return ""
 
 
 def get_instance_type_cooldowns(

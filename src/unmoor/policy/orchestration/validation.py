@@ -4,6 +4,7 @@ The simulation is repeated. All pods must fit with the planned number of replace
 once those are ready, and then the drain must not deadlock. The method's own checks run before any
 replacement is launched, and again if nodes were excluded afterwards. A repack fills its nodes
 tightly, so its pods must fit when they are spread, and its launched prices are always checked.
+The workload cooldown is always checked again, since pods that tolerate the cordon can arrive late.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import object_ref
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import pdb_deadlock
+from unmoor.policy.disruption import cooldown, pdb_deadlock
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingOutcome
 from unmoor.policy.disruption.types import Candidate, reject_candidate
@@ -116,6 +117,8 @@ def _validate_by_simulation(
         return None
     if command.phase in _NOT_STARTED:
         return spec.validate(ctx, command, nodes) if spec.validate is not None else None
+    if spec.is_cost_driven and (message := cooldown.describe_repeated_move(ctx, nodes)):
+        return _cancelled_verdict(command, message)
     if spec.validate_savings is None or not _may_lose_savings(command):
         return None  # Replacements that are already launched are not re-evaluated.
     return spec.validate_savings(ctx, command, nodes)
