@@ -1,4 +1,4 @@
-"""The liveness checks for overdue nodes and the soft taint."""
+"""The liveness checks for overdue nodes, the soft taint and unschedulable pods."""
 
 from __future__ import annotations
 
@@ -91,3 +91,16 @@ def test_soft_taint_must_be_gone_when_no_command_is_active(value: str) -> None:
     assert messages() == ["node a still has the unmoor.dev/going-soon taint"] * (value == "true")
     add_command(harness, 1, "Deleting", "")
     assert messages() == []
+
+
+@pytest.mark.parametrize(("pool", "is_reported"), [("default", True), ("deleted", False)])
+def test_pod_needs_a_place_unless_it_selects_a_deleted_pool(
+    pool: str, *, is_reported: bool
+) -> None:
+    harness = InvariantHarness()
+    harness.node_pool()
+    harness.pending_pod("web", nodeSelector={names.PROVISIONER_NAME: pool})
+
+    gaps = list(liveness.LIVENESS_CHECKS["pods-find-a-place"](harness.truth))
+
+    assert bool(gaps) is is_reported

@@ -296,12 +296,16 @@ def _node_pool_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _pods_are_scheduled(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """No pod stays unschedulable. This is checked only if some NodePool has no limits."""
-    has_unlimited_node_pool = any(
-        not is_deleting(node_pool) and not node_pool["spec"].get("limits")
-        for node_pool in truth.all("Provisioner")
-    )
+    """No pod stays unschedulable. This is checked only if some NodePool has no limits.
+
+    A pod whose node selector names a NodePool that a user has deleted is exempt.
+    """
+    pools = {name_of(pool): pool for pool in truth.all("Provisioner") if not is_deleting(pool)}
+    has_unlimited_node_pool = any(not pool["spec"].get("limits") for pool in pools.values())
     for pod in truth.all("Pod") if has_unlimited_node_pool else ():
+        selected = names.get_pool_name(pod["spec"].get("nodeSelector") or {})
+        if selected and selected not in pools:
+            continue
         is_pending = not pod["spec"].get("nodeName") and not is_deleting(pod)
         if is_pending and is_workload(pod) and is_unschedulable(pod):
             yield f"pod {name_of(pod)} is still unschedulable", _ref(pod)
