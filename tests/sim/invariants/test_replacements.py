@@ -17,6 +17,7 @@ from tests.support.sim.commands import (
 from tests.support.sim.invariant_harness import InvariantHarness
 from tests.support.sim.nomination_harness import DEFAULT_TYPE, STALENESS_S
 from unmoor.model.kinds import DISRUPTIONS, MACHINES
+from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.invariants import liveness
 
 NEED = "a-machine-is-made-for-a-pod"
@@ -90,6 +91,27 @@ def test_unrequested_replacement_is_reported(case: Case) -> None:
     case(harness)
 
     assert harness.messages_for(NEED) == [VIOLATIONS[case]]
+
+
+@pytest.mark.parametrize(
+    ("recorder", "after_s", "is_reported"),
+    [("unmoor-b", 1.0, False), ("unmoor-b", STALENESS_S, True), ("unmoor-a", 1.0, True)],
+)
+def test_second_launch_is_excused_only_if_another_process_just_recorded_the_first(
+    recorder: str, after_s: float, *, is_reported: bool
+) -> None:
+    harness = InvariantHarness()
+    create_command(harness)
+    ref, body = DISRUPTIONS.ref("c"), {"status": {"launched": {"m": "uid"}}}
+    harness.write_as(
+        recorder,
+        ApiCall("patch", ref, "status"),
+        lambda: harness.server.patch(ref, body, subresource="status"),
+    )
+    harness.time_s += after_s
+    create_replacement(harness)
+
+    assert harness.messages_for(NEED) == [VIOLATIONS[already_launched]] * is_reported
 
 
 def test_r41_limits_exclude_the_replaced_node() -> None:

@@ -61,19 +61,28 @@ class ReplacementNotReleased(EffectsBug):
         return None if is_release or is_deletion else effect
 
 
-class ReplacementRecreated(EffectsBug):
-    """Recreates a replacement that has been deleted."""
+class ReplacementRecreated(ReconcilerBug):
+    """Recreates a replacement that has been deleted, instead of cancelling its command."""
 
-    def rewrite(self, view: View, effect: AnyEffect) -> AnyEffect | None:
+    reconciler_names: tuple[str, ...] = ("deprovisioning",)
+
+    def step(
+        self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
+    ) -> Step[Any]:
+        result = step(view, key, memory, moment)
+        effects = tuple(self._rewrite(view, effect, moment) for effect in result.effects)
+        return msgspec.structs.replace(result, effects=effects)
+
+    def _rewrite(self, view: View, effect: AnyEffect, moment: Moment) -> AnyEffect:
         command = view.disruption(effect.ref.name) if isinstance(effect, Patch) else None
         if command is None or not command.status.launched or patched_phase(effect) != "Cancelled":
             return effect
-        missing = [
+        missing = tuple(
             replacement
             for replacement in command.spec.replacements
-            if view.node_claim(replacement.name) is None
-        ]
-        return next(iter(replacements.create(view, command, tuple(missing)).effects), effect)
+            if view.node_claim(replacement.name) is None and view.node_pool(replacement.node_pool)
+        )
+        return next(iter(replacements.create(view, command, missing, moment).effects), effect)
 
 
 def patched_phase(effect: AnyEffect) -> str:

@@ -102,6 +102,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     """By UID: the last state and deletion time of active commands that a user deleted."""
     ended_at: dict[str, float] = {}
     """By command name: when it finished or was deleted."""
+    recorded_replacements: dict[tuple[str, str], tuple[str, float]] = {}
+    """By command UID and replacement name: the process that recorded the launch, and when."""
     initialized_node_claims: set[str] = set()
     """UIDs of the NodeClaims that were ever initialized."""
     created_node_claims: dict[str, tuple[str, float]] = {}
@@ -311,6 +313,8 @@ class GroundTruth(msgspec.Struct, eq=False):
             self.command_starts[uid_of(new)] = (writer, self.time_s())
             self.ended_at.pop(name_of(new), None)
             return
+        for name in get_status(new).get("launched") or ():
+            self.recorded_replacements.setdefault((uid_of(new), name), (writer, self.time_s()))
         if entry.type == "DELETED" or not is_active(new):
             self.ended_at.setdefault(name_of(new), self.time_s())
         is_deleted = entry.type == "DELETED" or is_deleting(new)

@@ -28,13 +28,13 @@ def is_replacement(node_claim: JSON) -> bool:
 
 
 def check_replacement_created(
-    truth: GroundTruth, node_claim: JSON, staleness_s: float
+    truth: GroundTruth, node_claim: JSON, writer: str, staleness_s: float
 ) -> Iterator[str]:
     """Yield a violation if no active command needs this replacement, or if the command has already
     launched it.
 
-    A command that has only just ended is excused, because the NodeClaim's creator may not know that
-    yet.
+    The NodeClaim's creator may not know yet that the command has just ended, or that another
+    process has just launched the replacement. Both are excused.
     """
     name = replacement_for(node_claim)
     command = truth.get("Disruption", name)
@@ -50,7 +50,9 @@ def check_replacement_created(
     if status.get("phase") != "Launching":
         yield f"command {name} is {status.get('phase', 'Pending')}"
     if name_of(node_claim) in (status.get("launched") or {}):
-        yield f"command {name} has already launched this replacement"
+        recorder, at_s = truth.recorded_replacements[uid_of(command), name_of(node_claim)]
+        if recorder in {"", writer} or truth.time_s() - at_s >= staleness_s:
+            yield f"command {name} has already launched this replacement"
 
 
 def check_replacements_initialized(truth: GroundTruth, command: JSON) -> Iterator[str]:

@@ -424,7 +424,7 @@ def _node_claim_is_needed(
     """
     if entry.type == "ADDED" and replacements.is_replacement(entry.obj):
         yield from replacements.check_replacement_created(
-            checker.truth, entry.obj, checker.tolerances.staleness_s
+            checker.truth, entry.obj, write.writer, checker.tolerances.staleness_s
         )
     elif entry.type == "ADDED":
         yield from provisioning.check_node_claim_needed(
