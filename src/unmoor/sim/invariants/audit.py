@@ -18,6 +18,9 @@ from unmoor.runtime.middleware import ApiCall
 from unmoor.runtime.ports import Api
 from unmoor.sim.faults.crash_points import ApiGate, CrashPoint
 
+CLOUD_SUFFIX = " in the cloud"
+"""Follows a process's name in the writes that the simulated cloud makes for it."""
+
 
 class AuditedWrite(msgspec.Struct, frozen=True):
     """A write call and the process that made it."""

@@ -88,8 +88,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     """UIDs of the pods whose eviction by unmoor was admitted."""
     eviction_counts: Counter[tuple[str, str]] = msgspec.field(default_factory=Counter)
     """Admitted evictions by (node name, owner UID)."""
-    launch_tokens: set[str] = set()
-    """Every launch token ever written to a NodeClaim."""
+    launch_tokens: dict[str, tuple[str, float]] = {}
+    """For every launch token ever written to a NodeClaim: the process and the time."""
     cordoned_by: dict[str, str] = {}
     """By node UID: the writer of the current cordon."""
     pods_changed_at: dict[str, float] = {}
@@ -291,7 +291,7 @@ class GroundTruth(msgspec.Struct, eq=False):
     def _record_node_claim(self, entry: WriteRecord, writer: str) -> None:
         attempt = get_annotations(entry.obj).get(names.LAUNCH_ATTEMPT)
         if attempt:
-            self.launch_tokens.add(f"{uid_of(entry.obj)}-{attempt}")
+            self.launch_tokens.setdefault(f"{uid_of(entry.obj)}-{attempt}", (writer, self.time_s()))
         if writer and entry.type == "ADDED":
             self.created_node_claims[uid_of(entry.obj)] = (writer, self.time_s())
         status = entry.obj.get("status") or {}

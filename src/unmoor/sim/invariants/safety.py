@@ -20,7 +20,7 @@ from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import Resource
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants import disruption, methods, provisioning, replacements, spare_capacity
-from unmoor.sim.invariants.audit import AuditedWrite, AuditLog
+from unmoor.sim.invariants.audit import CLOUD_SUFFIX, AuditedWrite, AuditLog
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
     USER,
@@ -300,9 +300,26 @@ def _launched_once(
         if instance["spec"].get("token", "").rpartition("-")[0] == node_claim
         and instance is not entry.obj
         and not is_terminating(instance)
+        and not _is_launch_race(checker, token, instance["spec"]["token"])
     ]
     if others:
         yield f"the Machine of token {token} already has an instance: {', '.join(others)}"
+
+
+def _is_launch_race(checker: InvariantChecker, *tokens: str) -> bool:
+    """Return whether one process gave up the older token while another was launching with it.
+
+    Its own call failed, and it could not know of the other. The extra instance must still be
+    garbage collected, which ``no-instance-is-leaked`` checks.
+    """
+    attempts = {int(n) for token in tokens if (n := token.rpartition("-")[2]).isdigit()}
+    if len(attempts) < len(tokens):
+        return False
+    node_claim, older = tokens[0].rpartition("-")[0], min(attempts)
+    _, launcher, launched_s = checker.launches.get(f"{node_claim}-{older}", ("", "", 0.0))
+    recorder, recorded_s = checker.truth.launch_tokens.get(f"{node_claim}-{older + 1}", ("", 0.0))
+    is_other = bool(launcher and recorder) and launcher.removesuffix(CLOUD_SUFFIX) != recorder
+    return is_other and recorded_s < launched_s + checker.tolerances.watch_lag_s
 
 
 def _finalizer_outlasts_instance(

@@ -25,7 +25,7 @@ from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.faults.crash_points import CrashPoint, CrashTiming
 from unmoor.sim.faults.injectors import FaultyApi, FaultyCloud
 from unmoor.sim.invariants import nominations
-from unmoor.sim.invariants.audit import AuditLog
+from unmoor.sim.invariants.audit import CLOUD_SUFFIX, AuditLog
 from unmoor.sim.invariants.nominations import NominationChecker
 from unmoor.sim.invariants.safety import InvariantChecker
 from unmoor.sim.swarm.scenario import CLUSTER, SwarmScenario
@@ -52,9 +52,7 @@ class ChaosReplica:
         rng = Random(f"{identity}/{scenario.seed}")
         audited = chaos.audit_log.audited_api(identity, env.api, self.crash_point)
         self.api = FaultyApi(audited, rng, clock, scenario.api)
-        cloud_api = chaos.audit_log.audited_api(
-            f"{identity} in the cloud", env.api, self.crash_point
-        )
+        cloud_api = chaos.audit_log.audited_api(identity + CLOUD_SUFFIX, env.api, self.crash_point)
         self.cloud = FaultyCloud(chaos.cloud(cloud_api), rng, clock, scenario.cloud)
         self.process = ControllerProcess(
             env,
