@@ -121,19 +121,18 @@ def check_running(karpenter: Karpenter) -> None:
     assert karpenter.process.poll() is None, f"Karpenter exited; see {karpenter.log_file}"
 
 
-def wait_for_workloads(karpenter: Karpenter) -> None:
-    """Wait until every Deployment has exactly its replicas, all ready."""
+def wait_for_workloads(plane: ControlPlane, field: str) -> None:
+    """Wait until this field of every Deployment's status equals its replicas."""
 
     def is_settled() -> bool:
         time.sleep(POLL_S)
-        check_running(karpenter)
         return all(
-            d["status"].get("readyReplicas", 0) == d["spec"]["replicas"]
+            d["status"].get(field, 0) == d["spec"]["replicas"]
             and not d["status"].get("terminatingReplicas")
-            for d in karpenter.plane.get("deployments")["items"]
+            for d in plane.get("deployments")["items"]
         )
 
-    eventually("ready Deployments", is_settled, timeout_s=SETUP_LIMIT_S)
+    eventually(f"{field} of the Deployments", is_settled, timeout_s=SETUP_LIMIT_S)
 
 
 def prepare_database(nodes: int, database: Path) -> None:
@@ -145,15 +144,16 @@ def prepare_database(nodes: int, database: Path) -> None:
         plane = karpenter.plane
         plane.wait_for_service_account()
         plane.create(*build_fixed_objects(), *objects)
+        wait_for_workloads(plane, "replicas")  # so that Karpenter sees one batch
         karpenter.args.append(NO_LEADER_ELECTION)
         karpenter.start()
-        wait_for_workloads(karpenter)
+        wait_for_workloads(plane, "readyReplicas")
         for obj in (obj for obj in objects if obj["kind"] == "Deployment"):
             share = 0 if rng.random() < 0.05 else rng.uniform(0.2, 1)
             obj["spec"]["replicas"] = round(obj["spec"]["replicas"] * share)
         scaled = {"apiVersion": "v1", "kind": "List", "items": objects}
         plane.kubectl("apply", "--filename=-", input=json.dumps(scaled), timeout_s=SETUP_LIMIT_S)
-        wait_for_workloads(karpenter)
+        wait_for_workloads(plane, "readyReplicas")
         time.sleep(SETTLE_S)
         karpenter.stop()
         plane.stop_component("etcd")

@@ -22,6 +22,7 @@ from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.model import kinds
 from unmoor.model.config.settings import Settings
+from unmoor.policy.disruption.context import DisruptionContext
 
 CLUSTERS = (300, 1_000)
 DUMP = "dump"
@@ -37,12 +38,14 @@ def measure(nodes: int, pods: int) -> dict[str, Any]:
     projection, watch = Projection(cluster.store.freeze(), MOMENT), Stopwatch()
     commands = list(Planner(projection, SCOPE))
     moves = Counter(move.pod for command in commands for move in command.moves)
+    settled = DisruptionContext(projection, projection.moment)
     return {
         "before_usd_per_h": cluster.price_usd_per_h(),
         "after_usd_per_h": sum(
             projection.get_price(n) or 0 for n in projection.sorted(kinds.NODES)
         ),
         "bound_usd_per_h": bound,
+        "settled_bound_usd_per_h": compute_bounds(settled)["bound_usd_per_h"],
         "moves": moves.total(),
         "moved_pods": len(moves),
         "steps": [(len(c.nodes), len(c.replacements), c.saving_per_hour) for c in commands],
@@ -75,6 +78,8 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
         yield Figure(f"{name}: price before", measured["before_usd_per_h"], "USD/h")
         yield Figure(f"{name}: price after", after, "USD/h")
         yield Figure(f"{name}: price / bound", after / measured["bound_usd_per_h"], "", goal=goal)
+        if settled := measured.get("settled_bound_usd_per_h"):
+            yield Figure(f"{name}: price / bound of the settled cluster", after / settled, "")
         moves = measured["moves"] / max(measured["moved_pods"], 1)
         yield Figure(f"{name}: moves per moved pod", moves, "", goal=1.1)
         if name == DUMP:
