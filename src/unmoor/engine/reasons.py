@@ -90,10 +90,12 @@ class FilterFailure(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         """Format as ``resources: cpu: 500m short``; a NodePool's problem needs no prefix."""
-        if self.constraint is Constraint.PROVISIONER and self.subject:
+        if self.constraint is Constraint.PROVISIONER:
             return self.message
         subject = f"{join_limited((self.subject,))}: " if self.subject else ""
-        return f"{self.constraint}: {subject}{self.message}"
+        # The value is in JSON output, so it keeps the name of the older API.
+        name = "pool on hold" if self.constraint is Constraint.ON_HOLD else self.constraint
+        return f"{name}: {subject}{self.message}"
 
 
 INSUFFICIENT_CAPACITY = "stock"

@@ -6,8 +6,12 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.app.kubectl_dumps import encode_list, node_with_claim, pool
+from tests.support.engine.states import make_state_node
 from unmoor.app.cli import main
+from unmoor.app.snapshot.loader import from_files
+from unmoor.model.core.taint import CORDON, DISRUPTED
 from unmoor.model.handover import ZERO_BUDGET, adopt_patch
+from unmoor.policy.rescheduling.drain_simulation import as_drained
 from unmoor.sim.apiserver.json_patch import merge
 
 
@@ -72,3 +76,46 @@ def test_the_users_own_budget_applies_also_in_an_anonymized_dump(budget, command
 
     assert count_commands(text) == commands
     assert count_commands(report(text, "dump", "-", "--anonymise")) == commands
+
+
+@pytest.mark.parametrize("is_adopted", [False, True])
+def test_a_zero_budget_does_not_stop_karpenter_from_expiring_nodes(is_adopted):
+    own = with_budgets({"nodes": "0"})
+    text = report(dump(adopted(own) if is_adopted else own), "check", "-o", "json")
+
+    assert ("Expired" in text, "Karpenter still deletes" in text) == (not is_adopted, is_adopted)
+
+
+@pytest.mark.parametrize(("node_pool", "mark"), [(pool(), CORDON), (adopted(pool()), DISRUPTED)])
+def test_a_drain_is_simulated_with_the_mark_that_the_controller_would_set(
+    tmp_path, node_pool, mark
+):
+    path = tmp_path / "dump.json"
+    path.write_bytes(dump(node_pool))
+
+    drained = as_drained(from_files([path]).store, make_state_node("a"))
+
+    assert (drained.taints, drained.is_cordoned) == ((mark,), mark is CORDON)
+
+
+@pytest.mark.parametrize("kind", ["nodeclaim", "machine", "nodeclaims.karpenter.sh"])
+def test_a_claim_is_explained_by_its_node(kind):
+    name = node_with_claim("a")[1]["metadata"]["name"]
+    by_claim, by_node = (
+        json.loads(report(dump(pool()), "explain", target, "-o", "json"))
+        for target in (f"{kind}/{name}", "node/a")
+    )
+
+    assert by_claim.pop("answer") == f"NodeClaim {name} has the node a. {by_node.pop('answer')}"
+    assert by_claim == by_node
+
+
+def test_a_claim_without_a_node_shows_why_its_launch_failed():
+    failed = {"type": "Launched", "status": "False", "message": "no capacity in us-east-1a"}
+    claim = node_with_claim("b")[1] | {"status": {"conditions": [failed]}}
+    name = claim["metadata"]["name"]
+
+    text = report(encode_list(pool(), *node_with_claim("a"), claim), "explain", f"nodeclaim/{name}")
+
+    assert text.count("has no node: no instance has been launched") == 1
+    assert "no capacity in us-east-1a" in text

@@ -238,7 +238,7 @@ def test_failures_are_listed_per_node_pool_up_to_a_limit() -> None:
     (event,) = env.events("FailedScheduling")
     assert event.message.count("no instance type is large enough") == 1
     assert "(at general, own-0, own-1, own-2); taint: own" in event.message
-    assert event.message.endswith(" (at own-0, own-1, own-2); and 3 more provisioners")
+    assert event.message.endswith(" (at own-0, own-1, own-2); and 3 more pools")
 
 
 def test_only_first_misconfigured_node_pool_is_explained() -> None:

@@ -79,7 +79,7 @@ def test_pod_without_alternative_gets_the_reason(hold: Hold) -> None:
     [event] = env.events("FailedScheduling")
 
     assert list_node_claims(env) == []
-    assert f"provisioner on hold: heavy: {HOLDS[hold]}" in event.message
+    assert f"pool on hold: heavy: {HOLDS[hold]}" in event.message
 
 
 @pytest.mark.parametrize("hold", HOLDS)

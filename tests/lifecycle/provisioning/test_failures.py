@@ -106,7 +106,7 @@ def test_insufficient_capacity_launches_one_node_claim_at_a_time() -> None:
 
     assert counts == [5, 6, 7, 10, 10]
     assert message == (
-        "provisioner on hold: default: its last launch failed with insufficient capacity: there is "
+        "pool on hold: default: its last launch failed with insufficient capacity: there is "
         "none; launching one machine at a time (at default)"
     )
 
@@ -134,7 +134,7 @@ def test_rejected_create_is_reported_on_node_pool_and_pods() -> None:
     assert all(published.is_warning for published in env.events("FailedCreate"))
     [event] = env.events("FailedScheduling")
     assert event.message == (
-        "pod shop/web-1 is unschedulable on existing and new nodes: provisioner on hold: default: "
+        "pod shop/web-1 is unschedulable on existing and new nodes: pool on hold: default: "
         "the API server rejected its Machines (forbidden): denied by a webhook (at default)"
     )
 

@@ -42,14 +42,19 @@ def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
         ):
             for error in errors:
                 yield cluster.make_finding(rule, name, error.cause, error.remedy, nodes)
-        if blocked_reasons := join_limited(
+        blocked = [
             reason
             for reason in budgets.REASONS
             if not budgets.get_next_allowed_time(
                 pool, reason, len(nodes) or 1, 0, cluster.moment.wall
             )
-        ):
-            message = f"its budgets allow 0 nodes at all times for: {blocked_reasons}"
+        ]
+        note = ""
+        if cluster.view.identity.reports_beside and budgets.EXPIRED in blocked:
+            blocked.remove(budgets.EXPIRED)
+            note = "; Karpenter still deletes nodes at expireAfter, without replacing them first"
+        if blocked:
+            message = f"its budgets allow 0 nodes at all times for: {join_limited(blocked)}{note}"
             fix = f"allow at least one node in {pool.terms.budgets}, or leave a gap in the schedule"
             yield cluster.make_finding("node-budget-never-allows", name, message, fix, nodes)
 

@@ -1,4 +1,4 @@
-"""``unmoor explain``: explains the state of a node, pod, NodePool or disruption."""
+"""``unmoor explain``: explains the state of a node, NodeClaim, pod, NodePool or disruption."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ if TYPE_CHECKING:
     from unmoor.analysis.shutdown_preview import ShutdownOverrides
     from unmoor.model.state.snapshot import View
 
-_KIND_ALIASES = {kind: kind for kind in ("node", "pod", "provisioner", "disruption")} | {
+_KIND_ALIASES = {kind: kind for kind in ("node", "pod", "disruption")} | {
     "no": "node",
     "po": "pod",
-    "nodepool": "provisioner",
-    "nodegroup": "provisioner",
+    **dict.fromkeys(("nodepool", "provisioner", "nodegroup"), "node_pool"),
+    **dict.fromkeys(("nodeclaim", "machine"), "node_claim"),
 }
 """Maps each accepted spelling to the name of the module that explains that kind."""
 MAX_SUGGESTION_CANDIDATES = 5_000
@@ -53,9 +53,9 @@ def explain(
 ) -> None:
     """Explain why a node is kept or removed, or why a pod is unschedulable. Read-only.
 
-    OBJECT is node/NAME, pod/[NAMESPACE/]NAME, nodepool/NAME (or provisioner/NAME), or
-    disruption/NAME. The conclusion comes first, then every check in the controller's order, with
-    the fix and the expiry time of each blocker.
+    OBJECT is node/NAME, nodeclaim/NAME (or machine/NAME), pod/[NAMESPACE/]NAME, nodepool/NAME (or
+    provisioner/NAME), or disruption/NAME. The conclusion comes first, then every check in the
+    controller's order, with the fix and the expiry time of each blocker.
 
     "shutdown node/NAME" shows the phases of the node's graceful shutdown and the pods that may be
     cut off, using the configuration that its agent reports or --config and the shutdown flags. For
@@ -81,11 +81,9 @@ def explain(
     if kind is None or not is_named or (is_shutdown and kind != "node"):
         raise click.UsageError(
             f"cannot explain {' '.join(target)!r}: expected node/NAME, pod/NAMESPACE/NAME, "
-            "nodepool/NAME, disruption/NAME or shutdown node/NAME"
+            "nodeclaim/NAME, nodepool/NAME, disruption/NAME or shutdown node/NAME"
         )
-    topic, extra_args = (
-        ("shutdown", [overrides]) if is_shutdown else (kind.replace("provisioner", "node_pool"), [])
-    )
+    topic, extra_args = ("shutdown", [overrides]) if is_shutdown else (kind, [])
     explain_subject = getattr(
         importlib.import_module(f"unmoor.analysis.explain.{topic}"), f"explain_{topic}"
     )
@@ -104,7 +102,7 @@ def _resolve_object(
     from unmoor.model.formatting import format_names  # noqa: PLC0415
     from unmoor.model.kinds import KINDS  # noqa: PLC0415 - heavy
 
-    resource, full_name = KINDS[kind.capitalize()], "/".join(parts)
+    resource, full_name = KINDS[kind.title().replace("_", "")], "/".join(parts)
     namespace, _, name = full_name.rpartition("/")
     if kind == "pod" and not namespace:
         keys = (*view.all(resource), *view.decode_errors(resource))

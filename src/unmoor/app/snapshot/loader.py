@@ -215,6 +215,7 @@ def _convert(
     if any(map(permission.is_handed_over, store.sorted(kinds.NODE_POOLS))):
         # The controller beside Karpenter sets none, and would reject a plan that relies on them.
         store.configure(msgspec.structs.replace(store.settings, soft_taints=False))
+        store.identity = msgspec.structs.replace(store.identity, reports_beside=True)
     return [
         consolidation_hint(p.name)
         for p in store.sorted(kinds.NODE_POOLS)

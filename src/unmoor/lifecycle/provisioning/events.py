@@ -321,7 +321,7 @@ def _format_failures(failures: tuple[FilterFailure, ...]) -> str:
     if others := format_names(tuple(group[0].destination for group in misconfigured[1:])):
         parts.append(f"also misconfigured (see their events): {others}")
     more = len(usable) - MAX_LISTED_TARGETS
-    return "; ".join(parts) + (f"; and {pluralize(more, 'more provisioner')}" if more > 0 else "")
+    return "; ".join(parts) + (f"; and {pluralize(more, 'more pool')}" if more > 0 else "")
 
 
 def _is_misconfigured(group: list[FilterFailure]) -> bool:

@@ -205,7 +205,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         int | None,
         "unmoor.maxDisruptedNodesPerProvisioner",
         parsers.optional_int_parser(0),
-        "maximum number of nodes disrupted at once per Provisioner; off: unlimited",
+        "maximum number of nodes disrupted at once per NodePool; off: unlimited",
     ] = None
     paused: Annotated[
         str,
@@ -286,7 +286,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         float,
         "unmoor.maxDriftedRatio",
         parsers.parse_ratio,
-        "drift is on hold while a larger fraction of a Provisioner's nodes has drifted; 1: off",
+        "drift is on hold while a larger fraction of a NodePool's nodes has drifted; 1: off",
     ] = 1.0
     drift_canary: Annotated[
         bool | None,

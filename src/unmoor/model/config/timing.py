@@ -75,7 +75,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
         float, "retry interval for a pod that is still pending"
     ] = 10.0
     max_machine_create_backoff_s: Annotated[
-        float, "maximum backoff after the API server rejects a Provisioner's Machines"
+        float, "maximum backoff after the API server rejects a NodePool's NodeClaims"
     ] = 5 * MINUTE
     not_ready_node_timeout_s: Annotated[
         float,
@@ -216,7 +216,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     ] = 15 * MINUTE
     failed_offering_ttl_s: Annotated[
         float,
-        "how long a Provisioner skips an offering whose Machine did not come up; doubles with "
+        "how long a NodePool skips an offering whose NodeClaim did not come up; doubles with "
         "each consecutive failure",
     ] = 15 * MINUTE
     max_failed_offering_ttl_s: Annotated[
@@ -235,11 +235,11 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
         float, "interval between polls for scheduled maintenance events"
     ] = 1 * MINUTE
     # Metrics, events and logs
-    provisioner_metrics_interval_s: Annotated[
-        float, "interval between Provisioner metric updates"
-    ] = 5 * MINUTE
+    provisioner_metrics_interval_s: Annotated[float, "interval between NodePool metric updates"] = (
+        5 * MINUTE
+    )
     provisioner_status_interval_s: Annotated[
-        float, "minimum interval between updates of a Provisioner's resource usage"
+        float, "minimum interval between updates of a NodePool's resource usage"
     ] = 1.0
     event_dedupe_ttl_s: Annotated[float, "deduplication window of events"] = 2 * MINUTE
     unconsolidatable_dedupe_ttl_s: Annotated[

@@ -62,6 +62,10 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     is_beside: bool = False
     class_kind: str = ""
     """If set, a pool whose node class is of another kind belongs to another controller."""
+    reports_beside: bool = False
+    """Set in reports on a cluster with a pool that was handed over, whose commands would run beside
+    Karpenter. Unlike ``is_beside``, it leaves every pool in the report.
+    """
 
 
 class DecodeFailure(msgspec.Struct, frozen=True):

@@ -335,7 +335,7 @@ def as_drained(view: View, state: StateNode) -> StateNode:
 
     The difference matters to a pod that tolerates just one of the two taints.
     """
-    if not view.identity.is_beside:
+    if not (view.identity.is_beside or view.identity.reports_beside):
         return replace(state, is_cordoned=True, taints=(*state.taints, taint.CORDON))
     node = view.node(state.name)  # ``state`` also counts the taint as a cordon.
     is_cordoned = node is not None and node.spec.unschedulable
