@@ -20,7 +20,10 @@ from tests.support.e2e.chart import (
 )
 from tests.support.e2e.deployment import DEPLOY, UNMOOR
 from unmoor.app import pricing
+from unmoor.app.operator import permissions
 from unmoor.model.config import settings
+from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.runtime.operator import OperatorOptions
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -112,6 +115,26 @@ def test_only_standalone_mode_may_write_more_than_claims_cordons_and_evictions()
         "patch nodes",
         "create pods/eviction",
     }
+
+
+@pytest.mark.parametrize(
+    ("mode", "api"), [*((mode, "v1") for mode in MODES), ("standalone", "v1alpha5")]
+)
+def test_readiness_requires_the_writes_that_the_mode_is_granted(mode, api):
+    options = OperatorOptions(
+        api=KarpenterApi(api), is_observing=mode == "observe", is_beside=mode != "standalone"
+    )
+    granted = {
+        f"{verb} {resource}" + (f" in {namespace}" if namespace else "")
+        for manifest in render(mode, {"api": api})
+        if (namespace := manifest["metadata"].get("namespace")) != "karpenter"
+        for rule in manifest.get("rules", ())
+        for resource in rule["resources"]
+        for verb in set(rule["verbs"]) - {"get", "list", "watch"}
+        if not resource.endswith("/finalizers")
+    }
+
+    assert set(map(str, permissions.list_writes(options))) == granted
 
 
 def test_proxy_permission_is_optional_and_limited_to_one_namespace():

@@ -72,11 +72,16 @@ def test_the_probe_fails_and_one_line_has_the_remedy(plane, mode, tmp_path):
         expect("does not serve disruptions", "| kubectl apply -f -")
         revoke(plane, role, "configmaps")
         revoke(plane, cluster_role, "jobs")
+        revoke(plane, cluster_role, "events")
         plane.create(DISRUPTION_CRD)
         expect("cannot read the settings", "check --namespace and --settings-name")
         [rules] = (m for m in account.manifests if CONFIG_MAP_NAME in str(m.get("rules")))
         plane.kubectl("apply", "--filename=-", input=json.dumps(rules))
         expect("forbidden to list or watch jobs", "grant list and watch on jobs")
+        grant_jobs = {"apiGroups": ["batch"], "resources": ["jobs"], "verbs": ["list", "watch"]}
+        patch = [{"op": "add", "path": "/rules/-", "value": grant_jobs}]
+        plane.kubectl("patch", *cluster_role, "--type=json", f"--patch={json.dumps(patch)}")
+        expect("forbidden to create events, patch events\n", "upgrade the Helm release")
         expect_recovery()
 
         revoke(plane, role, "leases")

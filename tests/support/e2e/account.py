@@ -69,9 +69,10 @@ class Account:
         return [(_describe(event), _get_code(event)) for event in self._read_events()]
 
     def list_writes(self) -> list[str]:
-        """Return the writes that succeeded."""
+        """Return the writes that succeeded. A review of permissions stores nothing."""
         done = (request for request, code in self.read_requests() if 200 <= code < 300)
-        return [request for request in done if request.split()[0] not in READS]
+        writes = (request for request in done if request.split()[0] not in READS)
+        return [request for request in writes if request != "create selfsubjectaccessreviews"]
 
     def find_forbidden(self) -> set[str]:
         """Return the requests that were answered with 403.

@@ -1,7 +1,7 @@
 """Serves ``/healthz``, ``/readyz`` and ``/metrics``.
 
 Healthy means that the event loop responds. Ready means that all caches have synced and that no
-watch or Lease request is forbidden, whether or not this replica is the leader.
+watch, write or Lease request is forbidden, whether or not this replica is the leader.
 """
 
 from __future__ import annotations

@@ -21,6 +21,7 @@ from unmoor.app.observability.logging import LogObserver
 from unmoor.app.observability.metrics import Metrics
 from unmoor.app.observability.pod_startup import PodStartupObserver
 from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog, check_crds, log_handover
+from unmoor.app.operator.permissions import WritePermissions, list_writes
 from unmoor.app.operator.probes import BoundPorts, ProbeHandlers, serve_probes
 from unmoor.app.ui.server import serve_ui
 from unmoor.cloud.plugins import CloudContext, CloudFactory
@@ -161,13 +162,16 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         log_observer.trace = controller.trace
         _attach_metrics(metrics, controller, clock)
         _log_startup(options, controller)
+        permissions = WritePermissions(api, clock, list_writes(controller.options))
+        await permissions.review()
         scrape_executor = ThreadExecutor("unmoor-metrics")
         handlers = ProbeHandlers(
-            lambda: _not_ready_reason(controller), lambda: metrics.scrape(scrape_executor)
+            lambda: _not_ready_reason(controller) or permissions.problem,
+            lambda: metrics.scrape(scrape_executor),
         )
         async with _serve_probes(handlers, options) as bound:
             on_bound(await _start_ui(stack, options, controller, bound))
-            await _run_controller(controller, recorder, notifier, options)
+            await _run_controller(controller, recorder, notifier, permissions, options)
 
 
 async def _await_setup(api: Api, clock: Clock, options: RunOptions) -> tuple[RunOptions, Settings]:
@@ -258,6 +262,7 @@ async def _run_controller(
     controller: Operator,
     recorder: EventRecorder,
     notifier: SystemdNotifier,
+    permissions: WritePermissions,
     options: RunOptions,
 ) -> None:
     reconcilers = select_reconcilers(controller.store.identity)
@@ -266,6 +271,7 @@ async def _run_controller(
             if options.replaces_karpenter:
                 tasks.create_task(fail_when_started(controller.ports.api, controller.ports.clock))
             tasks.create_task(recorder.run())
+            tasks.create_task(permissions.run())
             tasks.create_task(notifier.keep_alive(controller.ports.clock))
             tasks.create_task(pause_gc_until_synced(controller.informer))
             tasks.create_task(_warn_on_unmanaged_claims(controller, options))
