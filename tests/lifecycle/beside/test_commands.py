@@ -7,6 +7,7 @@ import pytest
 
 from tests.support.e2e.karpenter import requirement
 from tests.support.sim.beside import HASHES, LEASE, POOL, ZONE, beside_cluster
+from unmoor.app.observability.log_messages import format_verdict
 from unmoor.model import handover, kinds, names
 from unmoor.model.kinds import NODE_CLAIMS, NODES, PODS
 from unmoor.runtime.ports import DeleteOptions
@@ -169,6 +170,26 @@ async def test_a_command_is_cancelled_in_every_phase(cluster, phase, fault, mess
     fault(cluster)
 
     await expect_cancelled(cluster, "DeprovisioningCancelled", message)
+
+
+def remove_zero_budget(cluster):
+    cluster.server.patch(POOL, {"spec": {"disruption": {"budgets": [{"nodes": "100%"}]}}})
+
+
+@pytest.mark.parametrize("phase", ["Pending", "Launching", "Deleting"])
+@pytest.mark.parametrize(("change", "warns"), [(release, False), (remove_zero_budget, True)])
+@in_virtual_time
+async def test_a_release_logs_no_warning_but_a_reverted_budget_does(cluster, phase, change, warns):
+    add_oversized(cluster)
+    await reach(cluster, phase)
+    cluster.verdicts.clear()
+
+    change(cluster)
+
+    await expect_cancelled(cluster, "DeprovisioningCancelled", "is not handed over any more")
+    await cluster.run_for(60)
+    warnings = [v.message for v in cluster.verdicts if format_verdict(v)[1] == "needs attention"]
+    assert bool(warnings) is warns, warnings
 
 
 @in_virtual_time

@@ -58,6 +58,7 @@ class BesideCluster:
         self.launch_labels = {}
         self.process = None
         self.crashes = []
+        self.verdicts = []
         self.created = []
         """The NodeClaims that unmoor created, as it sent them."""
         self._types_file = directory / "types.json"
@@ -84,6 +85,7 @@ class BesideCluster:
 
     def _record(self, record) -> None:
         self.crashes += [record.crash] if record.crash else []
+        self.verdicts += record.step.verdicts
         sent = (outcome.effect for outcome in record.outcomes if outcome.problem is None)
         bodies = (getattr(effect, "body", {}) for effect in sent)
         claims = [body for body in bodies if body.get("kind") == kinds.NODE_CLAIMS.kind]

@@ -100,6 +100,8 @@ def check_node(view: View, command: Disruption, node: Node, moment: Moment) -> V
     cause = next(filter(None, _list_objections(view, command, node, moment)), "")
     if not cause:
         return None
+    pool = view.node_pool(node.node_pool_name)
+    is_released = pool is not None and names.ADOPTED not in pool.metadata.annotations
     return Verdict(
         subject=object_ref(node),
         method=get_method(command),
@@ -107,7 +109,8 @@ def check_node(view: View, command: Disruption, node: Node, moment: Moment) -> V
         message=f"{command.name} keeps node {node.name}: {cause}",
         evidence={"disruption": command.name},
         event="DeprovisioningCancelled",
-        is_warning=True,
+        is_warning=not is_released,
+        is_blocking=not is_released,
         also_publish_on=(object_ref(command),),
     )
 
