@@ -12,8 +12,10 @@ from unmoor.app.errors import Failure
 from unmoor.model import handover, names
 from unmoor.model.core.meta import JSON
 from unmoor.model.formatting import format_names
-from unmoor.model.kinds import NODE_POOLS, NODES
-from unmoor.runtime.ports import Api, ApiError, PortError, Query
+from unmoor.model.kinds import LEASES, NODE_POOLS, NODES
+from unmoor.policy.karpenter_lease import judge_leases
+from unmoor.runtime.leader_election import LEASE_NAME
+from unmoor.runtime.ports import Api, ApiError, Clock, PortError, Query
 
 MAX_ATTEMPTS = 5
 """Karpenter updates a pool's status often, and each update makes a patch conflict."""
@@ -57,6 +59,20 @@ async def change_pools(
         if action == "release" and (tainted := await _describe_tainted_nodes(api, made.name)):
             made = msgspec.structs.replace(made, note="; ".join(filter(None, (made.note, tainted))))
         yield made
+
+
+async def check_controller(api: Api, clock: Clock) -> str:
+    """Return a warning if no controller holds the Lease that lets it act, or ""."""
+    try:
+        page = await api.list(LEASES, Query(fields=f"metadata.name={LEASE_NAME}"))
+    except PortError:  # A handover needs no permission to read Leases.
+        return ""
+    if judge_leases(page.items, clock.now().wall).state == "alive":
+        return ""
+    return (
+        f"no unmoor controller holds a Lease named {LEASE_NAME}, and without one nothing "
+        "consolidates an adopted pool: start `unmoor run --mode beside`, without --observe"
+    )
 
 
 async def _describe_tainted_nodes(api: Api, pool_name: str) -> str:

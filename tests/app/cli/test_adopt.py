@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 import yaml
@@ -13,6 +13,8 @@ from unmoor.app.cli import main
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
 from unmoor.model.handover import ZERO_BUDGET
+from unmoor.model.moment import rfc3339_micro
+from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.apiserver.options import ServerFeatures
@@ -69,7 +71,7 @@ async def test_adopt_and_release_show_the_change_and_can_be_repeated(cluster):
     results = [await cluster.run(command, "nodepool/web") for command in commands]
 
     zero = 'budget {"nodes": "0", "reasons": ["Underutilized", "Empty", "Drifted"]}'
-    assert "".join(result.output for result in results).splitlines() == [
+    assert "".join(result.stdout for result in results).splitlines() == [
         "nodepool/web adopted",
         "  + annotation unmoor.dev/adopted: true",
         '    budget {"nodes": "10%"}',
@@ -98,6 +100,24 @@ async def test_release_names_the_nodes_that_a_stopped_controller_left_tainted(cl
     assert result.exit_code == 0
     assert "unmoor.dev/disrupted is still on a. " in result.stderr
     assert "`unmoor uninstall`" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("lease", "age_s", "warns"),
+    [("unmoor", 0, False), ("unmoor", 700, True), ("unmoor-observe", 0, True)],
+)
+async def test_adopt_warns_unless_a_controller_acts(cluster, lease, age_s, warns):
+    renewed = rfc3339_micro(SystemClock().now().wall - timedelta(seconds=age_s))
+    spec = {"holderIdentity": "pod-1", "renewTime": renewed, "leaseDurationSeconds": 600}
+    ref = Ref("Lease", lease, namespace="default")
+    await cluster.api.create(ref, {"metadata": {"name": lease}, "spec": spec})
+
+    result = await cluster.run("adopt", "web", "-o", "json")
+
+    assert result.exit_code == 0
+    assert ("start `unmoor run --mode beside`" in result.stderr) is warns
+    assert bool(json.loads(result.stdout)["warnings"]) is warns
+    assert (await cluster.run("release", "web")).stderr == ""
 
 
 async def test_all_skips_the_pools_that_cannot_be_adopted(cluster):

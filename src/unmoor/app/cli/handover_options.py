@@ -68,13 +68,14 @@ async def _run(action: Action, pool_names: list[str], options: HandoverOptions) 
     import msgspec  # noqa: PLC0415
 
     from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.app.handover import change_pools  # noqa: PLC0415
+    from unmoor.app.handover import change_pools, check_controller  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
     changes: list[PoolChange] = []
     is_dry = options.dry_run or options.print_patch
-    summary = {"action": action, "dry_run": is_dry}
-    async with connect(options.kubeconfig, options.context, SystemClock()) as api:
+    warnings: list[str] = []
+    summary, clock = {"action": action, "dry_run": is_dry, "warnings": warnings}, SystemClock()
+    async with connect(options.kubeconfig, options.context, clock) as api:
         try:
             async for change in change_pools(
                 api,
@@ -85,6 +86,10 @@ async def _run(action: Action, pool_names: list[str], options: HandoverOptions) 
                 changes.append(change)
                 if options.output == "text":
                     _print_change(action, change, options)
+            is_adopting = action == "adopt" and any(c.result != "skipped" for c in changes)
+            if is_adopting and (warning := await check_controller(api, clock)):
+                warnings.append(warning)
+                click.echo(f"warning: {warning}", err=True)
         finally:
             if options.output == "json" and changes:
                 print_json({**summary, "nodepools": msgspec.to_builtins(changes)})
