@@ -12,6 +12,7 @@ from tests.support.model.v1_manifests import ec2_node_class, node_claim, node_po
 from unmoor.app.cli import main
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
+from unmoor.model.kinds import LEASES
 from unmoor.model.moment import rfc3339_micro
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import ApiError
@@ -118,7 +119,9 @@ async def test_cleans_up_a_running_command_and_can_be_repeated(cluster):
 
 async def test_beside_karpenter_releases_pools_and_keeps_its_finalizers(cluster):
     pool = await cluster.api.create(Ref("NodePool", "web"), node_pool("web"))
-    await cluster.add_node("a", managed=False, taints=OWN_TAINTS)
+    records = {names.REPLACEMENT: "true", names.REPLACED_TYPES: "m5.large"}
+    copied = records | {names.REPLACEMENT_FOR: "c1"}
+    await cluster.add_node("a", managed=False, claim=records, annotations=copied, taints=OWN_TAINTS)
     assert (await cluster.run("adopt", "web"))[0] == 0
 
     await cluster.run("uninstall", "--yes")  # Karpenter has no Lease, as in EKS Auto Mode
@@ -126,6 +129,8 @@ async def test_beside_karpenter_releases_pools_and_keeps_its_finalizers(cluster)
     assert cluster.get("NodePool", "web")["spec"] == pool["spec"]
     assert cluster.get("Node", "a")["spec"]["taints"] == [NOT_READY]
     assert cluster.get("Node", "a")["metadata"]["ownerReferences"]
+    for kind in ("Node", "NodeClaim"):
+        assert not cluster.get(kind, "a")["metadata"].get("annotations")
     assert cluster.finalizers("a") == [FINALIZERS] * 2
 
 
@@ -209,7 +214,7 @@ async def test_refuses_while_a_controller_holds_its_lease(cluster):
 
     assert (code, cluster.verbs) == (1, {"list"})
     assert "Lease default/unmoor is held by pod-1: stop the controller" in err
-    assert "Would change 2 objects" in preview
+    assert "Would change 3 objects" in preview
 
 
 @pytest.mark.parametrize("is_renewed", [True, False])
@@ -222,6 +227,22 @@ async def test_lease_that_looks_expired_counts_only_if_it_is_renewed(cluster, is
         await asyncio.wait({run}, timeout=0.5)
 
     assert (await run)[0] == int(is_renewed)
+    assert cluster.server.has(Ref("Lease", "unmoor", namespace="default")) is is_renewed
+
+
+async def test_lease_that_is_taken_during_the_run_stays(cluster):
+    lease = Ref("Lease", "unmoor", namespace="default")
+    await cluster.add_node("a")
+    for name in ("unmoor", "unmoor-observe", "karpenter-leader-election"):
+        await cluster.hold_lease(name, age_s=3600)
+    cluster.on_patch = lambda _: cluster.api.patch(lease, {"spec": {"holderIdentity": "pod-2"}})
+
+    _, out, _ = await cluster.run("uninstall", "--yes")
+
+    left = {item["metadata"]["name"] for item in cluster.server.list(LEASES).items}
+    assert left == {"unmoor", "karpenter-leader-election"}
+    assert "lease/unmoor-observe -n default: delete" in out
+    assert "stop the controller that has started" in out
 
 
 def test_needs_a_terminal_or_yes():

@@ -54,9 +54,9 @@ class _Result(NamedTuple):
 def uninstall(*, dry_run: bool, yes: bool, output: str, **kwargs: Any) -> None:
     """Remove unmoor's finalizers, taints and cordons, and hand NodePools back to Karpenter.
 
-    Stop the controller first. Running commands are cancelled. Nothing is deleted and no instance is
-    terminated. Your own cordons stay, and so do nodes that are already being deleted. Run it again
-    to resume after an interruption.
+    Stop the controller first. Running commands are cancelled. Only unmoor's Leases are deleted, and
+    no instance is terminated. Your own cordons stay, and so do nodes that are already being
+    deleted. Run it again to resume after an interruption.
     """
     if not (dry_run or yes or sys.stdin.isatty()):
         raise click.UsageError("cannot prompt without a terminal: use --yes or --dry-run")
@@ -120,4 +120,4 @@ def _format(result: _Result, *, dry_run: bool) -> str:
     lines += [f"Note: {note}" for note in result.notes]
     verb = "Would change" if dry_run else "Changed"
     total = f"{verb} {pluralize(result.changed, 'object')}." if result.changed else "No changes."
-    return "\n".join((*lines, f"{total} Nothing is deleted, and every instance keeps running."))
+    return "\n".join((*lines, f"{total} No node is deleted, and every instance keeps running."))

@@ -26,6 +26,7 @@ from unmoor.model.moment import rfc3339
 T = TypeVar("T")
 
 OWN_TAINTS = (names.SOFT_TAINT, names.DISRUPTED)
+REPLACEMENT_RECORDS = (names.REPLACEMENT, names.REPLACED_TYPES)
 FINISH_DELETION = (
     "is being deleted, so it is not changed: run the controller until it is gone, or drain the "
     "node, terminate its instance and remove the finalizer yourself"
@@ -94,6 +95,8 @@ class Leftovers:
         if own := [taint["key"] for taint in taints if taint["key"] in OWN_TAINTS]:
             patch["spec"]["taints"] = [taint for taint in taints if taint["key"] not in own]
             changes += [f"remove taint {key}" for key in own]
+        # Karpenter copies all of a claim's annotations to its node.
+        changes += _remove_annotations(body, meta, (*REPLACEMENT_RECORDS, names.REPLACEMENT_FOR))
         if is_managed and not self._keeps_finalizers:
             changes += _remove_finalizer(body, meta)
             # Without the finalizer, deleting the owner or its CRD would delete the node undrained.
@@ -140,10 +143,10 @@ class Leftovers:
         is_readable = all(_decode(node, Node) for node in nodes)
         if _is_managed(body) and is_readable and not self._keeps_finalizers:
             changes += _remove_finalizer(body, meta)
+        changes += _remove_annotations(body, meta, REPLACEMENT_RECORDS)
         command = handover.get_annotations(body).get(names.REPLACEMENT_FOR)
         if command and any(node["metadata"]["name"] in self.used_nodes for node in nodes):
-            meta["annotations"] = {names.REPLACEMENT_FOR: None}
-            changes.append(f"remove annotation {names.REPLACEMENT_FOR}")
+            changes += _remove_annotations(body, meta, (names.REPLACEMENT_FOR,))
         elif command and not (_is_managed(body) or _get_provider_id(body, "status")):
             stays.append(
                 f"is a replacement for {command} that is not launched, which stops Karpenter from "
@@ -191,6 +194,13 @@ def _list_kept_marks(node: Node, *, is_cordoned: bool) -> Iterable[str]:
         yield f"has a cordon that may be a user's: `kubectl uncordon {node.name}` removes it"
     if names.OUT_OF_SERVICE_RECORD in annotations:
         yield f"is out of service: `unmoor rescue node/{node.name} --remove-taint` ends that"
+
+
+def _remove_annotations(body: JSON, meta_patch: JSON, keys: Iterable[str]) -> list[str]:
+    found = [key for key in keys if key in handover.get_annotations(body)]
+    for key in found:
+        meta_patch.setdefault("annotations", {})[key] = None
+    return [f"remove annotation {key}" for key in found]
 
 
 def _remove_finalizer(

@@ -1,4 +1,4 @@
-"""Reads the cluster and sends the patches of an uninstall. It never sends a deletion."""
+"""Reads the cluster and sends the patches of an uninstall. It deletes only unmoor's Leases."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import Resource
 from unmoor.policy.karpenter_lease import judge_leases
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
-from unmoor.runtime.ports import Api, ApiError, Clock, Query
+from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions, Query
 
 ORDER: tuple[Resource[Any], ...] = (
     kinds.NODES,
@@ -48,6 +48,8 @@ class Uninstaller:
     def __init__(self, api: Api, clock: Clock, progress: Callable[[str], None]) -> None:
         self.notes: list[str] = []
         self._api, self._clock, self._progress = api, clock, progress
+        self._leases: list[Lease] = []
+        """The Leases as ``find_controller`` first read them."""
 
     async def find_controller(self, *, watches: bool) -> str:
         """Describe the controller that holds a Lease in any namespace, or return "".
@@ -55,6 +57,7 @@ class Uninstaller:
         ``watches`` also waits for a change of the Leases, which does not depend on our clock.
         """
         leases, now = await self._list_leases(), self._clock.now().wall
+        self._leases = leases
         held = [lease for lease in leases if judge_leases([lease], now).state == "alive"]
         if leases and watches and not held:
             self._progress("checking that no controller renews its Lease")
@@ -85,6 +88,25 @@ class Uninstaller:
                     finding = await self._clean(leftovers, resource, body)
                 if finding.changes or finding.stays:
                     yield UninstallEntry(subject, finding.changes, finding.stays)
+        for lease in self._leases:
+            finding = Finding(changes=("delete",)) if dry_run else await self._delete(lease)
+            if finding.changes or finding.stays:
+                subject = f"lease/{lease.name} -n {lease.namespace}"
+                yield UninstallEntry(subject, finding.changes, finding.stays)
+
+    async def _delete(self, lease: Lease) -> Finding:
+        """Delete a Lease, unless a controller has taken it since it was read."""
+        ref = kinds.LEASES.ref(lease.name, lease.namespace)
+        unchanged = DeleteOptions(uid=lease.uid, resource_version=lease.metadata.resource_version)
+        try:
+            await self._api.delete(ref, unchanged)
+        except ApiError as error:
+            if error.is_not_found(ref):
+                return Finding()
+            is_taken = error.code == HTTPStatus.CONFLICT
+            remedy = "stop the controller that has started" if is_taken else "delete it yourself"
+            return Finding(stays=(f"is not deleted ({error.message}): {remedy}",))
+        return Finding(changes=("delete",))
 
     async def _clean(self, leftovers: Leftovers, resource: Resource[Any], body: JSON) -> Finding:
         """Patch the object as it was read. If it has changed since, read it and decide again."""
