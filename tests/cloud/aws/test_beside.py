@@ -1,0 +1,118 @@
+"""`unmoor run --mode beside` takes prices from AWS or Karpenter, and never manages an instance."""
+
+import pytest
+
+from tests.support.app.loopback_cluster import serve_cluster
+from tests.support.app.run import run_controller
+from tests.support.aws.karpenter_fleet import POOL, ZONE, Fleet
+from tests.support.e2e.recording_proxy import RecordingProxy
+from unmoor.app.karpenter import PRICE_METRIC
+from unmoor.model import handover, names
+from unmoor.model.kinds import DISRUPTIONS, LEASES, NODE_CLAIMS, PODS
+from unmoor.model.moment import rfc3339_micro
+from unmoor.policy.karpenter_lease import LEASE_NAME
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+
+LEASE = LEASES.ref(LEASE_NAME, "karpenter")
+READ_ONLY = {
+    "ec2:DescribeInstanceTypes",
+    "ec2:DescribeInstanceTypeOfferings",
+    "ec2:DescribeSpotPriceHistory",
+    "pricing:GetProducts",
+}
+PRICES = {"m5.2xlarge": 0.5, "m5.large": 0.6, "m5.4xlarge": 0.1}
+"""No catalog makes the largest type the cheapest."""
+SETTINGS = {
+    "aws__interruptionQueueName": "karpenter",
+    "timing__consolidationValidationDelay": "1s",
+    "timing__disruptionInterval": "1s",
+}
+
+
+@pytest.fixture
+async def fleet(aws, tmp_path):
+    """An adopted pool with one pod on the node "old". Karpenter only holds its Lease."""
+    async with serve_cluster(tmp_path, "v1") as cluster:
+        fleet, server = Fleet(aws, cluster, **SETTINGS), cluster.server
+        on_demand = {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND]}
+        disruption = {"consolidateAfter": "0s", "budgets": [{"nodes": "100%"}]}
+        template = {"spec": {"requirements": [on_demand]}}
+        server.patch(POOL, {"spec": {"disruption": disruption, "template": template}})
+        server.patch(POOL, handover.adopt_patch(server.get(POOL)))
+        spec = {"holderIdentity": "gone_1", "leaseDurationSeconds": 600}
+        spec["renewTime"] = rfc3339_micro(cluster.clock.now().wall)
+        server.create(LEASE, {"metadata": {"name": LEASE_NAME}, "spec": spec})
+        fleet.add_node("old", conditions=["Consolidatable"])
+        fleet.deploy("web")
+        await cluster.wait_until("the pod runs", lambda: cluster.running_pods("old"))
+        yield fleet
+
+
+async def wait_for_replacement(fleet):
+    """Return the instance types of the NodeClaim that unmoor creates."""
+    await fleet.cluster.wait_until("a replacement", lambda: len(fleet.names(NODE_CLAIMS)) > 1, 60)
+    [name] = fleet.names(NODE_CLAIMS) - {"old"}
+    requirements = fleet.server.get(NODE_CLAIMS.ref(name))["spec"]["requirements"]
+    return next(r["values"] for r in requirements if r["key"] == names.INSTANCE_TYPE)
+
+
+async def test_with_cloud_aws_it_uses_the_accounts_prices_and_only_reads(fleet, aws):
+    aws.instance_types, aws.on_demand_prices = list(PRICES), PRICES
+
+    async with run_controller(fleet.cluster, "--mode=beside", "--cloud=aws") as unmoor:
+        assert await wait_for_replacement(fleet) == ["m5.4xlarge"]
+        [new] = fleet.names(NODE_CLAIMS) - {"old"}
+        fleet.register(new, "m5.4xlarge")
+        await fleet.cluster.wait_until(
+            "the deletion of the old claim",
+            lambda: "deletionTimestamp" in fleet.server.get(NODE_CLAIMS.ref("old"))["metadata"],
+            60,
+        )
+        await fleet.cluster.wait_until("the pod moves", lambda: fleet.cluster.running_pods(new))
+        loaded = await unmoor.wait_for_log(fleet.cluster, "instance types loaded")
+        await unmoor.stop()
+
+    assert loaded["prices"].startswith("AWS us-east-1")
+    assert {call.action for call in aws.calls} == READ_ONLY
+    assert fleet.live() == {"old", new}
+    assert fleet.server.get(NODE_CLAIMS.ref("old"))["metadata"]["finalizers"]
+
+
+class PodProxy(RecordingProxy):
+    """Adds the metrics of the pod "leader", since the embedded API server has no pod proxy."""
+
+    async def _handle(self, call):
+        if call.path != "/api/v1/namespaces/karpenter/pods/leader:8080/proxy/metrics":
+            return await super()._handle(call)
+        labels = f'zone="{ZONE}",capacity_type="on-demand"'
+        body = "".join(
+            f'{PRICE_METRIC}{{instance_type="{name}",{labels}}} {price}\n'
+            for name, price in PRICES.items()
+        )
+        await call.send(f"HTTP/1.1 200 OK\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+        return True
+
+
+async def test_with_the_leaders_metrics_it_waits_for_them_and_uses_no_other_prices(fleet, tmp_path):
+    cluster, server = fleet.cluster, fleet.server
+    pod = {"schedulerName": "none", "containers": [{"name": "c", "image": "c"}]}
+    async with PodProxy(cluster.kubeconfig) as proxy:
+        kubeconfig = f"--kubeconfig={proxy.kubeconfig(tmp_path / 'proxied')}"
+        args = ("--mode=beside", "--cloud=none", "--karpenter-metrics=leader", kubeconfig)
+        async with run_controller(cluster, *args) as unmoor:
+            await cluster.wait_until(
+                "the remedy", lambda: "check Karpenter and its pod" in str(unmoor.log)
+            )
+            assert not fleet.names(DISRUPTIONS)
+
+            server.create(
+                PODS.ref("leader", "karpenter"), {"metadata": {"name": "leader"}, "spec": pod}
+            )
+            server.patch(LEASE, {"spec": {"holderIdentity": "leader_2"}})
+
+            assert await wait_for_replacement(fleet) == ["m5.4xlarge"]
+            loaded = await unmoor.wait_for_log(cluster, "instance types loaded")
+
+    assert "Karpenter's metrics" in loaded["prices"]
+    assert not fleet.aws.calls
