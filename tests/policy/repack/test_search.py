@@ -25,7 +25,7 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.policy.consolidation import method
 from unmoor.policy.disruption import candidates
 from unmoor.policy.orchestration.validation import validate_command
-from unmoor.policy.repack import estimate
+from unmoor.policy.repack import estimate, search
 from unmoor.policy.repack.eviction_batches import order_workloads
 
 ON = Settings(repack=True)
@@ -62,6 +62,20 @@ def test_replaces_nodes_with_several_cheaper_node_claims_in_several_zones():
     assert [len(node_claim.pods) for node_claim in command.replacements] == [1] * 6
     assert len({m.requirements.labels()[names.ZONE] for m in command.replacements}) == 3
     assert command.saving_usd_per_h == pytest.approx(3.0 - 6 * 0.3)
+
+
+@pytest.mark.parametrize(("omitted", "node_claims"), [("a", 8), ("abc", 4)])
+def test_nodes_that_the_drain_prediction_rejects_are_left_out(omitted, node_claims):
+    ctx = make_context(*full_nodes("abcde"), types=TYPES, settings=ON)
+    scan = candidates.scan_pass(ctx, method.METHOD, method.should_disrupt)
+
+    def restrict(removal):
+        return [c.node.name for c in removal.nodes if c.node.name in omitted] or None
+
+    removal = search.find_repack(ctx, scan, None, restrict)
+
+    assert {candidate.node.name for candidate in removal.nodes} == set("abcde") - set(omitted)
+    assert len(removal.plan.node_claims) == node_claims
 
 
 @pytest.mark.parametrize(

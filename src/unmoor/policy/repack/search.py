@@ -34,6 +34,8 @@ from unmoor.policy.rescheduling.prediction import build_expected_node, get_expec
 
 Restrict: TypeAlias = Callable[[Removal], Collection[str] | None]
 """Returns None if a removal may run. Otherwise it returns the nodes to try it without, if any."""
+Draft: TypeAlias = tuple[Sequence[Candidate], list[NewNodeClaim]]
+"""Nodes and their replacements, before the pods have been spread over them."""
 
 PREFIX_SHARES = (1.0, 0.9, 0.8, 0.65, 0.5, 0.3)
 MAX_MOVED_PODS = 6_000
@@ -139,12 +141,21 @@ class _RepackSearch:
                 return best
             if omitted:
                 ranked = [candidate for candidate in ranked if candidate.node.name not in omitted]
-                drafts, verified = self._draft_prefixes(ranked), []
+                drafts, verified = self._omit(best, omitted) or self._draft_prefixes(ranked), []
         return None
 
-    def _draft_prefixes(
-        self, ranked: Sequence[Candidate]
-    ) -> list[tuple[Sequence[Candidate], list[NewNodeClaim]]]:
+    def _omit(self, removal: Removal, omitted: Collection[str]) -> list[Draft]:
+        """Return a draft with the same NodeClaims, if only a few nodes are omitted.
+
+        It is verified in one round. In a large cluster, a new search would exceed ``MAX_WORK``.
+        """
+        if len(omitted) > ceil(TRIM_SHARE * len(removal.nodes)):
+            return []
+        nodes = [candidate for candidate in removal.nodes if candidate.node.name not in omitted]
+        claims = replacements.add_pinned(self._simulation, (), removal.plan.node_claims)
+        return [(nodes, claims)] if claims and self._is_affordable(nodes, claims) else []
+
+    def _draft_prefixes(self, ranked: Sequence[Candidate]) -> list[Draft]:
         """Return the affordable drafts, the best one last."""
         sizes = sorted({ceil(share * len(ranked)) for share in PREFIX_SHARES} - {0})
         drafts = [draft for size in sizes if (draft := self._draft(ranked[:size]))]
@@ -175,9 +186,7 @@ class _RepackSearch:
             nodes
         )
 
-    def _draft(
-        self, nodes: Sequence[Candidate]
-    ) -> tuple[Sequence[Candidate], list[NewNodeClaim]] | None:
+    def _draft(self, nodes: Sequence[Candidate]) -> Draft | None:
         """Return the nodes whose pods can all move, and the NodeClaims that they need at least."""
         if not self._is_affordable(nodes, ()):
             return None

@@ -41,8 +41,8 @@ __all__ = [
 
 MAX_REQUIRED_SCORES = 30_000
 """Caps moved pods times nodes for a command of several nodes whose every move must be simulated."""
-MAX_PODS_AT_RISK = 300
-"""Caps the pods in the deadlock check of a command of several nodes."""
+MAX_DEADLOCK_SCORES = 1_500_000
+"""Caps the pods at risk times nodes in the deadlock check of a command of several nodes."""
 HELD_NODE = "heldNode"
 """The evidence key for the node that a deadlock would keep."""
 
@@ -179,7 +179,7 @@ class DrainPrediction:
         if len(node_names) == 1 or size <= MAX_FULLY_SCORED_NODES or not ctx.simulation:
             return ()
         at_risk = (self._waiting_pods if self._request.is_cost_driven else []) or self._pods_at_risk
-        pods = at_risk if len(at_risk) > MAX_PODS_AT_RISK else []
+        pods = at_risk if len(at_risk) * size > MAX_DEADLOCK_SCORES else []
         if len(self._moved) * size > MAX_REQUIRED_SCORES:
             pods = [*pods, *unschedulable_check.list_pods_to_simulate(ctx, self._request)]
         costly, half = {pod.node_name for pod in pods}, len(node_names) // 2
