@@ -58,14 +58,14 @@ FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
     (planted_bugs.KeepsTokenIgnored, "a-machine-is-launched-once"): 4,
     (planted_bugs.NotFoundTrusted, "the-finalizer-holds"): 4,
     (planted_bugs.LimitIgnored, "limits-hold"): 2,
-    (provisioning_bugs.NominationsForgotten, "a-pod-gets-one-machine"): 57,
+    (provisioning_bugs.NominationsForgotten, "a-pod-gets-one-machine"): 58,
     (replacement_bugs.ReplacementRecreated, "a-machine-is-made-for-a-pod"): 22,
     (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"): 40,
     (disruption_bugs.RunningCommandsIgnored, "no-capacity-is-promised-twice"): 14,
     (disruption_bugs.StallNotMarked, stalls.INVARIANT): 5,
     (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT): 5,
     (disruption_bugs.LastReplicaEvicted, "one-replica-stays-ready"): 15,
-    (disruption_bugs.ExhaustedPdbIgnored, "a-started-drain-finishes"): 23,
+    (disruption_bugs.ExhaustedPdbIgnored, "a-started-drain-finishes"): 45,
 }
 """The seed at which the search for a bug starts."""
 
@@ -97,7 +97,7 @@ ENGINE_BUGS = [
     (mutants.SPREAD, "promises-are-kept", 43),
     (mutants.ANTI_AFFINITY, "promises-are-kept", 17),
     (mutants.PORT, "promises-are-kept", 12),
-    (mutants.DAEMONS, "a-machine-has-room-for-its-pods", 22),
+    (mutants.DAEMONS, "a-machine-has-room-for-its-pods", 25),
     (mutants.LIMIT, "limits-hold", 2),
 ]
 """(bug, violated invariant, first seed)."""

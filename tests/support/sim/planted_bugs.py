@@ -19,7 +19,7 @@ from unmoor.model.cloudprovider.types import CloudInstance, InstanceType, Launch
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.model.kinds import Resource
+from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
@@ -394,7 +394,7 @@ class InFlightNodeClaimsIgnored(ReconcilerBug):
             return {
                 obj_key: obj
                 for obj_key, obj in actual
-                if resource.kind != "Machine" or obj.node_name
+                if resource is not NODE_CLAIMS or obj.node_name
             }
 
         patched: Any = PatchedView(view, all=with_nodes)
@@ -423,7 +423,7 @@ class LimitIgnored(ReconcilerBug):
     ) -> Step[Any]:
         def unlimited(resource: Resource[Any]) -> list[Any]:
             actual = view.sorted(resource)
-            if resource.kind != "Provisioner":
+            if resource is not NODE_POOLS:
                 return actual
             return [
                 replace(node_pool, spec=replace(node_pool.spec, limits={})) for node_pool in actual
