@@ -166,7 +166,7 @@ def test_an_observer_needs_exactly_the_granted_writes(karpenter, beside):
     kubectl("scale", "deployment/trial", "--replicas=0")
 
     with run_beside(karpenter, "observe") as observer:
-        observer.configure(NO_HISTORY)
+        observer.configure(NO_HISTORY | {"timing.eventDedupeTTL": "100ms"})
         first = observer.wait_for_phase(claims, "Observed")
         # The decision is recorded again, which repeats its event.
         kubectl("delete", "disruption", first["metadata"]["name"])
