@@ -7,6 +7,8 @@ from tests.support.builders import IDENTITY, at, disruption, machine, moment, no
 from tests.support.lifecycle.workload_recovery import web
 from unmoor.analysis.explain.pod import explain_pod
 from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import ObjectMeta, OwnerReference
+from unmoor.model.core.workload import Job, JobSpec, JobStatus
 from unmoor.model.disruption import (
     ActualCosts,
     DisruptionPhase,
@@ -66,11 +68,13 @@ def list_blockers(cache):
         ([command()], False),
         ([GAVE_UP, command(after_s=1)], False),
         ([GAVE_UP, command(after_s=1, ready=2)], True),
+        ([command(message="stopped waiting", finished_at=at(2)), command(after_s=1)], True),
         ([command("Cancelled", message="invalid")], False),
         ([command("Cancelled", actual=ActualCosts())], True),
         ([command("Deleting", stalled=Stall(StallReason.PDB))], True),
         ([command("Settling", health=FAILED)], True),
         ([command("Settling", health=FAILED, replacement=machine().name)], False),
+        ([GAVE_UP, command("Settling", 2, 1, machine().name, health=FAILED)], False),
     ],
 )
 def test_node_stays_if_no_command_has_seen_the_workload_recover(commands, stays):
@@ -93,6 +97,37 @@ def test_node_goes_if_no_replica_is_missing_or_its_own_are_not_ready(objects, is
 
     assert list_blockers(CandidateCache(view, moment())) == []
     assert LostReplicas(view).list_needed_history() == [GAVE_UP.name] * is_needed
+
+
+def job(succeeded, **spec):
+    metadata = ObjectMeta(name="etl", namespace="shop", uid="uid-etl", resource_version="1")
+    return Job(metadata=metadata, spec=JobSpec(**spec), status=JobStatus(succeeded=succeeded))
+
+
+@pytest.mark.parametrize(
+    ("kind", "owners", "other_phase", "stays"),
+    [
+        ("Job", [job(9, parallelism=3, completions=10)], "Succeeded", False),
+        ("Job", [job(8, parallelism=3, completions=10)], "Succeeded", True),
+        ("Job", [job(1, parallelism=1, completions=10)], "Succeeded", False),
+        ("Job", [job(1, parallelism=3)], "Succeeded", False),
+        ("Job", [job(0, parallelism=3)], "Failed", True),
+        ("Workflow", [], "Succeeded", False),
+        ("Workflow", [], "Pending", True),
+        ("Pod", [pod("etl", on="b", uid="uid-etl", owners=())], "Succeeded", False),
+    ],
+)
+def test_finished_pods_of_a_batch_workload_are_not_missing(kind, owners, other_phase, stays):
+    moved = MovedOwner(kind, "shop", "etl", "uid-etl", 3)
+    owned_by = (OwnerReference(kind=kind, name="etl", uid="uid-etl", controller=True),)
+    view = build_store(
+        builders.replace_fields(GAVE_UP, status__moved=(moved,)),
+        pod("etl-1", owners=owned_by),
+        pod("etl-2", on="b", owners=owned_by, phase=other_phase, is_ready=False),
+        *owners,
+    ).freeze()
+
+    assert list_blockers(CandidateCache(view, moment())) == [Reason.REPLICAS_LOST] * stays
 
 
 def scheduled_by_volcano(**options):

@@ -65,7 +65,7 @@ PROTECTION = (
     GateSpec("pod annotations", "no annotation forbids eviction", (Reason.DO_NOT_EVICT,)),
     GateSpec(
         WORKLOADS,
-        "their scheduler is simulated, and pods evicted earlier are back",
+        "its pods use a simulated scheduler, and their workloads have recovered",
         (Reason.OTHER_SCHEDULER, Reason.REPLICAS_LOST),
     ),
 )

@@ -103,7 +103,7 @@ class WritePermissions:
             await self.review()
 
     async def _is_denied(self, write: Write) -> bool:
-        """Without an answer from the API server, the previous one stands."""
+        """Ask the API server. If it does not answer, keep the previous result."""
         attributes = {
             "verb": write.verb,
             "group": write.resource.group,

@@ -81,10 +81,7 @@ def _is_job_satisfied(job: Job, ready: int) -> bool:
     """
     if job.is_finished:
         return any(c.type == "Complete" and c.is_true for c in job.status.conditions)
-    desired = job.spec.parallelism or 1
-    if job.spec.completions is not None:
-        desired = min(desired, job.spec.completions - job.status.succeeded)
-    return ready >= desired
+    return ready >= job.desired_active
 
 
 def _created_at(pod: Pod) -> datetime:

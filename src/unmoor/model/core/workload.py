@@ -229,6 +229,12 @@ class Job(Object):
     def is_finished(self) -> bool:
         return any(c.type in {"Complete", "Failed"} and c.is_true for c in self.status.conditions)
 
+    @property
+    def desired_active(self) -> int:
+        """The Job's parallelism, capped by its remaining completions."""
+        desired, completions = self.spec.parallelism or 1, self.spec.completions
+        return desired if completions is None else min(desired, completions - self.status.succeeded)
+
 
 class ControllerRevision(Object):
     """API reference: apps/v1 ControllerRevision. A higher ``revision`` was used more recently."""

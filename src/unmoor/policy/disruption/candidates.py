@@ -334,8 +334,8 @@ def check_lost_replicas(
     node, node_claim = candidate.node, candidate.node_claim
     for command, workload in cache.lost_replicas.find_blocking(candidate.pods, node_claim.name):
         message = (
-            f"after disruption {command.name} evicted its pods, {workload}; fix the workload, "
-            f"or run kubectl delete disruption {command.name} to evict more of them"
+            f"disruption {command.name} evicted pods, and {workload}; fix the workload, "
+            f"or run kubectl delete disruption {command.name} to allow further evictions"
         )
         yield build_blocked_verdict(
             node, node_claim, method, Reason.REPLICAS_LOST, message, disruption=command.name

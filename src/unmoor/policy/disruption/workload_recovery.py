@@ -18,7 +18,7 @@ from unmoor.model.core.meta import find_condition
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Job
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, MovedOwner
-from unmoor.model.kinds import DISRUPTIONS, KINDS, STATEFUL_SETS
+from unmoor.model.kinds import DISRUPTIONS, JOBS, KINDS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
@@ -125,7 +125,9 @@ class LostReplicas:
         """
         owners = (p.metadata.controller for p in node_pods if p.is_ready) if self._records else ()
         for uid in dict.fromkeys(owner.uid for owner in owners if owner):
-            if (found := self._find(uid)) and not _is_failed_replacement(found[0], node_claim):
+            commands = (command for command, _ in self._records.get(uid, ()))
+            is_exempt = any(_is_failed_replacement(command, node_claim) for command in commands)
+            if not is_exempt and (found := self._find(uid)):
                 yield found
 
     def list_needed_history(self) -> list[str]:
@@ -139,16 +141,33 @@ class LostReplicas:
                 (command, workload)
                 for command, owner in self._records.get(uid, ())
                 for workload in find_unrecovered(self._view, [owner])
-                if not self._had_recovered(command, workload)
+                if _is_missing_pods(self._view, workload)
+                and not self._had_recovered(command, workload)
             )
             self._found[uid] = next(unrecovered, None)
         return self._found[uid]
 
     def _had_recovered(self, command: Disruption, workload: UnrecoveredWorkload) -> bool:
         """Return whether a later command found all pods ready, so that there is another cause."""
-        later = (c for c in self._view.sorted(DISRUPTIONS) if c.created_at > command.created_at)
+        since = command.status.finished_at or command.created_at
+        later = (c for c in self._view.sorted(DISRUPTIONS) if c.created_at > since)
         counts = (o.ready for c in later for o in c.moved if o.uid == workload.owner.uid)
         return max(counts, default=0) >= workload.desired
+
+
+def _is_missing_pods(view: View, workload: UnrecoveredWorkload) -> bool:
+    """Return False if a batch workload has fewer ready pods only because some have finished.
+
+    Without a replica count, the pods that have not finished stand in for it. That includes a Job
+    without ``completions``, which creates no more pods once one has succeeded.
+    """
+    owner = workload.owner
+    if owner.kind.partition(".")[0] == STATEFUL_SETS.kind or owner.kind == REPLICA_SETS.kind:
+        return True
+    job = view.get(JOBS, owner.name, owner.namespace) if owner.kind == JOBS.kind else None
+    if job is not None and (job.spec.completions is not None or not job.status.succeeded):
+        return workload.ready < job.desired_active
+    return workload.ready < sum(not pod.is_terminal for pod in view.pods_owned_by(owner.uid))
 
 
 def _has_stopped_waiting(view: View, command: Disruption) -> bool:
