@@ -141,19 +141,20 @@ class _RepackSearch:
                 return best
             if omitted:
                 ranked = [candidate for candidate in ranked if candidate.node.name not in omitted]
-                drafts, verified = self._omit(best, omitted) or self._draft_prefixes(ranked), []
+                verified = [*filter(None, [self._omit(best, omitted)])]
+                drafts = [] if verified else self._draft_prefixes(ranked)
         return None
 
-    def _omit(self, removal: Removal, omitted: Collection[str]) -> list[Draft]:
-        """Return a draft with the same NodeClaims, if only a few nodes are omitted.
+    def _omit(self, removal: Removal, omitted: Collection[str]) -> Removal | None:
+        """Verify the same NodeClaims for fewer nodes, if only a few nodes are omitted.
 
-        It is verified in one round. In a large cluster, a new search would exceed ``MAX_WORK``.
+        That takes one round. In a large cluster, a new search would exceed ``MAX_WORK``.
         """
         if len(omitted) > ceil(TRIM_SHARE * len(removal.nodes)):
-            return []
+            return None
         nodes = [candidate for candidate in removal.nodes if candidate.node.name not in omitted]
         claims = replacements.add_pinned(self._simulation, (), removal.plan.node_claims)
-        return [(nodes, claims)] if claims and self._is_affordable(nodes, claims) else []
+        return self._verify(nodes, claims) if nodes and claims else None
 
     def _draft_prefixes(self, ranked: Sequence[Candidate]) -> list[Draft]:
         """Return the affordable drafts, the best one last."""
