@@ -5,9 +5,12 @@ import inspect
 
 import pytest
 
+from tests.support.app.kubectl_dumps import encode_list
 from tests.support.e2e.karpenter import requirement
 from tests.support.sim.beside import HASHES, LEASE, POOL, ZONE, beside_cluster
+from unmoor.analysis.explain.disruption import explain_disruption
 from unmoor.app.observability.log_messages import format_verdict
+from unmoor.app.snapshot.loader import from_files
 from unmoor.model import handover, kinds, names
 from unmoor.model.kinds import NODE_CLAIMS, NODES, PODS
 from unmoor.runtime.ports import DeleteOptions
@@ -490,3 +493,27 @@ async def test_observing_needs_neither_a_handover_nor_karpenter(cluster):
     await cluster.run_for(90)
 
     assert (cluster.phases(), cluster.tainted(), cluster.created) == (["Observed"], [], [])
+
+
+@pytest.mark.parametrize(
+    ("phase", "expected"),
+    [("Pending", "cordoned"), ("Launching", "replacement"), ("Deleting", "default/web-")],
+)
+def test_a_report_explains_what_a_running_command_waits_for(tmp_path, phase, expected):
+    async def dump():
+        async with beside_cluster(tmp_path) as cluster:
+            add_oversized(cluster)
+            await reach(cluster, phase)
+            listed = (kinds.NODE_POOLS, NODE_CLAIMS, NODES, PODS, kinds.DISRUPTIONS)
+            return encode_list(*(obj for kind in listed for obj in cluster.get_all(kind)))
+
+    path = tmp_path / "dump.json"
+    path.write_bytes(run(dump()))
+    snapshot = from_files([path])
+    [command] = snapshot.store.sorted(kinds.DISRUPTIONS)
+
+    because = explain_disruption(snapshot.store, snapshot.moment, command).because
+
+    text = "\n".join(gate.message for gate in because)
+    assert expected in text
+    assert "uncordoned" not in text

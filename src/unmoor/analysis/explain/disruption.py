@@ -12,6 +12,7 @@ from unmoor.analysis import history
 from unmoor.analysis.explain import eviction
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.lifecycle.disruption import orchestration
+from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import format_cost, format_names, join_limited
 from unmoor.model.moment import Moment, add_seconds, rfc3339
@@ -36,7 +37,7 @@ def explain_disruption(view: View, moment: Moment, command: Disruption) -> Expla
         *(
             eviction.build_drain_section(ctx, node)
             for node, uid in present
-            if node is not None and node.uid == uid and node.is_deleting
+            if node is not None and node.uid == uid and _is_draining(command, node)
         ),
     )
     pods = "unknown" if entry.pods_moved is None else entry.pods_moved
@@ -57,6 +58,12 @@ def explain_disruption(view: View, moment: Moment, command: Disruption) -> Expla
         sections=sections,
         moves={pod: to for to, keys in sorted(command.spec.moves.items()) for pod in keys},
     )
+
+
+def _is_draining(command: Disruption, node: Node) -> bool:
+    """Beside Karpenter a node is tainted and drained first, and deleted only afterwards."""
+    is_tainted = node.has_disrupted_taint and node.disruption == command.name
+    return node.is_deleting or (is_tainted and command.phase is DisruptionPhase.DELETING)
 
 
 def _describe_state(command: Disruption) -> str:

@@ -66,6 +66,8 @@ BLOCKER_PHRASES: dict[str, str] = {
     Reason.PDB_BLOCKED: "the PDB does not allow the evictions",
     Reason.MULTIPLE_PDBS: "more than one PDB selects a pod",
     Reason.BUDGET_EXHAUSTED: "the node disruption budget is used up",
+    Reason.OTHER_SCHEDULER: "a pod uses a scheduler that is not simulated",
+    Reason.REPLICAS_LOST: "pods that were evicted earlier have not come back",
     Reason.NOT_CONFIGURED: "consolidation is disabled",
     Reason.LOW_SAVINGS_OR_COOLDOWN: "a cooldown or a minimum saving applies",
 }

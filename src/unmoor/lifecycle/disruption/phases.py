@@ -444,6 +444,8 @@ def _while_recovering(view: View, command: Disruption, memory: Memory, moment: M
 
 
 def _is_cordoned(view: View, node: Node) -> bool:
+    if view.identity.reports_beside and node.has_disrupted_taint:
+        return True  # The report reads a command of a controller that runs beside Karpenter.
     return node.has_disrupted_taint if view.identity.is_beside else node.spec.unschedulable
 
 
