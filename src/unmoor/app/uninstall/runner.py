@@ -68,7 +68,8 @@ class Uninstaller:
             return ""
         return (
             f"Lease {held[0].namespace}/{held[0].name} is held by {held[0].spec.holder_identity}: "
-            "stop the controller first, with `helm uninstall` or by deleting its Deployment"
+            "stop the controller first, with `helm uninstall` or by deleting its Deployment; "
+            "if it was killed, try again when the Lease has expired"
         )
 
     async def run(self, *, dry_run: bool, keeps_finalizers: bool) -> AsyncIterator[UninstallEntry]:
