@@ -44,10 +44,11 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     if claim is None or not is_listed or get_draining_command(view, node) is None:
         return Step()
     poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
-    if _must_stop(view, command, node, moment):
-        return Step(memory=memory, wake_at=poll_at)
     progress = drain.reconcile(view, node, OPTIONS, memory, moment)
     progress = drain.confirm(view, node, OPTIONS.method, progress, moment)
+    # The check visits the whole command, and most steps of a large one only wait.
+    if (progress.step.effects or progress.is_drained) and _must_stop(view, command, node, moment):
+        return Step(memory=memory, wake_at=poll_at)
     if not progress.is_drained:
         return progress.step
     # A finished StatefulSet pod still counts as demand for Karpenter while its object exists.
