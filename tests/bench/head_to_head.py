@@ -47,7 +47,7 @@ from unmoor.runtime.clock import SystemClock
 
 DIRECTORY = ROOT / ".benchmarks" / "head-to-head"
 POOL = "default"
-DEPLOYMENTS_PER_NODE = 1.1
+DEPLOYMENTS_PER_NODE = 0.7
 CPU_CHOICES = (0.1, 0.1, 0.25, 0.25, 0.25, 0.5, 0.5, 0.5, 0.5, 1, 1, 1, 2, 2, 4, 8)
 CLIENT_LIMITS = ("--kube-api-qps=1000", "--kube-api-burst=1000")
 LONG_GRACE = NodeMonitor(grace_s=7200, startup_grace_s=7200)
