@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Mapping
 import msgspec
 
 from unmoor.model import names
+from unmoor.model.core.meta import ConditionState
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.discovery import find_empty_selectors, get_selectors
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
@@ -67,18 +68,19 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
         return reject_candidate(candidate, Method.DRIFT, Reason.NOT_DRIFTED, message)
     if (other := rolling_replacement.check_other_controller(candidate, ROLLING_METHOD)) is not None:
         return other
-    cause = ": ".join(filter(None, (condition.reason, condition.message)))
+    cause = _describe(condition)
     message = f"node {node.name} has drifted, {cause or 'as its Drifted condition reports'}"
     return accept_candidate(candidate, Method.DRIFT, Reason.DRIFTED, message, drifted_s=drifted_s)
 
 
 def _get_reasons(scan: CandidateScan) -> Mapping[str, str]:
     conditions = {c.node.uid: c.node_claim.condition(CLAIM_DRIFTED) for c in scan.candidates}
-    return {
-        uid: f"{c.reason}: {c.message}" if c.reason or c.message else CLAIM_DRIFTED
-        for uid, c in conditions.items()
-        if c
-    }
+    return {uid: _describe(c) or CLAIM_DRIFTED for uid, c in conditions.items() if c}
+
+
+def _describe(condition: ConditionState) -> str:
+    """Return the reason and the message. Karpenter's message only repeats its reason."""
+    return ": ".join(filter(None, dict.fromkeys((condition.reason, condition.message))))
 
 
 def _get_node_pools(scan: CandidateScan) -> dict[str, NodePool]:
@@ -214,7 +216,7 @@ def _is_edited_since(ctx: DisruptionContext, candidate: Candidate, command: Disr
 def _get_drift_signature(candidate: Candidate) -> str:
     """Return the drift reason and message without node and NodeClaim names."""
     condition = candidate.node_claim.condition(CLAIM_DRIFTED)
-    message = "" if condition is None else f"{condition.reason}: {condition.message}"
+    message = "" if condition is None else _describe(condition)
     return rolling_replacement.strip_names(
         message, (candidate.node.name, candidate.node_claim.name)
     )
