@@ -512,8 +512,9 @@ def test_a_report_explains_what_a_running_command_waits_for(tmp_path, phase, exp
     snapshot = from_files([path])
     [command] = snapshot.store.sorted(kinds.DISRUPTIONS)
 
-    because = explain_disruption(snapshot.store, snapshot.moment, command).because
+    explanation = explain_disruption(snapshot.store, snapshot.moment, command)
 
-    text = "\n".join(gate.message for gate in because)
+    assert {to.partition("/")[0] for to in explanation.moves.values()} == {"nodeclaim"}
+    text = "\n".join(gate.message for gate in explanation.because)
     assert expected in text
     assert "uncordoned" not in text

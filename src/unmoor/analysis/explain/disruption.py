@@ -18,6 +18,7 @@ from unmoor.model.formatting import format_cost, format_names, join_limited
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.provisioning.reservations import NODE_CLAIM_PREFIX
 
 _PHASES = {
     DisruptionPhase.PENDING: "cordoning its nodes and validating the command",
@@ -56,7 +57,11 @@ def explain_disruption(view: View, moment: Moment, command: Disruption) -> Expla
             "pods": f"predicted to move: {entry.predicted_pods_moved}, moved: {pods}",
         },
         sections=sections,
-        moves={pod: to for to, keys in sorted(command.spec.moves.items()) for pod in keys},
+        moves={
+            pod: to.replace(NODE_CLAIM_PREFIX, f"{view.identity.api.terms.claim_kind.lower()}/")
+            for to, keys in sorted(command.spec.moves.items())
+            for pod in keys
+        },
     )
 
 
