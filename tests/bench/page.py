@@ -46,7 +46,12 @@ KEY_FIGURES = {
         "pass after 1 % of the pods changed",
         "peak memory, with the cluster",
     ),
-    "repack": ("1,000 nodes: price before", "1,000 nodes: price after"),
+    "repack": (
+        "300 nodes: price / bound of the settled cluster",
+        "1,000 nodes: price before",
+        "1,000 nodes: price after",
+        "1,000 nodes: price / bound of the settled cluster",
+    ),
     "planning": ("time to the first command", "time to the whole plan", "peak memory"),
     "zone": (
         "over HTTP: until all nodes are tainted",
@@ -60,7 +65,10 @@ KEY_FIGURES = {
 """The figures that the page always shows, by benchmark. It also shows every missed goal."""
 _SHARED_CORES = "wall time on shared cores"
 _GIL = "provisioning shares the interpreter with the consolidation pass"
-_REPACK_BOUND = "the bound ignores constraints between pods, and a repack leaves spot nodes alone"
+_REPACK_BOUND = (
+    "the bound ignores constraints between pods, and lets pods of spot nodes move to new nodes, "
+    "which needs `unmoor.spotToSpot`"
+)
 _REPACK_MOVES = "later commands remove nodes that the first repack left out and filled"
 MISS_REASONS = {
     ("watch", "event rate"): "one core is saturated",
@@ -110,11 +118,7 @@ MISS_REASONS = {
 }
 """Why a goal is missed, by benchmark and figure. Shown only while it is missed."""
 UNKNOWN = "cause unknown"
-NO_HEAD_TO_HEAD = (
-    "No run has been published yet. In an earlier run of this kind, Karpenter took the recorded "
-    "cluster from 47.6 to 22.3 USD/h\nin 20 minutes, with 606 evictions. unmoor's figures for that "
-    "cluster, in the first table, are from virtual time."
-)
+NO_HEAD_TO_HEAD = "No run has been published."
 
 
 def load_figures(record: dict[str, Any]) -> dict[str, Figure]:
