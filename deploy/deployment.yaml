@@ -107,8 +107,8 @@ spec:
             limits:
               memory: 2Gi
             requests:
-              cpu: 200m
-              memory: 256Mi
+              cpu: 400m
+              memory: 512Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -48,8 +48,8 @@ replicas: 2
 priorityClassName: system-cluster-critical
 resources:
   requests:
-    cpu: 200m
-    memory: 256Mi
+    cpu: 400m
+    memory: 512Mi
   limits:
     memory: 2Gi
 nodeSelector:
