@@ -90,6 +90,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     """Admitted evictions by (node name, owner UID)."""
     launch_tokens: dict[str, tuple[str, float]] = {}
     """For every launch token ever written to a NodeClaim: the process and the time."""
+    launch_attempts: dict[str, list[str]] = {}
+    """By NodeClaim UID: the launch attempt in each of its versions."""
     cordoned_by: dict[str, str] = {}
     """By node UID: the writer of the current cordon."""
     pods_changed_at: dict[str, float] = {}
@@ -292,6 +294,7 @@ class GroundTruth(msgspec.Struct, eq=False):
         attempt = get_annotations(entry.obj).get(names.LAUNCH_ATTEMPT)
         if attempt:
             self.launch_tokens.setdefault(f"{uid_of(entry.obj)}-{attempt}", (writer, self.time_s()))
+            self.launch_attempts.setdefault(uid_of(entry.obj), []).append(attempt)
         if writer and entry.type == "ADDED":
             self.created_node_claims[uid_of(entry.obj)] = (writer, self.time_s())
         status = entry.obj.get("status") or {}

@@ -316,6 +316,9 @@ def _is_launch_race(checker: InvariantChecker, *tokens: str) -> bool:
     if len(attempts) < len(tokens):
         return False
     node_claim, older = tokens[0].rpartition("-")[0], min(attempts)
+    history = checker.truth.launch_attempts.get(node_claim, [])
+    if str(older + 1) in history and str(older) in history[history.index(str(older + 1)) :]:
+        return False  # A stale write restored the older token, which a precondition must prevent.
     _, launcher, launched_s = checker.launches.get(f"{node_claim}-{older}", ("", "", 0.0))
     recorder, recorded_s = checker.truth.launch_tokens.get(f"{node_claim}-{older + 1}", ("", 0.0))
     is_other = bool(launcher and recorder) and launcher.removesuffix(CLOUD_SUFFIX) != recorder
