@@ -15,7 +15,7 @@ def count_ready(fleet):
     return sum(pod.is_ready for pod in fleet.store.sorted(kinds.PODS))
 
 
-async def expect_one_command(fleet):
+async def _expect_one_command(fleet):
     """Return the name of the only command, which took two pods, and survives a restart."""
     await fleet.wait(lambda: any(c.phase.is_final for c in fleet.commands.values()))
     await fleet.idle(2 * TIMEOUT_S)
@@ -37,7 +37,7 @@ def test_expiration_stops_while_admission_refuses_new_pods_and_then_goes_on():
             await fleet.env.api.delete(PRIORITY[0])
             for claim in fleet.store.sorted(kinds.NODE_CLAIMS):
                 await fleet.env.api.patch(kinds.object_ref(claim), {"spec": {"expireAfter": "1s"}})
-            await expect_one_command(fleet)
+            await _expect_one_command(fleet)
 
             await fleet.cluster.apply(PRIORITY)
             await fleet.wait(lambda: not old & fleet.nodes, within_s=2400)
@@ -50,7 +50,7 @@ def test_drift_without_a_canary_stops_at_unready_pods_until_the_command_is_delet
     async def main():
         async with running_fleet(unmoor__driftCanary="false") as fleet:
             await fleet.edit("bad", **CRASHING)
-            name = await expect_one_command(fleet)
+            name = await _expect_one_command(fleet)
 
             await fleet.env.api.delete(kinds.DISRUPTIONS.ref(name))
             await fleet.wait(lambda: count_ready(fleet) < REPLICAS - 2)
