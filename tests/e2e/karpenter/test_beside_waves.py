@@ -78,13 +78,15 @@ def wait_until_replaced(beside, pool, old):
 def test_it_repacks_two_nodes_into_four_cheaper_ones(karpenter, beside):
     old = create_fleet(beside, "repack", instance_type=LARGE, pods=4, budget="100%")
     assert len(old) == 2
-    # Karpenter marks the claims one by one, and unmoor must not begin with the first alone.
-    beside.configure({"unmoor.paused": "true"})
+    # Both nodes must be candidates in unmoor's first pass. Karpenter marks the claims one by one,
+    # and the nomination of a new node ends at its own time.
+    beside.stop()
+    beside.configure({"timing.karpenterNominationTTL": "1ms"})
     set_template(beside, "repack", node_pool("repack", types=[LARGE, SMALL])["spec"]["template"])
     beside.patch("nodepool", "repack", {"spec": {"disruption": {"consolidateAfter": "0s"}}})
     karpenter.wait("nodeclaims", *map(get_name, old), "--for=condition=Consolidatable")
 
-    beside.configure()
+    beside.start()
 
     [command] = wait_until_replaced(beside, "repack", old)
     assert (command["spec"]["method"], get_phase(command)) == ("consolidation", "Succeeded")
