@@ -84,6 +84,19 @@ def test_capacity_for_a_pod_of_a_running_command_is_not_used_again() -> None:
     assert count_node_claims(running(phase=DisruptionPhase.CANCELLED)) == 0
 
 
+@pytest.mark.parametrize("phase", [PENDING, LAUNCHING])
+def test_a_pod_whose_replacement_is_not_created_yet_takes_no_other_capacity(
+    phase: DisruptionPhase,
+) -> None:
+    """Otherwise it would take node ``b``, and cancel an older command that launched that node."""
+    replacements, moves = (ReplacementSpec(name="new"),), {"machine/new": ("shop/web-1",)}
+    command = running(phase=phase, spec__replacements=replacements, spec__moves=moves)
+    objects = (node("a", disruption="first"), WEB, node("b", SMALL), node("c"))
+    ctx = make_context(*objects, pod("api-1", "c", "1500m"), command, settings=TWO)
+
+    assert ctx.simulation.simulate_removal(["c"]).plan.placements == {("shop", "api-1"): "b"}
+
+
 @pytest.mark.parametrize(
     "evicted",
     [

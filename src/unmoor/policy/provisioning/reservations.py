@@ -84,12 +84,7 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
             moment=moment,
             pods=dict(sorted(pods.items())),
             sources=frozenset(view.all(PODS)[key].node_name for key in pods),
-            uncreated=tuple(
-                spec
-                for command in running
-                for spec in command.spec.replacements
-                if spec.name not in command.status.launched and view.node_claim(spec.name) is None
-            ),
+            uncreated=tuple(spec for command in running for spec in _list_uncreated(view, command)),
             recallable=frozenset(
                 node.name
                 for command in running
@@ -286,10 +281,17 @@ def find_pending_moves(view: View, commands: Sequence[Disruption]) -> PendingMov
 def _list_unplaced_pods(view: View, command: Disruption) -> Iterator[Pod]:
     """Yield the pods that a command has yet to evict, and the evicted ones that have no node yet.
 
-    A terminating pod stands in for its successor until its owner has created that.
+    A terminating pod stands in for its successor until its owner has created that. A pod whose
+    replacement is not created yet stays on its node, or it would take another command's capacity.
     """
     sources = {node.name for node in view.nodes_in(command.name)}
-    for pod in (pod for name in sorted(sources) for pod in view.pods_on(name)):
+    staying = {
+        parse_key(name)
+        for spec in _list_uncreated(view, command)
+        for name in command.spec.moves.get(f"{NODE_CLAIM_PREFIX}{spec.name}", ())
+    }
+    pods = (pod for name in sorted(sources) for pod in view.pods_on(name) if pod.key not in staying)
+    for pod in pods:
         if not (pod.is_daemon_or_static or pod.is_terminal or pod.is_deleting or pod.is_unmanaged):
             yield pod
     for owner in command.moved:
@@ -299,6 +301,12 @@ def _list_unplaced_pods(view: View, command: Disruption) -> Iterator[Pod]:
         evicted = [pod for pod in owned if pod.is_deleting and pod.node_name in sources]
         for pod in evicted[: max(owner.ready - len(live), 0)]:
             yield with_meta(pod, deletion_timestamp=None)
+
+
+def _list_uncreated(view: View, command: Disruption) -> Iterator[ReplacementSpec]:
+    for spec in command.spec.replacements:
+        if spec.name not in command.status.launched and view.node_claim(spec.name) is None:
+            yield spec
 
 
 def list_replacement_nodes(view: View, command: Disruption) -> list[str]:
