@@ -106,6 +106,17 @@ def test_effect_is_logged(effect: AnyEffect, level: str, message: str, stream: i
     assert (line["level"], line["message"], line["controller"]) == (level, message, "termination")
 
 
+def test_end_of_disruption_is_logged_with_its_cause(stream: io.StringIO) -> None:
+    body = {"status": {"phase": "Cancelled", "finishedAt": "2026-01-01T00:00:00Z"}}
+    patch = Patch(ref=Ref("Disruption", "d"), body=body, cause="its pods no longer fit")
+
+    LogObserver(FakeClock())(record(EffectOutcome(patch)))
+
+    (line,) = logged_lines(stream)
+    assert (line["level"], line["message"], line["disruption"]) == ("info", "disruption ended", "d")
+    assert (line["phase"], line["why"]) == ("Cancelled", "its pods no longer fit")
+
+
 def test_launch_line_identifies_instance(stream: io.StringIO) -> None:
     observer = LogObserver(FakeClock())
     observer.view = View.from_objects(builders.machine("m"))

@@ -26,7 +26,7 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.model import names
 from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.kinds import LEASES
+from unmoor.model.kinds import DISRUPTIONS, LEASES
 from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.provisioning import offerings
@@ -157,6 +157,7 @@ def _deletion_level_and_verb(effect: Delete) -> tuple[str, str]:
 def _format_patch(effect: Patch, view: View | None) -> LogLine:
     kind, fields = effect.ref.kind.lower(), _object_fields(effect, effect.ref)
     spec, meta = effect.body.get("spec") or {}, effect.body.get("metadata") or {}
+    status = effect.body.get("status") or {}
     sample_names = {sample.name for sample in effect.metrics}
     if "machines_launched" in sample_names:
         node_claim = view.node_claim(effect.ref.name) if view is not None else None
@@ -168,6 +169,8 @@ def _format_patch(effect: Patch, view: View | None) -> LogLine:
     for sample_name, message in _MILESTONES.items():
         if sample_name in sample_names:
             return "debug", f"{kind} {message}", fields
+    if effect.ref.kind == DISRUPTIONS.kind and "finishedAt" in status:
+        return "info", "disruption ended", {**fields, "phase": str(status.get("phase", ""))}
     if "unschedulable" in spec:
         verb = "cordoned" if spec["unschedulable"] else "uncordoned"
         return "info", f"{verb} {kind}", fields
