@@ -34,13 +34,15 @@ def find_liveness_evidence(view: View, provider_id: str, moment: Moment) -> str:
 def _is_lease_renewed(view: View, node: Node, moment: Moment) -> bool:
     """Return whether the kubelet renewed its Lease recently and the Ready condition is not Unknown.
 
-    The control plane sets Ready to Unknown within a minute of the last heartbeat. The Lease's
-    timestamp comes from the node's clock, which may be skewed, so ``timing.heartbeatTimeout`` is
-    generous. That timeout matters only if nothing updates the condition.
+    The control plane sets Ready to Unknown within a minute of the last heartbeat, so
+    ``timing.heartbeatTimeout`` matters only if nothing updates the condition. The node's clock or
+    this process's may be wrong, so that timeout must also pass on the monotonic clock.
     """
     lease = view.get(LEASES, node.name, names.NODE_LEASES)
-    renewed_at = None if lease is None else lease.spec.renew_time
     ready = find_condition(node.status.conditions, "Ready")
-    if renewed_at is None or ready is None or ready.status == "Unknown":
+    if lease is None or lease.spec.renew_time is None or ready is None or ready.status == "Unknown":
         return False
-    return moment.since_s(renewed_at) < view.settings.timing.heartbeat_timeout_s
+    timeout_s, seen_at = view.settings.timing.heartbeat_timeout_s, view.renewal_seen_at(lease.key)
+    if seen_at is not None and moment.mono - seen_at < timeout_s:
+        return True
+    return moment.since_s(lease.spec.renew_time) < timeout_s

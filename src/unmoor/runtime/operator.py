@@ -186,6 +186,7 @@ class Operator:
     async def run(self, reconcilers: Sequence[Reconciler]) -> None:
         """Run until cancelled; a clean stop releases the Lease."""
         self.store.subscribe(self._reload_settings)
+        self.store.subscribe(self._record_renewal)
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(
@@ -218,6 +219,10 @@ class Operator:
         self._on_leadership(is_leading)
         if is_leading:
             self.loop.start_leading()
+
+    def _record_renewal(self, kind: str, old: Any | None, new: Any | None) -> None:
+        if kind == kinds.LEASES.kind:
+            self.store.record_renewal(old, new, self.ports.clock.now().mono)
 
     def _reload_settings(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Apply changed settings; an invalid value keeps the last valid one.

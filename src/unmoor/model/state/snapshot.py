@@ -171,6 +171,7 @@ class View:
         self._observations: defaultdict[QueryKind, dict[str, Observation[Any]]] = defaultdict(dict)
         self._undecodable: dict[str, dict[Key, DecodeFailure]] = by_kind(dict)
         self._caches: dict[tuple[str, Key], dict[object, Any]] = {}
+        self._renewals: dict[Key, float] = {}
 
     @classmethod
     def from_objects(
@@ -330,6 +331,10 @@ class View:
     def instance(self, provider_id: str) -> Observation[CloudInstance] | None:
         return self.observation(QueryKind.INSTANCE, provider_id)
 
+    def renewal_seen_at(self, lease: Key) -> float | None:
+        """When this process first saw the Lease's current renewal time (monotonic), if known."""
+        return self._renewals.get(lease)
+
     def decode_errors(self, resource: Resource[T]) -> Mapping[Key, str]:
         """The decode error of each undecodable object of a kind.
 
@@ -369,6 +374,7 @@ class View:
         frozen._indexes = {name: _as_snapshot(entries) for name, entries in self._indexes.items()}
         copied = {kind: dict(items) for kind, items in self._observations.items()}
         frozen._observations = defaultdict(dict, copied)
+        frozen._renewals = dict(self._renewals)
         frozen._undecodable = {
             kind: dict(failures) if failures else _NO_FAILURES
             for kind, failures in self._undecodable.items()

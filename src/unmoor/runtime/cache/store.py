@@ -17,6 +17,7 @@ from typing import Any
 
 import msgspec
 
+from unmoor.model.cluster import Lease
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import JSON, Key, Object, without_nulls
 from unmoor.model.karpenter.ignored_fields import (
@@ -294,6 +295,15 @@ class Store(View):
     def forget_observations(self) -> None:
         """Drop all observations. Safe at any time, since they are only a cache."""
         self._observations.clear()
+
+    def record_renewal(self, old: Lease | None, new: Lease | None, now_s: float) -> None:
+        """Note when a Lease appeared or was renewed. Unlike an observation, this is never dropped
+        while the Lease exists, since no query could restore it.
+        """
+        if new is not None and (old is None or old.spec.renew_time != new.spec.renew_time):
+            self._renewals[new.key] = now_s
+        elif new is None and old is not None:
+            self._renewals.pop(old.key, None)
 
     def configure(self, settings: Settings) -> None:
         self.settings = settings

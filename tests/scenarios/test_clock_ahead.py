@@ -1,0 +1,61 @@
+"""A controller whose wall clock is ahead, on a cloud that does not show a new instance yet."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.sim.cluster import in_virtual_time
+from tests.support.sim.crash_harness import CrashHarness, machine
+from tests.support.sim.planted_bugs import CloudWrapper
+from unmoor.runtime.ports import CloudError
+from unmoor.sim.swarm.chaos import Interceptor
+
+AHEAD_S = 600.0
+INVISIBLE_S = 200.0
+"""Longer than the heartbeat timeout, and within the visibility window."""
+UNTIL_UNKNOWN_S = 60.0
+FIRST_COLLECTION_S = 5.0
+
+
+class NotFoundCloud(CloudWrapper):
+    async def get(self, provider_id):
+        raise CloudError("not-found", f"no instance {provider_id}")
+
+    async def list(self, cluster):
+        return ()
+
+
+class InstancesNotFound(Interceptor):
+    def wrap_cloud(self, cloud):
+        return NotFoundCloud(cloud)
+
+
+def is_collected(harness):
+    return all("deletionTimestamp" in claim["metadata"] for claim in harness.all("Machine"))
+
+
+@pytest.mark.parametrize("is_restarted", [False, True], ids=["new-leader", "restart"])
+@in_virtual_time
+async def test_a_node_claim_is_kept_only_while_its_node_heartbeats(is_restarted):
+    harness = CrashHarness(None, InstancesNotFound())
+    async with harness.env as env:
+        process = harness.process
+        await process.start()
+        await harness.create_nodes(machine("m1"))
+
+        process.clock.skew_s = AHEAD_S
+        if is_restarted:
+            await process.kill()
+            await process.start()
+        else:
+            process.controller.loop.start_leading()
+        await env.clock.sleep(INVISIBLE_S)
+        assert not is_collected(harness)
+
+        env.kubelets.crash(harness.all("Node")[0]["metadata"]["name"], 3600)
+        await env.clock.sleep(UNTIL_UNKNOWN_S)
+        await process.kill()
+        await process.start()
+        await env.clock.sleep(FIRST_COLLECTION_S)
+        assert is_collected(harness)
+        await process.stop()
