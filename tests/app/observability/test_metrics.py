@@ -22,7 +22,7 @@ from unmoor.app.observability.metrics import (
     Metrics,
     compute_quantile,
 )
-from unmoor.lifecycle.effects import Evict, MetricSample
+from unmoor.lifecycle.effects import Delete, Evict, MetricSample
 from unmoor.lifecycle.step import Step
 from unmoor.model.core.meta import Ref
 from unmoor.model.moment import Moment
@@ -207,6 +207,19 @@ def test_step_is_counted_by_result(metrics: Metrics, clock: FakeClock) -> None:
     bucket = "controller_runtime_reconcile_time_seconds_bucket"
     assert scraped[f'{bucket}{{controller="termination",le="0.25"}}'] == 0
     assert scraped[f'{bucket}{{controller="termination",le="0.35"}}'] == 4
+
+
+def test_eviction_that_a_pdb_refuses_is_not_an_error(metrics: Metrics) -> None:
+    too_many = Problem(ProblemKind.TOO_MANY_REQUESTS)
+    retry = Step(wake_at=200.0)
+    metrics(record(eviction_outcome(problem=too_many), step=retry, reconciler="drain"))
+    metrics(record(EffectOutcome(Delete(ref=Ref("Node", "a", uid="u")), too_many), step=retry))
+
+    scraped = samples(metrics)
+    errors = "controller_runtime_reconcile_errors_total"
+    assert scraped['controller_runtime_reconcile_total{controller="drain",result="requeue_after"}']
+    assert f'{errors}{{controller="drain"}}' not in scraped
+    assert scraped[f'{errors}{{controller="termination"}}'] == 1
 
 
 def test_summary_quantiles_expire_but_count_and_sum_persist(

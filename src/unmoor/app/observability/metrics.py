@@ -36,10 +36,11 @@ from unmoor.app.observability.state_metrics import (
     StateMetricsCollector,
     sum_node_costs,
 )
-from unmoor.lifecycle.effects import MetricSample
+from unmoor.lifecycle.effects import Evict, MetricSample
+from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.ports import Clock, Executor
-from unmoor.runtime.trace import StepRecord
+from unmoor.runtime.trace import EffectOutcome, StepRecord
 
 NAMESPACE = "karpenter"
 WINDOW_S = 600.0
@@ -93,7 +94,7 @@ class Metrics:
 
     def __call__(self, record: StepRecord) -> None:
         duration_s = self._clock.now().mono - record.moment.mono
-        failed = bool(record.crash) or any(outcome.problem for outcome in record.outcomes)
+        failed = bool(record.crash) or any(map(_is_error, record.outcomes))
         controller = {"controller": record.reconciler}
         self.observe(
             "reconcile_total", {**controller, "result": _result_label(record, failed=failed)}
@@ -187,6 +188,14 @@ class Metrics:
                     registry=self._registry,
                 )
                 return _LibraryMetric(name, definition, histogram)
+
+
+def _is_error(outcome: EffectOutcome) -> bool:
+    """Return whether an effect failed. An eviction that a PDB refuses for now is normal."""
+    if outcome.problem is None:
+        return False
+    is_refused = outcome.problem.kind is ProblemKind.TOO_MANY_REQUESTS
+    return not (is_refused and isinstance(outcome.effect, Evict))
 
 
 def _result_label(record: StepRecord, *, failed: bool) -> str:
