@@ -14,7 +14,7 @@ from click.testing import CliRunner, Result
 from tests.support.analysis import random_dumps
 from tests.support.analysis.random_dumps import N100
 from tests.support.app import node_group_dumps
-from tests.support.app.kubectl_dumps import CAPACITY, encode_list, node_with_claim, pod, pool
+from tests.support.app.kubectl_dumps import CAPACITY, encode_list, node_with_claim, obj, pod, pool
 from tests.tidy.tree import ROOT
 from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.app.cli import main
@@ -190,6 +190,20 @@ def test_node_pool_is_edited_by_v1_fields(edit: str, code: int, expected: str) -
 
     assert result.exit_code == code
     assert expected in result.output
+
+
+def test_a_pdb_is_not_shown_as_a_node_budget() -> None:
+    status = {"disruptionsAllowed": 0, "expectedPods": 1, "currentHealthy": 1, "desiredHealthy": 1}
+    pdb = obj("PodDisruptionBudget", "x", spec={"maxUnavailable": 0, "selector": {}}, status=status)
+    closed = pool(budgets=[{"nodes": "0"}])
+    dump = encode_list(closed, *node_with_claim("a", "Drifted"), pod("p", "a"), pdb)
+
+    text = CliRunner().invoke(main, ["plan", "--from", "-"], dump).stdout
+    plan = json.loads(CliRunner().invoke(main, ["plan", "--from", "-", "-o", "json"], dump).stdout)
+
+    assert "eligible for drift: a (PDB)" in text
+    assert "\n  PDB (1 node)\n" in text
+    assert [(b["kind"], b["reason"]) for b in plan["blockers"]] == [(pdb["kind"], "budget")]
 
 
 def test_other_autoscaler_is_mentioned_once() -> None:

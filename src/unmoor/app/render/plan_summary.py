@@ -72,6 +72,8 @@ BLOCKER_PHRASES: dict[str, str] = {
     Reason.LOW_SAVINGS_OR_COOLDOWN: "a cooldown or a minimum saving applies",
 }
 """Phrases for the reason codes that are unclear on their own."""
+REASON_LABELS: dict[str, str] = {Reason.PDB_BLOCKED: "PDB", Reason.MULTIPLE_PDBS: "multiple PDBs"}
+"""Shown in place of the codes that a reader would take for a node disruption budget."""
 RISK_PHRASES: dict[str, str] = {
     RiskKind.SINGLE_REPLICA: "downtime of a single replica",
     RiskKind.JOB_FAILS: "Job fails",
@@ -221,7 +223,7 @@ def _scale_up_rows(plan: PlanDocument) -> Iterator[LabeledText]:
 def _blocked_rollout_rows(plan: PlanDocument) -> Iterator[LabeledText]:
     for method in ROLLOUT_LABELS:
         blocked = {
-            node.name: f"{node.name} ({skip.reason})"
+            node.name: f"{node.name} ({REASON_LABELS.get(skip.reason, skip.reason)})"
             for node in plan.nodes
             for skip in node.skip_reasons
             if skip.method == method and skip.reason in BLOCKING_REASONS
@@ -438,7 +440,7 @@ def pick_stay_reason(node: PlanNode) -> LabeledText:
         return "not-reached", "the plan ended before this node was evaluated"
     reason, message = relevant[0].reason, relevant[0].message
     setting = next((f", {key}" for key in BLOCKING_SETTINGS if key in message), "")
-    return reason + setting, message
+    return REASON_LABELS.get(reason, reason) + setting, message
 
 
 def describe_skipped_input(skipped: PlanIgnoredInput) -> str:
