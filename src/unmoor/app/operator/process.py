@@ -23,6 +23,7 @@ from unmoor.app.observability.pod_startup import PodStartupObserver
 from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog, check_crds, log_handover
 from unmoor.app.operator.permissions import WritePermissions, list_writes
 from unmoor.app.operator.probes import BoundPorts, ProbeHandlers, serve_probes
+from unmoor.app.operator.readiness import ReadinessLog
 from unmoor.app.ui.server import serve_ui
 from unmoor.cloud.plugins import CloudContext, CloudFactory
 from unmoor.host.systemd import SystemdNotifier
@@ -136,7 +137,8 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         cloud = await _connect_cloud(stack, options, live, api, clock)
         catalog = options.beside and KarpenterCatalog(api, clock, options.beside, cloud)
         cloud, gc_tuner = catalog or cloud, GcTuner()
-        controller = Operator(
+        readiness = ReadinessLog(lambda: _not_ready_reason(controller) or permissions.problem)
+        controller: Operator = Operator(
             OperatorPorts(
                 api=api,
                 clock=clock,
@@ -152,7 +154,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
             observers=(log_observer, metrics),
             report=log_observer.log_informer_error,
             on_leadership=_make_leadership_callback(
-                notifier, "observing" if options.observe else "leading"
+                notifier, readiness, "observing" if options.observe else "leading"
             ),
             on_lease_problem=log_observer.log_lease_error,
         )
@@ -165,13 +167,10 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         permissions = WritePermissions(api, clock, list_writes(controller.options))
         await permissions.review()
         scrape_executor = ThreadExecutor("unmoor-metrics")
-        handlers = ProbeHandlers(
-            lambda: _not_ready_reason(controller) or permissions.problem,
-            lambda: metrics.scrape(scrape_executor),
-        )
+        handlers = ProbeHandlers(readiness.get_problem, lambda: metrics.scrape(scrape_executor))
         async with _serve_probes(handlers, options) as bound:
             on_bound(await _start_ui(stack, options, controller, bound))
-            await _run_controller(controller, recorder, notifier, permissions, options)
+            await _run_controller(controller, recorder, notifier, permissions, readiness, options)
 
 
 async def _await_setup(api: Api, clock: Clock, options: RunOptions) -> tuple[RunOptions, Settings]:
@@ -263,6 +262,7 @@ async def _run_controller(
     recorder: EventRecorder,
     notifier: SystemdNotifier,
     permissions: WritePermissions,
+    readiness: ReadinessLog,
     options: RunOptions,
 ) -> None:
     reconcilers = select_reconcilers(controller.store.identity)
@@ -272,6 +272,7 @@ async def _run_controller(
                 tasks.create_task(fail_when_started(controller.ports.api, controller.ports.clock))
             tasks.create_task(recorder.run())
             tasks.create_task(permissions.run())
+            tasks.create_task(readiness.run(controller.ports.clock))
             tasks.create_task(notifier.keep_alive(controller.ports.clock))
             tasks.create_task(pause_gc_until_synced(controller.informer))
             tasks.create_task(_warn_on_unmanaged_claims(controller, options))
@@ -283,15 +284,17 @@ async def _run_controller(
         log.info("stopped")
 
 
-def _make_leadership_callback(notifier: SystemdNotifier, leader_status: str) -> OnLeadership:
-    """Return a callback that reports readiness once, and every change of leadership."""
-    is_ready = False
+def _make_leadership_callback(
+    notifier: SystemdNotifier, readiness: ReadinessLog, leader_status: str
+) -> OnLeadership:
+    """Return a callback that reports the end of startup once, and every change of leadership."""
+    has_started = False
 
     def announce(is_leader: bool) -> None:  # noqa: FBT001 - a state, not an option
-        nonlocal is_ready
-        if not is_ready:
-            is_ready = True
-            log.info("ready")
+        nonlocal has_started
+        if not has_started:
+            has_started = True
+            readiness.update()
             notifier.ready()
         message = leader_status if is_leader else "waiting for the lease"
         log.info(message)
