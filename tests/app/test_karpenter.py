@@ -2,12 +2,13 @@
 
 import asyncio
 import json
+from subprocess import PIPE
 
 import pytest
 from click.testing import CliRunner
 
-from tests.support.app.kubectl_dumps import encode_list, node_with_claim, pool
-from tests.support.app.loopback_cluster import serve_cluster
+from tests.support.app.kubectl_dumps import encode_list, node_with_claim, obj, pod, pool
+from tests.support.app.loopback_cluster import UNMOOR, serve_cluster
 from tests.support.app.run import run_controller
 from tests.support.kube.fake_server import (
     FakeServer,
@@ -21,6 +22,12 @@ from unmoor.app.cli import main
 from unmoor.app.errors import Failure
 from unmoor.app.karpenter import AVAILABLE_METRIC, PRICE_METRIC
 from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.model import names
+from unmoor.model.core.meta import Ref
+from unmoor.runtime.clock import SystemClock
+from unmoor.sim.apiserver.options import ServerFeatures
+from unmoor.sim.apiserver.server import ApiServer
+from unmoor.sim.http import HttpApiServer
 
 
 def offering(instance_type, capacity_type, price, available=1, zone="us-east-1a"):
@@ -146,6 +153,37 @@ async def test_plan_uses_the_prices_and_names_their_source():
     assert plan["before"]["pricePerHour"] == 0.5
     assert "substitutePriceRegion" not in plan
     assert conflict.exit_code == 2
+
+
+@pytest.mark.slow
+async def test_apply_validates_with_the_prices_of_the_plan(tmp_path):
+    """The replacement is cheaper than the node only at Karpenter's prices."""
+    prices = {"m5.2xlarge": 0.5, "m5.4xlarge": 0.1}
+    metrics = "".join(offering(t, "on-demand", p, zone="eu-west-1a") for t, p in prices.items())
+    api = ApiServer(lambda: SystemClock().now().wall, features=ServerFeatures(karpenter_api="v1"))
+    config = tmp_path / "kubeconfig"
+    node_class = {"group": "example.org", "kind": "OtherNodeClass", "name": "class"}
+    spec = {"nodeClassRef": node_class, "requirements": [], "expireAfter": "Never"}
+    node, claim = node_with_claim("a", **spec)
+    claim["metadata"]["annotations"] = {names.MANAGED_BY: "shop"}
+    for body in (obj("Namespace", "shop"), pool(spec), node, claim, pod("p", "a")):
+        meta = body["metadata"]
+        api.restore(Ref(body["kind"], meta["name"], namespace=meta.get("namespace", "")), body)
+
+    async def unmoor(*arguments, stdin=b""):
+        call = (UNMOOR, *arguments, f"--kubeconfig={config}", "--output=json")
+        process = await asyncio.create_subprocess_exec(*call, stdin=PIPE, stdout=PIPE)
+        return (await process.communicate(stdin))[0]
+
+    async with HttpApiServer(api) as cluster, FakeServer() as server:
+        config.write_text(json.dumps(cluster.kubeconfig()))
+        server.default_handler = respond(200, metrics.encode())
+        flag = f"--karpenter-metrics={server.url}"
+        plan = await unmoor("plan", flag, "--steps=1")
+        dry_run = ("apply", "-", "--dry-run", "--mode=controller")
+        outputs = [await unmoor(*dry_run, *flags, stdin=plan) for flags in ([flag], [])]
+
+    assert [json.loads(text)["commands"][0]["state"] for text in outputs] == ["ready", "refused"]
 
 
 @pytest.mark.slow

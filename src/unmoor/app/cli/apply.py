@@ -16,7 +16,7 @@ from unmoor.app import signals
 from unmoor.app.apply import plan_file
 from unmoor.app.apply.cluster import TargetCluster
 from unmoor.app.apply.runner import ApplyState, PlanRunner
-from unmoor.app.cli.options import DURATION, CliCommand, output_option
+from unmoor.app.cli.options import DURATION, CliCommand, output_option, read_karpenter_prices
 from unmoor.app.cli.source_options import live_options
 from unmoor.app.connect import connect
 from unmoor.app.errors import Failure
@@ -110,7 +110,10 @@ class _ApplySession:
         self._mode = ApplyMode(mode) if mode else None
         self._is_mode_explicit, self.has_prompted = bool(mode), False
         self._cluster = (kwargs.pop("kubeconfig"), kwargs.pop("context"))
-        self._options = SnapshotOptions(**kwargs)
+        book = read_karpenter_prices(
+            kwargs.pop("karpenter_metrics"), *self._cluster, has_prices=bool(kwargs["prices"])
+        )
+        self._options = SnapshotOptions(**kwargs, karpenter_book=book)
         self._active_runner: PlanRunner | None = None
 
     def run(self, *, is_preview: bool) -> PlanRunner:

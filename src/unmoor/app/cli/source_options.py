@@ -99,6 +99,7 @@ _LIVE_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         metavar="NAME",
         help="The name of the settings ConfigMap.",
     ),
+    karpenter_metrics_option,
 )
 
 
@@ -128,13 +129,13 @@ def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
             raise click.UsageError("--from cannot be combined with --kubeconfig or --context")
         return function(*args, source=source, **kwargs)
 
-    for option in reversed((*_DUMP_OPTIONS, *_LIVE_OPTIONS, karpenter_metrics_option)):
+    for option in reversed((*_DUMP_OPTIONS, *_LIVE_OPTIONS)):
         option(command)
     return command
 
 
 def live_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options of ``source_options``, except those for dumps and Karpenter's metrics.
+    """Add the options of ``source_options``, except those for dumps.
 
     The command receives each one as a separate parameter.
     """

@@ -22,6 +22,7 @@ from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.sources import files
 from unmoor.app.snapshot.types import ClusterSnapshot, Inventory, NodeAutoscaler
 from unmoor.model import kinds, names
+from unmoor.model.cloudprovider.pricing import PriceBook
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import AWS_SCHEME, SIMULATED_SCHEME
 from unmoor.model.config import settings
@@ -50,7 +51,8 @@ RARE_GC_THRESHOLDS = (500_000, 2, 1)
 class SnapshotOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Options for building a snapshot, named as for ``unmoor run``.
 
-    ``keeps_raw`` keeps each object's original JSON.
+    ``keeps_raw`` keeps each object's original JSON. ``karpenter_book`` has the prices that were
+    read for ``--karpenter-metrics``.
     """
 
     prices: str = ""
@@ -60,6 +62,7 @@ class SnapshotOptions(msgspec.Struct, frozen=True, kw_only=True):
     namespace: str = settings.NAMESPACE
     settings_name: str = settings.CONFIG_MAP_NAME
     keeps_raw: bool = False
+    karpenter_book: PriceBook | None = None
 
     def inventory(self, progress: Callable[[str], None] = lambda _: None) -> Inventory:
         """Return an empty inventory to read into."""
@@ -68,7 +71,12 @@ class SnapshotOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     def read_prices(self) -> PriceSource:
         """Parse ``--prices`` and ``--cloud``. Raises Failure for invalid prices."""
-        return PriceSource(self.prices, keep_rest=self.keep_rest, cloud=self.cloud)
+        return PriceSource(
+            self.prices,
+            keep_rest=self.keep_rest,
+            cloud=self.cloud,
+            karpenter_book=self.karpenter_book,
+        )
 
 
 @contextmanager
