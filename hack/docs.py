@@ -248,6 +248,7 @@ def collect_rules(schema: JSON, path: str) -> Iterator[tuple[str, str]]:
 def metrics_lines() -> Iterator[str]:
     """The metrics that `/metrics` serves. Names under `karpenter_` and their labels match
     Karpenter's, so its dashboards work. Metrics that this version never updates are listed too.
+    On v1alpha5, read Provisioner for NodePool and Machine for NodeClaim.
     """
     for prefix, rows in METRICS_BY_PREFIX.items():
         yield ""

@@ -187,6 +187,13 @@ def test_counter_is_exported_without_total_suffix(metrics: Metrics) -> None:
     assert "_created{" not in text
 
 
+def test_help_uses_the_names_of_v1_kinds() -> None:
+    text = " ".join(definition.help for definition in (*KARPENTER_METRICS, *UNMOOR_METRICS))
+
+    assert "Machine" not in text
+    assert "Provisioner" not in text
+
+
 def test_unlabeled_counter_starts_at_zero(metrics: Metrics) -> None:
     assert samples(metrics)["karpenter_nodes_leases_deleted"] == 0
 

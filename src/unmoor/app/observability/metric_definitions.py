@@ -46,26 +46,29 @@ NODE_LABEL_KEYS = {
 _NODE_METRIC_LABELS = ("resource_type", "node_name", "provisioner", "phase", *NODE_LABEL_KEYS)
 
 KARPENTER_METRICS = (
-    _counter("machines_created", "Machines created.", "reason", "provisioner"),
+    _counter("machines_created", "NodeClaims created.", "reason", "provisioner"),
     _counter(
         "machines_terminated",
-        "Machines deleted by unmoor; excludes those deleted by users.",
+        "NodeClaims deleted by unmoor; excludes those deleted by users.",
         "reason",
         "provisioner",
     ),
     _histogram(
         "provisioner_scheduling_duration_seconds",
-        "Duration of a provisioning pass, including Machine creation.",
+        "Duration of a provisioning pass, including NodeClaim creation.",
     ),
     _gauge("provisioner_scheduling_queue_depth", "Pending pods in the last provisioning pass."),
-    _counter("machines_launched", "Machines launched.", "provisioner"),
-    _counter("machines_registered", "Machines whose node registered.", "provisioner"),
-    _counter("machines_initialized", "Machines initialized.", "provisioner"),
+    _counter("machines_launched", "NodeClaims launched.", "provisioner"),
+    _counter("machines_registered", "NodeClaims whose node registered.", "provisioner"),
+    _counter("machines_initialized", "NodeClaims initialized.", "provisioner"),
     _counter(
-        "machines_disrupted", "Machines that became eligible for disruption.", "type", "provisioner"
+        "machines_disrupted",
+        "NodeClaims that became eligible for disruption.",
+        "type",
+        "provisioner",
     ),
-    _counter("machines_drifted", "Machines that drifted.", "type", "provisioner"),
-    _counter("nodes_created", "Nodes registered for a Machine.", "provisioner"),
+    _counter("machines_drifted", "NodeClaims that drifted.", "type", "provisioner"),
+    _counter("nodes_created", "Nodes registered for a NodeClaim.", "provisioner"),
     _counter("nodes_terminated", "Nodes terminated.", "provisioner"),
     _summary(
         "nodes_termination_time_seconds",
@@ -132,7 +135,7 @@ KARPENTER_METRICS = (
     ),
     _gauge(
         "deprovisioning_eligible_machines",
-        "Machines eligible for the method in the last pass; passes run between commands.",
+        "NodeClaims eligible for the method in the last pass; passes run between commands.",
         "deprovisioner",
     ),
     _counter(
@@ -147,7 +150,7 @@ KARPENTER_METRICS = (
     ),
     _gauge(
         "deprovisioning_observed_machines",
-        "Machines that the observed Disruptions would remove.",
+        "NodeClaims that the observed Disruptions would remove.",
         "deprovisioner",
     ),
     _gauge(
@@ -167,18 +170,18 @@ KARPENTER_METRICS = (
     ),
     _counter(
         "interruption_actions_performed",
-        "Interruption actions: Machine deleted (`CordonAndDrain`) or event only (`NoAction`).",
+        "Interruption actions: NodeClaim deleted (`CordonAndDrain`) or event only (`NoAction`).",
         "action_type",
     ),
     _gauge(
         "provisioner_limit",
-        "The resource limits of a Provisioner, in cores, bytes or units.",
+        "The resource limits of a NodePool, in cores, bytes or units.",
         "provisioner",
         "resource_type",
     ),
     _gauge(
         "provisioner_usage",
-        "Resources of a Provisioner's nodes and of its Machines without a node.",
+        "Resources of a NodePool's nodes and of its NodeClaims without a node.",
         "provisioner",
         "resource_type",
     ),
