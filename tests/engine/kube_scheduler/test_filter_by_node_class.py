@@ -1,14 +1,18 @@
 """Filtering once per class of nodes matches the reference filters on every node."""
 
 import pytest
+from msgspec.structs import replace
 
+from tests.support import builders
 from tests.support.sim.generated_clusters import decode_objects, generate
+from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
 from unmoor.engine.kube_scheduler.filter import feasible_nodes, filter_all_nodes, filter_one_node
+from unmoor.engine.pods.affinity_terms import PodIndex
 from unmoor.engine.pods.pod_info import build_pod_info, build_required_pod_info, max_relaxation
 from unmoor.engine.scheduling import reference
 from unmoor.engine.scheduling.topology import build_topology
-from unmoor.model import kinds
+from unmoor.model import kinds, resources
 from unmoor.model.state.snapshot import View
 from unmoor.sim.clusters.profile import ClusterProfile, hard_profile
 
@@ -64,3 +68,42 @@ def test_filter_results_match_the_reference(profile: ClusterProfile) -> None:
                     count.examples.clear()  # The cached counts name no conflicting pod.
             last = reference.filter_existing_node(pod_info, topology, nodes[-1])
             assert filter_one_node(pod_info, cache, nodes[-1].name) == last
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_feasible_nodes_follow_bound_pods_and_removed_nodes(seed: int) -> None:
+    view = build_view(hard_profile(seed))
+    cache = Cache(view)
+    cache.refresh(())
+    for step, pod in enumerate(view.sorted(kinds.PODS) * 3):
+        pod_info, nodes = build_required_pod_info(pod, view), list(cache.nodes.values())
+        topology = build_topology(pod_info, view, nodes, {})
+        expected = [n for n in nodes if not reference.filter_existing_node(pod_info, topology, n)]
+
+        assert feasible_nodes(pod_info, cache) == expected
+
+        if expected:
+            cache.assume(expected[0].name, pod_info)
+        if step % 20 == 19 and len(nodes) > 2:
+            cache.remove_node(nodes[step % len(nodes)].name)
+
+
+def test_request_at_the_maximum_fits_nowhere() -> None:
+    pod, limit = builders.pod("web"), resources.MAX_AMOUNT
+    view, node = View.from_objects(pod), StateNode(name="a", labels={}, allocatable={"cpu": limit})
+    cache = Cache.from_nodes(view, [node], SchedulerPodCache())
+    infos = [replace(cache.get_pod_info(pod), requests={"cpu": n}) for n in (limit - 1, limit)]
+
+    assert [len(feasible_nodes(info, cache)) for info in infos] == [1, 0]
+
+
+def test_pod_index_selects_what_the_selector_matches() -> None:
+    view = build_view(ClusterProfile(seed=1, nodes=20))
+    pods = view.sorted(kinds.PODS)
+    infos = [build_pod_info(pod, view, 0) for pod in pods]
+    selectors = [term.pod_selector for i in infos for term in (*i.spreads, *i.pod_anti_affinity)]
+    index = PodIndex(pods)
+    assert selectors
+
+    for selector in selectors:
+        assert list(index.select(selector)) == list(filter(selector.matches_pod, pods))

@@ -7,11 +7,12 @@ labels, so one more pod is cheap in a large cluster. The cache can be dropped at
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import partial
 from itertools import compress
 
 from unmoor.engine.cluster_state import StateNode
+from unmoor.engine.kube_scheduler.node_sets import NodeSet, NodeSets
 from unmoor.engine.kube_scheduler.pod_counts import PodCounts
 from unmoor.engine.kube_scheduler.score import bound_pod_requests, incoming_pod_requests
 from unmoor.engine.pods.affinity_terms import content_key
@@ -53,15 +54,15 @@ class SchedulerPodCache(PodUsageCache):
         self._node_infos: dict[str, list[tuple[NodeInfo, View | None]]] = {}
         self._counts: tuple[PodSignatures, PodCounts] | None = None
 
-    def build_node_info(self, node: StateNode, view: View) -> NodeInfo:
-        """Return a NodeInfo that the caller may modify. ``view`` must be immutable."""
+    def get_node_info(self, node: StateNode, view: View) -> NodeInfo:
+        """Return a shared NodeInfo, which must not be modified. ``view`` must be immutable."""
         variants = self._node_infos.setdefault(node.name, [])
         needed_view = view if node.volume_limits or node.nominated else None
         for info, used_view in variants:
             if used_view is needed_view and info.state_node == node:
-                return info.copy()
+                return info
         variants[:] = [(NodeInfo(node, view, self), needed_view), *variants][:MAX_NODE_VARIANTS]
-        return variants[0][0].copy()
+        return variants[0][0]
 
     def count_pods(self, nodes: Iterable[StateNode], view: View) -> PodCounts:
         """Return counts that the caller may modify, derived from those of the previous call."""
@@ -139,9 +140,13 @@ class Cache:
         self._stale: set[str] = set()
         self._is_stale = True
         self._max_classes = MIN_REBUILD_CLASSES
+        self._drop_indexes()
+
+    def _drop_indexes(self) -> None:
+        self._node_sets: NodeSets | None = None
         self._values: dict[str, list[str | None]] = {}
         self._representatives: dict[frozenset[str], list[NodeInfo]] = {}
-        self._matching: dict[bytes, list[NodeInfo]] = {}
+        self._matching: dict[bytes, NodeSet] = {}
         self._domains: dict[Hashable, dict[str, str]] = {}
 
     @classmethod
@@ -150,10 +155,16 @@ class Cache:
     ) -> Cache:
         """Build a cache of these nodes, in this order, instead of the view's."""
         cache = cls(view)
-        cache.nodes = {node.name: usage.build_node_info(node, view) for node in state_nodes}
+        cache.nodes = {node.name: usage.get_node_info(node, view) for node in state_nodes}
         cache.pods = usage.count_pods((node.state_node for node in cache.nodes.values()), view)
         cache.usage = usage
         return cache
+
+    @property
+    def node_sets(self) -> NodeSets:
+        if self._node_sets is None:
+            self._node_sets = NodeSets(self.nodes.values())
+        return self._node_sets
 
     def get_pod_info(self, pod: Pod, relaxation: int | None = None) -> PodInfo:
         """Return a cached PodInfo. Only for ``from_nodes`` caches, whose view is immutable."""
@@ -188,7 +199,7 @@ class Cache:
             self._reset()
         if not self._stale:
             return
-        self._values, self._representatives, self._matching, self._domains = {}, {}, {}, {}
+        self._drop_indexes()
         stale, self._stale = self._stale, set()
         if self.usage.count > 2 * len(self.view.all(PODS)):
             self.usage = SchedulerPodCache()
@@ -218,12 +229,14 @@ class Cache:
     def _reset(self) -> None:
         self._max_classes = max(MIN_REBUILD_CLASSES, 2 * self.pods.used_class_count)
         self.nodes, self.pods = {}, PodCounts()
-        self._values, self._representatives, self._matching, self._domains = {}, {}, {}, {}
+        self._drop_indexes()
         self._stale, self._is_stale = {name for _, name in self.view.all(NODES)}, False
 
     def assume(self, name: str, info: PodInfo) -> None:
         """Add a pod that the view does not show on the node yet."""
-        self.nodes[name].assume(info, self.usage)
+        node = self.nodes[name].copy()
+        node.assume(info, self.usage)
+        self._replace(node)
         self._count(info.pod, {name: 1})
 
     def terminate(self, pod: Pod) -> None:
@@ -241,7 +254,9 @@ class Cache:
         """Take a pod off its node, if it is there. Its resources are not freed."""
         node = self.nodes.get(pod.node_name)
         if node and (bound := next((p for p in node.pods if p.key == pod.key), None)):
+            node = node.copy()
             node.pods = [other for other in node.pods if other is not bound]
+            self._replace(node)
             self._count(bound, {node.name: -1})
 
     def remove_node(self, name: str) -> None:
@@ -249,7 +264,17 @@ class Cache:
         if (node := self.nodes.pop(name, None)) is not None:
             for pod in node.pods:
                 self._count(pod, {name: -1})
-            self._values, self._representatives, self._matching, self._domains = {}, {}, {}, {}
+            self._values, self._representatives = {}, {}
+            for domains in self._domains.values():
+                domains.pop(name, None)
+            if self._node_sets is not None:
+                self._node_sets.remove(node)
+
+    def _replace(self, node: NodeInfo) -> None:
+        """Store a changed copy of a node. The original may be shared with other caches."""
+        self.nodes[node.name] = node
+        if self._node_sets is not None:
+            self._node_sets.update(node)
 
     def _has(self, pod: Pod) -> bool:
         node = self.nodes.get(pod.node_name)
@@ -277,14 +302,14 @@ class Cache:
             )
         return self._representatives[labels]
 
-    def matching_nodes(self, info: PodInfo) -> Sequence[NodeInfo]:
+    def matching_nodes(self, info: PodInfo) -> NodeSet:
         """Return the nodes that pass the filters that do not depend on other pods."""
         cache_key = content_key(filters.pod_filter_inputs(info))
         if cache_key not in self._matching:
-            self._matching[cache_key] = self._filter_nodes(
-                info, lambda node: not filters.filter_node(info, node.state_node)
+            self._matching[cache_key] = self.node_sets.select(
+                self._filter_nodes(info, lambda n: not filters.filter_node(info, n.state_node))
             )
-        return self._matching[cache_key]
+        return self._matching[cache_key] & self.node_sets.all
 
     def domains(
         self, info: PodInfo, spread: SpreadConstraint, keys: Iterable[str]
@@ -294,14 +319,11 @@ class Cache:
         ``keys``: other labels without which a node does not count.
         """
         required = frozenset((spread.key, *keys))
-        filter_inputs = content_key(filters.pod_filter_inputs(info))
-        cache_key = (
-            filter_inputs,
-            spread.key,
-            required,
-            spread.honors_affinity,
-            spread.honors_taints,
+        affinity = (
+            (info.pod.spec.node_selector, info.required_terms) if spread.honors_affinity else None
         )
+        tolerations = info.tolerations if spread.honors_taints else None
+        cache_key = (content_key((affinity, tolerations)), spread.key, required)
         if cache_key not in self._domains:
             self._domains[cache_key] = {
                 node.name: node.labels[spread.key]

@@ -1,7 +1,7 @@
 """The filter phase: runs the reference filters once per equivalence class of nodes.
 
 Nodes are equivalent for a pod if they agree in everything that the filters read. ``feasible_nodes``
-is faster when no reasons are needed, since it drops a node at its first failure.
+is faster when no reasons are needed, since it intersects sets of nodes instead of visiting each.
 """
 
 from __future__ import annotations
@@ -17,7 +17,12 @@ from unmoor.engine.pods.pod_info import PodInfo, SpreadConstraint
 from unmoor.engine.reasons import FilterFailure
 from unmoor.engine.scheduling import filters, reference
 from unmoor.engine.scheduling.nominated import filter_nominated
-from unmoor.engine.scheduling.topology import DomainCounts, Topology, build_topology
+from unmoor.engine.scheduling.topology import (
+    DomainCounts,
+    Topology,
+    build_topology,
+    filter_topology,
+)
 
 T = TypeVar("T")
 NodeColumn: TypeAlias = Sequence[Hashable]
@@ -55,27 +60,26 @@ def filter_all_nodes(info: PodInfo, cache: Cache) -> list[tuple[FilterFailure, .
 
 def feasible_nodes(info: PodInfo, cache: Cache) -> list[NodeInfo]:
     """Return the nodes that pass all filters, in cache order."""
-    nodes = [node for node in cache.matching_nodes(info) if not node.is_overcommitted]
-    for name, amount in info.requests.items():
-        nodes = [node for node in nodes if node.free.get(name, 0) >= amount]
-    if info.exclusive_resources:
-        nodes = [
-            node
-            for node in nodes
-            if not find_conflicts(info.exclusive_resources, node.exclusive_resources)
-        ]
+    return list(iter_feasible_nodes(info, cache))
+
+
+def iter_feasible_nodes(info: PodInfo, cache: Cache) -> Iterator[NodeInfo]:
+    """Like ``feasible_nodes``, but lazy. The cache must not change during the iteration."""
+    sets = cache.node_sets
+    if not (fitting := cache.matching_nodes(info) & sets.with_room(info.requests)):
+        return iter(())
+    topology, classes = topology_from_cache(info, cache), [fitting]
+    for key, count in _list_counts(topology):
+        groups = sets.group_by_count(key, count.certain)
+        classes = [common for nodes in classes for group in groups if (common := nodes & group)]
+    # The classes are disjoint, so their sum is their union.
+    nodes = sets.iterate(sum(c for c in classes if not filter_topology(topology, sets.get_last(c))))
+    if exclusive := info.exclusive_resources:
+        nodes = (node for node in nodes if not find_conflicts(exclusive, node.exclusive_resources))
     if info.volumes:
         attach = partial(filters.filter_volume_limits, info.volumes)
-        nodes = [node for node in nodes if not attach(node.attached, node.state_node.volume_limits)]
-    nodes = [node for node in nodes if not (node.nominated and filter_nominated(info, node))]
-    if not nodes:
-        return []
-    topology = topology_from_cache(info, cache)
-    evaluate = partial(reference.filter_existing_node, info, topology)
-    if not (columns := list(_topology_columns(topology, nodes))):
-        return [] if evaluate(nodes[0]) else nodes
-    failures = evaluate_per_class(nodes, columns, evaluate)
-    return [node for node, node_failures in zip(nodes, failures, strict=True) if not node_failures]
+        nodes = (node for node in nodes if not attach(node.attached, node.state_node.volume_limits))
+    return (node for node in nodes if not (node.nominated and filter_nominated(info, node)))
 
 
 def filter_one_node(info: PodInfo, cache: Cache, node_name: str) -> tuple[FilterFailure, ...]:
@@ -93,11 +97,16 @@ def evaluate_per_class(
     return [results[key] for key in classes]
 
 
-def _topology_columns(topology: Topology, nodes: Sequence[NodeInfo]) -> Iterator[NodeColumn]:
-    """Yield, per constraint, the pod count in each node's domain; None without the label."""
+def _list_counts(topology: Topology) -> list[tuple[str, DomainCounts]]:
+    """Return the topology key and the pod counts of each constraint."""
     counts = [(spread.key, count) for spread, count in topology.spreads]
     counts += [(term.key, count) for group in topology.pod_affinity for term, count in group]
-    for key, count in (*counts, *topology.pod_anti_affinity):
+    return [*counts, *topology.pod_anti_affinity]
+
+
+def _topology_columns(topology: Topology, nodes: Sequence[NodeInfo]) -> Iterator[NodeColumn]:
+    """Yield, per constraint, the pod count in each node's domain; None without the label."""
+    for key, count in _list_counts(topology):
         pods = count.certain
         domains = [node.labels.get(key) for node in nodes]
         yield [None if domain is None else pods.get(domain, 0) for domain in domains]

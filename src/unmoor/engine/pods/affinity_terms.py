@@ -7,7 +7,7 @@ has already done so.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping
 
 import msgspec
 
@@ -61,6 +61,23 @@ class PodSelector(msgspec.Struct, frozen=True, gc=False):
             None if namespaces is None else tuple(sorted(namespaces)),
             content_key(self.selector),
         )
+
+
+class PodIndex:
+    """Pods by label, so that a selector with ``matchLabels`` is tried on few of them."""
+
+    def __init__(self, pods: Iterable[Pod]) -> None:
+        self._by_label: dict[tuple[str, str] | None, list[Pod]] = {}
+        for pod in pods:
+            for label in (None, *pod.metadata.labels.items()):
+                self._by_label.setdefault(label, []).append(pod)
+
+    def select(self, selector: PodSelector) -> Iterator[Pod]:
+        """Yield the pods that match, in their original order."""
+        required = selector.selector.match_labels.items() if selector.selector else ()
+        candidates = (self._by_label.get(label, []) for label in (None, *required))
+        fewest = min(candidates, key=len)
+        return filter(selector.matches_pod, fewest)
 
 
 class AffinityTerm(msgspec.Struct, frozen=True, gc=False):

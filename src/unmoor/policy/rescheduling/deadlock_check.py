@@ -17,20 +17,21 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
-from unmoor.engine.kube_scheduler.filter import feasible_nodes, topology_from_cache
+from unmoor.engine.kube_scheduler.filter import iter_feasible_nodes, topology_from_cache
 from unmoor.engine.kube_scheduler.schedule_one import (
     MAX_FULLY_SCORED_NODES,
     bind_until_stable,
     score_nodes,
 )
 from unmoor.engine.kube_scheduler.score import select_best
-from unmoor.engine.pods.affinity_terms import PodSelector
+from unmoor.engine.pods.affinity_terms import PodIndex, PodSelector
 from unmoor.engine.pods.pod_info import PodInfo, build_required_pod_info, required_anti_affinity
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.reasons import FilterFailure
@@ -134,11 +135,12 @@ def select_pods_at_risk(
         if counts[pdb.key] > max(pdb.status.disruptions_allowed, 1)
         and (_is_constrained(view, pod) or any(s.matches_pod(pod) for s in repelled))
     }
+    index = PodIndex(pods)
     while True:  # A counted pod can be held by another PDB, whose pods then matter too.
         covered = [pod for pod in pods if any(pdb.key in at_risk for pdb in pdbs[pod.key])]
         counted = {s.content: s for pod in covered for s in _list_selectors(view, pod)}.values()
         keys = {pod.key for pod in covered}
-        keys |= {pod.key for pod in pods if any(s.matches_pod(pod) for s in counted)}
+        keys |= {pod.key for selector in counted for pod in index.select(selector)}
         keys |= {pod.key for pod, s in repelling if any(map(s.matches_pod, covered))}
         if (involved := {pdb.key for key in keys for pdb in pdbs[key]}) <= at_risk:
             return [view.all(PODS)[pod.key] for pod in pods if pod.key in keys]
@@ -278,8 +280,10 @@ class _DrainingCluster:
         if not is_reschedulable(pod):
             return False
         info, cache = self._get_info(pod), self._cache
-        nodes = [n for n in feasible_nodes(info, cache) if n.name not in self._check.drained]
-        if nodes := nodes[:MAX_FULLY_SCORED_NODES]:
+        feasible = (
+            n for n in iter_feasible_nodes(info, cache) if n.name not in self._check.drained
+        )
+        if nodes := list(islice(feasible, MAX_FULLY_SCORED_NODES)):
             cache.assume(
                 select_best([n.name for n in nodes], score_nodes(info, nodes, cache)), info
             )
@@ -297,7 +301,7 @@ class _DrainingCluster:
 
         def launch(pod: Pod) -> bool:
             info = self._get_info(pod)
-            if not is_reschedulable(pod) or feasible_nodes(info, after):
+            if not is_reschedulable(pod) or any(iter_feasible_nodes(info, after)):
                 return False
             name = next((name for name, failed in self._filter_topology(info) if not failed), None)
             if name is not None:
@@ -309,7 +313,7 @@ class _DrainingCluster:
     def _filter_topology(self, info: PodInfo) -> Iterator[tuple[str, tuple[FilterFailure, ...]]]:
         """Yield the topology failures of each remaining node that the pod could otherwise use."""
         topology = topology_from_cache(info, self._cache)
-        for node in self._cache.matching_nodes(info):
+        for node in self._cache.node_sets.iterate(self._cache.matching_nodes(info)):
             if node.name not in self._check.drained:
                 yield node.name, filter_topology(topology, node)
 
