@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING
 
 from unmoor.engine.cluster_state import Exclusions
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
+from unmoor.model import names
+from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import Moment
@@ -139,6 +141,20 @@ class DisruptionContext:
     @cached_property
     def candidate_cache(self) -> CandidateCache:
         return self._simulator.get_candidate_cache(self.view, self.moment)
+
+    @cached_property
+    def unplaced_pods(self) -> list[Pod]:
+        """The pending pods for which the simulation has no capacity reserved on a node."""
+        pending = pending_pods.get_pending_pods(self.view, self.moment).unschedulable
+        nodes = self.simulation.state.nodes if pending and self.simulation else ()
+        placed = {pod.key for node in nodes for pod in node.pods}
+        return [pod for pod in pending if pod.key not in placed]
+
+    @cached_property
+    def zones(self) -> frozenset[str]:
+        """The zones that have a node."""
+        labels = (node.metadata.labels for node in self.view.all(NODES).values())
+        return frozenset(filter(None, (node.get(names.ZONE) for node in labels)))
 
     @cached_property
     def simulation(self) -> SchedulingSimulation | None:

@@ -59,6 +59,9 @@ class PodBinder:
         """
         self._after, self._during, self._variants = after, during, variants
         self._is_strict = is_strict
+        self._remaining = [
+            name for name, node in after.nodes.items() if not node.state_node.is_marked_for_deletion
+        ]
         self.is_valid_after_drain = True
         """False once a topology spread was satisfied only by counting the drained nodes."""
         self.placements: dict[Key, str] = {}
@@ -120,13 +123,10 @@ class PodBinder:
         if is_early and self._depends_on_others(info):
             feasible_during = {node_info.name for node_info in feasible_nodes(info, self._during)}
             # Required affinity must still hold when the drained nodes are gone.
-            remaining = (
-                name
-                for name, node_info in self._after.nodes.items()
-                if not node_info.state_node.is_marked_for_deletion
+            eligible = feasible_after if self._is_strict or info.pod_affinity else self._remaining
+            allowed = (
+                [name for name in eligible if name in feasible_during] if feasible_during else []
             )
-            eligible = feasible_after if self._is_strict or info.pod_affinity else remaining
-            allowed = [name for name in eligible if name in feasible_during]
         if (node := self._select_node(info, allowed)) is None:
             return False
         self.is_valid_after_drain &= node in feasible_after
@@ -202,11 +202,11 @@ class DrainSimulation:
 
     def __init__(self, ctx: DisruptionContext, request: Drain) -> None:
         assert ctx.simulation is not None, "a drain simulation requires a scheduling simulation"
-        node_names, tainted = request.node_names, request.tainted
+        drained, tainted = frozenset(request.node_names), request.tainted
         if tainted is None:
             tainted = {node.name for node in ctx.view.sorted(kinds.NODES) if node.has_soft_taint}
-        self.view, self.node_names = ctx.view, node_names
-        self.is_deadline_near = any(_is_deadline_near(ctx, name) for name in node_names)
+        self.view, self.node_names = ctx.view, request.node_names
+        self.is_deadline_near = any(_is_deadline_near(ctx, name) for name in self.node_names)
         """A drain deadline leaves no time for pods to wait for each other."""
         self.largest_first = request.is_cost_driven and not self.is_deadline_near
         self.evict_first = () if self.is_deadline_near else request.evict_first
@@ -217,8 +217,8 @@ class DrainSimulation:
         ordered = sorted(nodes, key=lambda n: n.name in request.launched)
         state_nodes = [_as_seen_by_scheduler(ctx.view, n, request.launched) for n in ordered]
         state_nodes += [variants[0] for variants in request.variants.values()]
-        self._after = [n for n in state_nodes if n.name not in node_names]
-        self._during = [_as_during_drain(ctx.view, n, node_names, tainted) for n in state_nodes]
+        self._after = [n for n in state_nodes if n.name not in drained]
+        self._during = [_as_during_drain(ctx.view, n, drained, tainted) for n in state_nodes]
 
     def run(
         self, waves: list[list[Pod]], *, is_reversed: bool = False, is_strict: bool = False

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from unmoor.engine.kube_scheduler.cache import Cache
 from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
-from unmoor.engine.pods.affinity_terms import PodSelector, build_term
+from unmoor.engine.pods.affinity_terms import PodIndex, PodSelector, build_term
 from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.model import kinds, names
@@ -33,7 +33,6 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
-from unmoor.policy.provisioning import pending_pods
 from unmoor.policy.rescheduling import order_search
 from unmoor.policy.rescheduling.drain_simulation import (
     Drain,
@@ -128,8 +127,7 @@ def _can_follow_peers(ctx: DisruptionContext, pod: Pod) -> bool:
     if len(terms) > 1 or terms[0].topology_key != names.ZONE or info.spreads or any(repelling):
         return False
     options = [option.get(names.ZONE) for option in _list_launch_options(ctx, pod)]
-    zones = {node.metadata.labels.get(names.ZONE) for node in ctx.view.all(kinds.NODES).values()}
-    return all(any(option.allows(zone) for option in options) for zone in zones if zone)
+    return all(any(option.allows(zone) for option in options) for zone in ctx.zones)
 
 
 def _needs_existing_node(ctx: DisruptionContext, pod: Pod) -> bool:
@@ -182,16 +180,16 @@ def _check_pending_competitors(
     Pending pods that the cordon or eviction unblocks are ahead in the scheduling queue.
     """
     view = ctx.view
-    competitors = _find_competitors(ctx, simulation, moved)
+    competitors = _find_competitors(ctx, moved)
     if not competitors:
         return None
-    node_names, usage = request.node_names, ctx.usage
+    node_names, usage = frozenset(request.node_names), ctx.usage
     state_nodes = list_nodes(simulation, request.plan).values()
     remaining = [node for node in state_nodes if node.name not in node_names]
     drained = [as_drained(view, n) for n in state_nodes if n.name in node_names]
     # If a pending pod of the same workload takes the capacity after the eviction, the workload is
     # no worse off.
-    owners = [pod.metadata.controller for pod in moved if not pod.is_unmanaged]
+    owners = {pod.metadata.controller for pod in moved if not pod.is_unmanaged}
     other_workloads = [pod for pod in competitors if pod.metadata.controller not in owners]
     for nodes, pods in (([*remaining, *drained], competitors), (remaining, other_workloads)):
         binder = PodBinder(
@@ -211,22 +209,19 @@ def _check_pending_competitors(
     return None
 
 
-def _find_competitors(
-    ctx: DisruptionContext, simulation: SchedulingSimulation, moved: Sequence[Pod]
-) -> list[Pod]:
+def _find_competitors(ctx: DisruptionContext, moved: Sequence[Pod]) -> list[Pod]:
     """Return the unplaced pending pods that repel a moved pod or are repelled by one."""
-    view = ctx.view
-    unbound = pending_pods.get_pending_pods(view, ctx.moment).unschedulable if moved else ()
-    if not unbound:
+    if not (moved and ctx.unplaced_pods):
         return []
-    placed = {pod.key for node in simulation.state.nodes for pod in node.pods}
-    pending = [pod for pod in unbound if pod.key not in placed]
-    repelled = [s for pod in moved if pending for s in _get_repelled_selectors(view, pod)]
+    repelled = {s.content: s for pod in moved for s in _get_repelled_selectors(ctx.view, pod)}
+    pending = PodIndex(ctx.unplaced_pods)
+    keys = {pod.key for selector in repelled.values() for pod in pending.select(selector)}
+    moving = PodIndex(moved)
     return [
         pod
-        for pod in pending
-        if any(selector.matches_pod(pod) for selector in repelled)
-        or any(s.matches_pod(p) for s in _get_repelled_selectors(view, pod) for p in moved)
+        for pod in ctx.unplaced_pods
+        if pod.key in keys
+        or any(any(moving.select(s)) for s in _get_repelled_selectors(ctx.view, pod))
     ]
 
 
