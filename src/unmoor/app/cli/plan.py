@@ -129,6 +129,7 @@ def plan(source: SourceOptions, output: str, *, verbose: bool, **kwargs: Any) ->
         gc.freeze()  # the snapshot lives until exit, so keep it out of collections
     with with_rare_gc():
         result = _build_plan(snapshot, _PlanOptions(**kwargs))
+        gc.freeze()  # avoids a full collection just before exit
     if output == "json":
         click.echo(msgspec.json.encode(with_digest(result)))
     elif output == "html":
