@@ -21,7 +21,7 @@ class NotFoundCloud(CloudWrapper):
     async def get(self, provider_id):
         raise CloudError("not-found", f"no instance {provider_id}")
 
-    async def list(self, cluster):
+    async def list(self, _cluster):
         return ()
 
 
