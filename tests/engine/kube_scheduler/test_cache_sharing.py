@@ -32,3 +32,14 @@ def test_each_cache_has_only_its_own_pods() -> None:
         {"a": 1, "b": 1},
     ]
     assert [cache.nodes["a"].free["pods"] for cache in caches] == [8, 9, 9, 9]
+
+
+def test_a_removed_pod_stays_in_other_caches() -> None:
+    pod = builders.pod("web", on="a")
+    node = StateNode(name="a", labels={}, allocatable={"pods": 10}, pods=(pod,))
+    view, usage = View.from_objects(pod).freeze(), SchedulerPodCache()
+    changed, untouched = (Cache.from_nodes(view, [node], usage) for _ in range(2))
+
+    changed.remove_pod(pod)
+
+    assert [cache.nodes["a"].pods for cache in (changed, untouched)] == [[], [pod]]

@@ -9,10 +9,17 @@ from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
 from unmoor.engine.kube_scheduler.filter import feasible_nodes, filter_all_nodes, filter_one_node
 from unmoor.engine.pods.affinity_terms import PodIndex
-from unmoor.engine.pods.pod_info import build_pod_info, build_required_pod_info, max_relaxation
+from unmoor.engine.pods.pod_info import (
+    build_pod_info,
+    build_required_pod_info,
+    build_spread,
+    max_relaxation,
+)
 from unmoor.engine.scheduling import reference
 from unmoor.engine.scheduling.topology import build_topology
-from unmoor.model import kinds, resources
+from unmoor.model import kinds, names, resources
+from unmoor.model.core.pod_spec import TopologySpreadConstraint
+from unmoor.model.core.taint import Taint, Toleration
 from unmoor.model.state.snapshot import View
 from unmoor.sim.clusters.profile import ClusterProfile, hard_profile
 
@@ -107,3 +114,16 @@ def test_pod_index_selects_what_the_selector_matches() -> None:
 
     for selector in selectors:
         assert list(index.select(selector)) == list(filter(selector.matches_pod, pods))
+
+
+def test_cached_spread_domains_depend_on_tolerations() -> None:
+    pod, zone = builders.pod("web"), {names.ZONE: "a"}
+    node = StateNode(name="n", labels=zone, taints=(Taint(key="gpu", effect="NoSchedule"),))
+    cache = Cache.from_nodes(View.from_objects(pod), [node], SchedulerPodCache())
+    constraint = TopologySpreadConstraint(
+        topology_key=names.ZONE, max_skew=1, node_taints_policy="Honor"
+    )
+    spread, intolerant = build_spread(pod, constraint, is_hard=True), cache.get_pod_info(pod)
+    tolerant = replace(intolerant, tolerations=(Toleration(operator="Exists"),))
+
+    assert [cache.domains(info, spread, ()) for info in (intolerant, tolerant)] == [{}, {"n": "a"}]

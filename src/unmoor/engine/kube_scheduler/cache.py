@@ -104,7 +104,10 @@ class SchedulerPodCache(PodUsageCache):
 
 
 class NodeInfo(ExistingNode):
-    """A node with the aggregates that filters and scores read."""
+    """A node with the aggregates that filters and scores read.
+
+    Several caches may share it, so change it only through ``Cache``, which makes a copy first.
+    """
 
     def __init__(self, node: StateNode, view: View, usage: SchedulerPodCache) -> None:
         super().__init__(node, view, usage)
@@ -319,6 +322,7 @@ class Cache:
         ``keys``: other labels without which a node does not count.
         """
         required = frozenset((spread.key, *keys))
+        # The cache key must hold everything that ``is_node_eligible`` reads of the pod.
         affinity = (
             (info.pod.spec.node_selector, info.required_terms) if spread.honors_affinity else None
         )

@@ -17,7 +17,7 @@ _TO_DIGITS, _TO_FLAGS = bytes.maketrans(b"\0\1", b"01"), bytes.maketrans(b"01", 
 
 
 class NodeSets:
-    """The sets of some nodes by label and by free resources, each built on first use."""
+    """An index of nodes by label and by free resources. Each set is built on first use."""
 
     def __init__(self, nodes: Iterable[NodeInfo]) -> None:
         self._nodes = list(nodes)
@@ -28,13 +28,16 @@ class NodeSets:
         self._with_free: dict[tuple[str, int], tuple[int, NodeSet]] = {}
         """By resource and amount: how many ``_changed`` entries the set reflects, and the set."""
         self._changed: list[int] = []
+        """The position of the node of each ``update`` so far."""
         self.all: NodeSet = (1 << len(self._nodes)) - 1
         """The nodes that have not been removed. Other sets may still contain removed ones."""
 
     def select(self, nodes: Iterable[NodeInfo]) -> NodeSet:
+        """Return these nodes as a set. They must be the same objects that the index holds."""
         return _from_flags(map(set(nodes).__contains__, self._nodes))
 
     def iterate(self, nodes: NodeSet) -> Iterator[NodeInfo]:
+        """Yield the nodes of a set, in cache order."""
         return compress(self._nodes, f"{nodes:b}".encode().translate(_TO_FLAGS)[::-1])
 
     def get_last(self, nodes: NodeSet) -> NodeInfo:
