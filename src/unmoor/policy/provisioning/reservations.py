@@ -281,8 +281,9 @@ def find_pending_moves(view: View, commands: Sequence[Disruption]) -> PendingMov
 def _list_unplaced_pods(view: View, command: Disruption) -> Iterator[Pod]:
     """Yield the pods that a command has yet to evict, and the evicted ones that have no node yet.
 
-    A terminating pod stands in for its successor until its owner has created that. A pod whose
-    replacement is not created yet stays on its node, or it would take another command's capacity.
+    A terminating pod stands in for its successor until its owner has created that. A pod that
+    is planned for a NodeClaim that does not exist yet is left out, since it would take another
+    command's capacity instead. Its own command is validated again before it evicts the pod.
     """
     sources = {node.name for node in view.nodes_in(command.name)}
     staying = {
