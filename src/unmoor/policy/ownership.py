@@ -88,11 +88,10 @@ def explain_unmanaged_node(view: View, node: Node) -> str:
             f"node {node.name} has providerID {node.provider_id}, but the configured cloud is "
             f"{configured}, so its instance state is unknown"
         )
-    unmanaged = [
-        node_claim.name
-        for node_claim in view.node_claims_by_provider_id(node.provider_id)
-        if not is_managed_node_claim(node_claim, identity)
-    ]
+    node_claims = view.node_claims_by_provider_id(node.provider_id)
+    if not node_claims and (pool := node.metadata.labels.get(names.NODE_POOL)):
+        return f"node {node.name} of NodePool {pool} has no NodeClaim; its instance may have leaked"
+    unmanaged = [claim.name for claim in node_claims if not is_managed_node_claim(claim, identity)]
     return _explain_missing_annotation(
         f"{identity.api.terms.claim_noun} {unmanaged[0]}" if unmanaged else f"node {node.name}",
         identity,

@@ -206,6 +206,19 @@ def test_a_pdb_is_not_shown_as_a_node_budget() -> None:
     assert [(b["kind"], b["reason"]) for b in plan["blockers"]] == [(pdb["kind"], "budget")]
 
 
+@pytest.mark.parametrize(("has_claims", "removed"), [(True, []), (False, ["b"])])
+def test_a_node_that_lost_its_node_claim_stays(has_claims, removed):
+    (a, claim), (b, _) = node_with_claim("a"), node_with_claim("b")
+    protected = pod("p", "a", {"karpenter.sh/do-not-disrupt": "true"})
+    dump = encode_list(pool(), a, b, protected, *[claim] * has_claims)
+
+    output = CliRunner().invoke(main, ["plan", "--from", "-", "-o", "json"], dump).stdout
+
+    assert [name for c in json.loads(output)["commands"] for name in c["nodes"]] == removed
+    assert ("node b of NodePool main has no NodeClaim" in output) == has_claims
+    assert ("neither Karpenter nor unmoor disrupts it" in output) == has_claims
+
+
 def test_other_autoscaler_is_mentioned_once() -> None:
     assert " ".join(run_on_node_pool().stdout.split()).count("what unmoor would do") == 1
 

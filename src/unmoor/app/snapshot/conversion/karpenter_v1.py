@@ -44,6 +44,10 @@ from unmoor.runtime.cache.store import Store
 
 CLASS_SUFFIX = ".ec2nodeclass"
 _EC2_DEFAULT_LABELS = {f"{names.INSTANCE_LABEL_PREFIX}tenancy": "default"}
+_NO_NODE_CLAIM = (
+    "it has no NodeClaim, so neither Karpenter nor unmoor disrupts it; check whether its instance "
+    "has leaked, or add the missing NodeClaim to the input"
+)
 
 
 def convert(inventory: Inventory, store: Store, types: Sequence[InstanceType]) -> None:
@@ -64,7 +68,11 @@ def convert(inventory: Inventory, store: Store, types: Sequence[InstanceType]) -
         adopt(store, _convert_node_claim(inventory, claim, store))
     for node in store.sorted(kinds.NODES):
         owner = store.node_pool(_node_pool_name(inventory, _pool_name(node)) or node.node_pool_name)
-        if owner is not None and not store.node_claims_by_provider_id(node.provider_id):
+        if owner is None or store.node_claims_by_provider_id(node.provider_id):
+            continue
+        if _pool_name(node) and inventory.objects["NodeClaim"]:
+            inventory.report(node, _NO_NODE_CLAIM)
+        else:
             adopt_node(store, node, owner)
 
 
