@@ -163,6 +163,21 @@ def test_history_shows_predicted_and_actual_saving(tmp_path: Path) -> None:
     assert "0.4 USD/h (292 USD a month)" in run("explain disruption/c-1", path)
 
 
+def test_history_does_not_count_an_observed_command_as_failed(tmp_path: Path) -> None:
+    command = {
+        "apiVersion": "unmoor.dev/v1alpha1",
+        "kind": "Disruption",
+        "metadata": {"name": "c-1", "uid": "c-1"},
+        "spec": {"nodes": [{"name": "a", "uid": "a"}]},
+        "status": {"phase": "Observed"},
+    }
+
+    output = run("history", sample_with(tmp_path / "dump.json", command))
+
+    assert "Observe mode recorded 1 command that did not run." in output
+    assert output.splitlines()[0] == run("history").splitlines()[0]
+
+
 async def test_read_only_commands_only_list_within_reader_role(tmp_path: Path) -> None:
     async with loopback_cluster.serve_cluster(tmp_path) as cluster:
         await cluster.create_node("a")

@@ -25,6 +25,7 @@ from unmoor.app.render import shutdown_timeline
 from unmoor.app.render.json_output import print_json
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model.core.meta import JSON
+from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import (
     format_cost,
@@ -171,11 +172,15 @@ def format_history(entries: Sequence[HistoryEntry], totals: HistoryTotals) -> It
     if not entries:
         yield "No commands are recorded. A running unmoor keeps each as a Disruption object."
         return
-    yield (
-        f"{totals.succeeded} of {pluralize(len(entries), 'command')} succeeded: "
-        f"{pluralize(totals.nodes_removed, 'node')} removed, "
-        f"{pluralize(totals.pods_moved, 'pod')} moved."
-    )
+    observed = sum(entry.phase == DisruptionPhase.OBSERVED for entry in entries)
+    if observed < len(entries):
+        yield (
+            f"{totals.succeeded} of {pluralize(len(entries) - observed, 'command')} succeeded: "
+            f"{pluralize(totals.nodes_removed, 'node')} removed, "
+            f"{pluralize(totals.pods_moved, 'pod')} moved."
+        )
+    if observed:
+        yield f"Observe mode recorded {pluralize(observed, 'command')} that did not run."
     if totals.without_real_saving < totals.succeeded:
         yield f"Actual saving: {format_cost(totals.real_saving_per_hour)}."
     if totals.without_real_saving:
