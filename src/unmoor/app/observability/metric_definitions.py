@@ -225,7 +225,8 @@ UNMOOR_METRICS = (
     ),
     _gauge(
         "deprovisioning_blocked_nodes",
-        "Nodes that the last search kept, by reason. A node can have several reasons.",
+        "Nodes that the last search kept, by reason. A node can have several reasons. `budget` is "
+        "a PDB, and `budget-spent` is the NodePool's budget.",
         "reason",
     ),
     _gauge(

@@ -191,7 +191,7 @@ class Metrics:
 
 
 def _is_error(outcome: EffectOutcome) -> bool:
-    """Return whether an effect failed. An eviction that a PDB refuses for now is normal."""
+    """Return whether an effect failed. HTTP 429 for an eviction is normal: PDBs answer with it."""
     if outcome.problem is None:
         return False
     is_refused = outcome.problem.kind is ProblemKind.TOO_MANY_REQUESTS
