@@ -174,6 +174,7 @@ def test_an_observer_needs_exactly_the_granted_writes(karpenter, beside):
         kubectl("scale", "deployment/trial", "--replicas=1")
 
         observer.account.expect_least_privilege()
+        observer.stop()  # Releases its Lease, which would make `unmoor uninstall` refuse to run.
     assert list_live(karpenter.claims("trial")) == list_live(claims)
 
 
