@@ -53,10 +53,9 @@ def assert_each_node_has_a_ready_pod(beside, pool) -> None:
     assert sorted(p["spec"]["nodeName"] for p in pods) == sorted(map(get_name, beside.nodes(pool)))
 
 
-def count_created_pods(beside, pool) -> int:
-    """Count the pods that the pool's Deployments have ever had."""
-    events = beside.plane.get("events", "--field-selector=reason=SuccessfulCreate")["items"]
-    return sum(event["involvedObject"]["name"].startswith(f"{pool}-") for event in events)
+def count_evictions(beside, pool) -> int:
+    """Count unmoor's evictions, since a ReplicaSet sometimes creates a surplus pod by itself."""
+    return beside.log_file.read_text().count(f"evicted pod  pod=default/{pool}-")
 
 
 def set_template(beside, pool, template) -> None:
@@ -95,7 +94,7 @@ def test_it_repacks_two_nodes_into_four_cheaper_ones(karpenter, beside):
     assert set(command["status"]["launched"]) == set(map(get_name, new))
     assert not any(map(is_drifted, new))
     assert_each_node_has_a_ready_pod(beside, "repack")
-    assert count_created_pods(beside, "repack") == 2 * 4
+    assert count_evictions(beside, "repack") == 4
     assert beside.count_karpenters_claims("repack") == 2
 
 
@@ -130,7 +129,7 @@ def test_drift_uses_the_budget_after_a_canary_and_runs_commands_at_once(karpente
     assert {(c["spec"]["method"], get_phase(c)) for c in commands} == {("drift", "Succeeded")}
     assert not any(map(is_drifted, karpenter.claims("wave")))
     assert_each_node_has_a_ready_pod(beside, "wave")
-    assert count_created_pods(beside, "wave") == 2 * 4
+    assert count_evictions(beside, "wave") == 4
     assert beside.count_karpenters_claims("wave") == 4
 
 
