@@ -175,7 +175,7 @@ def test_an_observer_needs_exactly_the_granted_writes(karpenter, beside):
         kubectl("scale", "deployment/trial", "--replicas=1")
 
         observer.account.expect_least_privilege()
-        observer.stop()  # Releases its Lease, which would make `unmoor uninstall` refuse to run.
+        observer.stop()  # If killed, it would keep its Lease and block `unmoor uninstall`.
     assert list_live(karpenter.claims("trial")) == list_live(claims)
 
 
