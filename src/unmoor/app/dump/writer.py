@@ -113,6 +113,7 @@ def _build_header(inventory: Inventory, anonymizer: Anonymizer | None) -> DumpHe
     header = DumpHeader(
         taken_at=inventory.taken_at or inventory.newest or FALLBACK_TIME,
         listed=tuple(sorted(inventory.listed)),
+        known_kinds=tuple(sorted(inventory.known_kinds)),
         list_errors=inventory.list_errors,
         skipped=tuple(inventory.skipped),
         broken=tuple(inventory.broken),

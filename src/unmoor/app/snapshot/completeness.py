@@ -2,7 +2,8 @@
 
 kubectl output does not record which kinds were requested, so a kind without objects counts as
 missing if other objects refer to it. Nothing refers to PDBs, so their absence always counts, unless
-the input shows that they were listed.
+the input shows that they were listed. A dump is judged only by the kinds that its release knew, so
+adding a kind never makes an older dump incomplete.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ def find_missing_kinds(inventory: Inventory) -> tuple[MissingKind, ...]:
     reasons = {
         kind: f"add {INPUT_KINDS[kind].plural}, or use `unmoor dump`"
         for kind in set(_expected_kinds(inventory)) - inventory.listed
-        if kind in INPUT_KINDS
+        if kind in inventory.known_kinds
     } | inventory.list_errors
     return tuple(
         MissingKind(kind, reasons[kind], needed_for, is_safe=kind not in REQUIRED_KINDS)
@@ -150,7 +151,7 @@ def _is_full_dump(inventory: Inventory) -> bool:
     """Return True if unmoor itself listed the pods."""
     return (
         inventory.taken_at is not None
-        and inventory.listed | inventory.list_errors.keys() >= INPUT_KINDS.keys()
+        and inventory.listed | inventory.list_errors.keys() >= inventory.known_kinds
     )
 
 

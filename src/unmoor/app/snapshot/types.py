@@ -222,6 +222,9 @@ class Inventory:
         """The number of objects of each kind that planning does not use."""
         self.listed: set[str] = set()
         """Kinds that were explicitly listed, so that having none means that none exist."""
+        self.known_kinds = set(INPUT_KINDS)
+        """Kinds that the input can be expected to cover. A dump lacks those that were added after
+        the release that wrote it."""
         self.list_errors: dict[str, str] = {}
         """Kinds that the API server failed to list, with the reason."""
         self.autoscaler_status = ""

@@ -37,11 +37,22 @@ _BYTE = re.compile(r" \(byte (\d+)\)")
 _LOGS_START, _LOGS_END = b"==== START logs for ", b"==== END logs for "
 
 
+_FIRST_RELEASE_KINDS = (
+    *("AWSNodeTemplate", "CSINode", "ConfigMap", "DaemonSet", "Deployment", "Disruption"),
+    *("EC2NodeClass", "Instance", "Job", "Lease", "Machine", "Namespace", "Node", "NodeClaim"),
+    *("NodePool", "PersistentVolume", "PersistentVolumeClaim", "Pod", "PodDisruptionBudget"),
+    *("PriorityClass", "Provisioner", "ReplicaSet", "StatefulSet", "StorageClass"),
+    "VolumeAttachment",
+)
+"""The kinds that every release knows. Never add to them: older dumps are judged by this list."""
+
+
 class DumpHeader(msgspec.Struct, frozen=True, rename="camel"):
     """The ``unmoor`` header of a dump; its fields mirror those of an Inventory."""
 
     taken_at: Annotated[datetime, msgspec.Meta(tz=True)]
     listed: tuple[str, ...] = ()
+    known_kinds: tuple[str, ...] = ()
     list_errors: dict[str, str] = msgspec.field(default={}, name="refused")
     skipped: tuple[SkippedInput, ...] = msgspec.field(default=(), name="leftOut")
     broken: tuple[Undecodable, ...] = ()
@@ -225,6 +236,7 @@ def _add_document(
     if (header := document.unmoor) is not None:
         inventory.taken_at = max(header.taken_at, inventory.taken_at or header.taken_at)
         inventory.listed.update(header.listed)
+        inventory.known_kinds &= {*header.known_kinds, *header.list_errors, *_FIRST_RELEASE_KINDS}
         inventory.list_errors |= header.list_errors
         inventory.skipped += header.skipped
         inventory.broken += header.broken
