@@ -72,7 +72,7 @@ spec:
               app.kubernetes.io/name: unmoor
       containers:
         - name: unmoor
-          image: "unmoor:0.1.0"
+          image: "unmoor:0.3.0"
           imagePullPolicy: IfNotPresent
           args:
             - run
