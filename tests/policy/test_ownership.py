@@ -9,7 +9,7 @@ from unmoor.model import names
 from unmoor.model.core.meta import Object, ObjectMeta
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.snapshot import OperatorIdentity, View
-from unmoor.policy import ownership
+from unmoor.policy import managed_by, ownership
 
 
 @pytest.mark.parametrize(
@@ -88,7 +88,7 @@ def test_unmanaged_node_claim_message(
     subject: NodeClaim, identity: OperatorIdentity, expected: str
 ) -> None:
     assert not ownership.is_managed_node_claim(subject, identity)
-    assert expected in ownership.explain_unmanaged_node_claim(subject, identity)
+    assert expected in managed_by.explain_unmanaged_node_claim(subject, identity)
 
 
 @pytest.mark.parametrize("provider_id", ["", "sim:///a"])
@@ -153,13 +153,13 @@ def _node_claims_managed_by(cluster: str, *node_claim_names: str) -> list[NodeCl
 def test_warns_when_node_claims_name_only_other_clusters(
     node_claims: list[NodeClaim], expected: str
 ) -> None:
-    message = ownership.check_cluster_name(View.from_objects(*node_claims, identity=IDENTITY))
+    message = managed_by.check_cluster_name(View.from_objects(*node_claims, identity=IDENTITY))
 
     prefix = (
         "no Machine is annotated unmoor.dev/managed-by: harbour; annotated for other clusters: "
     )
     assert message == (f"{prefix}{expected}" if expected else "")
     assert (
-        ownership.check_cluster_name(View.from_objects(*node_claims, identity=OperatorIdentity()))
+        managed_by.check_cluster_name(View.from_objects(*node_claims, identity=OperatorIdentity()))
         == ""
     )

@@ -27,6 +27,7 @@ from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import API_SERVER_QUERIES, Problem, QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.modes import get_mode
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -71,7 +72,7 @@ def _selector_keys(view: View) -> dict[str, bool]:
     inline.
     """
     keys: dict[str, bool] = {}
-    has_cloud = view.identity.scheme and not view.identity.is_beside
+    has_cloud = view.identity.scheme and get_mode(view.identity).launches_instances
     for node_pool in view.sorted(NODE_POOLS) if has_cloud else ():
         template = node_classes.find_template(view, node_pool)
         if template is not None and not validate(template):

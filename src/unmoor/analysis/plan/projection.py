@@ -50,6 +50,7 @@ from unmoor.policy.disruption import job_failure, rollout
 from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
+from unmoor.policy.modes import get_mode
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.termination import drain
@@ -84,7 +85,8 @@ class Projection(View):
         """Copy a view; objects are shared, as they are frozen."""
         super().__init__(view.settings, view.identity)
         self._copy_from(view)
-        if view.identity.is_beside:  # Nothing renews the Lease as the simulated time advances.
+        if not get_mode(view.identity).launches_instances:
+            # Nothing renews Karpenter's Lease as the simulated time advances.
             self.settings = msgspec.structs.replace(view.settings, require_karpenter_lease=False)
         self.moment = moment
         self.read_at: Moment = view.read_at if isinstance(view, Projection) else moment

@@ -16,7 +16,7 @@ from unmoor.cloud.simulated.provider import cluster_labels
 from unmoor.model import kinds, names
 from unmoor.model.cluster import SIMULATED_SCHEME
 from unmoor.model.core.meta import JSON, Ref
-from unmoor.policy.ownership import get_scheme
+from unmoor.policy.managed_by import get_scheme
 
 FALLBACK_ZONE = "nowhere"
 """Used for a NodeClaim without a zone label, because a provider ID must contain a zone."""

@@ -34,7 +34,7 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import View
-from unmoor.policy.ownership import check_cluster_name
+from unmoor.policy.managed_by import check_cluster_name
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.gc_tuning import GcTuner, pause_gc_until_synced
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes

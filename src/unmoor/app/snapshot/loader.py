@@ -35,7 +35,7 @@ from unmoor.model.moment import Moment, to_utc
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy.beside import permission
-from unmoor.policy.ownership import check_cluster_name, get_scheme
+from unmoor.policy.managed_by import check_cluster_name, get_scheme
 from unmoor.runtime.cache.store import Store
 
 AUTOSCALER = "cluster-autoscaler"

@@ -6,27 +6,21 @@ command does not need. So the deletion comes last, and until then the command ca
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
+from unmoor.lifecycle.beside.objections import check_node
 from unmoor.lifecycle.disruption import events, replacements
 from unmoor.lifecycle.effects import Delete, MetricSample, Publish
 from unmoor.lifecycle.step import Step, join
 from unmoor.lifecycle.termination import drain
 from unmoor.lifecycle.termination.eviction import Memory
-from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import ownership, pause, pods
-from unmoor.policy.beside import permission
-from unmoor.policy.disruption import do_not_disrupt
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.methods.registry import get_method
+from unmoor.policy import ownership, pods
 from unmoor.policy.termination.last_replica import get_draining_command
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.verdict import Method
 
 OPTIONS = drain.DrainOptions(method=Method.TERMINATION)
 
@@ -92,49 +86,3 @@ def _report_early_deletion(
         "it expired; Karpenter drains it"
     )
     return (Publish(regarding=object_ref(command), reason="DeletedBeforeDrain", message=message),)
-
-
-def check_node(view: View, command: Disruption, node: Node, moment: Moment) -> Verdict | None:
-    """Return why the command must leave a node whose claim it has not deleted yet, or None."""
-    if not view.identity.is_beside:
-        return None
-    cause = next(filter(None, _list_objections(view, command, node, moment)), "")
-    if not cause:
-        return None
-    pool = view.node_pool(node.node_pool_name)
-    is_released = pool is not None and names.ADOPTED not in pool.metadata.annotations
-    return Verdict(
-        subject=object_ref(node),
-        method=get_method(command),
-        reason=Reason.VALIDATION_FAILED,
-        message=f"{command.name} keeps node {node.name}: {cause}",
-        evidence={"disruption": command.name},
-        event="DeprovisioningCancelled",
-        is_warning=not is_released,
-        is_blocking=not is_released,
-        also_publish_on=(object_ref(command),),
-    )
-
-
-def _list_objections(view: View, command: Disruption, node: Node, moment: Moment) -> Iterator[str]:
-    yield permission.check_karpenter(view, moment)
-    pool, claim = view.node_pool(node.node_pool_name), view.node_claim_for_node(node)
-    if pool is None or pool.is_deleting:
-        yield f"NodePool {node.node_pool_name} was deleted"
-        return
-    if claim is None or not ownership.is_managed_node(view, node):
-        yield "it does not have exactly one NodeClaim of Karpenter's"
-        return
-    if not permission.is_handed_over(pool):
-        yield f"{pool.display_name} is not handed over any more"
-    yield permission.check_disruption(view, pool)
-    if command.phase is not DisruptionPhase.DELETING:
-        return  # Until then, validation checks the rest.
-    yield pause.explain_pause(view, node, pool, moment)
-    if do_not_disrupt.get_node_protection(node, claim):
-        yield f'it has the annotation "{names.DO_NOT_DISRUPT}"'
-    blocking = pods.filter_blocking(view.pods_on(node.name), moment, pods.get_stuck_timeouts(view))
-    candidate = Candidate(node, claim, pool, blocking)
-    for found in do_not_disrupt.find_protected_pods(view, candidate, blocking, moment):
-        if not found.pod.is_deleting:
-            yield f'pod {"/".join(found.pod.key)} has the annotation "{found.annotation}"'

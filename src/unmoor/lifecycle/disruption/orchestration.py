@@ -9,8 +9,7 @@ The object is created first, so a restart resumes the command. In order:
 5. Set the phase to Deleting, and only then delete the nodes.
 6. Wait until the nodes are gone and the evicted workloads have recovered (R3).
 
-Beside Karpenter, a taint takes the place of the cordon, and in step 5 ``beside/drain.py`` drains
-each node and then deletes its NodeClaim.
+How a node is marked, launched and deleted depends on the mode; see ``drivers``.
 
 A node whose writes the API server keeps rejecting is excluded too, so that it does not block other
 commands. If a replacement fails, no node is deleted. ``cleanup`` rolls back cancelled commands.
@@ -23,6 +22,7 @@ from typing import Any, assert_never
 import msgspec
 
 from unmoor.lifecycle.disruption import events, replacements, stall_marking
+from unmoor.lifecycle.disruption.drivers import get_driver
 from unmoor.lifecycle.disruption.phases import (
     AwaitingRecovery,
     AwaitingValidation,
@@ -51,15 +51,11 @@ from unmoor.lifecycle.disruption.replacements import (
     ReplacementsFailed,
 )
 from unmoor.lifecycle.effects import (
-    AnyEffect,
     MetricSample,
     Patch,
-    cordon,
-    delete_node,
     patch_if_unchanged,
     publish,
     publish_all,
-    taint_disrupted,
     uncordon,
 )
 from unmoor.lifecycle.step import Step, join, report_step
@@ -330,9 +326,7 @@ def _patch_status(
 def _cordon_node(view: View, node: Node, command: Disruption) -> Patch:
     """Cordon the node and set the disruption annotation in one patch (R2)."""
     cause = f"{command.spec.method}: {command.name}"
-    if view.identity.is_beside:
-        return taint_disrupted(node, command.name, cause=cause)
-    return cordon(node, disruption=command.name, cause=cause)
+    return get_driver(view).mark(node, command, cause)
 
 
 def _uncordon_node(node: Node, command: Disruption) -> Patch:
@@ -356,23 +350,14 @@ def _cancel(command: Disruption, nodes: tuple[Node, ...], moment: Moment) -> Ste
 def _delete_nodes(
     view: View, command: Disruption, phase: DeletingNodes, moment: Moment
 ) -> Step[Memory]:
-    by_name = {recorded.name: recorded for recorded in command.spec.nodes}
-    effects: list[AnyEffect] = []
-    for node in () if view.identity.is_beside else phase.pending[:MAX_NODE_WRITES_PER_STEP]:
-        effects.append(_delete_effect(node, view.identity.cluster, command))
-        effects += events.terminating_events(view, node, by_name[node.name], command)
+    driver, pending = get_driver(view), phase.pending[:MAX_NODE_WRITES_PER_STEP]
+    effects = [effect for node in pending for effect in driver.delete(view, command, node)]
     verdict = events.progress_verdict(
         command,
         f"waiting for nodes to terminate ({len(phase.remaining)} left): {phase.remaining[0].name}",
     )
     requeue_at = moment.after(view.settings.timing.drain_poll_interval_s)
     return join(report_step(verdict, wake_at=requeue_at), Step(effects=tuple(effects)))
-
-
-def _delete_effect(node: Node, cluster: str, command: Disruption) -> AnyEffect:
-    labels = {"reason": command.action, "provisioner": node.node_pool_name}
-    count = (MetricSample("machines_terminated", labels),)
-    return delete_node(node, cluster, cause=f"{command.name}: {command.spec.reason}", metrics=count)
 
 
 def _succeed(command: Disruption, phase: Completing, moment: Moment) -> Step[Memory]:

@@ -20,8 +20,8 @@ from typing import Any, TypeAlias, assert_never
 import msgspec
 
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.beside.drain import check_node
 from unmoor.lifecycle.disruption import events, replacements
+from unmoor.lifecycle.disruption.drivers import get_driver
 from unmoor.lifecycle.disruption.replacements import (
     AwaitingReplacements,
     CreatingReplacements,
@@ -49,6 +49,7 @@ from unmoor.policy.methods.registry import (
     revalidate_budgets,
     revalidate_node,
 )
+from unmoor.policy.modes import get_mode
 from unmoor.policy.orchestration import validation
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.repack.eviction_batches import order_evictions
@@ -181,7 +182,8 @@ Phase: TypeAlias = (
 
 
 def determine_phase(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
-    if view.identity.is_beside and not command.phase.is_final:
+    if not command.phase.is_final:
+        check_node = get_driver(view).check_node
         nodes = _filter_undeleted(view, stall.list_remaining_nodes(view, command))
         if kept := tuple(filter(None, (check_node(view, command, n, moment) for n in nodes))):
             return ExcludingNodes(kept)
@@ -368,8 +370,8 @@ def _unmarked(nodes: Sequence[Node], command: Disruption) -> tuple[Node, ...]:
 
 
 def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
-    is_beside = view.identity.is_beside
-    if (command.unreplaced_uids or is_beside) and not command.nodes:
+    is_cancellable = get_driver(view).drains_before_deleting
+    if (command.unreplaced_uids or is_cancellable) and not command.nodes:
         return NoCandidatesLeft()
     nodes = stall.list_remaining_nodes(view, command)
     if not nodes:
@@ -384,7 +386,7 @@ def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Mom
     if blocked := tuple(verdict for verdict in verdicts if verdict is not None):
         return ExcludingNodes(blocked)
     undeleted = tuple(
-        node for node in remaining if is_beside or node.uid not in memory.writing_uids
+        node for node in remaining if is_cancellable or node.uid not in memory.writing_uids
     )
     if undeleted and (cause := replacements.describe_lost(view, command)):
         return ExcludingNodes(
@@ -404,8 +406,8 @@ def _exclude_unwritable(
     state = track_writes(phase, memory, moment)
     if moment.mono < state.writing_since + view.settings.timing.rejected_write_timeout_s:
         return phase
-    deletes_claims = view.identity.is_beside and isinstance(phase, DeletingNodes)
-    written = ((n, view.node_claim_for_node(n) if deletes_claims else n) for n in phase.pending)
+    driver, is_deleting = get_driver(view), isinstance(phase, DeletingNodes)
+    written = ((n, driver.get_deleted_object(view, n) if is_deleting else n) for n in phase.pending)
     writes = ((node, view.observation(QueryKind.WRITE, obj.uid)) for node, obj in written if obj)
     rejected = tuple(
         events.write_rejected_verdict(command, node, obs.problem)
@@ -444,9 +446,7 @@ def _while_recovering(view: View, command: Disruption, memory: Memory, moment: M
 
 
 def _is_cordoned(view: View, node: Node) -> bool:
-    if view.identity.reports_beside and node.has_disrupted_taint:
-        return True  # The report reads a command of a controller that runs beside Karpenter.
-    return node.has_disrupted_taint if view.identity.is_beside else node.spec.unschedulable
+    return get_mode(view.identity).is_marked(node)
 
 
 def _was_uncordoned(view: View, node: Node, command: Disruption) -> bool:

@@ -22,6 +22,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.disruption.types import Proposal
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.modes import get_mode
 from unmoor.policy.observe_mode import get_assumed_removed, is_any_observed, is_at_observed_limit
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Method, Reason, Verdict
@@ -120,7 +121,7 @@ def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:
     Searching before then could let a lower-priority method run first.
     """
     is_starting = moment.mono < memory.simulator.get_first_pass_time(moment) + CONDITIONS_WAIT_S
-    writes_conditions = not (view.identity.is_observing or view.identity.is_beside)
+    writes_conditions = get_mode(view.identity).writes_conditions and not view.identity.is_observing
     if not (is_starting and writes_conditions):
         return False
     is_behind = disruption_conditions.has_stale_conditions(view, moment)

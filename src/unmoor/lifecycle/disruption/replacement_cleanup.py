@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import Any
 
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.beside import claims
+from unmoor.lifecycle.disruption.drivers import get_driver
 from unmoor.lifecycle.effects import (
     AnyEffect,
     MetricSample,
@@ -64,7 +64,7 @@ def clean_up(view: View, moment: Moment) -> Step[Any]:
 
 
 def _clean_up_node_claim(view: View, node_claim: NodeClaim, moment: Moment) -> Step[Any]:
-    command = view.disruption(node_claim.replacement_for)
+    command, driver = view.disruption(node_claim.replacement_for), get_driver(view)
     if command is None:
         read_step = live_reads.confirm_command_gone(
             view, node_claim, node_claim.replacement_for, moment
@@ -74,18 +74,13 @@ def _clean_up_node_claim(view: View, node_claim: NodeClaim, moment: Moment) -> S
     if command.is_running:
         # A command whose nodes someone else has deleted no longer waits for its replacements.
         is_awaited = command.phase in {DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING}
-        if is_awaited or not _blocks_karpenter(view, node_claim):
+        if is_awaited or not driver.blocks_provisioning(node_claim):
             return Step()
-        cause = claims.check_launch(view, command, node_claim, moment)
+        cause = driver.check_launch(view, command, node_claim, moment)
         return _roll_back(view, node_claim, cause, moment) if cause else Step()
-    if command.phase is DisruptionPhase.SUCCEEDED and not _blocks_karpenter(view, node_claim):
+    if command.phase is DisruptionPhase.SUCCEEDED and not driver.blocks_provisioning(node_claim):
         return Step(effects=(_release(node_claim, f"{command.name} succeeded"),))
     return _roll_back(view, node_claim, describe_outcome(command), moment)
-
-
-def _blocks_karpenter(view: View, claim: NodeClaim) -> bool:
-    """Karpenter launches nothing for pending pods while any claim has no instance."""
-    return view.identity.is_beside and not claim.provider_id
 
 
 def describe_outcome(command: Disruption) -> str:
@@ -93,7 +88,8 @@ def describe_outcome(command: Disruption) -> str:
 
 
 def _roll_back(view: View, node_claim: NodeClaim, cause: str, moment: Moment) -> Step[Any]:
-    if not _blocks_karpenter(view, node_claim) and (use := _describe_use(view, node_claim, moment)):
+    is_blocking = get_driver(view).blocks_provisioning(node_claim)
+    if not is_blocking and (use := _describe_use(view, node_claim, moment)):
         return Step(effects=(_release(node_claim, f"{cause}, and {use}"),))
     for node in view.nodes_by_provider_id(node_claim.provider_id):
         read = live_reads.list_pods(view, node, Method.LIFECYCLE)

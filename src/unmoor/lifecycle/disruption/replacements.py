@@ -11,15 +11,13 @@ from typing import Any, TypeAlias, assert_never
 
 import msgspec
 
-from unmoor.engine import node_classes
-from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.beside import claims
 from unmoor.lifecycle.disruption import record
-from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish
-from unmoor.lifecycle.provisioning import create_backoff, exclusions, node_claim_template
+from unmoor.lifecycle.disruption.drivers import get_driver
+from unmoor.lifecycle.effects import MetricSample, Publish
+from unmoor.lifecycle.provisioning import create_backoff, exclusions
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
-from unmoor.lifecycle.step import Step, join
+from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.disruption import Disruption, ExclusionReason, ReplacementSpec
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, LIFECYCLE_CONDITIONS, NodeClaim
@@ -30,9 +28,7 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.beside import limits
 from unmoor.policy.methods.registry import get_method_spec
-from unmoor.policy.provisioning import reservations
 
 MAX_CREATES_PER_STEP = 1_000
 MAX_EVENTS_PER_STEP = 20
@@ -88,11 +84,7 @@ def determine_state(view: View, command: Disruption, moment: Moment) -> Replacem
     if failed := {name: error for name, error in errors.items() if error}:
         return ReplacementsFailed(failed)
     if pending := tuple(replacement for replacement, node_claim in pairs if node_claim is None):
-        over_limits = (
-            limits.find_over_limits(view, pending)
-            if view.identity.is_beside
-            else reservations.find_over_limits(view, [n.name for n in command.nodes], pending)
-        )
+        over_limits = get_driver(view).find_over_limits(view, command, pending)
         return (
             ReplacementsFailed(over_limits, ExclusionReason.LIMIT_EXCEEDED)
             if over_limits
@@ -130,7 +122,7 @@ def _failure_cause(
     if drifted is not None and drifted.status == "True":
         # Otherwise the drifted replacement would itself be replaced, in an endless loop.
         return f"it drifted before it was ready: {drifted.reason}: {drifted.message}"
-    return claims.check_launch(view, command, node_claim, moment) if view.identity.is_beside else ""
+    return get_driver(view).check_launch(view, command, node_claim, moment)
 
 
 def describe_lost(view: View, command: Disruption) -> str:
@@ -165,8 +157,7 @@ def _create_blocker(
     if hold is not None and not hold.allows_probe:
         noun = node_pool.terms.claim_noun
         return f"{node_pool.display_name} cannot launch {noun}s: {hold.message}"
-    is_beside = view.identity.is_beside
-    return claims.check_creatable(view, command, replacement, node_pool) if is_beside else ""
+    return get_driver(view).check_creatable(view, command, replacement, node_pool)
 
 
 def _create_error(view: View, command: Disruption, node_pool: NodePool) -> str:
@@ -201,30 +192,10 @@ def create(
     view: View, command: Disruption, pending: tuple[ReplacementSpec, ...], moment: Moment
 ) -> Step[Any]:
     """Create the missing replacements. Their fixed names make this idempotent."""
-    effects: list[AnyEffect] = []
     purpose = NodeClaimPurpose(
         reason=command.action, command=command.name, replaced_types=replaced_types(view, command)
     )
-    if view.identity.is_beside:
-        # After a restart, nothing else has asked for the instance types yet.
-        queries = Step[Any](effects=live_reads.cloud_queries_due(view, moment))
-        return join(
-            queries, claims.create(view, command, pending[:MAX_CREATES_PER_STEP], purpose, moment)
-        )
-    for spec in pending[:MAX_CREATES_PER_STEP]:
-        pool, planned = (view.node_pool(spec.node_pool), record.to_new_node_claim(command, spec))
-        assert pool is not None, spec.node_pool
-        effects.append(
-            node_claim_template.create(
-                view,
-                pool,
-                planned,
-                spec.name,
-                node_classes.resolve_for_pool(view, spec.node_pool),
-                purpose,
-            )
-        )
-    return Step(effects=tuple(effects))
+    return get_driver(view).launch(view, command, pending[:MAX_CREATES_PER_STEP], purpose, moment)
 
 
 def replaced_types(view: View, command: Disruption) -> tuple[str, ...]:

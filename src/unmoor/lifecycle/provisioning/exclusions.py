@@ -19,7 +19,7 @@ from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
-from unmoor.policy.beside import permission
+from unmoor.policy.modes import get_mode
 from unmoor.policy.provisioning import offerings, pending_pods
 from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes, get_node_pool_backoffs
 
@@ -63,10 +63,9 @@ def _node_pool_holds(
             create_backoff.describe_rejection(backoff, f"its {terms.claim_kind}s"),
             allows_probe=moment.mono >= backoff.until,
         )
+    mode = get_mode(view.identity)
     for node_pool in view.sorted(NODE_POOLS):
-        if message := permission.check_launch(view, node_pool) or _describe_exceeded_limits(
-            node_pool
-        ):
+        if message := mode.check_launch(view, node_pool) or _describe_exceeded_limits(node_pool):
             holds[node_pool.name] = NodePoolHold(message)
     for name, pause in get_node_pool_backoffs(view, unready_nodes, moment).items():
         holds[name] = NodePoolHold(f"launches are paused: {pause}")

@@ -29,6 +29,7 @@ from unmoor.model.kinds import (
 )
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.modes import get_mode
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 REPORTED_KINDS: tuple[Resource[Any], ...] = (DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, NODE_OVERLAYS)
@@ -51,11 +52,12 @@ def _find_ignored(view: View) -> Iterator[Verdict]:
     """Yield a warning for each ignored field. Of many NodeClaims with one, the first is named."""
     if view.identity.api is not KarpenterApi.V1:
         return
+    launches_instances = get_mode(view.identity).launches_instances
     for resource in V1_KINDS:
         seen: set[str] = set()
         for obj in view.sorted(resource):
             # If unmoor launches the nodes itself, it refuses a class with unsupported fields.
-            unsupported = describe_unsupported_fields(obj) if view.identity.is_beside else ()
+            unsupported = () if launches_instances else describe_unsupported_fields(obj)
             unknown = describe_unknown_fields(obj)
             for problem in (*unknown, *describe_ignored_values(obj), *unsupported):
                 if resource is NODE_CLAIMS and problem in seen:

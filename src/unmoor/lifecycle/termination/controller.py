@@ -38,13 +38,9 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.managed_by import is_managed_scheme
 from unmoor.policy.node_heartbeat import find_liveness_evidence
-from unmoor.policy.ownership import (
-    explain_unmanaged_node,
-    is_managed_node,
-    is_managed_node_claim,
-    is_managed_scheme,
-)
+from unmoor.policy.ownership import explain_unmanaged_node, is_managed_node, is_managed_node_claim
 from unmoor.policy.shutdown.non_graceful import format_items
 from unmoor.policy.termination.drain import get_deadline, get_default_deadline_s
 from unmoor.policy.verdict import Method, Reason, Verdict

@@ -48,7 +48,8 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     prefix of the cloud's provider IDs, such as "aws", or "" without a cloud provider.
     ``is_observing`` means that decisions are only reported, not executed. ``namespace`` and
     ``settings_name`` locate the settings ConfigMap. ``api`` is the version of the pools and claims
-    that it watches. ``is_beside`` means that Karpenter launches and terminates the nodes.
+    that it watches. ``is_beside`` means that Karpenter launches and terminates the nodes; decision
+    code reads it only through ``policy/modes.py``.
     """
 
     cluster: str = ""

@@ -1,6 +1,6 @@
 """Decides whether unmoor may disrupt a NodePool's nodes, and launch new ones, beside Karpenter.
 
-Each function returns the reason why not, or "". In standalone mode it is always "".
+Each function returns the reason why not, or "".
 """
 
 from __future__ import annotations
@@ -24,8 +24,7 @@ def is_handed_over(pool: NodePool) -> bool:
 
 def check_karpenter(view: View, moment: Moment) -> str:
     """Return why Karpenter cannot be relied on to launch a node for a pod that needs one."""
-    identity = view.identity
-    if not identity.is_beside or identity.is_observing or not view.settings.require_karpenter_lease:
+    if view.identity.is_observing or not view.settings.require_karpenter_lease:
         return ""
     leases = (x for x in view.all(LEASES).values() if x.name == karpenter_lease.LEASE_NAME)
     status = karpenter_lease.judge_leases(leases, moment.wall)
@@ -39,8 +38,6 @@ def check_karpenter(view: View, moment: Moment) -> str:
 
 def check_disruption(view: View, pool: NodePool) -> str:
     """Return why the pool's nodes are left to Karpenter. Observing needs no handover."""
-    if not view.identity.is_beside:
-        return ""
     if pool.spec.replicas is not None:
         return f"{pool.display_name} has spec.replicas, so Karpenter keeps it at its size"
     is_observed = view.identity.is_observing or observe_mode.has_observe_annotation(pool)
@@ -57,8 +54,6 @@ def check_disruption(view: View, pool: NodePool) -> str:
 
 def check_launch(view: View, pool: NodePool) -> str:
     """Return why unmoor creates no NodeClaim in the pool. Karpenter would not refuse one."""
-    if not view.identity.is_beside:
-        return ""
     if problem := check_disruption(view, pool):
         return problem
     if not (view.identity.is_observing or is_handed_over(pool)):

@@ -28,6 +28,7 @@ from unmoor.policy import observe_mode, ownership, pods
 from unmoor.policy.beside.conditions import with_derived_conditions
 from unmoor.policy.disruption import do_not_disrupt, workload_recovery
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.modes import get_mode
 from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Method, Verdict
 
@@ -115,7 +116,7 @@ class CandidateCache:
                 if node_claim and is_managed
                 else None
             )
-            if managed is not None and self.view.identity.is_beside:
+            if managed is not None and not get_mode(self.view.identity).writes_conditions:
                 is_empty = not self.get_counted_pods(node.name)
                 managed = with_derived_conditions(
                     self.view, managed, self.moment, is_empty=is_empty

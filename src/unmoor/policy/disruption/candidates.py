@@ -19,12 +19,11 @@ from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import Origin
-from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, NodeClaim
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pause, pods
-from unmoor.policy.beside import permission
 from unmoor.policy.disruption import backoff, do_not_disrupt, pdb_deadlock, unsimulated
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
@@ -34,6 +33,7 @@ from unmoor.policy.disruption.types import (
     CandidateScan,
     build_blocked_verdict,
 )
+from unmoor.policy.modes import get_mode
 from unmoor.policy.provisioning import nomination
 from unmoor.policy.shutdown import status
 from unmoor.policy.termination import drain
@@ -154,7 +154,7 @@ def _check_eligibility(
     if node.disruption not in {"", running}:
         message = f"node {node.name} is part of disruption {node.disruption}"
         return _ineligible_verdict(node, node_claim, method, Reason.IN_DISRUPTION, message)
-    if view.identity.is_beside and node.has_taint(names.KARPENTER_DISRUPTED):
+    if (mode := get_mode(view.identity)).is_disrupted_by_another(view, node):
         message = f"Karpenter is disrupting node {node.name}"
         return _ineligible_verdict(node, node_claim, method, Reason.IN_DISRUPTION, message)
     if not node.is_initialized:
@@ -168,7 +168,7 @@ def _check_eligibility(
         # Cascading deletion removes its nodes, so no method selects them (T07).
         message = f"{node_pool.display_name} is being deleted, together with its nodes"
         return _ineligible_verdict(node, node_claim, method, Reason.BEING_DELETED, message)
-    if node_pool is not None and (message := permission.check_disruption(view, node_pool)):
+    if node_pool is not None and (message := mode.check_disruption(view, node_pool)):
         return _ineligible_verdict(node, node_claim, method, Reason.NOT_MANAGED, message)
     return None
 
@@ -209,9 +209,7 @@ def _check_node_state(
     if nominated is not None:
         message = f"it is nominated for the pending pod {nominated.namespace}/{nominated.name}"
         yield block(Reason.NOMINATED, message)
-    elif view.identity.is_beside and moment.is_recent(
-        node_claim.since(CLAIM_INITIALIZED), view.settings.timing.karpenter_nomination_ttl_s
-    ):
+    elif get_mode(view.identity).may_be_nominated(view, node_claim, moment):
         yield block(Reason.NOMINATED, "it is new, and Karpenter may expect pending pods on it")
     for check in (_check_replacement_backoff, _check_exclusion_cooldown):
         if (verdict := check(view, candidate, method, moment)) is not None:

@@ -24,8 +24,8 @@ from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.kinds import DISRUPTIONS, NODES
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.beside import permission
 from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.modes import get_mode
 
 TOLERATED_NOT_READY = 3
 """This many NotReady nodes never open the breaker, however small the cluster."""
@@ -55,8 +55,8 @@ def evaluate_breakers(
         "moved-pods-pending": _check_unschedulable_pods(view, moment),
         "failed-commands": _check_failed_commands(view),
     }
-    if view.identity.is_beside:
-        problems = filter(None, [permission.check_karpenter(view, moment)])
+    if not (mode := get_mode(view.identity)).launches_instances:
+        problems = filter(None, [mode.check_provisioner(view, moment)])
         breakers["karpenter-down"] = map(OpenBreaker, problems)
     return {name: next(results, None) for name, results in breakers.items()}
 

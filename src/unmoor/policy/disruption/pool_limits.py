@@ -18,6 +18,7 @@ from unmoor.model.formatting import pluralize
 from unmoor.policy.beside import limits
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.modes import get_mode
 
 
 class PoolLimitViolation(NamedTuple):
@@ -35,9 +36,8 @@ class PoolLimitViolation(NamedTuple):
 def check_launch_limits(
     ctx: DisruptionContext, nodes: Sequence[Candidate], node_claims: Sequence[NewNodeClaim]
 ) -> PoolLimitViolation | None:
-    over_limits = (
-        limits.find_over_limits(ctx.view, node_claims) if ctx.view.identity.is_beside else {}
-    )
+    is_enforced = get_mode(ctx.view.identity).launches_instances
+    over_limits = {} if is_enforced else limits.find_over_limits(ctx.view, node_claims)
     for node_claim in node_claims:
         pool = node_claim.node_pool
         if node_claim.name in over_limits:

@@ -28,6 +28,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.rollout_health import Undecided, judge
 from unmoor.policy.disruption.types import Command, RemovalRejection
 from unmoor.policy.drift.static import get_node_class
+from unmoor.policy.modes import get_mode
 from unmoor.policy.verdict import Reason
 
 REVISION_CHARS = 16
@@ -171,10 +172,8 @@ def _check_recent_edit(view: View, pool: NodePool, moment: Moment) -> RemovalRej
 
     The hash changes the revision again, so an earlier canary would never be judged.
     """
-    if not view.identity.is_beside or pool.written is None:
-        return None
-    left_s = pool.written.seen_at + view.settings.timing.node_pool_hash_delay_s - moment.mono
-    if left_s <= 0:
+    read_at = get_mode(view.identity).get_template_read_at(view, pool)
+    if read_at is None or (left_s := read_at - moment.mono) <= 0:
         return None
     message = f"the rollout of {pool.display_name} waits for Karpenter to read its template"
     evidence = {"until": rfc3339(add_seconds(moment.wall, left_s))}

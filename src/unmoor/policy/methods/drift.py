@@ -38,6 +38,7 @@ from unmoor.policy.disruption.types import (
 from unmoor.policy.drift.static import get_node_class
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.rolling_replacement import RollingMethod
+from unmoor.policy.modes import get_mode
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 ROLLING_METHOD = RollingMethod(
@@ -182,7 +183,8 @@ def _check_replacement_drifted(
     backoff_s = ctx.view.settings.timing.max_replacement_backoff_s
     if created_at is None or ctx.moment.since_s(created_at) >= backoff_s:
         return None
-    if ctx.view.identity.is_beside and _is_edited_since(ctx, candidate, command):
+    is_own_condition = get_mode(ctx.view.identity).writes_conditions
+    if not is_own_condition and _is_edited_since(ctx, candidate, command):
         return None
     old_names = [name for node in command.spec.nodes for name in (node.name, node.node_claim)]
     reason = rolling_replacement.strip_names(command.spec.reason, old_names)

@@ -47,6 +47,7 @@ from unmoor.policy.disruption.types import (
     build_proposal,
 )
 from unmoor.policy.methods import static_replacement
+from unmoor.policy.modes import get_mode
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -80,8 +81,7 @@ def find_due_nodes(
 def _find_avoided_nodes(
     ctx: DisruptionContext, method: Method, should_disrupt: candidates.ShouldDisrupt
 ) -> set[str]:
-    # Karpenter takes a PreferNoSchedule taint for a hard one, and would launch nodes to avoid it.
-    is_enabled = ctx.view.settings.soft_taints and not ctx.view.identity.is_beside
+    is_enabled = ctx.view.settings.soft_taints and get_mode(ctx.view.identity).allows_soft_taints
     return {n.name for n in find_due_nodes(ctx, method, should_disrupt)} if is_enabled else set()
 
 

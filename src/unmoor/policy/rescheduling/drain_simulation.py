@@ -33,6 +33,7 @@ from unmoor.model.disruption import EvictionPriority
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
+from unmoor.policy.modes import get_mode
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.termination import drain
 from unmoor.policy.termination.eviction_waves import is_stateful, make_batch_key
@@ -335,11 +336,10 @@ def as_drained(view: View, state: StateNode) -> StateNode:
 
     The difference matters to a pod that tolerates just one of the two taints.
     """
-    if not (view.identity.is_beside or view.identity.reports_beside):
-        return replace(state, is_cordoned=True, taints=(*state.taints, taint.CORDON))
-    node = view.node(state.name)  # ``state`` also counts the taint as a cordon.
-    is_cordoned = node is not None and node.spec.unschedulable
-    return replace(state, is_cordoned=is_cordoned, taints=(*state.taints, taint.DISRUPTED))
+    taints = get_mode(view.identity).drain_taints
+    node = view.node(state.name)  # ``state`` also counts unmoor's taint as a cordon.
+    is_cordoned = taint.CORDON in taints or (node is not None and node.spec.unschedulable)
+    return replace(state, is_cordoned=is_cordoned, taints=(*state.taints, *taints))
 
 
 def _is_deadline_near(ctx: DisruptionContext, name: str) -> bool:

@@ -19,7 +19,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.taint import NO_EXECUTE, Taint
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode, ownership, pause
+from unmoor.policy import managed_by, observe_mode, ownership, pause
 
 TAINT = Taint(key=names.OUT_OF_SERVICE, value="nodeshutdown", effect=NO_EXECUTE)
 
@@ -78,7 +78,7 @@ def is_taint_managed(view: View, node: Node) -> bool:
     """
     if view.node_claims_by_provider_id(node.provider_id):
         return ownership.is_managed_node(view, node)
-    return ownership.has_managed_by_annotation(node.metadata.annotations, view.identity)
+    return managed_by.has_managed_by_annotation(node.metadata.annotations, view.identity)
 
 
 def check_taint_blocked(view: View, node: Node, moment: Moment) -> str:

@@ -24,7 +24,7 @@ from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.ownership import is_being_removed
+from unmoor.policy.modes import get_mode
 
 SETTING = "unmoor.lastReplicaWait"
 _BEFORE_DRAIN = (DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING)
@@ -141,19 +141,14 @@ def _outlasts(view: View, other: Pod, pod: Pod) -> bool:
     if other.node_name == pod.node_name:
         return _get_age_key(other) > _get_age_key(pod)
     node = view.node(other.node_name)
-    if node is None or _is_interrupted(view, node) or _is_drained_by_karpenter(view, node):
+    if node is None or _is_interrupted(view, node):
         return False
+    if get_mode(view.identity).is_disrupted_by_another(view, node):
+        return False  # Karpenter does not follow the eviction order, even on a node of a command.
     if node.is_deleting and get_draining_command(view, node) is None:
         return False
     position, own_position = _get_position(view, node.name), _get_position(view, pod.node_name)
     return position is None or (own_position is not None and position > own_position)
-
-
-def _is_drained_by_karpenter(view: View, node: Node) -> bool:
-    """Karpenter does not follow the eviction order, even on a node of a command."""
-    return view.identity.is_beside and (
-        is_being_removed(view, node) or node.has_taint(names.KARPENTER_DISRUPTED)
-    )
 
 
 def _get_position(view: View, node_name: str) -> _Position | None:

@@ -31,7 +31,7 @@ from unmoor.model.karpenter.node_claim import (
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.policy.disruption import cost, do_not_disrupt
-from unmoor.policy.ownership import get_scheme
+from unmoor.policy.managed_by import get_scheme
 from unmoor.runtime.cache.store import Store
 
 T = TypeVar("T", bound=Object)

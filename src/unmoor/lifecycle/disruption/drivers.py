@@ -1,0 +1,204 @@
+"""Who launches, marks and deletes the nodes of a command: unmoor alone, or unmoor and Karpenter.
+
+The orchestrator runs every command through a :class:`NodeDriver`. The rules that differ between the
+modes are in ``policy/modes.py``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Protocol
+
+from unmoor.engine import node_classes
+from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.beside import claims, objections
+from unmoor.lifecycle.disruption import events, record
+from unmoor.lifecycle.effects import (
+    AnyEffect,
+    MetricSample,
+    Patch,
+    cordon,
+    delete_node,
+    taint_disrupted,
+)
+from unmoor.lifecycle.provisioning import node_claim_template
+from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
+from unmoor.lifecycle.step import Step, join
+from unmoor.model.core.meta import Object
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption, ReplacementSpec
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import modes
+from unmoor.policy.beside import limits
+from unmoor.policy.provisioning import reservations
+from unmoor.policy.verdict import Verdict
+
+
+class NodeDriver(Protocol):
+    """Each ``check_`` method returns the reason why the command cannot go on, if there is one."""
+
+    drains_before_deleting: bool
+    """Whether pods are evicted while the node still exists, so that a drain can be cancelled."""
+
+    def mark(self, node: Node, command: Disruption, cause: str) -> Patch:
+        """Keep new pods off the node, and set the disruption annotation in the same patch."""
+
+    def check_node(
+        self, view: View, command: Disruption, node: Node, moment: Moment
+    ) -> Verdict | None:
+        """Check, in every phase, a node whose removal has not begun."""
+
+    def find_over_limits(
+        self, view: View, command: Disruption, pending: Sequence[ReplacementSpec]
+    ) -> dict[str, str]:
+        """Return a message, by name, for each replacement that exceeds its pool's limits."""
+
+    def check_creatable(
+        self, view: View, command: Disruption, spec: ReplacementSpec, pool: NodePool
+    ) -> str: ...
+
+    def launch(
+        self,
+        view: View,
+        command: Disruption,
+        pending: Sequence[ReplacementSpec],
+        purpose: NodeClaimPurpose,
+        moment: Moment,
+    ) -> Step[Any]:
+        """Create the NodeClaims of these replacements."""
+
+    def check_launch(
+        self, view: View, command: Disruption, claim: NodeClaim, moment: Moment
+    ) -> str: ...
+
+    def blocks_provisioning(self, claim: NodeClaim) -> bool:
+        """Return whether no node is launched for pending pods while the claim exists."""
+
+    def delete(self, view: View, command: Disruption, node: Node) -> tuple[AnyEffect, ...]:
+        """Return the effects that start the node's removal in the phase Deleting."""
+
+    def get_deleted_object(self, view: View, node: Node) -> Object | None:
+        """Return the object whose deletion removes the node."""
+
+
+class StandaloneDriver(NodeDriver):
+    """Cordons a node and then deletes it. The termination controller drains it."""
+
+    drains_before_deleting = False
+
+    def mark(self, node: Node, command: Disruption, cause: str) -> Patch:
+        return cordon(node, disruption=command.name, cause=cause)
+
+    def check_node(
+        self, view: View, command: Disruption, node: Node, moment: Moment
+    ) -> Verdict | None:
+        return None
+
+    def find_over_limits(
+        self, view: View, command: Disruption, pending: Sequence[ReplacementSpec]
+    ) -> dict[str, str]:
+        return reservations.find_over_limits(view, [node.name for node in command.nodes], pending)
+
+    def check_creatable(
+        self, view: View, command: Disruption, spec: ReplacementSpec, pool: NodePool
+    ) -> str:
+        return ""
+
+    def launch(
+        self,
+        view: View,
+        command: Disruption,
+        pending: Sequence[ReplacementSpec],
+        purpose: NodeClaimPurpose,
+        moment: Moment,
+    ) -> Step[Any]:
+        effects: list[AnyEffect] = []
+        for spec in pending:
+            pool, planned = view.node_pool(spec.node_pool), record.to_new_node_claim(command, spec)
+            assert pool is not None, spec.node_pool
+            types = node_classes.resolve_for_pool(view, spec.node_pool)
+            effects.append(
+                node_claim_template.create(view, pool, planned, spec.name, types, purpose)
+            )
+        return Step(effects=tuple(effects))
+
+    def check_launch(
+        self, view: View, command: Disruption, claim: NodeClaim, moment: Moment
+    ) -> str:
+        return ""
+
+    def blocks_provisioning(self, claim: NodeClaim) -> bool:
+        return False
+
+    def delete(self, view: View, command: Disruption, node: Node) -> tuple[AnyEffect, ...]:
+        labels = {"reason": command.action, "provisioner": node.node_pool_name}
+        count = (MetricSample("machines_terminated", labels),)
+        cause = f"{command.name}: {command.spec.reason}"
+        recorded = next(recorded for recorded in command.spec.nodes if recorded.name == node.name)
+        return (
+            delete_node(node, view.identity.cluster, cause=cause, metrics=count),
+            *events.terminating_events(view, node, recorded, command),
+        )
+
+    def get_deleted_object(self, view: View, node: Node) -> Object | None:
+        return node
+
+
+class BesideDriver(NodeDriver):
+    """Taints a node, and has Karpenter launch its replacements and terminate it.
+
+    ``beside/drain.py`` drains each node and then deletes its NodeClaim.
+    """
+
+    drains_before_deleting = True
+
+    def mark(self, node: Node, command: Disruption, cause: str) -> Patch:
+        return taint_disrupted(node, command.name, cause=cause)
+
+    def check_node(
+        self, view: View, command: Disruption, node: Node, moment: Moment
+    ) -> Verdict | None:
+        return objections.check_node(view, command, node, moment)
+
+    def find_over_limits(
+        self, view: View, command: Disruption, pending: Sequence[ReplacementSpec]
+    ) -> dict[str, str]:
+        return limits.find_over_limits(view, pending)
+
+    def check_creatable(
+        self, view: View, command: Disruption, spec: ReplacementSpec, pool: NodePool
+    ) -> str:
+        return claims.check_creatable(view, command, spec, pool)
+
+    def launch(
+        self,
+        view: View,
+        command: Disruption,
+        pending: Sequence[ReplacementSpec],
+        purpose: NodeClaimPurpose,
+        moment: Moment,
+    ) -> Step[Any]:
+        # After a restart, nothing else has asked for the instance types yet.
+        queries = Step[Any](effects=live_reads.cloud_queries_due(view, moment))
+        return join(queries, claims.create(view, command, pending, purpose, moment))
+
+    def check_launch(
+        self, view: View, command: Disruption, claim: NodeClaim, moment: Moment
+    ) -> str:
+        return claims.check_launch(view, command, claim, moment)
+
+    def blocks_provisioning(self, claim: NodeClaim) -> bool:
+        return not claim.provider_id
+
+    def delete(self, view: View, command: Disruption, node: Node) -> tuple[AnyEffect, ...]:
+        return ()
+
+    def get_deleted_object(self, view: View, node: Node) -> Object | None:
+        return view.node_claim_for_node(node)
+
+
+def get_driver(view: View) -> NodeDriver:
+    return BesideDriver() if modes.get_mode(view.identity) is modes.BESIDE else StandaloneDriver()

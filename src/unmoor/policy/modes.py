@@ -1,0 +1,177 @@
+"""The rules that differ between running alone and running beside Karpenter.
+
+Decision code asks the :class:`Mode` and never tests which one it is. The writes that differ, which
+launch, mark and delete nodes, are in ``lifecycle/disruption/drivers.py``.
+"""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from unmoor.model import names
+from unmoor.model.core import taint
+from unmoor.model.core.node import Node
+from unmoor.model.core.taint import Taint
+from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import OperatorIdentity, View
+from unmoor.policy import managed_by
+from unmoor.policy.beside import permission
+
+
+class Mode(Protocol):
+    """Each ``check_`` method returns the reason why unmoor must not act, or ""."""
+
+    launches_instances: bool
+    """Whether unmoor reads node classes, launches instances and enforces a pool's limits itself."""
+    writes_conditions: bool
+    """Whether the Empty, Expired and Drifted conditions of a NodeClaim are unmoor's own."""
+    allows_soft_taints: bool
+    drain_taints: tuple[Taint, ...]
+    """The taints that a node has while a command drains it."""
+
+    def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool: ...
+
+    def manages_node(self, view: View, node: Node) -> bool: ...
+
+    def explain_unmanaged_node(self, view: View, node: Node) -> str: ...
+
+    def is_marked(self, node: Node) -> bool:
+        """Return whether the node has what a command sets to keep new pods away."""
+
+    def is_being_removed(self, view: View, node: Node) -> bool:
+        """Return whether the node's removal has begun and cannot be cancelled."""
+
+    def is_disrupted_by_another(self, view: View, node: Node) -> bool:
+        """Return whether another controller has chosen the node for removal, or is draining it."""
+
+    def may_be_nominated(self, view: View, claim: NodeClaim, moment: Moment) -> bool:
+        """Return whether pending pods may be nominated to the node where unmoor cannot see it."""
+
+    def get_template_read_at(self, view: View, pool: NodePool) -> float | None:
+        """Return the monotonic time by which the pool's hash covers its last edit, if that lags."""
+
+    def check_provisioner(self, view: View, moment: Moment) -> str:
+        """Check that a node would be launched for a pod that needs one."""
+
+    def check_disruption(self, view: View, pool: NodePool) -> str:
+        """Check that unmoor may disrupt the pool's nodes."""
+
+    def check_launch(self, view: View, pool: NodePool) -> str:
+        """Check that unmoor may create a NodeClaim in the pool."""
+
+
+class StandaloneMode(Mode):
+    """unmoor provisions and terminates the nodes that are annotated for this cluster."""
+
+    launches_instances = True
+    writes_conditions = True
+    allows_soft_taints = True
+    drain_taints = (taint.CORDON,)
+
+    def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool:
+        return managed_by.is_own_claim(claim, identity)
+
+    def manages_node(self, view: View, node: Node) -> bool:
+        return managed_by.is_own_node(view, node)
+
+    def explain_unmanaged_node(self, view: View, node: Node) -> str:
+        return managed_by.explain_foreign_node(view, node)
+
+    def is_marked(self, node: Node) -> bool:
+        return node.spec.unschedulable
+
+    def is_being_removed(self, view: View, node: Node) -> bool:
+        return node.is_deleting
+
+    def is_disrupted_by_another(self, view: View, node: Node) -> bool:
+        return False
+
+    def may_be_nominated(self, view: View, claim: NodeClaim, moment: Moment) -> bool:
+        return False
+
+    def get_template_read_at(self, view: View, pool: NodePool) -> float | None:
+        return None
+
+    def check_provisioner(self, view: View, moment: Moment) -> str:
+        return ""
+
+    def check_disruption(self, view: View, pool: NodePool) -> str:
+        return ""
+
+    def check_launch(self, view: View, pool: NodePool) -> str:
+        return ""
+
+
+class BesideMode(Mode):
+    """Karpenter provisions and terminates nodes, and unmoor disrupts those of adopted pools.
+
+    Every claim of a NodePool is managed, except those of a standalone unmoor.
+    """
+
+    launches_instances = False
+    writes_conditions = False
+    # Karpenter takes a PreferNoSchedule taint for a hard one, and would launch nodes to avoid it.
+    allows_soft_taints = False
+    drain_taints = (taint.DISRUPTED,)
+
+    def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool:
+        return bool(claim.node_pool_name) and not claim.managed_by
+
+    def manages_node(self, view: View, node: Node) -> bool:
+        claims = view.node_claims_by_provider_id(node.provider_id)
+        return bool(claims) and all(self.manages_claim(claim, view.identity) for claim in claims)
+
+    def explain_unmanaged_node(self, view: View, node: Node) -> str:
+        return f"node {node.name} has no NodeClaim that belongs to a NodePool of Karpenter's"
+
+    def is_marked(self, node: Node) -> bool:
+        return node.has_disrupted_taint
+
+    def is_being_removed(self, view: View, node: Node) -> bool:
+        claims = view.node_claims_by_provider_id(node.provider_id)
+        return node.is_deleting or any(claim.is_deleting for claim in claims)
+
+    def is_disrupted_by_another(self, view: View, node: Node) -> bool:
+        return node.has_taint(names.KARPENTER_DISRUPTED) or self.is_being_removed(view, node)
+
+    def may_be_nominated(self, view: View, claim: NodeClaim, moment: Moment) -> bool:
+        ttl_s = view.settings.timing.karpenter_nomination_ttl_s
+        return moment.is_recent(claim.since(CLAIM_INITIALIZED), ttl_s)
+
+    def get_template_read_at(self, view: View, pool: NodePool) -> float | None:
+        delay_s = view.settings.timing.node_pool_hash_delay_s
+        return None if pool.written is None else pool.written.seen_at + delay_s
+
+    def check_provisioner(self, view: View, moment: Moment) -> str:
+        return permission.check_karpenter(view, moment)
+
+    def check_disruption(self, view: View, pool: NodePool) -> str:
+        return permission.check_disruption(view, pool)
+
+    def check_launch(self, view: View, pool: NodePool) -> str:
+        return permission.check_launch(view, pool)
+
+
+class BesideReportMode(StandaloneMode):
+    """A report on a cluster with an adopted pool.
+
+    It covers every pool, as if unmoor ran alone, but its commands would run beside Karpenter.
+    """
+
+    drain_taints = BesideMode.drain_taints
+
+    def is_marked(self, node: Node) -> bool:
+        return node.is_cordoned
+
+
+STANDALONE: Mode = StandaloneMode()
+BESIDE: Mode = BesideMode()
+BESIDE_REPORT: Mode = BesideReportMode()
+
+
+def get_mode(identity: OperatorIdentity) -> Mode:
+    if identity.is_beside:
+        return BESIDE
+    return BESIDE_REPORT if identity.reports_beside else STANDALONE
