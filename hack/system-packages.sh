@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs programs that tests need with apt-get, unless they are already there.
 #
-#   hack/system-packages.sh [dbus] [systemd] [chromium]
+#   hack/system-packages.sh [dbus] [systemd] [chromium] [containers]
 set -euo pipefail
 
 provide() { # provide <program> <package...>
@@ -18,6 +18,15 @@ for name in "$@"; do
     dbus) provide dbus-daemon dbus ;;
     systemd) provide /lib/systemd/systemd-logind systemd ;;
     chromium) provide chromium chromium fonts-dejavu-core ;;
-    *) echo "unknown package $name: choose from dbus, systemd and chromium" >&2 && exit 2 ;;
+    containers)
+      provide buildah buildah
+      provide containerd containerd
+      provide runc runc
+      provide /usr/lib/cni/bridge containernetworking-plugins
+      provide mmdebstrap mmdebstrap
+      provide ip iproute2
+      provide gcc gcc libc6-dev
+      ;;
+    *) echo "unknown package $name: choose from dbus, systemd, chromium and containers" >&2 && exit 2 ;;
   esac
 done

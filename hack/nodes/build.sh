@@ -1,0 +1,89 @@
+#!/usr/bin/env bash
+# Puts a kubelet and the images of `make e2e-nodes` into a directory, and keeps what is up to date.
+# It needs root, micromamba and `hack/system-packages.sh containers`, but no image registry.
+#
+#   hack/nodes/build.sh DIRECTORY
+set -euo pipefail
+
+# This version works with the control plane, and still supports cgroup v1.
+readonly kubelet_version=1.34.3
+readonly base_packages=python3,python3-venv,python3-pip,python-is-python3,ca-certificates,tzdata,libstdc++6
+
+fail() { echo "hack/nodes/build.sh: $*" >&2; exit 1; }
+
+cd "$(dirname "$0")/../.."
+dir=${1:?name a directory}
+mkdir -p "$dir"
+stage=$(mktemp -d "$dir/stage.XXXXXX")
+trap 'rm -rf --one-file-system "$stage"' EXIT
+
+# Runs buildah with a storage of its own. Its mounts and its cache in /var/lib end with the command.
+builder() {
+  TMPDIR=$stage unshare --mount sh -ec 'mount -t tmpfs none /var/lib; exec buildah "$@"' sh \
+    --root "$stage/storage" --runroot "$stage/run" --storage-driver overlay "$@"
+}
+
+import_image() { # import_image <name> <directory or archive with the root file system> <entry point>
+  local container
+  container=$(builder from scratch)
+  builder add --quiet "$container" "$2" /
+  builder config --env PATH=/usr/bin:/bin --entrypoint "$3" "$container"
+  builder commit --quiet --rm "$container" "localhost/$1:test" >/dev/null
+}
+
+export_image() { builder push --quiet "localhost/$1:test" "docker-archive:$stage/$1.tar:localhost/$1:test"; }
+
+build_kubelet() {
+  command -v micromamba >/dev/null || fail "install micromamba, which downloads the kubelet."
+  micromamba create --quiet --yes --prefix "$stage/conda" --override-channels --channel conda-forge \
+    --no-deps "kubernetes-node==$kubelet_version"
+  cp -L "$stage/conda/bin/kubelet" "$stage/kubelet"
+}
+
+build_base() {
+  local mirror suite
+  # shellcheck disable=SC2016  # apt expands these
+  read -r mirror suite < <(apt-get indextargets --format '$(REPO_URI) $(RELEASE)' 'Label: Debian') ||
+    fail "apt knows no Debian mirror; run apt-get update on Debian 12."
+  apt-config dump Acquire::http Acquire::https >"$stage/apt.conf"
+  TMPDIR=$stage unshare --mount mmdebstrap --quiet --variant=essential --include="$base_packages" \
+    --aptopt="$stage/apt.conf" --aptopt='Acquire::Retries "3"' --dpkgopt=force-unsafe-io \
+    --customize-hook='rm "$1/etc/apt/apt.conf.d/99mmdebstrap"' "$suite" "$stage/base.tar" "$mirror"
+}
+
+build_pod() {
+  mkdir "$stage/pod"
+  gcc -static -o "$stage/pod/pod" hack/nodes/pod.c
+  import_image pod "$stage/pod" '["/pod"]'
+  export_image pod
+}
+
+pip_setting() { python3 -m pip config list | sed -n "s/^[^=]*\.$1='\(.*\)'$/\1/p" | head -n 1; }
+
+build_unmoor() {
+  # pip in the build uses this machine's package index and certificates.
+  local index certificates
+  index=$(pip_setting index-url) certificates=$(pip_setting cert)
+  printf '[global]\ncert = /etc/pip.crt\n%s\n' "${index:+index-url = $index}" >"$stage/pip.conf"
+  import_image base "$dir/base.tar" '[]'
+  builder bud --quiet --isolation chroot --pull-never --build-arg BASE=localhost/base:test \
+    --volume "$stage/pip.conf:/etc/pip.conf:ro" \
+    --volume "${certificates:-/etc/ssl/certs/ca-certificates.crt}:/etc/pip.crt:ro" \
+    --file Containerfile --tag localhost/unmoor:test . >/dev/null
+  export_image unmoor
+}
+
+provide() { # provide <file> <description of its inputs>
+  [ -e "$dir/$1" ] && [ "$(cat "$dir/$1.inputs" 2>/dev/null)" = "$2" ] && return
+  echo "building $dir/$1" >&2
+  "build_${1%.tar}"
+  mv "$stage/$1" "$dir/$1"
+  echo "$2" >"$dir/$1.inputs"
+}
+
+digest() { find "$@" -name __pycache__ -prune -o -type f -print0 | sort -z | xargs -0 sha256sum | sha256sum; }
+
+provide kubelet "$kubelet_version"
+provide pod.tar "$(digest hack/nodes/pod.c)"
+provide base.tar "$base_packages"
+provide unmoor.tar "$base_packages $(digest Containerfile requirements pyproject.toml README.md LICENSE examples src)"
