@@ -21,6 +21,24 @@ tests:
     interval: 1m
     alert_rule_test:
       - {alertname: UnmoorNoLeader, eval_time: 6m, exp_alerts: *no_leader}
+  - name: occasional errors, a burst and Karpenter's errors are quiet, and one key that keeps crashing is not
+    interval: 1m
+    input_series:
+      - {series: 'controller_runtime_reconcile_errors_total{job="unmoor", controller="provisioning"}', values: "0x29 6+6x30"}
+      - {series: 'controller_runtime_reconcile_errors_total{job="unmoor", controller="machine"}', values: "0+1x60"}
+      - {series: 'controller_runtime_reconcile_errors_total{job="unmoor", controller="termination"}', values: "0+100x5 500x54"}
+      - {series: 'controller_runtime_reconcile_errors_total{job="karpenter", controller="other"}', values: "0+100x60"}
+    alert_rule_test:
+      - {alertname: UnmoorReconcilesFailing, eval_time: 8m}
+      - {alertname: UnmoorReconcilesFailing, eval_time: 20m}
+      - {alertname: UnmoorReconcilesFailing, eval_time: 40m}
+      - alertname: UnmoorReconcilesFailing
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, controller: provisioning}
+            exp_annotations:
+              summary: Reconciles of the provisioning controller keep failing.
+              runbook: docs/monitoring.md#unmoorreconcilesfailing
   - name: only the leader's gauges count
     interval: 1m
     input_series:

@@ -11,6 +11,18 @@ groups:
         annotations:
           summary: No replica of unmoor leads, or none can be scraped.
           runbook: docs/monitoring.md#unmoornoleader
+      - alert: UnmoorReconcilesFailing
+        # A failed reconcile is retried within 10 seconds, so occasional conflicts stay below this rate.
+        expr: >-
+          sum by (job, namespace, controller) (
+            increase(controller_runtime_reconcile_errors_total{job="unmoor"}[5m])
+          ) > 15
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Reconciles of the {{ $labels.controller }} controller keep failing.
+          runbook: docs/monitoring.md#unmoorreconcilesfailing
       - alert: UnmoorDrainStalled
         expr: >-
           max by (job, namespace, blocker) (

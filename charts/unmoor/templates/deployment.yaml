@@ -33,6 +33,8 @@ spec:
       priorityClassName: {{ quote $v.priorityClassName }}
       # Shutdown takes less than two seconds.
       terminationGracePeriodSeconds: 10
+      # As PID 1, unmoor would miss a SIGTERM that arrives while the interpreter starts.
+      shareProcessNamespace: true
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532

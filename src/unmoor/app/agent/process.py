@@ -128,13 +128,14 @@ async def run(
         ) as bound,
         asyncio.TaskGroup() as tasks,
     ):
+        signalled = _watch_stop_signals()
         on_bound(bound)
         background = [
             tasks.create_task(node.run(driver, Random().random)),
             tasks.create_task(notifier.keep_alive(clock)),
             tasks.create_task(_report_status(options, driver, notifier)),
         ]
-        await _wait_for_stop(driver, notifier)
+        await _wait_for_stop(signalled, driver, notifier)
         for task in background:
             task.cancel()
     log.info("stopped")
@@ -183,11 +184,17 @@ async def _list_lock_holders(options: AgentOptions) -> list[str]:
     return []
 
 
-async def _wait_for_stop(driver: ShutdownDriver, notifier: SystemdNotifier) -> None:
-    """Wait for SIGTERM or SIGINT, then for any shutdown in progress to finish."""
+def _watch_stop_signals() -> asyncio.Event:
     signalled = asyncio.Event()
     for signum in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(signum, signalled.set)
+    return signalled
+
+
+async def _wait_for_stop(
+    signalled: asyncio.Event, driver: ShutdownDriver, notifier: SystemdNotifier
+) -> None:
+    """Wait for SIGTERM or SIGINT, then for any shutdown in progress to finish."""
     await signalled.wait()
     notifier.stopping()
     if not _is_idle(driver.state):

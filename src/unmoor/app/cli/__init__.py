@@ -3,7 +3,14 @@
 To keep ``unmoor --help`` fast, a command's module is imported only when the command is used.
 """
 
+# ruff: noqa: E402 - signals must be handled before anything slow is imported
 from __future__ import annotations
+
+import sys
+
+from unmoor.app import startup
+
+startup.begin(sys.argv)
 
 import importlib
 import os

@@ -14,7 +14,8 @@ import click
 import msgspec
 
 from unmoor.app.cli.options import CliCommand, cluster_options, log_options, output_option
-from unmoor.app.cli.run import PORT, print_ports, validate_object_name
+from unmoor.app.cli.run import PORT, validate_object_name
+from unmoor.app.cli.service import ServiceOutput
 from unmoor.app.cli.shutdown_options import config_options
 from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
@@ -89,28 +90,28 @@ def agent(output: str, *, check_config: bool, uninstall: bool, **kwargs: Any) ->
     """
     with _without_rich():
         from unmoor.app.agent import options, process, report  # noqa: PLC0415 - heavy
-        from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
         from unmoor.app.operator import probes  # noqa: PLC0415 - heavy
 
     if check_config and uninstall:
         raise click.UsageError("--check-config and --uninstall are mutually exclusive")
-    configure_logging(level=kwargs.pop("log_level"), log_format=kwargs.pop("log_format"))
+    service = ServiceOutput(output, kwargs.pop("log_level"), kwargs.pop("log_format"))
     opts = options.AgentOptions(**kwargs)
-    parsed = options.load_config(opts)
     if uninstall:
         removed = asyncio.run(process.uninstall(opts))
         _print_result(output, {"removed": removed}, [f"removed {item}" for item in removed])
     elif check_config:
-        result = asyncio.run(report.check_agent_config(opts, parsed))
+        result = asyncio.run(report.check_agent_config(opts, options.load_config(opts)))
         _print_result(output, msgspec.to_builtins(result), list(report.format_report(result)))
         raise click.exceptions.Exit(1 if result.errors else 0)
-    elif parsed.errors:
-        raise Failure(parsed.errors[0], (*parsed.errors[1:], *parsed.warnings))
     else:
-        try:
-            asyncio.run(process.run(opts, parsed, lambda bound: print_ports(output, bound)))
-        except probes.ListenError as error:
-            raise Failure(str(error)) from None
+        with service.report_failure():
+            parsed = options.load_config(opts)
+            if parsed.errors:
+                raise Failure(parsed.errors[0], (*parsed.errors[1:], *parsed.warnings))
+            try:
+                asyncio.run(process.run(opts, parsed, service.report_started))
+            except probes.ListenError as error:
+                raise Failure(str(error)) from None
 
 
 @contextmanager

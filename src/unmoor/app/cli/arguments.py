@@ -9,9 +9,7 @@ from itertools import pairwise
 import click
 
 from unmoor.app.render.json_output import print_json
-
-GLOBAL_FLAGS = ("--kubeconfig", "--context")
-"""Flags that may also come before the command, as with kubectl."""
+from unmoor.app.startup import GLOBAL_FLAGS
 
 
 def normalize_arguments(args: Sequence[str]) -> list[str]:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import sys
 
-import click
-
 from unmoor.app.cli import main
 from unmoor.app.cli.options import PLUGIN_NAME
 
@@ -25,4 +23,4 @@ def complete() -> None:
     *words, incomplete = sys.argv[1:] or [""]
     items = ShellComplete(main, {}, PLUGIN_NAME, "").get_completions(words, incomplete)
     values = [item.value for item in items if item.type == "plain"]
-    click.echo("\n".join((*values, OFFER_NO_FILES if values else OFFER_FILES)))
+    print("\n".join((*values, OFFER_NO_FILES if values else OFFER_FILES)))

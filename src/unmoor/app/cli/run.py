@@ -7,11 +7,11 @@ import faulthandler
 import os
 import re
 import socket
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from unmoor.app import startup
 from unmoor.app.cli.options import (
     CliCommand,
     cluster_options,
@@ -22,15 +22,14 @@ from unmoor.app.cli.options import (
     price_options,
     read_karpenter_prices,
 )
+from unmoor.app.cli.service import ServiceOutput
 from unmoor.app.errors import Failure
-from unmoor.app.render.json_output import print_json
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.names import MANAGED_BY
 
 if TYPE_CHECKING:
     from unmoor.app.operator.beside import BesideOptions
-    from unmoor.app.operator.probes import BoundPorts
     from unmoor.cloud.plugins import CloudFactory
     from unmoor.model.cloudprovider.pricing import PriceBook
 
@@ -192,11 +191,15 @@ def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
     Prints the bound ports to stdout and logs to stderr. A second signal, at least one second later,
     exits immediately.
     """
+    service = ServiceOutput(output, log_level, log_format)
+    with service.report_failure():
+        _run_controller(service, kwargs)
+
+
+def _run_controller(service: ServiceOutput, kwargs: dict[str, Any]) -> None:
     from unmoor.app import signals  # noqa: PLC0415 - heavy
-    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
     from unmoor.app.operator import probes, process  # noqa: PLC0415 - heavy
 
-    configure_logging(level=log_level, log_format=log_format)
     faulthandler.enable(file=2)  # Otherwise a crash in a C extension leaves nothing in the log.
     prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
     provider = _load_provider(kwargs["cloud"])
@@ -216,19 +219,12 @@ def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
         identity=kwargs.pop("identity") or _default_identity(),
         **kwargs,
     )
+    process.import_deferred_modules()
+    work = process.run(options, service.report_started)
     try:
-        asyncio.run(signals.run_until_signal(process.run(options, partial(print_ports, output))))
+        asyncio.run(signals.run_until_signal(work, on_stop=startup.exit_if_starting))
     except probes.ListenError as error:
         raise Failure(str(error)) from None
-
-
-def print_ports(output: str, bound: BoundPorts) -> None:
-    if output == "json":
-        ui = {} if bound.ui_port is None else {"ui_port": bound.ui_port}
-        print_json({"metrics_port": bound.metrics_port, "health_port": bound.health_port, **ui})
-    else:
-        page = "" if bound.ui_port is None else f", page on http://127.0.0.1:{bound.ui_port}/"
-        click.echo(f"metrics on port {bound.metrics_port}, health on {bound.health_port}{page}")
 
 
 def _build_beside_options(kwargs: dict[str, Any], prices: str, *, keep_rest: bool) -> BesideOptions:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import sys
+import warnings
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, MutableMapping, Sequence
 from typing import Any, TextIO
@@ -95,6 +96,8 @@ MAX_FIELD_CHARS = 2_000
 SLOW_PASS_INTERVAL_S = 60.0
 """A longer gap between two searches for nodes to disrupt is unusual, and is logged."""
 
+log = structlog.get_logger()
+
 
 def configure_logging(*, level: str, log_format: str, stream: TextIO | None = None) -> None:
     """Set up structlog for this process. ``log_format`` is "json" or "text"."""
@@ -111,6 +114,25 @@ def configure_logging(*, level: str, log_format: str, stream: TextIO | None = No
         logger_factory=structlog.PrintLoggerFactory(stream or sys.stderr),
         cache_logger_on_first_use=False,
     )
+
+
+def capture_library_output() -> None:
+    """Log the warnings and log records of libraries, which Python would print as plain text."""
+    logging.lastResort = _LibraryHandler(logging.WARNING)
+    warnings.showwarning = lambda message, category, *_args, **_kwargs: log.warning(
+        "library warning", detail=f"{category.__name__}: {message}"
+    )
+
+
+class _LibraryHandler(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        write = log.error if record.levelno >= logging.ERROR else log.warning
+        write(
+            "library message",
+            logger=record.name,
+            detail=record.getMessage(),
+            exc_info=record.exc_info,
+        )
 
 
 def _truncate_fields(

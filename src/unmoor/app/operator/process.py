@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from http import HTTPStatus
@@ -58,6 +59,8 @@ REQUIRED_CRDS: tuple[Resource[Any], ...] = (
 )
 """The kinds that ``unmoor crds`` installs."""
 SETUP_RETRY_S = 3.0
+DEFERRED_MODULES = ("unmoor.engine.binpacking.scheduler", "unmoor.engine.removal.simulator", "cel")
+"""The modules with native libraries that steps import on first use, to keep other commands fast."""
 
 log = structlog.get_logger()
 
@@ -122,6 +125,12 @@ class _LiveSettings:
 
     def cluster(self) -> str:
         return self._cluster if self.view is None else self.view.identity.cluster
+
+
+def import_deferred_modules() -> None:
+    """Raise ImportError now, since a controller whose steps all crash would still be ready."""
+    for name in DEFERRED_MODULES:
+        importlib.import_module(name)
 
 
 async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> None:
