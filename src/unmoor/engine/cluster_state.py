@@ -16,6 +16,7 @@ import msgspec
 from unmoor.engine.node_classes import VolumeLimits
 from unmoor.engine.pods.exclusive_resources import ExclusiveResource
 from unmoor.engine.pods.replacement import OWNER_KINDS, are_templates_unchanged
+from unmoor.engine.scheduling.limits import get_usage
 from unmoor.model import resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core import taint
@@ -53,13 +54,11 @@ def to_node_claim_name(name: str) -> str:
 class NodePoolHold(msgspec.Struct, frozen=True):
     """The reason a NodePool launches no NodeClaims for now.
 
-    With ``allows_probe`` it launches one, to test whether the problem persists. A hold that
-    only limits the number of nodes begins after ``allowance`` more.
+    With ``allows_probe`` it launches one, to test whether the problem persists.
     """
 
     message: str
     allows_probe: bool = False
-    allowance: int = 0
 
 
 STATIC_HOLD = NodePoolHold("it is static: spec.replicas sets its size, not pending pods")
@@ -174,6 +173,8 @@ class NodeClaimTemplate(msgspec.Struct, frozen=True, kw_only=True):
     volume_limits: VolumeLimits = VolumeLimits()
     min_values: tuple[tuple[str, int], ...] = ()
     """A NodeClaim takes a pod only if its types then still have this many values of each label."""
+    counts_removed: bool = False
+    """The nodes that a simulation removes still count against the limits."""
 
     def add_extra_overhead(self, requests: Resources, types: Iterable[str]) -> Resources:
         """Add to ``requests`` the extra overhead that all of these types have."""
@@ -182,12 +183,17 @@ class NodeClaimTemplate(msgspec.Struct, frozen=True, kw_only=True):
         extras = (self.extra_overhead.get(name, {}) for name in types)
         return resources.add(requests, resources.min_resources(*extras))
 
+    def release(self, capacities: Iterable[Resources]) -> dict[str, int]:
+        """Return the remaining limits after NodeClaims with these capacities are removed."""
+        freed = {} if self.counts_removed else resources.total(map(get_usage, capacities))
+        return {name: amount + freed.get(name, 0) for name, amount in self.remaining.items()}
+
     @property
     def max_node_claims(self) -> int | None:
         """The most NodeClaims that one plan may have from this template; None is unlimited."""
         if self.problem:
             return 0
-        return None if self.hold is None else self.hold.allowance or int(self.hold.allows_probe)
+        return None if self.hold is None else int(self.hold.allows_probe)
 
     @property
     def sort_key(self) -> tuple[int, str]:
@@ -258,9 +264,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
                 node_claim for node_claim in self.in_flight if node_claim.name not in removed
             ),
             templates=tuple(
-                msgspec.structs.replace(
-                    t, remaining=release_capacity(t.remaining, freed.get(t.node_pool, ()))
-                )
+                msgspec.structs.replace(t, remaining=t.release(freed.get(t.node_pool, ())))
                 for t in self.templates
             ),
         )
@@ -308,9 +312,3 @@ def trim_common_pods(
 
 def _has_soft_taint(target: StateNode | InFlightNodeClaim | NodeClaimTemplate) -> bool:
     return any(node_taint.effect == taint.PREFER_NO_SCHEDULE for node_taint in target.taints)
-
-
-def release_capacity(remaining: Resources, capacities: Iterable[Resources]) -> dict[str, int]:
-    """Return the remaining limits after NodeClaims with these capacities are removed."""
-    freed = resources.total(capacities)
-    return {name: amount + freed.get(name, 0) for name, amount in remaining.items()}

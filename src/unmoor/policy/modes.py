@@ -28,6 +28,8 @@ class Mode(Protocol):
     writes_conditions: bool
     """Whether the Empty, Expired and Drifted conditions of a NodeClaim are unmoor's own."""
     allows_soft_taints: bool
+    limits_count_old_nodes: bool
+    """Whether a replacement must fit its pool's limits while the nodes that it replaces exist."""
     drain_taints: tuple[Taint, ...]
     """The taints that a node has while a command drains it."""
 
@@ -68,6 +70,7 @@ class StandaloneMode(Mode):
     launches_instances = True
     writes_conditions = True
     allows_soft_taints = True
+    limits_count_old_nodes = False
     drain_taints = (taint.CORDON,)
 
     def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool:
@@ -114,6 +117,7 @@ class BesideMode(Mode):
     writes_conditions = False
     # Karpenter takes a PreferNoSchedule taint for a hard one, and would launch nodes to avoid it.
     allows_soft_taints = False
+    limits_count_old_nodes = True
     drain_taints = (taint.DISRUPTED,)
 
     def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool:
@@ -160,6 +164,7 @@ class BesideReportMode(StandaloneMode):
     It covers every pool, as if unmoor ran alone, but its commands would run beside Karpenter.
     """
 
+    limits_count_old_nodes = BesideMode.limits_count_old_nodes
     drain_taints = BesideMode.drain_taints
 
     def is_marked(self, node: Node) -> bool:

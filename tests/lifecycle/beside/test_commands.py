@@ -400,6 +400,17 @@ async def test_the_pool_is_left_alone(cluster, pool, reason, message):
     assert message in cluster.events(reason)
 
 
+@pytest.mark.parametrize("limits", [{"cpu": "9"}, {"nodes": "1"}])
+@in_virtual_time
+async def test_a_pool_without_room_beside_the_old_node_gives_way_to_the_next(cluster, limits):
+    add_oversized(cluster, limits=limits, weight=50)
+    cluster.add_pool("other")
+    await cluster.start()
+    await cluster.until(lambda: cluster.created)
+
+    assert cluster.created[0]["metadata"]["labels"][names.NODE_POOL] == "other"
+
+
 @in_virtual_time
 async def test_only_types_that_fit_the_limits_beside_the_old_node_are_requested(cluster):
     add_oversized(cluster, limits={"cpu": "11"})

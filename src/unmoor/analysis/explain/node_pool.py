@@ -15,7 +15,7 @@ from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.reasons import rank_limit_failures
-from unmoor.engine.scheduling.limits import RemainingLimits
+from unmoor.engine.scheduling.limits import NODE_COUNT, RemainingLimits, get_usage
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import format_cost, format_names, join_limited, pluralize
@@ -75,17 +75,25 @@ def build_limits_gate(template: NodeClaimTemplate) -> GateCheck:
         node_pool=template.node_pool, amounts=template.remaining, limits=template.limits
     )
     used = join_limited(
-        resources.format_usage(name, limit - template.remaining[name], limit)
+        _format_usage(name, limit - template.remaining[name], limit)
         for name, limit in sorted(template.limits.items())
     )
     if min(
-        (remaining.check(it.capacity) for it in template.types), key=rank_limit_failures, default=()
+        (remaining.check(get_usage(it.capacity)) for it in template.types),
+        key=rank_limit_failures,
+        default=(),
     ):
         message = f"no allowed instance type fits within its limits: {used} in use"
         return GateCheck(
             "limits", GateResult.REFUSE, message, remedy=f"raise {template.terms.limits}"
         )
     return GateCheck("limits", GateResult.PASS, f"{used} in use" if used else "none are set")
+
+
+def _format_usage(name: str, used: int, limit: int) -> str:
+    if name == NODE_COUNT:
+        return f"{used} of {pluralize(limit, 'node')}"
+    return resources.format_usage(name, used, limit)
 
 
 def _launch_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]:
@@ -111,15 +119,7 @@ def _launch_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]
     if hold := template.hold:
         result = GateResult.INFO if hold.allows_probe else GateResult.REFUSE
         yield GateCheck("launch hold", result, hold.message)
-    if pool.max_nodes is None or template.limits:
-        yield build_limits_gate(template)
-    if pool.max_nodes is not None:
-        size = len(ctx.view.node_claims_launched_by(pool.name))
-        message = f"{size} of {pluralize(pool.max_nodes, 'node')} in use"
-        if size < pool.max_nodes:
-            yield GateCheck("limits", GateResult.PASS, message)
-        else:
-            yield GateCheck("limits", GateResult.REFUSE, message, remedy="raise limits.nodes")
+    yield build_limits_gate(template)
 
 
 def _disruption_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]:

@@ -43,6 +43,7 @@ from unmoor.policy.disruption import (
     removal,
     unsimulated,
 )
+from unmoor.policy.disruption.pool_limits import ALL_LIMITS
 from unmoor.policy.disruption.savings import sum_usd
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.termination import drain
@@ -77,6 +78,7 @@ BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
 """Settings that can block a node: the value that unblocks it, and the remedy."""
 SETTING_KIND = "Setting"
 POOL_LIMIT_NAMES = {
+    ALL_LIMITS: "limits",
     names.MIN_VALUES: "minValues",
     names.MAX_NODES: "limits.nodes",
     names.MIN_NODES: "minimum",
@@ -380,6 +382,8 @@ def _describe_consolidation_remedy(node_pool: NodePool) -> str:
 def _without_limit(bound: str, pool: NodePool) -> NodePool:
     if bound == names.MIN_NODES:
         return replace(pool, min_nodes=None)
+    if bound == ALL_LIMITS:
+        return replace(pool, spec=replace(pool.spec, limits={}))
     if bound == names.MAX_NODES:
         return replace(pool, spec=replace(pool.spec, limits=pool.limits))
     requirements = (replace(req, min_values=None) for req in pool.spec.template.spec.requirements)

@@ -205,7 +205,10 @@ class Planner:
             node_claim_ref = (node_claim.name, node_claim.uid) if node_claim else ()
             nodes.append(DisruptedNode(node.name, node.uid, *node_claim_ref))
         ctx = self.new_context()
-        simulation = ctx.simulation
+        if (simulation := ctx.simulation) is not None:
+            # The nodes are deleted before any launch, so they no longer count against limits.
+            templates = (replace(t, counts_removed=False) for t in simulation.state.templates)
+            simulation = simulation.with_templates(templates)
         self._nominations = _get_nominations(ctx)
         command = Command(
             method=Method.TERMINATION,

@@ -36,8 +36,6 @@ from unmoor.model.kinds import NODE_CLAIMS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError, Requirements
-from unmoor.policy.disruption import pool_limits
-from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings, pending_pods
 
@@ -161,10 +159,7 @@ class ScaleUpSimulator:
             if self._launches_per_pod[pod.key] < MAX_LAUNCHES_PER_POD
         }
         for planned in plan.node_claims:
-            violation = pool_limits.check_launch_limits(
-                DisruptionContext(projection, projection.moment), (), [planned]
-            )
-            if not (violation or waiting.isdisjoint(planned.pods)):
+            if not waiting.isdisjoint(planned.pods):
                 self._launches_per_pod.update(planned.pods)
                 self._ready_at[projection.create_node_claim(planned).name] = (
                     projection.moment.after(commands.LAUNCH_S)

@@ -50,6 +50,7 @@ from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_na
 from unmoor.engine.scheduling import diagnosis, filters, reference
 from unmoor.engine.scheduling.diagnosis import without_type_defaults
 from unmoor.engine.scheduling.instance_selection import cheapest_offering
+from unmoor.engine.scheduling.limits import get_usage
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.engine.scheduling.reference import nominated_pods_in_order
 from unmoor.engine.scheduling.topology import collect_watched_terms
@@ -667,7 +668,7 @@ class BinPacker:
 
     def _get_capacities(self, resource: str) -> Amounts:
         if (cached := self._capacity.get(resource)) is None:
-            capacities = [it.capacity.get(resource, 0) for it in self.types.all]
+            capacities = [get_usage(it.capacity).get(resource, 0) for it in self.types.all]
             cached = self._capacity[resource] = np.array(capacities, dtype=np.int64)
         return cached
 

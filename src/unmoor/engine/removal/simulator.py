@@ -30,7 +30,7 @@ from unmoor.engine.binpacking.scheduler import (
     build_result,
     reuse_result,
 )
-from unmoor.engine.cluster_state import ClusterState, release_capacity
+from unmoor.engine.cluster_state import ClusterState, InFlightNodeClaim, StateNode
 from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.engine.reasons import FilterFailures
 from unmoor.engine.removal import result_cache
@@ -361,12 +361,11 @@ class RemovalSimulator:
         indices = self._get_indices(removed)
         packer.existing.remove(indices)
         packer.begin(pods, removed, *strategy)
-        for node in (self.state.nodes[index] for index in indices):
-            self._release_limits(packer, node.node_pool, node.capacity)
-        for name in sorted(removed & self._in_flight.keys()):
-            self._release_limits(
-                packer, self._in_flight[name].node_pool, self._in_flight[name].capacity
-            )
+        gone: list[StateNode | InFlightNodeClaim] = [self.state.nodes[index] for index in indices]
+        gone += [self._in_flight[name] for name in sorted(removed & self._in_flight.keys())]
+        for template in (template for template in packer.templates if template.remaining):
+            freed = (node.capacity for node in gone if node.node_pool == template.node_pool)
+            packer.remaining[template.node_pool] = template.release(freed)
         packer.run()
         return build_result(packer, prices, partial(self._get_diagnoser, self.state, removed, pods))
 
@@ -382,10 +381,3 @@ class RemovalSimulator:
             packer.run()
             cached = self._diagnoser = (pods, Diagnoser(packer))
         return cached[1]
-
-    def _release_limits(
-        self, packer: BinPacker, node_pool: str, capacity: Mapping[str, int]
-    ) -> None:
-        remaining = packer.remaining.get(node_pool)
-        if remaining:
-            packer.remaining[node_pool] = release_capacity(remaining, [capacity])

@@ -3,7 +3,8 @@
 A limit caps the total capacity of a NodePool's NodeClaims in one resource. It may be reached but
 not exceeded, so a limit of zero allows only NodeClaims without that resource. Once any limit is
 exceeded, nothing is launched. A NodeClaim that is not launched yet counts as its largest possible
-type. Unparsable or negative limits allow nothing.
+type. Unparsable or negative limits allow nothing. ``limits.nodes`` is a limit like the others, of
+which every NodeClaim uses one.
 """
 
 from __future__ import annotations
@@ -13,12 +14,19 @@ import msgspec
 from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.model import resources
 from unmoor.model.karpenter.api import DEFAULT_TERMS, PoolTerms
-from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.karpenter.node_pool import NODES_LIMIT, NodePool
 from unmoor.model.resources import Resources
 from unmoor.model.validation import ErrorList
 
 IN_FLIGHT_NOTE = "an unlaunched node counts as its largest possible type"
 """Explains why usage can look higher than it is, and why launches come in smaller batches."""
+NODE_COUNT = "limits.nodes"
+"""The key of the limit on nodes. It is not ``nodes``, which on a Provisioner names a resource."""
+
+
+def get_usage(capacity: Resources) -> Resources:
+    """Return what one NodeClaim of this capacity uses of its NodePool's limits."""
+    return {**capacity, NODE_COUNT: 1}
 
 
 class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,8 +44,8 @@ class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
     problem: str = ""
     terms: PoolTerms = DEFAULT_TERMS
 
-    def check(self, capacity: Resources) -> tuple[FilterFailure, ...]:
-        """Return a failure for each limit that a NodeClaim of this capacity would exceed."""
+    def check(self, usage: Resources) -> tuple[FilterFailure, ...]:
+        """Return a failure for each limit that this further usage would exceed."""
         if self.problem:
             subject = self.terms.limits
             return (
@@ -46,13 +54,17 @@ class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
                 ),
             )
         return tuple(
-            self._build_failure(name, capacity.get(name, 0))
-            for name in resources.exceeds(capacity, self.amounts)
+            self._build_failure(name, usage.get(name, 0))
+            for name in resources.exceeds(usage, self.amounts)
         )
 
     def _build_failure(self, name: str, amount: int) -> FilterFailure:
         remaining = self.amounts[name]
         limit = self.limits.get(name, remaining)  # Unknown limit: assume nothing is used.
+        if name == NODE_COUNT:
+            message = f"{self.terms.noun} {self.node_pool} has reached {name}, which is {limit}"
+            shortfall = amount - remaining
+            return FilterFailure(Constraint.LIMITS, NODES_LIMIT, message, shortfall, self.node_pool)
         limit_text, used, needed = resources.humanize_comparison(
             name, limit, limit - remaining, amount
         )

@@ -40,7 +40,7 @@ from unmoor.engine.scheduling.diagnosis import (
     without_type_defaults,
 )
 from unmoor.engine.scheduling.instance_selection import MAX_INSTANCE_TYPES, cheapest_first
-from unmoor.engine.scheduling.limits import RemainingLimits
+from unmoor.engine.scheduling.limits import RemainingLimits, get_usage
 from unmoor.engine.scheduling.min_values import check_min_values
 from unmoor.engine.scheduling.nodes import (
     ExistingNode,
@@ -396,9 +396,7 @@ class ReferenceScheduler:
         types = (
             instance_type
             for instance_type in template.types
-            if all(
-                instance_type.capacity.get(name, 0) <= limit for name, limit in remaining.items()
-            )
+            if not (remaining and resources.exceeds(get_usage(instance_type.capacity), remaining))
         )
         return PendingNodeClaim(self._next_name(), template, tuple(types))
 
@@ -409,7 +407,7 @@ class ReferenceScheduler:
         """Charge the NodeClaim's largest possible capacity against the limits."""
         largest = resources.max_resources(*(instance_type.capacity for instance_type in types))
         limits = self.remaining[template.node_pool]
-        spent = {name: largest.get(name, 0) for name in limits}
+        spent = {name: get_usage(largest).get(name, 0) for name in limits}
         self.remaining[template.node_pool] = resources.subtract(limits, spent)
 
     def explain(self, info: PodInfo) -> FilterFailures:
@@ -487,7 +485,8 @@ class ReferenceScheduler:
             terms=template.terms,
             has_in_flight=any(m.node_pool == template.node_pool for m in self.node_claims),
         )
-        return min((limits.check(it.capacity) for it in fit.types), key=rank_limit_failures)
+        failures = (limits.check(get_usage(it.capacity)) for it in fit.types)
+        return min(failures, key=rank_limit_failures)
 
     def _build_new_node_claims(self) -> Iterator[NewNodeClaim]:
         for node_claim in self.node_claims:

@@ -24,7 +24,6 @@ from unmoor.lifecycle.provisioning import (
     events,
     exclusions,
     node_claim_template,
-    pool_rules,
 )
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
 from unmoor.lifecycle.provisioning.events import CreatedCounts, ProvisioningResult, PublishedEvents
@@ -37,7 +36,7 @@ from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.orchestration import eviction_order
-from unmoor.policy.provisioning import nomination, offerings, pending_pods
+from unmoor.policy.provisioning import nomination, offerings, pending_pods, pool_rules
 from unmoor.policy.provisioning.offerings import ObservedInstanceTypes
 from unmoor.policy.provisioning.pending_pods import PendingPods
 from unmoor.policy.provisioning.reservations import Reservations, is_blocked_by_pods

@@ -15,7 +15,7 @@ from unmoor.engine.scheduling.min_values import check_min_values
 from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.effects import Create, MetricSample, delete_if_unchanged
-from unmoor.lifecycle.provisioning import exclusions, node_claim_template, pool_rules
+from unmoor.lifecycle.provisioning import exclusions, node_claim_template
 from unmoor.lifecycle.provisioning.node_claim_template import STATIC_REASON
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.karpenter.node_claim import NodeClaim
@@ -26,7 +26,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import do_not_disrupt
 from unmoor.policy.methods.static_replacement import build_empty_node_claim
 from unmoor.policy.ownership import is_managed_node_claim
-from unmoor.policy.provisioning import offerings
+from unmoor.policy.provisioning import offerings, pool_rules
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_CHANGES_PER_STEP = 100

@@ -79,9 +79,7 @@ def describe_ignored_values(obj: object) -> Iterator[str]:
     if not isinstance(obj, NodePool):
         return
     policy, template = obj.spec.disruption.consolidation_policy, obj.spec.template.spec
-    if policy == "Balanced":
-        yield "consolidationPolicy Balanced is planned as WhenEmptyOrUnderutilized"
-    elif policy not in {WHEN_EMPTY, *CONSOLIDATING_POLICIES}:
+    if policy not in {WHEN_EMPTY, *CONSOLIDATING_POLICIES}:
         yield f"consolidationPolicy {truncate_text(policy)!r} is unknown: consolidation is off"
     if template.resources.requests:
         yield "spec.template.spec.resources is ignored: new nodes are sized for their pods"

@@ -35,7 +35,8 @@ NODES_LIMIT = "nodes"
 """The key of ``spec.limits`` that counts nodes rather than a resource."""
 WHEN_EMPTY = "WhenEmpty"
 WHEN_EMPTY_OR_UNDERUTILIZED = "WhenEmptyOrUnderutilized"
-CONSOLIDATING_POLICIES = (WHEN_EMPTY_OR_UNDERUTILIZED, "WhenUnderutilized", "Balanced")
+BALANCED = "Balanced"
+CONSOLIDATING_POLICIES = (WHEN_EMPTY_OR_UNDERUTILIZED, "WhenUnderutilized", BALANCED)
 """The policies that also remove underutilized nodes. The second is the first's name in v1beta1."""
 AWS_CLASS_KINDS = frozenset({"", "AWSNodeTemplate", "EC2NodeClass"})
 

@@ -1,8 +1,9 @@
-"""Balanced consolidation: weighs savings against disruption. It is off by default (R9).
+"""Balanced consolidation: weighs savings against disruption.
 
 A command saves a fraction of a NodePool's cost and disrupts a fraction of its pods, weighted by
-eviction cost. It is rejected if the first fraction divided by the second is below 1 /
-``unmoor.balanced``. Nodes with no pod of positive eviction cost always pass.
+eviction cost. It is rejected if the first fraction divided by the second is below 1 / factor.
+The factor is 2 for a pool with ``consolidationPolicy: Balanced`` and ``unmoor.balanced`` for every
+pool; the smaller applies. Nodes with no pod of positive eviction cost always pass.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.node_pool import BALANCED, NodePool
 from unmoor.model.kinds import NODES
 from unmoor.policy import ownership, pods
 from unmoor.policy.disruption import cost
@@ -20,6 +22,8 @@ from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
 
 EPSILON = 1e-9
+POLICY_FACTOR = 2.0
+"""The factor of ``consolidationPolicy: Balanced``, as in Karpenter."""
 
 
 class BalanceWeight(msgspec.Struct):
@@ -30,18 +34,17 @@ class BalanceWeight(msgspec.Struct):
 
 
 def check_balance(ctx: DisruptionContext, nodes: Sequence[Candidate], saving: float | None) -> str:
-    """Return why the saving does not justify the disruption, or "" if it does or
-    ``unmoor.balanced`` is unset.
-    """
-    factor, simulation = ctx.view.settings.balanced_factor, ctx.simulation
-    if factor is None or simulation is None:
+    """Return why the saving does not justify the disruption, or "" if it does in every pool."""
+    pools = {candidate.node_pool.name: candidate.node_pool for candidate in nodes}
+    rules = {name: rule for name, pool in pools.items() if (rule := _get_rule(ctx, pool))}
+    if not rules or (simulation := ctx.simulation) is None:
         return ""
     removed = _get_candidate_weights(nodes, simulation)
     removed_price = sum(weight.price for weight in removed.values())
     totals = (
         _get_total_weights(ctx, simulation) if any(w.disruption for w in removed.values()) else {}
     )
-    for name in sorted(removed):
+    for name, (factor, source) in sorted(rules.items()):
         weight, total = removed[name], totals.get(name, BalanceWeight())
         if not weight.disruption:
             continue
@@ -52,9 +55,19 @@ def check_balance(ctx: DisruptionContext, nodes: Sequence[Candidate], saving: fl
                 f"it would save {pool_saving / (total.price or 1):.1%} of the cost of "
                 f"{ctx.view.pool_terms(name).noun} {name} and disrupt "
                 f"{weight.disruption / (total.disruption or 1):.1%} of its pods, which is below "
-                f"the ratio that unmoor.balanced ({factor:g}) requires"
+                f"the ratio that {source} requires"
             )
     return ""
+
+
+def _get_rule(ctx: DisruptionContext, pool: NodePool) -> tuple[float, str] | None:
+    """Return the strictest factor that applies to the pool, and the field that sets it."""
+    rules = []
+    if pool.spec.disruption.consolidation_policy == BALANCED:
+        rules.append((POLICY_FACTOR, f"consolidationPolicy {BALANCED}"))
+    if (factor := ctx.view.settings.balanced_factor) is not None:
+        rules.append((factor, f"unmoor.balanced ({factor:g})"))
+    return min(rules, default=None)
 
 
 def compute_balance_score(saving: float, disruption: float, total: BalanceWeight) -> float:

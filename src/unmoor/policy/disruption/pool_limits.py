@@ -1,7 +1,7 @@
 """Checks commands against ``minValues``, ``limits.nodes`` and a node group's minimum size.
 
-A NodePool has none of these limits. They apply to the number of nodes that the pool would have
-after the command.
+The simulation already chooses pools within their limits. A command is checked as a whole too,
+because it may drop instance types or combine the NodeClaims of several simulations.
 """
 
 from __future__ import annotations
@@ -17,8 +17,12 @@ from unmoor.model import names
 from unmoor.model.formatting import pluralize
 from unmoor.policy.beside import limits
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.modes import get_mode
+from unmoor.policy.verdict import Reason
+
+ALL_LIMITS = "limits"
+"""The bound of a pool that has no room for old and new nodes together."""
 
 
 class PoolLimitViolation(NamedTuple):
@@ -29,19 +33,20 @@ class PoolLimitViolation(NamedTuple):
     message: str
 
     @property
-    def evidence(self) -> dict[str, str]:
-        return {"pool": self.pool, "bound": self.bound}
+    def rejection(self) -> RemovalRejection:
+        evidence = {"pool": self.pool, "bound": self.bound}
+        return RemovalRejection(Reason.NODE_POOL_CONSTRAINT, self.message, evidence)
 
 
 def check_launch_limits(
     ctx: DisruptionContext, nodes: Sequence[Candidate], node_claims: Sequence[NewNodeClaim]
 ) -> PoolLimitViolation | None:
-    is_enforced = get_mode(ctx.view.identity).launches_instances
-    over_limits = {} if is_enforced else limits.find_over_limits(ctx.view, node_claims)
+    counts_old = get_mode(ctx.view.identity).limits_count_old_nodes
+    over_limits = limits.find_over_limits(ctx.view, node_claims) if counts_old else {}
     for node_claim in node_claims:
         pool = node_claim.node_pool
         if node_claim.name in over_limits:
-            return PoolLimitViolation(pool, "limits", over_limits[node_claim.name])
+            return PoolLimitViolation(pool, ALL_LIMITS, over_limits[node_claim.name])
         if (owner := ctx.view.node_pool(pool)) is None:
             continue
         max_nodes = owner.max_nodes

@@ -7,7 +7,7 @@ zero price prevents a replacement but not a deletion.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from math import inf
 
 import msgspec
@@ -52,6 +52,18 @@ def reject_unschedulable(details: str) -> RemovalRejection:
     return RemovalRejection(Reason.PODS_UNSCHEDULABLE, f"not all pods would schedule: {details}")
 
 
+def reject_infeasible(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], outcome: SchedulingOutcome
+) -> RemovalRejection:
+    """Name the pool's rule without which all pods would schedule, or else the pods that do not."""
+    if relaxed := ctx.simulation and ctx.simulation.without_pool_rules:
+        other = relaxed.simulate_removal([candidate.node.name for candidate in nodes])
+        needed = other.node_claims if other.is_feasible else ()
+        if violation := pool_limits.check_launch_limits(ctx, nodes, needed):
+            return violation.rejection
+    return reject_unschedulable(ctx.explain_unschedulable(outcome))
+
+
 def evaluate_removal(
     ctx: DisruptionContext, nodes: Collection[Candidate]
 ) -> Removal | RemovalRejection:
@@ -84,7 +96,7 @@ def evaluate_outcome(
     outcome: SchedulingOutcome,
 ) -> Removal | RemovalRejection:
     if not outcome.is_feasible:
-        return reject_unschedulable(ctx.explain_unschedulable(outcome))
+        return reject_infeasible(ctx, nodes, outcome)
     price = get_total_price(nodes, simulation)
     if not outcome.node_claims:
         if rejection := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=True):
@@ -122,9 +134,7 @@ def check_limits_and_balance(
 ) -> Removal | RemovalRejection:
     for check in (pool_limits.check_min_size, pool_limits.check_launch_limits):
         if violation := check(ctx, removal.nodes, removal.plan.node_claims):
-            return RemovalRejection(
-                Reason.NODE_POOL_CONSTRAINT, violation.message, violation.evidence
-            )
+            return violation.rejection
     message = balanced.check_balance(ctx, removal.nodes, removal.saving_usd_per_h)
     return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message) if message else removal
 

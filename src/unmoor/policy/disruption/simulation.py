@@ -8,6 +8,7 @@ or cordoned, nor to in-flight NodeClaims.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -31,8 +32,9 @@ from unmoor.model.kinds import DISRUPTIONS, NODE_OVERLAYS, NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
+from unmoor.policy import modes
 from unmoor.policy.disruption.candidate_cache import CandidateCache
-from unmoor.policy.provisioning import nomination
+from unmoor.policy.provisioning import nomination, pool_rules
 from unmoor.policy.provisioning.pending_pods import PendingPods
 from unmoor.policy.provisioning.reservations import PendingMoves
 
@@ -196,11 +198,22 @@ class SchedulingSimulation:
     def with_template(self, template: NodeClaimTemplate) -> SchedulingSimulation:
         """Return a simulation in which a pool has this template. Expensive: it is rebuilt."""
         others = (t for t in self.state.templates if t.node_pool != template.node_pool)
-        templates = tuple(sorted((template, *others), key=lambda t: t.sort_key))
-        state = msgspec.structs.replace(self.state, templates=templates)
+        return self.with_templates(sorted((template, *others), key=lambda t: t.sort_key))
+
+    def with_templates(self, templates: Iterable[NodeClaimTemplate]) -> SchedulingSimulation:
+        """Return a simulation with these templates instead. Expensive, unless they are the same."""
+        state = msgspec.structs.replace(self.state, templates=tuple(templates))
+        if state.templates == self.state.templates:
+            return self
         return SchedulingSimulation(
             _create_or_update(None, state, self._usage_cache), self.types, self._removed
         )
+
+    @cached_property
+    def without_pool_rules(self) -> SchedulingSimulation | None:
+        """A simulation in which pools have only resource limits; None if they have nothing else."""
+        other = self.with_templates(map(pool_rules.remove_from_template, self.state.templates))
+        return None if other is self else other
 
     def with_nominations(self, nominations: Mapping[Key, str]) -> SchedulingSimulation:
         """Return a simulation in which pods try these nodes first. Expensive: it is rebuilt."""
@@ -212,16 +225,26 @@ class SchedulingSimulation:
     def simulate_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
         """Simulate removing these nodes and rescheduling their pods by bin packing."""
         if not self._removed:
-            return SchedulingOutcome(self._what_if.simulate_removal(nodes))
+            return self._to_outcome(self._what_if.simulate_removal(nodes))
         plan = self._what_if.simulate_removal([*nodes, *sorted(self._removed.difference(nodes))])
         by_name = self._state_nodes
         moved = {pod.key for name in self._removed if name in by_name for pod in by_name[name].pods}
         placements = {pod: target for pod, target in plan.placements.items() if pod not in moved}
         base = self._what_if.simulate_removal(sorted(self._removed))
         node_claims = _get_extra_node_claims(plan, base, moved)
-        return SchedulingOutcome(
+        return self._to_outcome(
             msgspec.structs.replace(plan, placements=placements, node_claims=node_claims)
         )
+
+    def _to_outcome(self, plan: SchedulingResult) -> SchedulingOutcome:
+        """Make each NodeClaim request enough instance types for its pool's ``minValues``."""
+        if plan.node_claims and any(template.min_values for template in self.state.templates):
+            templates = {template.node_pool: template for template in self.state.templates}
+            claims = (
+                pool_rules.apply_to_node_claim(m, templates[m.node_pool]) for m in plan.node_claims
+            )
+            plan = msgspec.structs.replace(plan, node_claims=tuple(claims))
+        return SchedulingOutcome(plan)
 
     def simulate_spread_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
         """Simulate the removal with each pod, largest first, placed on the emptiest node."""
@@ -391,7 +414,7 @@ class SimulationCache:
         state = self._builder.build(
             view, instance_types, rescheduling=displaced, exclusions=exclusions
         )
-        state = _close_nodes(state, moves.sources)
+        state = _with_pool_rules(_close_nodes(state, moves.sources), moves.sources)
         if pending.pods:
             nominations = nomination.get_nominations(view, state, pending.pods)
             nominations = moves.get_nominations(state) | nominations
@@ -476,6 +499,19 @@ def _with_nominated_pods(
         for n in state.nodes
     )
     return msgspec.structs.replace(state, nodes=state_nodes)
+
+
+def _with_pool_rules(state: ClusterState, leaving: Collection[str]) -> ClusterState:
+    """Return the state with every rule that takes part in choosing a replacement's pool."""
+    view = state.view
+    overlaps = modes.get_mode(view.identity).limits_count_old_nodes
+    templates = (
+        pool_rules.apply_to_template(view, template, () if overlaps else leaving)
+        for template in state.templates
+    )
+    if overlaps:
+        templates = (msgspec.structs.replace(t, counts_removed=bool(t.limits)) for t in templates)
+    return msgspec.structs.replace(state, templates=tuple(templates))
 
 
 def _close_nodes(state: ClusterState, names: Collection[str]) -> ClusterState:

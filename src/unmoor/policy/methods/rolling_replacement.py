@@ -36,7 +36,7 @@ from unmoor.policy.disruption import (
 )
 from unmoor.policy.disruption.backoff import check_backoff
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal, reject_unschedulable
+from unmoor.policy.disruption.removal import Removal, reject_infeasible, reject_unschedulable
 from unmoor.policy.disruption.simulation import SchedulingOutcome
 from unmoor.policy.disruption.types import (
     Candidate,
@@ -221,7 +221,7 @@ def _choose_outcome(
     assert ctx.simulation is not None, "instance types are known"
     default = ctx.simulation.simulate_removal([candidate.node.name])
     if not default.is_feasible:
-        unschedulable = reject_unschedulable(ctx.explain_unschedulable(default))
+        unschedulable = reject_infeasible(ctx, [candidate], default)
         return causes.add_cause(ctx, candidate.node.name, unschedulable)
     rejection = _check_blocked(ctx, spec, [candidate], default)
     if rejection is not None and HELD_NODE not in rejection.evidence:
@@ -332,7 +332,7 @@ def _check_blocked(
     outcome: SchedulingOutcome,
 ) -> RemovalRejection | None:
     if violation := pool_limits.check_launch_limits(ctx, batch, outcome.node_claims):
-        return RemovalRejection(Reason.NODE_POOL_CONSTRAINT, violation.message, violation.evidence)
+        return violation.rejection
     removal = Removal(tuple(batch), outcome.plan, None, None)
     request = Drain([candidate.node.name for candidate in batch], outcome.plan)
     return check_backoff(ctx, removal, spec.method) or predict_drain(ctx, request).rejection

@@ -50,8 +50,7 @@ def check_size(ctx: DisruptionContext, candidate: Candidate) -> RemovalRejection
         f"{pool.display_name} would have {pluralize(len(claims) + 1, 'node')} while one is "
         f"replaced; limits.nodes is {pool.max_nodes}"
     )
-    violation = pool_limits.PoolLimitViolation(pool.name, names.MAX_NODES, message)
-    return RemovalRejection(Reason.NODE_POOL_CONSTRAINT, message, violation.evidence)
+    return pool_limits.PoolLimitViolation(pool.name, names.MAX_NODES, message).rejection
 
 
 def simulate(

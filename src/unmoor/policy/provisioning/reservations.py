@@ -19,7 +19,7 @@ from unmoor.engine.cluster_state import (
 )
 from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
-from unmoor.engine.scheduling.limits import RemainingLimits
+from unmoor.engine.scheduling.limits import RemainingLimits, get_usage
 from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.engine.solver import Solver
 from unmoor.model import names, resources
@@ -31,7 +31,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pods import has_ephemeral_volume
-from unmoor.policy.provisioning import offerings
+from unmoor.policy.provisioning import offerings, pool_rules
 from unmoor.policy.provisioning.pending_pods import PendingPods, build_skipped_verdict
 
 NODE_CLAIM_PREFIX = "machine/"
@@ -380,12 +380,13 @@ def find_over_limits(
 ) -> dict[str, str]:
     """Return a message, by name, for each replacement that would now exceed a limit."""
     node_pools = (view.node_pool(replacement.node_pool) for replacement in replacements)
-    if not any(node_pool is not None and node_pool.limits for node_pool in node_pools):
+    if not any(node_pool is not None and node_pool.spec.limits for node_pool in node_pools):
         return {}
     messages: dict[str, str] = {}
-    for template in build_cluster_state(
-        view, tuple(offerings.get_types_by_name(view).values()), without=node_names
-    ).templates:
+    types = tuple(offerings.get_types_by_name(view).values())
+    templates = build_cluster_state(view, types, without=node_names).templates
+    leaving = {*node_names, *(node.name for node in view.all(NODES).values() if node.disruption)}
+    for template in (pool_rules.apply_to_template(view, t, leaving) for t in templates):
         remaining = RemainingLimits(
             node_pool=template.node_pool,
             amounts=template.remaining,
@@ -407,7 +408,9 @@ def _get_max_capacity(
     """Return the most that one NodePool's replacements can use of its limited resources."""
     types = template.resolved or offerings.get_types_by_name(view)
     total = resources.total(
-        resources.max_resources(*(types[n].capacity for n in spec.instance_types if n in types))
+        get_usage(
+            resources.max_resources(*(types[n].capacity for n in spec.instance_types if n in types))
+        )
         for spec in replacements
         if spec.node_pool == template.node_pool
     )

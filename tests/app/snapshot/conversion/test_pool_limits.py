@@ -1,6 +1,7 @@
-"""Plans obey minValues, limits.nodes and the minimum sizes of node groups."""
+"""Plans obey minValues, limits, the policy Balanced and the minimum sizes of node groups."""
 
 import pytest
+from click.testing import CliRunner
 
 from tests.support.app.kubectl_dumps import (
     NODE_LABELS,
@@ -12,14 +13,17 @@ from tests.support.app.kubectl_dumps import (
     obj,
     pod,
     pool,
+    propose,
     read_inventory,
 )
 from unmoor.analysis.plan.build import build_plan
+from unmoor.analysis.plan.planner import PlanScope
+from unmoor.app.cli import main
 from unmoor.app.dump.writer import build_anonymizer, encode_dump
 from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.loader import assemble
 from unmoor.app.snapshot.types import ClusterSnapshot
-from unmoor.model import names
+from unmoor.model import handover, names
 
 TYPES = {
     "key": names.INSTANCE_TYPE,
@@ -103,3 +107,88 @@ def test_group_minimum_size_is_kept_and_survives_anonymization(status: str, rema
         snapshot = assemble(objects, PriceSource())
         assert build_plan(snapshot.store, snapshot.moment).after.nodes == remaining
         assert ("no minimum size is known" in str(snapshot.notes)) == (not remaining)
+
+
+def weighted_pools(limits=None, **requirement):
+    """The pool ``main`` with these rules, and the unlimited pool ``other`` of lower weight."""
+    first = pool({"requirements": [TYPES | requirement, ON_DEMAND]})
+    first["spec"] |= {"weight": 50, "limits": limits or {}}
+    return first, obj("NodePool", "other", spec=pool({"requirements": [TYPES, ON_DEMAND]})["spec"])
+
+
+def adopt(owner):
+    patch = handover.adopt_patch(owner)
+    return owner | {part: owner[part] | patch[part] for part in ("metadata", "spec")}
+
+
+def get_launched_pools(snapshot, **scope):
+    plan = build_plan(snapshot.store, snapshot.moment, PlanScope(steps=1, **scope))
+    return [new.node_pool for command in plan.commands for new in command.replacements]
+
+
+@pytest.mark.parametrize(
+    ("rules", "expected"),
+    [
+        ({"limits": {"nodes": 1}}, "main"),
+        ({"limits": {"nodes": 0}}, "other"),
+        ({"limits": {"cpu": 0}}, "other"),
+        ({"minValues": 2}, "main"),
+        ({"minValues": 4}, "other"),
+    ],
+)
+@pytest.mark.parametrize(
+    ("condition", "deleted"), [("Drifted", ()), ("Ready", ()), ("Ready", ("a",))]
+)
+def test_every_rule_takes_part_in_choosing_the_pool(rules, expected, condition, deleted):
+    items = (*weighted_pools(**rules), *node_with_claim("a", condition), pod("p", "a"))
+    assert get_launched_pools(load_snapshot(*items), deleted=deleted) == [expected]
+
+
+def test_replacements_beyond_the_node_limit_come_from_the_next_pool():
+    port = {"name": "c", "image": "c", "ports": [{"containerPort": 80, "hostPort": 80}]}
+    pods = [pod(name, name, containers=[port]) for name in "ab"]
+    nodes = (*node_with_claim("a"), *node_with_claim("b"))
+    snapshot = load_snapshot(*weighted_pools({"nodes": 1}), *nodes, *pods)
+    assert sorted(get_launched_pools(snapshot, deleted=("a", "b"))) == ["main", "other"]
+
+
+@pytest.mark.parametrize(("deleted", "expected"), [((), "other"), (("a",), "main")])
+@pytest.mark.parametrize("limits", [{"nodes": 1}, {"cpu": 8}])
+def test_an_adopted_pool_needs_room_beside_the_old_node(limits, deleted, expected):
+    first, other = weighted_pools(limits)
+    snapshot = load_snapshot(adopt(first), other, *node_with_claim("a", "Drifted"), pod("p", "a"))
+    assert get_launched_pools(snapshot, deleted=deleted) == [expected]
+
+
+def test_an_adopted_pool_without_room_is_named_as_the_blocker():
+    first, _ = weighted_pools({"cpu": 8})
+    snapshot = load_snapshot(adopt(first), *node_with_claim("a"), pod("p", "a"))
+    assert remedies(snapshot) == ["relax its limits"]
+
+
+def test_check_knows_the_node_limit():
+    dump = encode_list(*weighted_pools({"nodes": 1}), *node_with_claim("a"), pod("p", "a"))
+    report = CliRunner().invoke(main, ["check", "--from", "-"], dump).output
+    assert "1 of 1 node in use" in " ".join(report.split())
+    assert "shadows" not in report
+
+
+@pytest.mark.parametrize(
+    ("policies", "expected"),
+    [
+        (("Balanced", "WhenEmptyOrUnderutilized"), ""),
+        (("WhenEmptyOrUnderutilized", "Balanced"), "consolidation/replace a"),
+    ],
+)
+def test_balanced_policy_applies_to_its_own_pool(policies, expected):
+    """The replacement saves a tenth of the pool's cost, and moves all of its pods."""
+    types = {"requirements": [TYPES | {"values": ["m5.2xlarge", "m5a.2xlarge"]}, ON_DEMAND]}
+    own, other = (pool(types, consolidationPolicy=policy) for policy in policies)
+    other = obj("NodePool", "other", spec=other["spec"])
+    snapshot = load_snapshot(own, other, *node_with_claim("a"), pod("p", "a", cpu="6"))
+
+    assert first_command(snapshot) == expected
+    assert ("consolidationPolicy Balanced requires" in str(propose(snapshot).verdicts)) != bool(
+        expected
+    )
+    assert "Balanced" not in str(snapshot.left_out)

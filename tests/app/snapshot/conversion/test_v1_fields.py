@@ -178,12 +178,12 @@ def test_what_is_not_applied_is_reported_also_after_a_dump(item, warning):
 def test_ignored_values_are_reported_in_a_cluster_that_unmoor_manages():
     node, claim = member("a")
     claim["metadata"]["annotations"] = {names.MANAGED_BY: "demo"}
-    owner = node_pool(disruption={"consolidationPolicy": "Balanced"})
+    owner = node_pool(disruption={"consolidationPolicy": "Sometimes"})
 
     report = read_report([owner, node, claim, overlay(price="x")], "check")
 
     assert "Karpenter manages" not in report
-    assert report.count("consolidationPolicy Balanced") == report.count("spec.price is 'x'") == 1
+    assert report.count("Policy 'Sometimes'") == report.count("spec.price is 'x'") == 1
 
 
 def test_an_unknown_field_of_many_claims_is_reported_once():
