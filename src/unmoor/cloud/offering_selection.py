@@ -17,7 +17,7 @@ from unmoor.model import names, resources
 from unmoor.model.cloudprovider.overlays import apply_overlays
 from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest, Offering, OfferingName
 from unmoor.model.formatting import format_names
-from unmoor.model.requirement import IN, Requirement, Requirements
+from unmoor.model.requirement import IN, Requirement, RequirementError, Requirements
 
 UNAVAILABLE_FIELDS = 3
 """The fields of a pattern: ``type zone capacity-type``."""
@@ -109,6 +109,20 @@ def build_labels(
         names.ZONE: zone,
         names.CAPACITY_TYPE: capacity_type,
     }
+
+
+def with_tenancy_label(request: LaunchRequest) -> LaunchRequest:
+    """Label a request with the tenancy that it requires, preferring shared hardware."""
+    key = names.INSTANCE_TENANCY
+    if key in request.labels or all(term[0] != key for term in request.requirements):
+        return request
+    try:
+        required = _parse_requirements(request).get(key)
+    except RequirementError:
+        return request  # The selection of an offering reports the error.
+    tenancy = next(filter(required.allows, names.TENANCIES), None)
+    labels = request.labels | ({key: tenancy} if tenancy else {})
+    return msgspec.structs.replace(request, labels=labels)
 
 
 def filter_requested_types(

@@ -257,6 +257,9 @@ INSTANCE_FAMILY = "karpenter.k8s.aws/instance-family"
 INSTANCE_GENERATION = "karpenter.k8s.aws/instance-generation"
 INSTANCE_SIZE = "karpenter.k8s.aws/instance-size"
 INSTANCE_CPU = "karpenter.k8s.aws/instance-cpu"
+INSTANCE_TENANCY = "karpenter.k8s.aws/instance-tenancy"
+"""Unlike the other instance labels, it is chosen at launch and does not follow from the type."""
+DEFAULT_TENANCY, DEDICATED_TENANCY = TENANCIES = ("default", "dedicated")
 
 AUTO_MODE_GROUP = "eks.amazonaws.com"
 AUTO_MODE_LABEL_PREFIX = f"{AUTO_MODE_GROUP}/instance-"

@@ -90,7 +90,7 @@ CloudErrorKind: TypeAlias = Literal[
 class CloudError(PortError):
     """The cloud rejected a request and changed nothing. ``message`` is the cloud's own.
 
-    For "insufficient-capacity", ``sold_out`` lists the offerings known to be unavailable.
+    After a launch, ``sold_out`` lists the offerings known to be unavailable.
 
     ``keeps_token`` means that a launch failed before the cloud checked its idempotency token, so an
     earlier call with that token may have succeeded. The launch is retried with the same token.

@@ -105,6 +105,29 @@ async def test_role_is_assumed_once_and_follows_the_settings(aws):
     assert (assumed["RoleArn"], assumed["DurationSeconds"]) == (ROLE, 900)
 
 
+async def test_irsa_uses_the_regional_sts_endpoint_before_a_role_is_assumed(
+    aws, monkeypatch, tmp_path
+):
+    (token := tmp_path / "token").write_text("web-identity")
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    monkeypatch.setenv("AWS_WEB_IDENTITY_TOKEN_FILE", str(token))
+    monkeypatch.setenv("AWS_ROLE_ARN", ROLE)
+    action, regions = "sts:AssumeRoleWithWebIdentity", []
+    aws.handlers[action] = lambda params: aws.forward(
+        "sts:AssumeRole", {key: params[key] for key in ("RoleArn", "RoleSessionName")}
+    )
+
+    async with AwsClient(lambda: AWSSettings(assume_role_arn=ROLE), aws.clock) as client:
+        # The call is not signed, so the server cannot see its region.
+        client._base.register(
+            f"before-call.{action.replace(':', '.')}",
+            lambda context, **_: regions.append(context["client_region"]),
+        )
+        await client.call("ec2:DescribeSubnets")
+
+    assert regions == ["us-east-1"]
+
+
 async def test_denied_role_names_the_sts_action(aws):
     aws.fail("sts:AssumeRole", "AccessDenied", status=403)
 

@@ -4,10 +4,12 @@ import json
 from datetime import UTC, datetime
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.aws import policy
 from tests.support.aws.account import CLUSTER, VERSION, Account, ec2_node_class, launch_request
-from unmoor.cloud.aws import tags
+from unmoor.cloud.aws import instance_profiles, tags
+from unmoor.cloud.aws.launch_templates import UNUSED_TTL_S
 from unmoor.model import names
 from unmoor.runtime.ports import CloudError
 
@@ -168,6 +170,66 @@ async def test_a_launch_creates_a_profile_and_discovery_does_not(aws, account, c
 
     profile = aws.boto("iam").get_instance_profile(InstanceProfileName=name)["InstanceProfile"]
     assert [role["RoleName"] for role in profile["Roles"]] == ["node"]
+
+
+def list_profiles(aws):
+    profiles = aws.boto("iam").list_instance_profiles()["InstanceProfiles"]
+    return {p["InstanceProfileName"]: [role["RoleName"] for role in p["Roles"]] for p in profiles}
+
+
+async def test_a_profile_is_deleted_once_no_instance_or_class_uses_it(aws, account, cloud):
+    async def clean_up(after_s):
+        aws.clock.advance(after_s)
+        await cloud.delete_unused()
+        return list(list_profiles(aws).values())
+
+    account.add_role("node")
+    node_class = ec2_node_class(role="node")
+    aws.fleets.lag_s = 60
+    instance, _ = await launch(aws, cloud, node_class)
+    assert await clean_up(0) == [["node"]], "EC2 does not show the instance yet"
+    assert await clean_up(UNUSED_TTL_S) == [["node"]], "the instance runs"
+
+    await cloud.terminate(instance.provider_id)
+    await cloud.discover(node_class.selectors)
+    assert await clean_up(0) == [["node"]], "the class still exists"
+
+    aws.fail("iam:DeleteInstanceProfile", "AccessDenied", status=403)
+    assert await clean_up(UNUSED_TTL_S) == [[]]
+    assert await clean_up(0) == []
+
+
+async def test_a_deleted_profile_is_created_again_although_discovery_lists_it(aws, account, cloud):
+    account.add_role("node")
+    node_class = ec2_node_class(role="node")
+    instance, _ = await launch(aws, cloud, node_class)
+    await cloud.terminate(instance.provider_id)
+    aws.clock.advance(UNUSED_TTL_S)
+    assert (await cloud.discover(node_class.selectors)).role_profiles
+    timing = replace(account.settings.timing, discovery_ttl_s=2 * UNUSED_TTL_S)
+    account.settings = replace(account.settings, timing=timing)
+    aws.clock.advance(UNUSED_TTL_S)
+    await cloud.delete_unused()
+    assert list_profiles(aws) == {}
+
+    _, launched = await launch(aws, cloud, node_class, "again")
+
+    assert list_profiles(aws) == {launched.template["IamInstanceProfile"]["Name"]: ["node"]}
+
+
+async def test_profiles_of_users_other_clusters_and_other_regions_are_kept(aws, account, cloud):
+    account.add_role("node", "mine")
+    iam = aws.boto("iam")
+    iam.create_instance_profile(InstanceProfileName="empty")
+    for region, cluster in (("eu-west-1", CLUSTER), ("us-east-1", "other")):
+        name = instance_profiles.build_name(region, cluster, "node")
+        iam.create_instance_profile(InstanceProfileName=name, Path=f"/unmoor/{cluster}/")
+        iam.add_role_to_instance_profile(InstanceProfileName=name, RoleName="node")
+    before = list_profiles(aws)
+
+    await cloud.delete_unused()
+
+    assert list_profiles(aws) == before
 
 
 async def test_a_missing_role_launches_nothing(aws, cloud):

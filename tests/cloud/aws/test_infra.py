@@ -105,6 +105,11 @@ def test_outputs_are_named_after_settings():
         assert key in build_template()["Outputs"][name]["Description"]
 
 
+def test_outputs_name_the_roles_that_a_node_class_needs():
+    assert Stack("shop").outputs["NodeRoleName"] == "NodeRole"
+    assert Stack("shop", WindowsNodes="true").outputs["WindowsNodeRoleName"] == "WindowsNodeRole"
+
+
 def test_every_resource_that_takes_tags_has_the_ownership_tags():
     untagged = {
         name

@@ -1,6 +1,7 @@
 """What a launch sends to EC2."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.aws import bootstrap_parser
 from tests.support.aws.account import (
@@ -12,6 +13,7 @@ from tests.support.aws.account import (
 )
 from unmoor.cloud.aws import tags
 from unmoor.cloud.aws.launch_templates import UNUSED_TTL_S
+from unmoor.cloud.catalog.ec2_specs import EFA
 from unmoor.model import names
 from unmoor.model.cloudprovider.pricing import PriceBook
 from unmoor.model.cloudprovider.types import OfferingName
@@ -166,14 +168,102 @@ async def test_throttled_eks_discovery_launches_no_node_with_a_guessed_dns(aws, 
     assert account.live_instances() == {}
 
 
-async def test_ipv6_cluster_gets_a_primary_ipv6_address(aws, account, cloud):
+def custom_class(aws):
+    images = {"aws-ids": aws.add_image("mine", owner="self")}
+    selectors = SelectorTerms(
+        family="Custom", images=images, subnets=SELECTOR, security_groups=SELECTOR
+    )
+    return node_class("Custom", selectors=selectors, user_data="join")
+
+
+async def test_custom_family_launches_without_access_to_eks(aws, cloud):
+    aws.fail("eks:DescribeCluster", "AccessDeniedException", times=99, status=403)
+
+    for token in ("a", "b"):
+        await cloud.create(launch_request(token, types=["m5.large"], node_class=custom_class(aws)))
+
+    assert [launch.user_data for launch in aws.fleets.launches.values()] == ["join", "join"]
+    assert len(aws.calls_to("eks:DescribeCluster")) == 1
+
+
+@pytest.mark.parametrize("is_custom", [False, True])
+async def test_ipv6_cluster_gets_a_primary_ipv6_address(aws, account, cloud, is_custom):
     cluster = account.eks | {"kubernetesNetworkConfig": {"serviceIpv6Cidr": "fd00:1::/108"}}
     aws.handlers["eks:DescribeCluster"] = lambda _: {"cluster": cluster}
+    fields = custom_class(aws) if is_custom else node_class()
 
-    await cloud.create(launch_request(types=["m5.large"]))
+    await cloud.create(launch_request(types=["m5.large"], node_class=fields))
 
     assert only_launch(aws).template["NetworkInterfaces"][0]["PrimaryIpv6"] is True
-    assert "fd00:1::a" in only_launch(aws).user_data
+    assert ("fd00:1::a" in only_launch(aws).user_data) != is_custom
+
+
+@pytest.mark.parametrize("family", ["AL2", "AL2023", "Bottlerocket"])
+async def test_a_node_that_registers_with_its_taints_is_not_given_them_again(aws, cloud, family):
+    startup = (Taint(key="node.cilium.io/agent-not-ready", value="true", effect="NoExecute"),)
+    request = launch_request(types=["m5.large"], node_class=node_class(family), taints=startup)
+
+    instance = await cloud.create(request)
+
+    node = bootstrap_parser.parse(only_launch(aws).user_data)
+    assert (node.taints, node.labels[names.DO_NOT_SYNC_TAINTS]) == (startup, "true")
+    assert names.DO_NOT_SYNC_TAINTS not in instance.labels
+
+
+@pytest.mark.parametrize(
+    ("label", "requirement", "expected"),
+    [
+        ("dedicated", None, "dedicated"),
+        (None, ("In", ("dedicated",)), "dedicated"),
+        (None, ("NotIn", ("default",)), "dedicated"),
+        (None, ("In", ("dedicated", "default")), "default"),
+        (None, ("Exists", ()), "default"),
+        (None, ("DoesNotExist", ()), None),
+    ],
+)
+async def test_tenancy_becomes_the_placement(aws, cloud, label, requirement, expected):
+    key = names.INSTANCE_TENANCY
+    request = launch_request(types=["m5.large"], labels={key: label} if label else {})
+    if requirement:
+        request = replace(request, requirements=(*request.requirements, (key, *requirement)))
+
+    instance = await cloud.create(request)
+
+    placement = {"Tenancy": "dedicated"} if expected == "dedicated" else None
+    assert only_launch(aws).template.get("Placement") == placement
+    assert instance.labels.get(key) == expected
+
+
+async def test_an_unknown_tenancy_launches_nothing(account, cloud):
+    with pytest.raises(CloudError, match="is 'host'; set it to default or dedicated"):
+        await cloud.create(launch_request(labels={names.INSTANCE_TENANCY: "host"}))
+
+    assert account.live_instances() == {}
+
+
+@pytest.mark.parametrize(
+    ("instance_type", "requested", "cards"),
+    [
+        ("c5n.9xlarge", 0, []),
+        ("c5n.9xlarge", 1, [0]),
+        ("p4d.24xlarge", 1, [0, 1, 2, 3]),
+        ("p6-b300.48xlarge", 16, list(range(1, 17))),
+    ],
+)
+async def test_efa_interfaces_are_attached_on_request(
+    aws, account, cloud, instance_type, requested, cards
+):
+    aws.instance_types = [instance_type]
+
+    instance = await cloud.create(launch_request(requests={EFA: requested}))
+
+    (created,) = aws.calls_to("ec2:CreateLaunchTemplate")
+    interfaces = created["LaunchTemplateData"]["NetworkInterfaces"]
+    efas = [item for item in interfaces if item.get("InterfaceType") == "efa"]
+    assert [item.get("NetworkCardIndex", 0) for item in efas] == cards
+    assert [item["DeviceIndex"] for item in interfaces] == [0] + [1] * (len(interfaces) - 1)
+    assert all(item["Groups"] == [account.group] for item in interfaces)
+    assert instance.allocatable.get(EFA, 0) == len(cards)
 
 
 async def test_user_managed_launch_template_is_used_as_it_is(aws, cloud):
@@ -263,6 +353,33 @@ async def test_capacity_errors_that_need_action_name_it(aws, cloud, code, remedy
 
     assert (raised.value.kind, raised.value.keeps_token) == ("insufficient-capacity", False)
     assert len(raised.value.sold_out) == 3
+
+
+@pytest.mark.parametrize(
+    ("code", "sold_out"), [("InvalidFleetConfiguration", 3), ("SomethingNew", 2)]
+)
+async def test_an_unfamiliar_spot_error_still_falls_back_to_on_demand(aws, cloud, code, sold_out):
+    aws.fleets.exhaust_capacity(zone="us-east-1a", capacity_type=names.SPOT, code=code)
+    aws.fleets.exhaust_capacity(capacity_type=names.SPOT)
+
+    instance = await cloud.create(launch_request(types=["m5.large"], capacity_types=BOTH))
+
+    assert instance.capacity_type == names.ON_DEMAND
+    assert len(instance.unavailable_offerings) == sold_out
+
+
+@pytest.mark.parametrize(
+    ("code", "kind"), [("SomethingNew", "failed"), ("RequestLimitExceeded", "rate-limited")]
+)
+async def test_a_failed_launch_still_reports_the_offerings_without_capacity(aws, cloud, code, kind):
+    aws.fleets.exhaust_capacity(capacity_type=names.SPOT)
+    aws.fleets.exhaust_capacity(zone="us-east-1a", code=code)
+    aws.fleets.exhaust_capacity()
+
+    with pytest.raises(CloudError, match=code) as raised:
+        await cloud.create(launch_request(types=["m5.large"], capacity_types=BOTH))
+
+    assert (raised.value.kind, len(raised.value.sold_out)) == (kind, 5)
 
 
 async def test_custom_prices_set_the_priorities(aws, account):

@@ -28,6 +28,6 @@ async def test_every_allowed_action_is_called_in_the_life_of_a_node(aws, aws_cli
         await cloud.terminate(instance.provider_id)
         await interruptions.acknowledge(notice)
         aws.clock.advance(UNUSED_TTL_S)
-        await cloud._templates.delete_unused("shop")
+        await cloud.delete_unused()
 
     assert policy.unused_actions(aws.calls) == set()

@@ -123,9 +123,10 @@ def test_cpu_is_reserved_per_core(count: int, milli: int) -> None:
     [
         pytest.param(DEFAULTS, "AL2", 255 + 11 * 58 + 100, id="pods and eviction"),
         pytest.param(kubelet(maxPods=10), "AL2", 255 + 11 * 58 + 100, id="by addresses"),
-        pytest.param(kubelet(maxPods=10), "AL2023", 255 + 11 * 10 + 100, id="AL2023: by maxPods"),
+        pytest.param(kubelet(maxPods=10), "AL2023", 255 + 11 * 58 + 100, id="AL2023: too"),
+        pytest.param(kubelet(maxPods=110), "AL2023", 255 + 11 * 58 + 100, id="AL2023: more pods"),
         pytest.param(
-            kubelet(maxPods=10), "Bottlerocket", 255 + 11 * 10 + 100, id="Bottlerocket: too"
+            kubelet(maxPods=10), "Bottlerocket", 255 + 11 * 10 + 100, id="Bottlerocket: by maxPods"
         ),
         pytest.param(DEFAULTS, "Windows2019", 255 + 11 * 110 + 100, id="Windows: 110"),
         pytest.param(kubelet(kubeReserved={"memory": "1Gi"}), "AL2", 1024 + 100, id="kubeReserved"),

@@ -134,3 +134,17 @@ def test_auto_mode_renames_instance_labels_and_drops_tiny_types():
     assert "t3.micro" not in types
     assert types["m5.large"].labels["eks.amazonaws.com/instance-family"] == "m5"
     assert names.INSTANCE_FAMILY not in types["m5.large"].labels
+
+
+@pytest.mark.parametrize(("family", "runs_on_a1"), [("AL2", True), ("AL2023", False)])
+def test_al2023_does_not_run_on_the_first_graviton(family, runs_on_a1):
+    resolved = resolve(types=all_ec2_types(), ami_family=family)
+    assert any(name.startswith("a1.") for name in resolved) == runs_on_a1
+    assert "m6g.large" in resolved
+
+
+@pytest.mark.parametrize("family", ["AL2", "AL2023"])
+def test_reserved_interfaces_do_not_lower_the_reserved_memory(family):
+    default = resolve(ami_family=family)["m5.large"].allocatable
+    fewer = resolve(settings=AWSSettings(reserved_enis=1), ami_family=family)["m5.large"]
+    assert (fewer.allocatable["pods"], fewer.allocatable["memory"]) == (20, default["memory"])

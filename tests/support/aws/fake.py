@@ -187,7 +187,9 @@ class FakeAws:
 
     def answer(self, method, path, headers, body):
         """Return the status and body for one request."""
-        access_key, region, service = _CREDENTIAL.search(headers["Authorization"]).groups()
+        signed = _CREDENTIAL.search(headers.get("Authorization", ""))
+        # Only sts:AssumeRoleWithWebIdentity is sent without a signature.
+        access_key, region, service = signed.groups() if signed else ("", "", "sts")
         operation, params = wire.decode_request(service, path, headers, body)
         action = f"{service}:{operation}"
         self.calls.append(Call(action, params, region, access_key))

@@ -126,6 +126,9 @@ class Fleets:
     def _describe_instances(self, params):
         if sum(len(term["Values"]) for term in params.get("Filters", ())) > MAX_FILTER_VALUES:
             raise ServiceError("FilterLimitExceeded")
+        filters = {term["Name"]: term["Values"] for term in params.get("Filters", ())}
+        if profiles := filters.get("iam-instance-profile.arn"):
+            return self._describe_by_profile({arn.rpartition("/")[2] for arn in profiles})
         with self._lock:
             reservations = self.aws.forward("ec2:DescribeInstances", params)["Reservations"]
         instances = [
@@ -135,6 +138,16 @@ class Fleets:
             if not self._is_hidden(instance["InstanceId"])
         ]
         return {"Reservations": [{"Instances": [instance]} for instance in instances]}
+
+    def _describe_by_profile(self, names):
+        """Filter by the instance profile of the launch template, which moto drops."""
+        reservations = self._describe_instances({})["Reservations"]
+        ids = {
+            launch.instance_id
+            for launch in self.launches.values()
+            if launch.template["IamInstanceProfile"]["Name"] in names
+        }
+        return {"Reservations": [r for r in reservations if r["Instances"][0]["InstanceId"] in ids]}
 
     def _from_template(self, instance_id):
         """Restore the security groups of the launch template, which moto drops."""

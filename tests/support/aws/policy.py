@@ -134,6 +134,8 @@ def find_denial(call):
     Tests choose their own names for clusters, queues and roles, so those are not compared, and
     the tags of existing resources are taken to be right.
     """
+    if not call.access_key:
+        return ""  # The role's trust policy decides about an unsigned call.
     action = iam_action(call.action)
     created = {
         specification["ResourceType"]: tags.from_api(specification["Tags"])
@@ -171,6 +173,10 @@ def _requests(action, params, created):
     if action == "iam:CreateInstanceProfile":
         path = re.sub(r"^/unmoor/[^/]+/", "/unmoor/any/", params["Path"])
         name = params["InstanceProfileName"]
+        yield action, f"arn:aws:iam::{ACCOUNT}:instance-profile{path}{name}", {}
+    if action in {"iam:DeleteInstanceProfile", "iam:RemoveRoleFromInstanceProfile"}:
+        name = params["InstanceProfileName"]
+        path = "/unmoor/any/" if name.startswith("unmoor_") else "/"
         yield action, f"arn:aws:iam::{ACCOUNT}:instance-profile{path}{name}", {}
     if action == "ssm:GetParameter":
         yield action, f"arn:aws:ssm:{REGION}::parameter{params['Name']}", {}

@@ -74,6 +74,8 @@ class AwsClient:
             raise CloudError(
                 "invalid", f"{self.region!r} is not a region; set AWS_REGION to one like us-east-1"
             ) from None
+        # The SDK creates the STS client for IRSA itself, by default for the global endpoint.
+        self._base.set_config_variable("region", self.region)
         self._sessions: dict[tuple[str, float], AioSession] = {}
         self._clients: dict[tuple[AioSession, str, str], Any] = {}
         self._buckets: dict[str, TokenBucket] = {}

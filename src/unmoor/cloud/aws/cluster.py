@@ -7,6 +7,7 @@ import math
 from typing import TYPE_CHECKING
 
 import msgspec
+import structlog
 
 from unmoor.cloud.aws.errors import AwsError
 from unmoor.runtime.ports import CloudError, PortError
@@ -14,6 +15,8 @@ from unmoor.runtime.ports import CloudError, PortError
 if TYPE_CHECKING:
     from unmoor.cloud.aws.client import AwsClient
     from unmoor.cloud.plugins import CloudContext
+
+log = structlog.get_logger()
 
 
 class ClusterInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,6 +46,7 @@ class ClusterInfoProvider:
         self._context = context
         self._described: ClusterInfo | None = None
         self._refresh_at = -math.inf
+        self._unknown_until = -math.inf
         self._lock = asyncio.Lock()
 
     async def get(self) -> ClusterInfo:
@@ -55,6 +59,21 @@ class ClusterInfoProvider:
             endpoint=aws.cluster_endpoint or described.endpoint,
             ca_bundle=aws.cluster_ca_bundle or described.ca_bundle,
         )
+
+    async def get_if_available(self) -> ClusterInfo:
+        """Return what EKS reports, or only the name if it is unreachable or denies the call."""
+        context = self._context
+        async with self._lock:
+            if self._described is not None or context.clock.now().mono >= self._unknown_until:
+                try:
+                    return await self._refresh()
+                except PortError as error:
+                    if isinstance(error, CloudError) and error.kind == "rate-limited":
+                        raise
+                    ttl_s = context.settings().timing.discovery_ttl_s
+                    self._unknown_until = context.clock.now().after(ttl_s)
+                    log.warning("assuming that the cluster uses IPv4", problem=str(error))
+        return ClusterInfo(name=context.cluster())
 
     async def _refresh(self) -> ClusterInfo:
         name, settings = self._context.cluster(), self._context.settings()

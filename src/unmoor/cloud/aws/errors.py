@@ -13,6 +13,7 @@ INSUFFICIENT_CAPACITY = frozenset(
         "InsufficientInstanceCapacity",
         "UnfulfillableCapacity",
         "Unsupported",
+        "InvalidFleetConfiguration",  # A spot fleet's code for a type that the zone lacks.
         "SpotMaxPriceTooLow",
         "ReservationCapacityExceeded",
     }
@@ -30,6 +31,7 @@ THROTTLED = frozenset(
         "TooManyRequestsException",
     }
 )
+TRANSIENT = THROTTLED | {"InternalError", "ServiceUnavailable", "Unavailable"}
 DENIED = frozenset(
     {"UnauthorizedOperation", "AuthFailure", "AccessDenied", "AccessDeniedException"}
 )

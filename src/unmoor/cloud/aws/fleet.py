@@ -11,6 +11,7 @@ from unmoor.cloud import offering_selection
 from unmoor.cloud.aws import launch_templates, tags, user_data
 from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.cloud.aws.launch_templates import LaunchTemplate, SharedSettings
+from unmoor.cloud.catalog.ec2_specs import EFA
 from unmoor.engine.scheduling.instance_selection import (
     MAX_INSTANCE_TYPES,
     OfferingChoice,
@@ -31,6 +32,8 @@ MAX_TEMPLATE_CONFIGS = 50
 MAX_TAGS = 50
 MAX_TAG_KEY_CHARS = 127
 MAX_TAG_VALUE_CHARS = 256
+_FIRST_EFA_CARD = {"p6-b300": 1}
+"""The instance families whose first network card has no EFA, which EC2's API does not report."""
 
 
 class LaunchInputs(msgspec.Struct, frozen=True, kw_only=True):
@@ -176,7 +179,9 @@ def _with_templates(
         return
     shared = _shared_settings(inputs)
     images = [(Requirements.from_api(ami.requirements), ami.id) for ami in inputs.selection.images]
-
+    # The kubelet registers with the taints. Copying them to the node again would restore a startup
+    # taint that was removed in the meantime.
+    node_labels = {names.CAPACITY_TYPE: capacity_type, names.DO_NOT_SYNC_TAINTS: names.TRUE}
     built: dict[bytes, tuple[str, LaunchTemplate]] = {}
     for option in choices:
         labels = request.labels | option.type.labels
@@ -185,17 +190,25 @@ def _with_templates(
             continue
         kubelet = resolve_kubelet(option.type, node_class, inputs.aws)
         max_pods = option.type.capacity[resources.PODS]
-        if (key := msgspec.json.encode((image, kubelet, max_pods))) not in built:
+        efa_cards = _list_efa_cards(option.type) if request.requests.get(EFA) else ()
+        if (key := msgspec.json.encode((image, kubelet, max_pods, efa_cards))) not in built:
             text = user_data.render(
                 msgspec.structs.replace(node_class, kubelet=kubelet),
                 inputs.cluster,
-                labels=request.labels | {names.CAPACITY_TYPE: capacity_type},
+                labels=request.labels | node_labels,
                 taints=request.taints,
                 max_pods=max_pods,
             )
-            template = launch_templates.build(shared, image, text, capacity_type)
+            template = launch_templates.build(shared, image, text, capacity_type, efa_cards)
             built[key] = template.name, template
         yield option, *built[key]
+
+
+def _list_efa_cards(instance_type: InstanceType) -> tuple[int, ...]:
+    """Return the indexes of the network cards that can have an Elastic Fabric Adapter."""
+    sheet = instance_type.data_sheet
+    first = _FIRST_EFA_CARD.get(instance_type.labels.get(names.INSTANCE_FAMILY, ""), 0)
+    return tuple(range(first, first + (sheet.devices.get(EFA, 0) if sheet else 0)))
 
 
 def _shared_settings(inputs: LaunchInputs) -> SharedSettings:
@@ -206,12 +219,20 @@ def _shared_settings(inputs: LaunchInputs) -> SharedSettings:
             f"{node_class.subject}: spec.instanceProfile is not set; set it, or set "
             "aws.defaultInstanceProfile",
         )
+    tenancy = inputs.request.labels.get(names.INSTANCE_TENANCY, names.DEFAULT_TENANCY)
+    if tenancy not in names.TENANCIES:
+        raise CloudError(
+            "invalid",
+            f"the label {names.INSTANCE_TENANCY} of {inputs.request.node_claim} is {tenancy!r}; "
+            f"set it to {' or '.join(names.TENANCIES)} in its NodePool",
+        )
     return SharedSettings(
         node_class=node_class,
         instance_profile=inputs.instance_profile,
         security_groups=[group.id for group in inputs.selection.security_groups],
         tags=_shared_tags(inputs),
         is_ipv6=inputs.cluster.is_ipv6,
+        is_dedicated=tenancy == names.DEDICATED_TENANCY,
     )
 
 

@@ -249,6 +249,10 @@ def _outputs() -> JSON:
             "Description": "The setting aws.defaultInstanceProfile.",
             "Value": {"Ref": "NodeInstanceProfile"},
         },
+        "NodeRoleName": {
+            "Description": "spec.role of an EC2NodeClass.",
+            "Value": {"Ref": "NodeRole"},
+        },
         "InterruptionQueueName": {
             "Description": "The setting aws.interruptionQueueName.",
             "Value": {"Fn::GetAtt": ["InterruptionQueue", "QueueName"]},
@@ -262,6 +266,11 @@ def _outputs() -> JSON:
             "Condition": "HasWindowsNodes",
             "Description": "spec.instanceProfile of node templates for Windows.",
             "Value": {"Ref": "WindowsNodeInstanceProfile"},
+        },
+        "WindowsNodeRoleName": {
+            "Condition": "HasWindowsNodes",
+            "Description": "spec.role of an EC2NodeClass for Windows.",
+            "Value": {"Ref": "WindowsNodeRole"},
         },
         "ControllerRoleArn": {
             "Description": "For IRSA, the ServiceAccount's annotation eks.amazonaws.com/role-arn.",

@@ -158,9 +158,13 @@ def _instance_profile_statements() -> list[JSON]:
     own_profiles = f"{iam}:instance-profile{PROFILE_PATH_PREFIX}${{ClusterName}}/*"
     return [
         _allow("ListProfiles", ["iam:ListInstanceProfilesForRole"], {"Fn::Sub": f"{iam}:role/*"}),
+        _allow("FindOwnProfiles", ["iam:ListInstanceProfiles"], "*"),
         _allow(
-            "CreateProfiles",
-            ["iam:AddRoleToInstanceProfile", "iam:CreateInstanceProfile"],
+            "ManageOwnProfiles",
+            [
+                *("iam:AddRoleToInstanceProfile", "iam:CreateInstanceProfile"),
+                *("iam:DeleteInstanceProfile", "iam:RemoveRoleFromInstanceProfile"),
+            ],
             {"Fn::Sub": own_profiles},
         ),
     ]

@@ -68,6 +68,11 @@ class Instances:
         instances = (instance for instance in map(_convert, items) if instance.cluster == cluster)
         return tuple(sorted(instances, key=lambda instance: instance.provider_id))
 
+    async def uses_profile(self, profile_arn: str) -> bool:
+        """Check whether any instance in the region, of any owner, has this instance profile."""
+        items = await self._describe("iam-instance-profile.arn", [profile_arn])
+        return any(item["State"]["Name"] != InstanceState.TERMINATED for item in items)
+
     async def terminate(self, node_provider_id: str) -> None:
         item = await self._describe_one(node_provider_id)
         state = InstanceState(item["State"]["Name"])

@@ -51,7 +51,7 @@ class _TokenState:
     """In-memory state of a launch token. Losing it only costs time.
 
     ``spent`` counts the fleets that launched nothing. ``unanswered`` is the fleet whose response
-    was lost.
+    was lost. ``sold_out`` holds the offerings without capacity that no caller was told of yet.
     """
 
     used_at: float
@@ -60,6 +60,11 @@ class _TokenState:
     unanswered: FleetRequest | None = None
     mismatch_at: float | None = None
     instance: CloudInstance | None = None
+    sold_out: list[OfferingName] = field(default_factory=list)
+
+    def take_sold_out(self) -> tuple[OfferingName, ...]:
+        taken, self.sold_out = tuple(dict.fromkeys(self.sold_out)), []
+        return taken
 
 
 class Launcher:
@@ -99,7 +104,7 @@ class Launcher:
                     raise CloudError(
                         error.kind,
                         error.message,
-                        sold_out=error.sold_out,
+                        sold_out=state.take_sold_out(),
                         keeps_token=error.kind != "insufficient-capacity",
                     ) from None
         if instance is not None:
@@ -128,30 +133,28 @@ class Launcher:
         if (resent := state.unanswered) is not None:
             others = [fleet for fleet in fleets if fleet.capacity_type != resent.capacity_type]
             fleets = [resent, *others]
-        unavailable: list[OfferingName] = []
         failures: list[JSON] = []
         for fleet in fleets:
             try:
                 response = await self._create_fleet(request, state, fleet)
             except AwsError as error:
-                if rejected := self._record_capacity_errors(fleet, [{"ErrorCode": error.code}]):
-                    error.sold_out = (*unavailable, *rejected)
+                state.sold_out += self._record_capacity_errors(fleet, [{"ErrorCode": error.code}])
                 raise
             failures = response.get("Errors", [])
-            unavailable += self._record_capacity_errors(fleet, failures)
+            state.sold_out += self._record_capacity_errors(fleet, failures)
             if result := _launched_result(response):
-                instance = self._instance(request, fleet, result, tuple(unavailable))
+                instance = self._instance(request, fleet, result, state.take_sold_out())
                 self._discovery.record_launch(instance.subnet, request.requests.get(PODS, 1))
                 return instance
-            if not failures or not _codes(failures) <= errors.NO_CAPACITY:
-                raise _fleet_error(failures)
+            # Any lasting error may concern only this capacity type, so the next fleet is tried.
+            if not failures or _codes(failures) & errors.TRANSIENT:
+                break
             if _codes(failures) - errors.INSUFFICIENT_CAPACITY:
                 problem = _fleet_error(failures).message
                 log.warning(
                     "fleet launched no instance", machine=request.node_claim, problem=problem
                 )
-        message = _fleet_error(failures).message
-        raise CloudError("insufficient-capacity", message, sold_out=tuple(unavailable))
+        raise _fleet_error(failures)
 
     async def _create_fleet(
         self, request: LaunchRequest, state: _TokenState, fleet: FleetRequest

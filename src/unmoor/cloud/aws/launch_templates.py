@@ -48,24 +48,20 @@ class SharedSettings(msgspec.Struct, frozen=True, kw_only=True):
     security_groups: Sequence[str]
     tags: dict[str, str]
     is_ipv6: bool
+    is_dedicated: bool
 
 
-def build(shared: SharedSettings, image: str, user_data: str, capacity_type: str) -> LaunchTemplate:
+def build(
+    shared: SharedSettings, image: str, user_data: str, capacity_type: str, efa_cards: Sequence[int]
+) -> LaunchTemplate:
     node_class, metadata = shared.node_class, shared.node_class.metadata_options
-    interface = {
-        "DeviceIndex": 0,
-        "Groups": list(shared.security_groups),
-        "AssociatePublicIpAddress": node_class.associate_public_ip_address,
-        "Ipv6PrefixCount" if shared.is_ipv6 else "Ipv4PrefixCount": node_class.ip_prefix_count,
-    }
     tagged = ["network-interface"] + ["spot-instances-request"] * (capacity_type == names.SPOT)
     data = {
         "ImageId": image,
         "UserData": base64.b64encode(user_data.encode()).decode() or None,
         "IamInstanceProfile": {"Name": shared.instance_profile},
-        "NetworkInterfaces": [
-            interface | ({"PrimaryIpv6": True, "Ipv6AddressCount": 1} if shared.is_ipv6 else {})
-        ],
+        "NetworkInterfaces": _network_interfaces(shared, efa_cards),
+        "Placement": {"Tenancy": names.DEDICATED_TENANCY} if shared.is_dedicated else None,
         "MetadataOptions": {
             "HttpEndpoint": metadata.http_endpoint or "enabled",
             "HttpProtocolIpv6": metadata.http_protocol_ipv6 or "disabled",
@@ -78,6 +74,24 @@ def build(shared: SharedSettings, image: str, user_data: str, capacity_type: str
         "TagSpecifications": tags.specifications(tagged, shared.tags),
     }
     return LaunchTemplate(without_nulls(data), shared.tags)
+
+
+def _network_interfaces(shared: SharedSettings, efa_cards: Sequence[int]) -> list[JSON]:
+    """Return the primary interface, and one more for each further network card with an EFA."""
+    node_class = shared.node_class
+    common: JSON = {
+        "Groups": list(shared.security_groups),
+        "Ipv6AddressCount": 1 if shared.is_ipv6 else None,
+    }
+    primary = common | {
+        "DeviceIndex": 0,
+        "InterfaceType": "efa" if 0 in efa_cards else None,
+        "AssociatePublicIpAddress": node_class.associate_public_ip_address,
+        "PrimaryIpv6": shared.is_ipv6 or None,
+        "Ipv6PrefixCount" if shared.is_ipv6 else "Ipv4PrefixCount": node_class.ip_prefix_count,
+    }
+    further = common | {"DeviceIndex": 1, "InterfaceType": "efa"}
+    return [primary, *(further | {"NetworkCardIndex": card} for card in efa_cards if card)]
 
 
 def _mappings(node_class: LaunchConfig) -> Sequence[BlockDeviceMapping]:

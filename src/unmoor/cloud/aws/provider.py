@@ -6,22 +6,26 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
+import msgspec
 import structlog
 
 from unmoor.cloud import offering_selection
-from unmoor.cloud.aws import fleet, instance_profiles, instances, launch_templates
+from unmoor.cloud.aws import fleet, instances, launch_templates
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.cluster import ClusterInfo, ClusterInfoProvider
 from unmoor.cloud.aws.discovery import Discovery
+from unmoor.cloud.aws.instance_profiles import InstanceProfiles
 from unmoor.cloud.aws.instance_types import InstanceTypeProvider
 from unmoor.cloud.aws.interruptions import AwsInterruptions
 from unmoor.cloud.aws.launch import Launcher
+from unmoor.cloud.catalog.ec2_specs import EFA
 from unmoor.cloud.plugins import CloudContext
 from unmoor.model.cloudprovider.node_model import resolve_types
 from unmoor.model.cloudprovider.overlays import apply_overlays
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceType, LaunchRequest
 from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms, find_empty_selectors
+from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY
 from unmoor.runtime.ports import Clock, CloudError, PortError
 
 log = structlog.get_logger()
@@ -35,7 +39,7 @@ async def connect(context: CloudContext) -> AsyncIterator[AwsCloud]:
     client = AwsClient(lambda: context.settings().aws, context.clock, region=context.region)
     async with client:
         cloud = AwsCloud(client, context)
-        cleanup = asyncio.create_task(cloud.clean_up_launch_templates())
+        cleanup = asyncio.create_task(cloud.clean_up())
         try:
             yield cloud
         finally:
@@ -56,16 +60,19 @@ class AwsCloud:
         self._discovery = Discovery(client, context.settings, context.clock, self._cluster.get)
         self._instances = instances.Instances(client, context.cluster)
         self._templates = launch_templates.LaunchTemplates(client, context.clock)
+        self._profiles = InstanceProfiles(client, context.clock, self._instances)
         self._launcher = Launcher(
             client, context.clock, self._instances, self._templates, self._discovery
         )
         self._listed: tuple[InstanceType, ...] = ()
         self._priced: tuple[InstanceType, ...] = ()
         self._by_name: dict[str, InstanceType] = {}
-        self._has_launched = asyncio.Event()
+        self._has_acted = asyncio.Event()
+        self._cleanup_problems: dict[str, str] = {}
 
     async def create(self, request: LaunchRequest) -> CloudInstance:
-        self._has_launched.set()
+        self._has_acted.set()
+        request = offering_selection.with_tenancy_label(request)
         instance = await self._launcher.launch(request, lambda: self._plan(request))
         try:
             await self.instance_types()
@@ -75,7 +82,8 @@ class AwsCloud:
         listed = tuple(filter(None, [self._by_name.get(instance.instance_type)]))
         resolved = resolve_types(listed, request.node_class, zone, self._context.settings().aws)
         resolved = apply_overlays(resolved, request.overlays)
-        return instances.with_type_details(instance, next(iter(resolved), None), request.labels)
+        instance = instances.with_type_details(instance, next(iter(resolved), None), request.labels)
+        return instance if request.requests.get(EFA) else _without_efa(instance)
 
     async def _select_zone_subnets(
         self, instance: CloudInstance, request: LaunchRequest
@@ -99,6 +107,7 @@ class AwsCloud:
         return await self._instances.list(cluster)
 
     async def terminate(self, provider_id: str) -> None:
+        self._has_acted.set()
         await self._instances.terminate(provider_id)
 
     async def instance_types(self) -> tuple[InstanceType, ...]:
@@ -109,7 +118,10 @@ class AwsCloud:
         return self._priced
 
     async def discover(self, terms: SelectorTerms) -> Selection:
-        return await self._discovery.resolve(terms)
+        selection = await self._discovery.resolve(terms)
+        for profile in selection.role_profiles:
+            self._profiles.keep(profile)
+        return selection
 
     def interruptions(self, clock: Clock) -> AwsInterruptions:
         del clock
@@ -118,19 +130,39 @@ class AwsCloud:
     async def aclose(self) -> None:
         await self._types.aclose()
 
-    async def clean_up_launch_templates(self) -> None:
-        """Delete unused launch templates until cancelled.
+    async def clean_up(self) -> None:
+        """Delete unused resources at intervals, until cancelled.
 
-        Waits for the first launch, so that a standby replica or an observe-only process deletes
-        nothing.
+        Waits for the first launch or termination, so that a standby replica or an observe-only
+        process deletes nothing.
         """
-        await self._has_launched.wait()
+        await self._has_acted.wait()
         while True:
             await self._context.clock.sleep(launch_templates.UNUSED_TTL_S)
+            await self.delete_unused()
+
+    async def delete_unused(self) -> None:
+        """Delete unused launch templates and instance profiles. A lasting error is logged once."""
+        for noun, delete in (
+            ("launch templates", self._templates.delete_unused),
+            ("instance profiles", self._profiles.delete_unused),
+        ):
+            logged = self._cleanup_problems.pop(noun, "")
             try:
-                await self._templates.delete_unused(self._context.cluster())
+                await delete(self._context.cluster())
             except PortError as error:
-                log.warning("unused launch templates were not deleted", problem=str(error))
+                self._cleanup_problems[noun] = str(error)
+                if str(error) != logged:
+                    message = f"unused {noun} were not deleted"
+                    log.warning(message, problem=str(error))
+
+    async def _get_cluster_info(self, request: LaunchRequest) -> ClusterInfo:
+        if request.node_class.launch_template:
+            return ClusterInfo(name=request.cluster)
+        if request.node_class.ami_family == CUSTOM_AMI_FAMILY:
+            # Its user data is the user's own, so only the cluster's IP family matters.
+            return await self._cluster.get_if_available()
+        return await self._cluster.get()
 
     async def _plan(self, request: LaunchRequest) -> tuple[fleet.FleetRequest, ...]:
         node_class, selectors = request.node_class, request.node_class.selectors
@@ -151,11 +183,10 @@ class AwsCloud:
         profile = node_class.instance_profile
         if selectors.role:
             profile = selection.choose_profile(profile)
-            if profile not in selection.role_profiles:
-                await instance_profiles.create(
-                    self._client, profile, selectors.role, request.cluster
-                )
-        needs_cluster = not node_class.launch_template and node_class.ami_family != "Custom"
+            is_listed = profile in selection.role_profiles
+            await self._profiles.ensure(
+                profile, selectors.role, request.cluster, is_listed=is_listed
+            )
         settings, book = self._context.settings().aws, self._context.price_book
         types = await self.instance_types()
         inputs = fleet.LaunchInputs(
@@ -168,11 +199,18 @@ class AwsCloud:
             ),
             selection=selection,
             subnets=self._discovery.pick_subnets(selection),
-            cluster=await self._cluster.get()
-            if needs_cluster
-            else ClusterInfo(name=request.cluster),
+            cluster=await self._get_cluster_info(request),
             aws=settings,
             instance_profile=profile or settings.default_instance_profile,
             has_own_prices=book is not None and bool(book.listed),
         )
         return tuple(fleet.plan_fleets(inputs))
+
+
+def _without_efa(instance: CloudInstance) -> CloudInstance:
+    """An instance gets EFA interfaces only if its NodeClaim requests the resource."""
+    capacity, allocatable = (
+        {name: amount for name, amount in amounts.items() if name != EFA}
+        for amounts in (instance.capacity, instance.allocatable)
+    )
+    return msgspec.structs.replace(instance, capacity=capacity, allocatable=allocatable)

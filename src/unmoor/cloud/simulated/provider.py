@@ -94,6 +94,7 @@ class SimulatedCloud:
 
     async def create(self, request: LaunchRequest) -> CloudInstance:
         """Create the Instance for the request's idempotency token, or return the existing one."""
+        request = offering_selection.with_tenancy_label(request)
         name = instance_name(request.token)
         existing = await self._find_previous_launch(name)
         if existing is not None:

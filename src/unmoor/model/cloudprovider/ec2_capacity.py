@@ -74,11 +74,15 @@ class DataSheet(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AmiFamily(msgspec.Struct, frozen=True, kw_only=True):
-    """The differences between AMI families that affect capacity."""
+    """The differences between AMI families that affect capacity and the choice of types."""
 
     limits_pods_by_addresses: bool = True
     reserves_memory_by_addresses: bool = True
-    """Whether kubeReserved memory is based on the ENI-limited pod count instead of on maxPods."""
+    """Whether kubeReserved memory is based on the ENI-limited pod count instead of on maxPods.
+
+    The image computes that count from all of the type's interfaces, including reserved ones.
+    """
+    unsupported_instance_families: tuple[str, ...] = ()
     has_pods_per_core: bool = True
     has_eviction_soft: bool = True
     ephemeral_device: str = "/dev/xvda"
@@ -97,7 +101,7 @@ _WINDOWS = AmiFamily(
 )
 AMI_FAMILIES: Mapping[str, AmiFamily] = {
     "AL2": _AL2_LIKE,
-    "AL2023": AmiFamily(reserves_memory_by_addresses=False),
+    "AL2023": AmiFamily(unsupported_instance_families=("a1",)),  # It needs Graviton2 or newer.
     "Bottlerocket": AmiFamily(
         reserves_memory_by_addresses=False,
         has_pods_per_core=False,
@@ -148,7 +152,7 @@ class CapacityModel:
         self._evictions: dict[tuple[int, int], dict[str, int]] = {}
 
     def compute(self, sheet: DataSheet, disk_bytes: int) -> NodeResources:
-        family, eni_pods = self._family, sheet.network.max_pods(self._settings.reserved_enis)
+        family, eni_pods = self._family, sheet.network.max_pods(reserved=0)
         pods = self.limit_pods(self.default_pods(sheet), sheet.vcpus)
         capacity = {
             CPU: sheet.vcpus * 1000,

@@ -207,6 +207,9 @@ class _Resolver:
         return base if node == base else node
 
     def _has_image(self, node: InstanceType) -> bool:
+        family = ec2_capacity.get_family(self._inputs.ami_family)
+        if node.labels.get(names.INSTANCE_FAMILY) in family.unsupported_instance_families:
+            return False
         if not self._images:
             return True
         labels = {names.ARCH: node.arch, names.INSTANCE_TYPE: node.name, **node.labels}

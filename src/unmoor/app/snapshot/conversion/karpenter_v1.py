@@ -43,7 +43,7 @@ from unmoor.policy.beside import permission
 from unmoor.runtime.cache.store import Store
 
 CLASS_SUFFIX = ".ec2nodeclass"
-_EC2_DEFAULT_LABELS = {f"{names.INSTANCE_LABEL_PREFIX}tenancy": "default"}
+_EC2_DEFAULT_LABELS = {names.INSTANCE_TENANCY: names.DEFAULT_TENANCY}
 _NO_NODE_CLAIM = (
     "it has no NodeClaim, so neither Karpenter nor unmoor disrupts it; check whether its instance "
     "has leaked, or add the missing NodeClaim to the input"
