@@ -73,7 +73,8 @@ async def test_crashing_pods_halt_every_method_and_their_node_is_replaced_first(
     view, now = fleet.store.freeze(), fleet.env.clock.now()
     assert "rollout-halted" in {finding.rule for finding in run_checks(view, now)}
     explanation = explain_node_pool(view, now, view.node_pool(POOL))
-    assert event in [gate.message for gate in explanation.because]
+    events = await fleet.cluster.events("RolloutHalted", POOL)
+    assert any(gate.message in events for gate in explanation.because)
     samples = rollout_controller.reconcile(view, now).metrics
     assert [s.labels["reason"] for s in samples if s.value] == ["PodNotReady"]
     assert fleet.sizes == [1]
@@ -150,6 +151,23 @@ def test_a_halt_shows_in_a_converted_or_anonymized_dump(tmp_path, is_managed):
     dump.write_bytes(writer.encode_dump(inventory, writer.build_anonymizer(inventory)))
 
     for path in (source, dump):
-        view = from_files([path], SnapshotOptions()).store
-        assert rollout.find_halt(view, *view.sorted(kinds.NODE_POOLS)), path
+        snapshot = from_files([path], SnapshotOptions())
+        view = snapshot.store
+        assert rollout.find_halt(view, *view.sorted(kinds.NODE_POOLS), snapshot.moment), path
     assert POOL not in dump.read_text()
+
+
+@scenario
+async def test_a_halt_ends_by_itself_when_new_nodes_initialize_again(fleet):
+    await fleet.halt(**NEVER_READY)
+
+    for _ in range(2400):  # The agent that removes the startup taint works again.
+        for node in fleet.store.sorted(kinds.NODES):
+            if not node.is_initialized and node.has_taint(NEVER_READY["taints"][0]["key"]):
+                await fleet.env.api.patch(kinds.object_ref(node), {"spec": {"taints": None}})
+        if fleet.stage is None:
+            break
+        await fleet.idle(1)
+
+    await fleet.wait_until_rolled("bad")
+    assert fleet.sizes == [1, 1, 2, 2]

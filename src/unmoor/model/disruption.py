@@ -212,6 +212,7 @@ class DisruptionStatus(Struct):
     ``excluded``: the nodes dropped from the command, by name.
     ``phase_since``: when the phase began. It is stored so that timeouts survive a restart.
     ``launched``: the UIDs of created replacements, by name. One that disappears is not re-created.
+    ``insufficient_capacity``: a replacement found no capacity, which no circuit breaker counts.
     ``moved``: the owners of pods that were bound to the nodes between creation and validation.
     ``unschedulable``: the replacement pods that fit on no node, by owner UID.
     ``evict_first``: the owners whose pods must be scheduled before other pods are evicted.
@@ -224,6 +225,7 @@ class DisruptionStatus(Struct):
     message: str = ""
     excluded: dict[str, NodeExclusion] = msgspec.field(default={}, name="leftOut")
     launched: dict[str, str] = {}
+    insufficient_capacity: bool = False
     moved: tuple[MovedOwner, ...] = ()
     unschedulable: dict[str, str] = msgspec.field(default={}, name="homeless")
     evict_first: tuple[EvictionPriority, ...] = ()

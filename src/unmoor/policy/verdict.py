@@ -70,7 +70,7 @@ class Reason(StrEnum):
     """
     AWAITING_NEXT_COMMAND = "next-command"
     CIRCUIT_BREAKER_OPEN = "braked"
-    """A cluster-wide condition stops all disruption methods."""
+    """A cluster-wide condition stops all disruption, or failures stop a pool's replacements."""
     PAUSED = "paused"
     """The cluster, NodePool or node is paused. The message says by whom, why and until when."""
     OBSERVED = "observed"

@@ -69,6 +69,7 @@ def test_eligible_metric_is_emitted_only_between_commands() -> None:
     assert eligible["emptiness"] == 2
     during = {sample.name for sample in env.step(DISRUPTION, "all").metrics}
     assert during == {
+        "deprovisioning_braked",
         "deprovisioning_paused",
         "deprovisioning_running_commands",
         "deprovisioning_stalled_commands",

@@ -8,6 +8,7 @@ from tests.support import builders
 from tests.support.builders import disruption
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import DISRUPTION
+from tests.support.policy.priced_cluster import consolidating_pool
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import (
     DisruptionPhase,
@@ -48,38 +49,28 @@ def test_commands_in_cooldown_are_kept_despite_history_limit(
     assert env.names("Disruption") == []
 
 
-def test_failures_counted_by_circuit_breaker_are_kept() -> None:
-    commands = [
-        disruption(
-            f"old-{number}",
-            phase=DisruptionPhase.CANCELLED,
-            nodes=("n",),
-            finished_at=builders.at(number - 10_000),
-            excluded=FAILED,
-        )
-        for number in range(4)
-    ]
-    env = FakeEnvironment(
-        *commands, settings=Settings(disruption_history_limit=0, max_consecutive_failures=3)
+def replacement(name, phase, ended_s=0):
+    excluded = FAILED if phase is DisruptionPhase.CANCELLED else {}
+    command = disruption(
+        name, phase=phase, nodes=("n",), finished_at=builders.at(ended_s), excluded=excluded
     )
+    return builders.replace_fields(command, spec__replacements=(ReplacementSpec("new", "default"),))
+
+
+def test_failures_counted_by_circuit_breaker_are_kept() -> None:
+    commands = [replacement(f"old-{n}", DisruptionPhase.CANCELLED, n - 10_000) for n in range(4)]
+    settings = Settings(disruption_history_limit=0, max_consecutive_failures=3)
+    env = FakeEnvironment(consolidating_pool(), *commands, settings=settings)
     env.settle(DISRUPTION)
 
     assert env.names("Disruption") == ["old-1", "old-2", "old-3"]
 
 
 def test_success_between_failures_is_kept_as_long_as_the_older_failures():
-    def failure(name):
-        phase = DisruptionPhase.CANCELLED
-        return disruption(
-            name, phase=phase, nodes=("n",), finished_at=builders.NOW, excluded=FAILED
-        )
-
-    success = builders.replace_fields(
-        disruption("b", phase=DisruptionPhase.SUCCEEDED, nodes=("n",), finished_at=builders.NOW),
-        spec__replacements=(ReplacementSpec(name="new"),),
-    )
+    first, last = (replacement(name, DisruptionPhase.CANCELLED) for name in "ac")
+    success = replacement("b", DisruptionPhase.SUCCEEDED)
     settings = Settings(disruption_history_limit=0, max_consecutive_failures=2)
-    env = FakeEnvironment(failure("a"), success, failure("c"), settings=settings)
+    env = FakeEnvironment(consolidating_pool(), first, success, last, settings=settings)
 
     env.settle(DISRUPTION)
     assert env.names("Disruption") == ["a", "b", "c"]

@@ -226,3 +226,24 @@ def test_limit_failure_backs_off_without_tripping_circuit_breaker() -> None:
     assert is_uncordoned(env)
     env.run(*RECONCILERS, for_s=60)
     assert len(env.names("Disruption")) == 2
+
+
+@pytest.mark.slow
+def test_hours_without_capacity_open_no_circuit_breaker():
+    env = underutilized_env(settings=Settings(max_consecutive_failures=1))
+    env.launch_problems = [Problem(ProblemKind.INSUFFICIENT_CAPACITY, "none left")] * 50
+    env.run(*RECONCILERS, for_s=3 * 3600, tick_s=15)
+
+    assert first_command(env).status.insufficient_capacity
+    assert "insufficient capacity: none left" in first_command(env).status.message
+    assert len({event.message for event in env.events("InsufficientCapacity")}) == 1
+    assert not env.events("DeprovisioningHeld")
+
+    env.launch_problems = []
+    attempts = len(env.names("Disruption"))
+    env.run(*RECONCILERS, for_s=1900, tick_s=15)
+    retry = sorted(map(env.view.disruption, env.names("Disruption")), key=lambda c: c.sort_key)[
+        attempts
+    ]
+    assert retry.status.launched
+    assert not retry.status.insufficient_capacity

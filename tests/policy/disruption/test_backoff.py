@@ -191,7 +191,7 @@ def test_r59_node_pool_backs_off_after_failed_replacements(
     if not is_disrupted:
         verdict = get_verdict(proposal, "a")
         assert (verdict.reason, verdict.event) == (Reason.REPLACEMENT_FAILED, "Unconsolidatable")
-        assert verdict.message.startswith("replacements from provisioner default failed in ")
+        assert "provisioner default failed" in verdict.message
 
 
 def test_r59_launch_backoff_does_not_block_deletion() -> None:

@@ -86,13 +86,40 @@ STAGES = {
         [command("a", 99, PASSED), command(**RUNNING), web(is_ready=False, age_s=180)],
         Stage.WAITING,
     ),
+    "a halt before its retry": ([command(ended_s=1679, result=FAILED), web()], Stage.HALTED),
+    "a retry is due": ([command(ended_s=1680, result=FAILED), web()], Stage.CANARY),
+    "a retry needs a canary of its own": (
+        [command("a", 9000, PASSED), command(ended_s=1680, result=FAILED), web()],
+        Stage.CANARY,
+    ),
+    "a moved pod is still down": (
+        [command(ended_s=9000, result=FAILED), web(is_ready=False)],
+        Stage.HALTED,
+    ),
+    "a failed drain goes on": ([command(ended_s=9000, result=FAILED, **RUNNING)], Stage.HALTED),
+    "a second failure doubles the delay": (
+        [command("a", 9000, FAILED), command(ended_s=2579, result=FAILED), web()],
+        Stage.HALTED,
+    ),
+    "the pod of a retry is starting": (
+        [command("a", 9000, FAILED), command(**RUNNING), web(is_ready=False)],
+        Stage.WAITING,
+    ),
+    "an outage after a retry passed": (
+        [command("a", 9000, FAILED), command(result=PASSED), web(is_ready=False)],
+        Stage.WAVE,
+    ),
     "a wave failed": ([command("a", 99, PASSED), command(result=FAILED)], Stage.HALTED),
 }
 
 
 @pytest.mark.parametrize(("objects", "stage"), STAGES.values(), ids=STAGES)
 def test_stage(objects, stage):
-    assert context(*objects).rollouts["default"].stage is stage
+    ctx = context(*objects)
+    assert ctx.rollouts["default"].stage is stage
+
+    pruned = cleanup.find_prunable(ctx.view, ctx.moment)
+    assert context(*(o for o in objects if o not in pruned)).rollouts["default"].stage is stage
 
 
 @pytest.mark.parametrize(

@@ -56,6 +56,10 @@ class BesideCluster:
         self.server = self.env.server
         self.is_up = self.launches = True
         self.launch_labels = {}
+        self.sold_out = set()
+        """Capacity types. A claim that allows no other one is deleted, as Karpenter does."""
+        self.broken_pools = set()
+        """The new nodes of these pools register, but never initialize."""
         self.process = None
         self.crashes = []
         self.verdicts = []
@@ -169,9 +173,17 @@ class BesideCluster:
             for claim in self.get_all(kinds.NODE_CLAIMS) if self.is_up else ():
                 if "deletionTimestamp" in claim["metadata"]:
                     self._terminate(claim["metadata"]["name"])
+                elif self._is_sold_out(claim):
+                    self.server.delete(kinds.NODE_CLAIMS.ref(claim["metadata"]["name"]))
                 elif self.launches and "providerID" not in claim.get("status", {}):
                     self._launch(claim)
             await self.run_for(4 * TICK_S)
+
+    def _is_sold_out(self, claim) -> bool:
+        return "providerID" not in claim.get("status", {}) and any(
+            r["key"] == names.CAPACITY_TYPE and set(r["values"]) <= self.sold_out
+            for r in claim["spec"]["requirements"]
+        )
 
     def _launch(self, claim) -> None:
         name, ref = claim["metadata"]["name"], kinds.NODE_CLAIMS.ref(claim["metadata"]["name"])
@@ -183,9 +195,14 @@ class BesideCluster:
         self.server.patch(ref, {"metadata": meta | {"finalizers": [names.TERMINATION_FINALIZER]}})
         status = {"providerID": f"stand-in://{name}", "nodeName": name, **sizes}
         self.server.patch(ref, {"status": status}, subresource="status")
-        self.set_conditions(ref, "Launched", "Registered", "Initialized", "Ready")
         meta["labels"] = {**labels, **names.LIFECYCLE_LABELS, names.HOSTNAME: name}
         node = {"metadata": meta, "spec": {"providerID": status["providerID"]}, "status": sizes}
+        self.set_conditions(ref, "Launched", "Registered")
+        if labels[names.NODE_POOL] in self.broken_pools:
+            del meta["labels"][names.INITIALIZED]
+            node["spec"]["taints"] = [{"key": "example.com/booting", "effect": "NoSchedule"}]
+        else:
+            self.set_conditions(ref, "Initialized", "Ready")
         self.server.create(kinds.NODES.ref(name), node)
 
     def _terminate(self, name: str) -> None:

@@ -61,7 +61,7 @@ def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
 
 def check_rollouts(cluster: CheckContext) -> Iterator[Finding]:
     for pool in cluster.view.sorted(NODE_POOLS):
-        if halt := rollout.find_halt(cluster.view, pool):
+        if halt := rollout.find_halt(cluster.view, pool, cluster.moment):
             nodes = (candidate.node.name for candidate in cluster.managed.get(pool.name, ()))
             name = pool.display_ref
             yield cluster.make_finding("rollout-halted", name, halt.cause, halt.remedy, nodes)

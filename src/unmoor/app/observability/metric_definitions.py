@@ -236,8 +236,8 @@ UNMOOR_METRICS = (
     ),
     _gauge(
         "deprovisioning_braked",
-        "1 while a circuit breaker blocks the next command: `quiet-after-start`, "
-        "`nodes-not-ready`, `moved-pods-pending` or `failed-commands`.",
+        "1 while a circuit breaker is open: `quiet-after-start`, `nodes-not-ready`, "
+        "`moved-pods-pending`, or `failed-commands`, which stops only the replacements of a pool.",
         "brake",
     ),
     _gauge("deprovisioning_running_commands", "Disruptions in progress.", "deprovisioner"),

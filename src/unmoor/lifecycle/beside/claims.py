@@ -17,6 +17,7 @@ from unmoor.engine import node_classes
 from unmoor.engine.node_prices import NodePrices
 from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.nodes import available_offerings, pick_label_value
+from unmoor.lifecycle.beside import capacity
 from unmoor.lifecycle.disruption import record
 from unmoor.lifecycle.effects import Create
 from unmoor.lifecycle.provisioning import node_claim_template
@@ -61,12 +62,19 @@ def create(
     if moment.mono < due_at:
         return Step(wake_at=due_at)
     fitting, effects = limits.fit_types(view, pending), []
+    unavailable = offerings.get_unavailable_offerings(view, moment)
     for spec, pool in zip(pending, pools, strict=True):
         planned = record.to_new_node_claim(
             command, replace(spec, instance_types=fitting[spec.name])
         )
         types = node_classes.resolve_for_pool(view, pool.name)
-        if narrowed := _narrow(planned, pool, types, _list_capacity_types(view, command)):
+        order = _list_capacity_types(view, command)
+        available = {
+            it.name: it for it in offerings.mark_unavailable(tuple(types.values()), unavailable)
+        }
+        # If all offerings have become unavailable since the command was planned, try them anyway.
+        narrowed = _narrow(planned, pool, available, order) or _narrow(planned, pool, types, order)
+        if narrowed:
             effects.append(_build_create(view, pool, narrowed, types, purpose))
     return Step(effects=tuple(effects))
 
@@ -81,14 +89,19 @@ def check_creatable(view: View, command: Disruption, spec: ReplacementSpec, pool
 
 
 def _list_capacity_types(view: View, command: Disruption) -> Sequence[str]:
-    """Prefer on-demand after a failed replacement, since Karpenter cannot fall back to it."""
+    """Prefer on-demand after a failed replacement, since Karpenter cannot fall back to it.
+
+    The capacity type with the latest capacity error goes last, so that a shortage of both does not
+    leave every attempt to on-demand.
+    """
     has_failed = any(
         node.uid in earlier.unreplaced_uids and earlier.spec.method == command.spec.method
         for node in command.nodes
         for earlier in view.disruptions_excluding(node.uid)
     )
-    is_flexible = has_failed and not _is_cost_driven(command)
-    return CAPACITY_TYPE_ORDER[::-1] if is_flexible else CAPACITY_TYPE_ORDER
+    if not has_failed or _is_cost_driven(command):
+        return CAPACITY_TYPE_ORDER
+    return offerings.sort_by_last_capacity_error(view, CAPACITY_TYPE_ORDER[::-1])
 
 
 def _is_cost_driven(command: Disruption) -> bool:
@@ -198,6 +211,8 @@ def check_launch(view: View, command: Disruption, claim: NodeClaim, moment: Mome
     While any claim is not launched, Karpenter launches nothing for pending pods.
     """
     if not claim.is_launched:
+        if error := capacity.describe_reported_error(claim):
+            return error
         limit_s = view.settings.timing.karpenter_launch_timeout_s
         if moment.since_s(claim.metadata.creation_timestamp) < limit_s:
             return ""

@@ -17,12 +17,11 @@ from unmoor.lifecycle.disruption.replacement_cleanup import describe_outcome
 from unmoor.lifecycle.effects import AnyEffect, Delete, publish_all, uncordon
 from unmoor.lifecycle.step import Step, join
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import backoff, rollout
-from unmoor.policy.disruption.circuit_breakers import list_recent_failures
+from unmoor.policy.disruption import pool_breaker, rollout
 from unmoor.policy.disruption.workload_recovery import LostReplicas
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -94,34 +93,24 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     # A replacement NodeClaim's cleanup depends on the outcome of its command.
     referenced = {m.replacement_for for m in replacement_cleanup.find_replacements(view)}
     needed = {*rollout.find_needed_history(view), *LostReplicas(view).list_needed_history()}
+    needed |= pool_breaker.find_needed_history(view)
     finished = [c for c in finished if not c.is_deleting and c.name not in referenced]
     finished.sort(key=lambda command: command.sort_key)
     prunable: list[Disruption] = []
     for is_observed in (False, True):
         group = [command for command in finished if command.spec.is_observed is is_observed]
-        counted = needed | _find_breaker_history(group, view.settings.max_consecutive_failures)
         excess = group[: max(len(group) - view.settings.disruption_history_limit, 0)]
         prunable += [
-            c for c in excess if c.name not in counted and not _is_still_needed(view, c, moment)
+            c for c in excess if c.name not in needed and not _is_still_needed(view, c, moment)
         ]
     return prunable[:MAX_DELETIONS_PER_STEP]
-
-
-def _find_breaker_history(commands: list[Disruption], max_failures: int) -> set[str]:
-    """Name the latest failures, and the success that separates them from older ones."""
-    recent = list_recent_failures(commands, max_failures)
-    successes = [c for c in commands if c.phase is DisruptionPhase.SUCCEEDED]
-    others = [c for c in commands if c.phase is not DisruptionPhase.SUCCEEDED]
-    if len(list_recent_failures(others, max_failures)) > len(recent):
-        recent += [c for c in successes if c.spec.replacements][-1:]
-    return {command.name for command in recent}
 
 
 def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
     if command.spec.is_observed:
         return False
     settings, finished_at = view.settings, command.status.finished_at
-    if (command.has_failed or command.failed_validation) and backoff.is_recent_failure(
+    if (command.has_failed or command.failed_validation) and pool_breaker.is_recent_failure(
         finished_at, settings.timing, moment
     ):
         return True

@@ -22,7 +22,7 @@ from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pause
-from unmoor.policy.disruption import concurrency
+from unmoor.policy.disruption import concurrency, pool_breaker
 from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.methods import registry as methods_registry
 
@@ -60,6 +60,14 @@ def command_gauges(commands: Sequence[Disruption]) -> Iterator[MetricSample]:
         yield MetricSample("deprovisioning_stalled_commands", {"blocker": str(key)}, stalls[key])
 
 
+def report_pool_breakers(view: View, moment: Moment) -> Step[Any]:
+    breakers = pool_breaker.find_open_breakers(view, moment)
+    verdicts = (events.pool_breaker_verdict(b) for b in breakers.values() if b.is_waiting)
+    labels = {"brake": "failed-commands"}
+    gauge = MetricSample("deprovisioning_braked", labels, float(bool(breakers)))
+    return join(report_step(*verdicts), Step(metrics=(gauge,)))
+
+
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     del key
     state = memory or Memory()
@@ -67,7 +75,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     running = concurrency.list_running(view)
     metrics = (*pause_gauges(view, moment), *command_gauges(running))
     step: Step[Any] = join(cleanup.clean_up(view, moment), Step(metrics=metrics))
-    step = join(step, rollout.reconcile(view, moment))
+    step = join(join(step, rollout.reconcile(view, moment)), report_pool_breakers(view, moment))
     commands = [] if view.identity.is_observing else running
     memories: dict[str, phases.Memory] = {}
     for command in commands:

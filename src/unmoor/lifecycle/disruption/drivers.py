@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 from unmoor.engine import node_classes
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.beside import claims, objections
+from unmoor.lifecycle.beside import capacity, claims, objections
 from unmoor.lifecycle.disruption import events, record
 from unmoor.lifecycle.effects import (
     AnyEffect,
@@ -30,6 +30,7 @@ from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
+from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import modes
 from unmoor.policy.beside import limits
@@ -73,6 +74,12 @@ class NodeDriver(Protocol):
     def check_launch(
         self, view: View, command: Disruption, claim: NodeClaim, moment: Moment
     ) -> str: ...
+
+    def find_capacity_error(self, view: View, uid: str, claim: NodeClaim | None) -> Problem | None:
+        """Return the capacity error of a failed replacement, given its last known state.
+
+        The error lists the offerings that have yet to be marked as unavailable.
+        """
 
     def blocks_provisioning(self, claim: NodeClaim) -> bool:
         """Return whether no node is launched for pending pods while the claim exists."""
@@ -129,6 +136,13 @@ class StandaloneDriver(NodeDriver):
         self, view: View, command: Disruption, claim: NodeClaim, moment: Moment
     ) -> str:
         return ""
+
+    def find_capacity_error(self, view: View, uid: str, claim: NodeClaim | None) -> Problem | None:
+        for token, launch in view.observations(QueryKind.LAUNCH):
+            problem = launch.problem if token.rpartition("-")[0] == uid else None
+            if problem is not None and problem.kind is ProblemKind.INSUFFICIENT_CAPACITY:
+                return Problem(problem.kind, problem.message)  # The launch marked its offerings.
+        return None
 
     def blocks_provisioning(self, claim: NodeClaim) -> bool:
         return False
@@ -189,6 +203,9 @@ class BesideDriver(NodeDriver):
         self, view: View, command: Disruption, claim: NodeClaim, moment: Moment
     ) -> str:
         return claims.check_launch(view, command, claim, moment)
+
+    def find_capacity_error(self, view: View, uid: str, claim: NodeClaim | None) -> Problem | None:
+        return claim and capacity.find_error(view, claim)
 
     def blocks_provisioning(self, claim: NodeClaim) -> bool:
         return not claim.provider_id

@@ -20,14 +20,16 @@ from unmoor.model.disruption import (
 )
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
+from unmoor.policy.disruption.pool_breaker import PoolBreaker
 from unmoor.policy.disruption.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.methods.registry import get_method
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.policy.verdict import Method, Reason, Verdict
 
 
 def progress_verdict(command: Disruption, message: str) -> Verdict:
@@ -59,6 +61,31 @@ def replacement_failed_verdict(command: Disruption, errors: Mapping[str, str]) -
     )
     event = "ReplacementFailed"
     return _command_verdict(command, Reason.REPLACEMENT_FAILED, message, event, is_warning=True)
+
+
+def no_capacity_verdict(pool: NodePool) -> Verdict:
+    """The message names no command, so that a long shortage is one event."""
+    message = (
+        f"replacements in {pool.display_name} find no capacity; the nodes stay in service, and "
+        "unmoor keeps trying, with other offerings if the pool allows any"
+    )
+    return _pool_verdict(pool, Reason.INSUFFICIENT_CAPACITY, message, "InsufficientCapacity")
+
+
+def pool_breaker_verdict(breaker: PoolBreaker) -> Verdict:
+    reason = Reason.CIRCUIT_BREAKER_OPEN
+    return _pool_verdict(breaker.pool, reason, breaker.message, "DeprovisioningHeld")
+
+
+def _pool_verdict(pool: NodePool, reason: Reason, message: str, event: str) -> Verdict:
+    return Verdict(
+        subject=object_ref(pool),
+        method=Method.LIFECYCLE,
+        reason=reason,
+        message=message,
+        event=event,
+        is_warning=True,
+    )
 
 
 def unreplaced_exclusion(verdict: Verdict, reason: ExclusionReason) -> NodeExclusion:

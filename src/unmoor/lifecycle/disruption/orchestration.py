@@ -87,6 +87,7 @@ MAX_LATE_WORKLOADS = 2_000
 _STATUS_FIELDS = {
     "excluded": "leftOut",
     "launched": "launched",
+    "insufficient_capacity": "insufficientCapacity",
     "unschedulable": "homeless",
     "moved": "moved",
     "actual": "actual",
@@ -109,6 +110,8 @@ def reconcile(
     if command.is_observed or view.identity.is_observing:
         return Step(memory=memory)
     state = memory_for_phase(command, memory or Memory(), moment)
+    claims = replacements.track_claims(view, command, state.claims)
+    state = msgspec.structs.replace(state, claims=claims)
     phase = determine_phase(view, command, state, moment)
     excluded_nodes = _excluded_marked_nodes(view, command)[:MAX_NODE_WRITES_PER_STEP]
     # Excluding nodes does not restart the validation wait of the others.
@@ -296,13 +299,15 @@ def _fail(
         message=verdict.message,
         excluded=_exclude_all(command, verdict, failed.reason),
         health=health,
+        insufficient_capacity=bool(failed.capacity_errors),
         metrics=(
             replacements.wait_time_metric(command, moment),
             replacements.failure_metric(command, len(errors)),
         ),
     )
     requeue_at = moment.after(view.settings.timing.disruption_requeue_delay_s)
-    return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,), wake_at=requeue_at)
+    shortage = replacements.report_capacity_errors(view, command, failed.capacity_errors, moment)
+    return join(join(shortage, Step(effects=(patch,))), report_step(verdict, wake_at=requeue_at))
 
 
 def _patch_status(
@@ -312,7 +317,7 @@ def _patch_status(
     *,
     message: str = "",
     metrics: tuple[MetricSample, ...] = (),
-    **fields: dict[str, Any] | tuple[Any, ...] | ActualCosts,
+    **fields: dict[str, Any] | tuple[Any, ...] | ActualCosts | bool,
 ) -> Patch:
     """Patch the status. Map values in ``fields`` are merged; other values are replaced."""
     status = events.phase_status(command, phase, moment)

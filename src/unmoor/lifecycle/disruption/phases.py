@@ -32,6 +32,7 @@ from unmoor.lifecycle.provisioning import exclusions
 from unmoor.lifecycle.step import Step
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriority
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
@@ -63,7 +64,8 @@ class Memory(msgspec.Struct, frozen=True):
     Command ``name`` entered ``phase`` at ``phase_started_at``, and was first ready for validation
     at ``ready_at``. The controller has been trying to cordon or delete the nodes ``writing_uids``
     since ``writing_since``. The nodes and pods that the drain has left fell to ``fewest_remaining``
-    at ``progressed_at``. ``simulator`` is the cache that all commands share with the proposer.
+    at ``progressed_at``. ``claims`` has the last known state of each replacement. ``simulator`` is
+    the cache that all commands share with the proposer.
     """
 
     name: str = ""
@@ -74,6 +76,7 @@ class Memory(msgspec.Struct, frozen=True):
     writing_since: float = 0.0
     fewest_remaining: int | None = None
     progressed_at: float = 0.0
+    claims: dict[str, NodeClaim] = {}
     simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
 
 
@@ -253,7 +256,7 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
         return ExcludingNodes(permanent)
     if unmarked := _unmarked(remaining, command):
         return _exclude_unwritable(view, command, memory, MarkingNodes(unmarked), moment)
-    state = replacements.determine_state(view, command, moment)
+    state = replacements.determine_state(view, command, memory.claims, moment)
     if isinstance(state, CreatingReplacements | RecordingReplacements | AwaitingReplacements):
         return replacements.fail_on_timeout(view, state, limit_s) if has_timed_out else state
     if isinstance(state, ReplacementsFailed):

@@ -2,22 +2,25 @@
 
 Each is created once, under the name in the Disruption's spec, and its UID is recorded when it first
 appears. If it disappears after that, it has failed and is not recreated. It has also failed if the
-API server rejects it or its NodePool cannot launch.
+API server rejects it or its NodePool cannot launch. A capacity error ends the command too, but says
+nothing about the pool: its offerings are skipped for a while, and no circuit breaker counts it.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, TypeAlias, assert_never
 
 import msgspec
 
-from unmoor.lifecycle.disruption import record
+from unmoor.lifecycle.disruption import events, record
 from unmoor.lifecycle.disruption.drivers import get_driver
-from unmoor.lifecycle.effects import MetricSample, Publish
+from unmoor.lifecycle.effects import MarkUnavailable, MetricSample, Publish
+from unmoor.lifecycle.node_claim.launch import truncate_message
 from unmoor.lifecycle.provisioning import create_backoff, exclusions
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
-from unmoor.lifecycle.step import Step
+from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model import names
 from unmoor.model.disruption import Disruption, ExclusionReason, ReplacementSpec
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, LIFECYCLE_CONDITIONS, NodeClaim
@@ -26,12 +29,14 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError
-from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.observations import Problem, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.methods.registry import get_method_spec
+from unmoor.policy.provisioning import offerings
 
 MAX_CREATES_PER_STEP = 1_000
 MAX_EVENTS_PER_STEP = 20
+MAX_MARKED_OFFERINGS = 2_000
 
 
 class ReplacementsFailed(msgspec.Struct, frozen=True):
@@ -39,11 +44,13 @@ class ReplacementsFailed(msgspec.Struct, frozen=True):
 
     ``errors`` maps each one's name to its error. ``reason`` is recorded in the Disruption's status.
     ``never_ready``: they exist but timed out, which points to the template rather than to capacity.
+    ``capacity_errors`` has the errors of those that found no capacity.
     """
 
     errors: dict[str, str]
     reason: ExclusionReason = ExclusionReason.REPLACEMENT_FAILED
     never_ready: bool = False
+    capacity_errors: dict[str, Problem] = {}
 
 
 class CreatingReplacements(msgspec.Struct, frozen=True):
@@ -77,12 +84,22 @@ ReplacementState: TypeAlias = (
 )
 
 
-def determine_state(view: View, command: Disruption, moment: Moment) -> ReplacementState:
+def track_claims(
+    view: View, command: Disruption, last_seen: Mapping[str, NodeClaim]
+) -> dict[str, NodeClaim]:
+    """Return the last known state of each replacement, which explains why it has disappeared."""
+    claims = (view.node_claim(r.name) or last_seen.get(r.name) for r in command.spec.replacements)
+    return {claim.name: claim for claim in claims if claim is not None}
+
+
+def determine_state(
+    view: View, command: Disruption, last_seen: Mapping[str, NodeClaim], moment: Moment
+) -> ReplacementState:
     specs = command.spec.replacements
     pairs = [(replacement, view.node_claim(replacement.name)) for replacement in specs]
     errors = {r.name: _failure_cause(view, command, r, m, moment) for r, m in pairs}
     if failed := {name: error for name, error in errors.items() if error}:
-        return ReplacementsFailed(failed)
+        return _classify_failures(view, command, failed, last_seen)
     if pending := tuple(replacement for replacement, node_claim in pairs if node_claim is None):
         over_limits = get_driver(view).find_over_limits(view, command, pending)
         return (
@@ -97,6 +114,40 @@ def determine_state(view: View, command: Disruption, moment: Moment) -> Replacem
         node_claim for node_claim in node_claims if describe_not_ready(view, node_claim)
     )
     return AwaitingReplacements(not_ready) if not_ready else ReplacementsReady()
+
+
+def _classify_failures(
+    view: View, command: Disruption, errors: dict[str, str], last_seen: Mapping[str, NodeClaim]
+) -> ReplacementsFailed:
+    shortages = {}
+    for name in errors:
+        claim = last_seen.get(name)
+        uid = command.status.launched.get(name) or (claim.uid if claim else "")
+        if uid and (problem := get_driver(view).find_capacity_error(view, uid, claim)):
+            shortages[name] = problem
+    causes = {
+        n: f"insufficient capacity: {truncate_message(p.message)}" for n, p in shortages.items()
+    }
+    return ReplacementsFailed(errors | causes, capacity_errors=shortages)
+
+
+def report_capacity_errors(
+    view: View, command: Disruption, errors: Mapping[str, Problem], moment: Moment
+) -> Step[Any]:
+    """Mark the offerings as unavailable, and publish an event on each pool."""
+    failed = sorted({str(o) for problem in errors.values() for o in problem.unavailable_offerings})
+    marks = tuple(
+        MarkUnavailable(
+            kind=QueryKind.UNAVAILABLE_OFFERING,
+            subject=offering,
+            count=offerings.count_capacity_errors(view, offering, moment),
+            cause="insufficient capacity",
+        )
+        for offering in failed[:MAX_MARKED_OFFERINGS]
+    )
+    pool_names = sorted({r.node_pool for r in command.spec.replacements if r.name in errors})
+    pools = filter(None, map(view.node_pool, pool_names))
+    return join(Step(effects=marks), report_step(*map(events.no_capacity_verdict, pools)))
 
 
 def _failure_cause(

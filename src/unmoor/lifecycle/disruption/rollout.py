@@ -1,7 +1,7 @@
 """Records the result of each command of a rollout, and reports halted rollouts.
 
-A result is recorded once. A halt therefore outlasts the pods that caused it, and a later outage of
-a workload does not count against a template that has passed.
+A result is recorded once. A halt therefore lasts for its delay even if the pods that caused it are
+gone, and a later outage of a workload does not count against a template that has passed.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def reconcile(view: View, moment: Moment) -> Step[Any]:
     patches = [] if view.identity.is_observing else [*_record_results(view, moment)]
     metrics, verdicts = [MetricSample(METRIC, value=None)], []  # Drops those of deleted pools.
     for pool in view.sorted(NODE_POOLS):
-        halt = rollout.find_halt(view, pool)
+        halt = rollout.find_halt(view, pool, moment)
         for cause in (HealthResult.NODE_NOT_READY, HealthResult.POD_NOT_READY):
             is_cause = halt is not None and halt.health.result is cause
             labels = {"provisioner": pool.name, "reason": str(cause)}

@@ -186,7 +186,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         int,
         "unmoor.maxConsecutiveFailures",
         parsers.int_parser(0),
-        "failed or cancelled replacements in a row after which disruption stops; 0: never",
+        "failed or cancelled replacements in a row that open a pool's circuit breaker; 0: never",
     ] = 5
     max_concurrent_commands: Annotated[
         int | None,

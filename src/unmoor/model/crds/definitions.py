@@ -247,6 +247,7 @@ def _disruption_status() -> JSON:
         message=schema.string("Human-readable explanation of the outcome."),
         leftOut=schema.map_type(exclusion, "Nodes that were dropped from the command, by name."),
         launched=schema.map_type(schema.string(), "UIDs of the created replacements, by name."),
+        insufficientCapacity=schema.boolean("Whether a replacement found no capacity."),
         moved=schema.array_type(
             _owner_schema(ready=schema.integer()),
             "Owners of pods that were bound to the nodes between creation and validation.",

@@ -7,22 +7,24 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from datetime import datetime
-from itertools import takewhile
 
 from unmoor.model.config.timing import Timing
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, add_seconds, exponential_delay_s, rfc3339
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.pool_breaker import (
+    MIN_LAUNCH_FAILURES,
+    PoolBreaker,
+    is_recent_failure,
+    list_launching_commands,
+    list_since_success,
+)
 from unmoor.policy.disruption.removal import Removal
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.verdict import Method, Reason
-
-
-def is_recent_failure(finished_at: datetime | None, timing: Timing, moment: Moment) -> bool:
-    return moment.is_recent(finished_at, 2 * timing.max_replacement_backoff_s)
 
 
 def get_retry_time(failures: Iterable[datetime], timing: Timing, moment: Moment) -> datetime | None:
@@ -35,46 +37,64 @@ def get_retry_time(failures: Iterable[datetime], timing: Timing, moment: Moment)
     return add_seconds(times[-1], delay_s) if moment.is_recent(times[-1], delay_s) else None
 
 
-MIN_LAUNCH_FAILURES = 2
-"""A NodePool backs off after its replacements have failed in this many consecutive commands."""
-
-
 def check_launch_backoff(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
     """Reject a removal whose NodePool's recent replacements all failed (R59).
 
     This applies to all nodes and methods: an image that does not boot fails for every node, and
     retrying each one would block all other commands.
     """
-    timing = ctx.view.settings.timing
     for node_pool in sorted({node_claim.node_pool for node_claim in removal.plan.node_claims}):
-        failed = _list_consecutive_failures(ctx, node_pool)
-        # A single failure may be specific to its node.
-        ends = [command.status.finished_at for command in failed[MIN_LAUNCH_FAILURES - 1 :]]
-        retry_at = get_retry_time((end for end in ends if end is not None), timing, ctx.moment)
-        if retry_at is not None:
-            last, noun = failed[-1], ctx.view.pool_terms(node_pool).noun
-            message = (
-                f"replacements from {noun} {node_pool} failed in {len(failed)} consecutive "
-                f"commands, most recently {last.name}: {last.status.message}; trying again at "
-                f"{rfc3339(retry_at)}"
-            )
-            evidence = {"disruption": last.name, "until": rfc3339(retry_at)}
-            return RemovalRejection(Reason.REPLACEMENT_FAILED, message, evidence)
+        breaker = ctx.pool_breakers.get(node_pool)
+        if rejection := (
+            _check_breaker(ctx, removal, breaker) if breaker else _check_failures(ctx, node_pool)
+        ):
+            return rejection
     return None
 
 
-def _list_consecutive_failures(ctx: DisruptionContext, node_pool: str) -> Sequence[Disruption]:
-    """Return the NodePool's failed replacement commands since its last success."""
+def _check_breaker(
+    ctx: DisruptionContext, removal: Removal, breaker: PoolBreaker
+) -> RemovalRejection | None:
+    """Let one command through once the delay has ended.
+
+    Nodes whose replacement has failed wait a little longer. Otherwise one that can never be
+    replaced would use every attempt, and the pool's other nodes would stay for good.
+    """
+    failed = {node.uid for command in breaker.failures for node in command.spec.nodes}
+    has_failed = any(candidate.node.uid in failed for candidate in removal.nodes)
+    extra_s = ctx.view.settings.timing.replacement_backoff_s if has_failed else 0.0
+    retry_at = add_seconds(breaker.retry_at, extra_s)
+    if breaker.is_waiting or ctx.moment.is_recent(breaker.retry_at, extra_s):
+        evidence = {"disruption": breaker.failures[-1].name, "until": rfc3339(retry_at)}
+        return RemovalRejection(Reason.REPLACEMENT_FAILED, breaker.message, evidence)
+    for command in ctx.other_commands:
+        pools = {replacement.node_pool for replacement in command.spec.replacements}
+        if breaker.pool.name in pools and not command.stall:
+            message = f"{breaker.message}; waiting for the result of {command.name}"
+            return RemovalRejection(
+                Reason.REPLACEMENT_FAILED, message, {"disruption": command.name}
+            )
+    return None
+
+
+def _check_failures(ctx: DisruptionContext, node_pool: str) -> RemovalRejection | None:
+    """Back off after failures that are too few to open the pool's circuit breaker."""
     timing = ctx.view.settings.timing
-    commands = [
+    failed = [
         command
-        for command in ctx.view.sorted(DISRUPTIONS)
-        if any(node_claim.node_pool == node_pool for node_claim in command.spec.replacements)
-        and (command.has_failed or command.phase is DisruptionPhase.SUCCEEDED)
-        and is_recent_failure(command.status.finished_at, timing, ctx.moment)
+        for command in list_since_success(list_launching_commands(ctx.view, node_pool))
+        if command.has_failed and is_recent_failure(command.status.finished_at, timing, ctx.moment)
     ]
-    commands.sort(key=lambda command: command.sort_key)
-    return tuple(takewhile(lambda command: command.has_failed, reversed(commands)))[::-1]
+    ends = (command.status.finished_at for command in failed[MIN_LAUNCH_FAILURES - 1 :])
+    if (retry_at := get_retry_time(filter(None, ends), timing, ctx.moment)) is None:
+        return None
+    last, noun = failed[-1], ctx.view.pool_terms(node_pool).noun
+    message = (
+        f"replacements from {noun} {node_pool} failed in {len(failed)} consecutive commands, most "
+        f"recently {last.name}: {last.status.message}; trying again at {rfc3339(retry_at)}"
+    )
+    evidence = {"disruption": last.name, "until": rfc3339(retry_at)}
+    return RemovalRejection(Reason.REPLACEMENT_FAILED, message, evidence)
 
 
 def check_backoff(

@@ -27,6 +27,7 @@ from unmoor.policy import ownership, pause, pods
 from unmoor.policy.disruption import backoff, do_not_disrupt, pdb_deadlock, unsimulated
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.pool_breaker import is_recent_failure
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,
@@ -274,18 +275,19 @@ def _check_replacement_backoff(
     """
     timing, uid = view.settings.timing, candidate.node.uid
     failed = [
-        (command.status.finished_at, command.name)
+        (command.status.finished_at, command.name, command.status.insufficient_capacity)
         for command in view.disruptions_excluding(uid)
         if uid in command.unreplaced_uids
         and command.spec.method == method
         and command.status.finished_at is not None
-        and backoff.is_recent_failure(command.status.finished_at, timing, moment)
+        and is_recent_failure(command.status.finished_at, timing, moment)
     ]
-    until = backoff.get_retry_time((finished_at for finished_at, _ in failed), timing, moment)
+    until = backoff.get_retry_time((finished_at for finished_at, *_ in failed), timing, moment)
     if until is None or not candidate.pods:
         return None
-    _, name = max(failed)
-    cause = f"its replacement in disruption {name} failed"
+    _, name, is_shortage = max(failed)
+    outcome = "found no capacity" if is_shortage else "failed"
+    cause = f"its replacement in disruption {name} {outcome}"
     return _skipped_verdict(candidate, method, Reason.REPLACEMENT_FAILED, cause, name, until)
 
 

@@ -4,21 +4,20 @@
 |---|---|
 | many nodes are NotReady | fewer nodes do not help (``unmoor.maxNotReadyRatio``) |
 | moved pods are unschedulable | the last simulation was wrong, so the next may be too |
-| replacements keep failing | an operator should check (``unmoor.maxConsecutiveFailures``) |
 | the controller just started | its view may be incomplete (``unmoor.startupDelay``) |
 | Karpenter is down, in beside mode | nothing would launch a node for a pod that does not fit |
 
-A running command continues, since its nodes are already cordoned. Manual deletions and cloud
-interruptions are not affected.
+Each closes as soon as its condition ends. A running command continues, since its nodes are already
+cordoned. Manual deletions and cloud interruptions are not affected. Failed replacements stop only
+their own pool; see ``pool_breaker``.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from datetime import datetime
 from typing import NamedTuple
 
-from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.kinds import DISRUPTIONS, NODES
@@ -53,7 +52,6 @@ def evaluate_breakers(
         "quiet-after-start": _check_startup_delay(view, started_at, moment),
         "nodes-not-ready": _check_not_ready(view),
         "moved-pods-pending": _check_unschedulable_pods(view, moment),
-        "failed-commands": _check_failed_commands(view),
     }
     if not (mode := get_mode(view.identity)).launches_instances:
         problems = filter(None, [mode.check_provisioner(view, moment)])
@@ -88,41 +86,7 @@ def _check_not_ready(view: View) -> Iterator[OpenBreaker]:
         yield OpenBreaker(
             f"{len(not_ready)} of {pluralize(len(initialized), 'node')} are NotReady "
             f"({format_names(not_ready)}), more than unmoor.maxNotReadyRatio ({max_ratio:g}) "
-            "allows"
-        )
-
-
-def list_recent_failures(commands: Iterable[Disruption], count: int) -> list[Disruption]:
-    """Return up to ``count`` of the latest failures since a replacement succeeded, oldest first.
-
-    A command fails if its replacement does, or if it is cancelled after a launch, whatever the
-    cause. Commands that launch nothing, such as the deletion of an unused replacement, neither
-    extend nor end the series.
-    """
-    failures: list[Disruption] = []
-    for command in sorted(commands, key=lambda command: command.sort_key, reverse=True):
-        has_replaced = command.phase is DisruptionPhase.SUCCEEDED and command.spec.replacements
-        if has_replaced or len(failures) == count:
-            break
-        is_wasted = command.phase is DisruptionPhase.CANCELLED and command.status.launched
-        if is_wasted or (command.has_failed and not command.exceeded_limits):
-            failures.append(command)
-    return failures[::-1]
-
-
-def _check_failed_commands(view: View) -> Iterator[OpenBreaker]:
-    """Open the breaker after too many consecutive failed replacements.
-
-    It stays open until a user deletes one of the failed Disruptions, or a replacement succeeds.
-    """
-    max_failures = view.settings.max_consecutive_failures
-    executed = (command for command in view.sorted(DISRUPTIONS) if not command.spec.is_observed)
-    last = list_recent_failures(executed, max_failures)
-    if max_failures and len(last) == max_failures:
-        yield OpenBreaker(
-            f"the last {pluralize(max_failures, 'replacement')} failed, most recently "
-            f"{last[-1].name}: {last[-1].status.message}; fix the cause, then run kubectl delete "
-            f"disruption {last[-1].name} (unmoor.maxConsecutiveFailures)"
+            "allows; repair or delete them"
         )
 
 

@@ -10,7 +10,9 @@ from collections.abc import Collection, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from unmoor.engine.cluster_state import Exclusions
+from msgspec.structs import replace
+
+from unmoor.engine.cluster_state import Exclusions, NodePoolHold
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
@@ -18,7 +20,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import concurrency, rollout
+from unmoor.policy.disruption import concurrency, pool_breaker, rollout
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.simulation import (
     SchedulingOutcome,
@@ -104,6 +106,25 @@ class DisruptionContext:
         found = {pool.name: rollout.get_rollout(self.view, pool, self.moment) for pool in pools}
         return {name: state for name, state in found.items() if state}
 
+    @cached_property
+    def pool_breakers(self) -> dict[str, pool_breaker.PoolBreaker]:
+        """The open circuit breakers, by pool."""
+        return pool_breaker.find_open_breakers(self.view, self.moment)
+
+    def _exclude_failing_pools(self) -> Exclusions:
+        """Plan replacements in pools that work, so that a broken one does not stop the others.
+
+        If there is no other pool, the backoff rejects the plan, which gives a clearer verdict.
+        """
+        causes = {name: b.message for name, b in self.pool_breakers.items() if b.is_waiting}
+        for name, state in self.rollouts.items():
+            if state.stage is rollout.Stage.HALTED and state.rejection:
+                causes[name] = state.rejection.message
+        if len(causes) in {0, len(self.view.all(NODE_POOLS))}:
+            return self._exclusions
+        holds = {name: NodePoolHold(cause) for name, cause in causes.items()}
+        return replace(self._exclusions, holds={**self._exclusions.holds, **holds})
+
     def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
         """Return why the outcome's pods are unschedulable.
 
@@ -169,6 +190,6 @@ class DisruptionContext:
         pending = pending_pods.get_pending_pods(self.view, self.moment)
         moves = reservations.find_pending_moves(self.view, self.other_commands)
         simulation = self._simulator.get_simulation(
-            self.view, types, pending, self._exclusions, moves
+            self.view, types, pending, self._exclude_failing_pools(), moves
         )
         return simulation.with_removed(self.assumed_removed) if self.assumed_removed else simulation

@@ -4,6 +4,9 @@ A rollout replaces a pool's drifted nodes with nodes of its current template. Wh
 drifted nodes, every command that moves pods from it or launches into it records the template's
 revision, whatever its method. The latest commands with the current revision decide the stage, so
 any change of the template starts again with a canary.
+
+The cause of a halt may lie outside the template, as in a network outage. So a new canary also
+starts after a delay that doubles with each failure, provided that the moved pods are ready again.
 """
 
 from __future__ import annotations
@@ -16,22 +19,24 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from unmoor.model import names
-from unmoor.model.disruption import Disruption, Health, HealthResult
+from unmoor.model.disruption import Disruption, DisruptionPhase, Health, HealthResult
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.discovery import get_selectors
 from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
-from unmoor.model.moment import Moment, add_seconds, rfc3339
+from unmoor.model.moment import MIN_TIME, Moment, add_seconds, exponential_delay_s, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.rollout_health import Undecided, judge
+from unmoor.policy.disruption.rollout_health import Undecided, get_end_time, has_unready_pods, judge
 from unmoor.policy.disruption.types import Command, RemovalRejection
 from unmoor.policy.drift.static import get_node_class
 from unmoor.policy.modes import get_mode
 from unmoor.policy.verdict import Reason
 
 REVISION_CHARS = 16
+KEPT_FAILURES = 5
+"""Pruning keeps this many failures of a template, by which the default delay has its maximum."""
 
 
 class Stage(StrEnum):
@@ -44,7 +49,7 @@ class Stage(StrEnum):
     WAVE = "wave"
     """As many as the budget allows."""
     HALTED = "halted"
-    """None, until the template changes or a user resumes the rollout."""
+    """None, until the template changes, a user resumes the rollout or a retry is due."""
 
 
 class Halt(NamedTuple):
@@ -125,19 +130,64 @@ def _list_current(view: View, pool: NodePool) -> list[Disruption]:
     ]
 
 
-def _find_failure(commands: Iterable[Disruption], pool: NodePool) -> Disruption | None:
+def _list_failures(commands: Iterable[Disruption], pool: NodePool) -> list[Disruption]:
     results = ((command, command.status.health.get(pool.name)) for command in commands)
-    return next((command for command, health in results if health and health.is_failure), None)
+    return [command for command, health in results if health and health.is_failure]
 
 
-def find_halt(view: View, pool: NodePool) -> Halt | None:
+def _get_retry_time(view: View, failures: list[Disruption], share: float = 1.0) -> datetime | None:
+    """Return when this ``share`` of the delay ends, or None while a failed command still drains."""
+    timing, times = view.settings.timing, []
+    delay_s = share * exponential_delay_s(
+        timing.failed_offering_ttl_s, len(failures) - 1, timing.max_failed_offering_ttl_s
+    )
+    # A command that has moved pods can be judged a failure this long after its end.
+    judged_s = view.settings.drift_bake_time_s + timing.workload_recovery_timeout_s
+    for command in failures:
+        if (ended_at := get_end_time(command)) is None:
+            return None
+        is_cancelled = command.phase is DisruptionPhase.CANCELLED
+        times.append(add_seconds(ended_at, delay_s + (0.0 if is_cancelled else judged_s)))
+    return max(times, default=None)
+
+
+def _list_since_halt(view: View, current: list[Disruption], pool: NodePool) -> list[Disruption]:
+    """Return the commands that started after the last halt, or all if there was none.
+
+    The middle of the delay separates them, since the API server's clock may differ from ours.
+    """
+    if not (failures := _list_failures(current, pool)):
+        return current
+    middle = _get_retry_time(view, failures, share=0.5)
+    return [c for c in current if middle and middle < (c.metadata.creation_timestamp or MIN_TIME)]
+
+
+def _has_drained(command: Disruption) -> bool:
+    return command.phase not in {
+        DisruptionPhase.PENDING,
+        DisruptionPhase.LAUNCHING,
+        DisruptionPhase.CANCELLED,
+    }
+
+
+def find_halt(view: View, pool: NodePool, moment: Moment) -> Halt | None:
     current = _list_current(view, pool)
-    if (failed := _find_failure(current, pool)) is None:
+    if not (failures := _list_failures(current, pool)):
         return None
+    retry_at = _get_retry_time(view, failures)
+    # Once a retry drains, pods that are starting on new nodes count for that command instead.
+    if any(map(_has_drained, _list_since_halt(view, current, pool))):
+        return None
+    is_due = retry_at is not None and retry_at <= moment.wall
+    if is_due and not any(has_unready_pods(view, command, pool.name) for command in failures):
+        return None
+    failed = failures[0]
     health = failed.status.health[pool.name]
     cause = f"the rollout of {pool.display_name} is halted after {failed.name}: {health.message}"
+    when = rfc3339(retry_at.replace(microsecond=0)) if retry_at else "its drain has ended"
     remedy = (
-        f"fix the template, or try again with kubectl annotate --overwrite {pool.display_ref} "
+        f"fix the template, or wait: a new canary starts after {when}, once all moved pods are "
+        f"ready; to try again now, run kubectl annotate --overwrite {pool.display_ref} "
         f"{names.RESUME_ROLLOUT}={current[0].name}"
     )
     return Halt(failed.name, health, cause, remedy)
@@ -145,13 +195,14 @@ def find_halt(view: View, pool: NodePool) -> Halt | None:
 
 def get_rollout(view: View, pool: NodePool, moment: Moment) -> Rollout | None:
     """Return the pool's rollout, or None if it has none or does not use canaries."""
-    if halt := find_halt(view, pool):
+    if halt := find_halt(view, pool, moment):
         return Rollout(Stage.HALTED, halt.rejection)
     if not _is_rolling_out(view, pool):
         return None
     if rejection := _check_recent_edit(view, pool, moment):
         return Rollout(Stage.WAITING, rejection)
-    results = {c.name: judge(view, c, pool.name, moment) for c in _list_current(view, pool)}
+    commands = _list_since_halt(view, _list_current(view, pool), pool)
+    results = {c.name: judge(view, c, pool.name, moment) for c in commands}
     is_proven = any(map(_is_healthy, results.values()))
     for name, result in results.items():
         if isinstance(result, Undecided):
@@ -196,8 +247,9 @@ def judge_open_commands(
 
 def _find_bad_start(history: list[Disruption], pool: NodePool) -> Disruption | None:
     """Return the first command of the latest revision that failed."""
-    if (failed := _find_failure(history, pool)) is None:
+    if not (failures := _list_failures(history, pool)):
         return None
+    failed = failures[0]
     revision, older = failed.spec.revisions[pool.name], history[history.index(failed) :]
     return [*takewhile(lambda c: c.spec.revisions[pool.name] == revision, older)][-1]
 
@@ -213,12 +265,17 @@ def find_needed_history(view: View) -> Iterator[str]:
     for pool in view.sorted(NODE_POOLS):
         history, current = list_history(view, pool), _list_current(view, pool)
         healthy = (c for c in current if _is_healthy(c.status.health.get(pool.name)))
+        failures = _list_failures(current, pool)
         needed = (
             *(command for command in current if pool.name not in command.status.health),
             *history[:1],
             *history[len(current) :][:1],  # It separates the current commands from older ones.
             next(healthy, None),
-            _find_failure(history, pool),
+            next(filter(_has_drained, _list_since_halt(view, current, pool)), None)
+            if failures
+            else None,
+            *failures[:KEPT_FAILURES],
+            *_list_failures(history, pool)[:1],
             _find_bad_start(history, pool),
         )
         yield from (command.name for command in needed if command)

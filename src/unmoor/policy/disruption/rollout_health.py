@@ -49,8 +49,7 @@ def judge(view: View, command: Disruption, pool: str, moment: Moment) -> Health 
         return Health(HealthResult.INCONCLUSIVE, "the command was cancelled")
     bake_s = view.settings.drift_bake_time_s
     timeout_s = view.settings.timing.workload_recovery_timeout_s
-    # A stalled drain may never end, so the pods that it has moved so far must do.
-    ended_at = command.stall.since if command.stall else command.status.finished_at
+    ended_at = get_end_time(command)
     nodes = _list_new_nodes(view, command, pool)
     if unready := min(_find_unready(view, command, pool, nodes), default=None):
         # What was ready when the command ended may recover, but has a limited time to stay ready.
@@ -75,6 +74,17 @@ def judge(view: View, command: Disruption, pool: str, moment: Moment) -> Health 
         f"{rfc3339(until)} (unmoor.driftBakeTime)"
     )
     return Undecided(message, until=until)
+
+
+def get_end_time(command: Disruption) -> datetime | None:
+    """A stalled drain may never end, so the pods that it has moved so far must do."""
+    return command.stall.since if command.stall else command.status.finished_at
+
+
+def has_unready_pods(view: View, command: Disruption, pool: str) -> bool:
+    """Return whether a workload that the command moved is still down on the current template."""
+    is_cancelled = command.phase is DisruptionPhase.CANCELLED
+    return not is_cancelled and any(_find_unready(view, command, pool, ()))
 
 
 def _list_new_nodes(view: View, command: Disruption, pool: str) -> list[Node]:

@@ -169,7 +169,9 @@ def revalidate_node(
     )
     if result.candidate is None or disruption.is_observed:
         return result
-    if result.candidate.pods and (halt := rollout.find_halt(view, result.candidate.node_pool)):
+    if result.candidate.pods and (
+        halt := rollout.find_halt(view, result.candidate.node_pool, moment)
+    ):
         return CandidateResult(
             reject_candidate(result.candidate, spec.method, Reason.ROLLOUT_HALTED, halt.cause)
         )

@@ -12,8 +12,9 @@ fields or template change.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
+from math import inf
 from typing import TypeAlias
 
 import msgspec
@@ -196,6 +197,15 @@ def count_capacity_errors(view: View, offering: str, moment: Moment) -> int:
         return attempts
     window_s = backoff_s + view.settings.timing.unavailable_offering_ttl_s
     return attempts + 1 if moment.mono < previous.at.after(window_s) else 1
+
+
+def sort_by_last_capacity_error(view: View, capacity_types: Sequence[str]) -> list[str]:
+    """Put the capacity types without an error first, and the one with the latest error last."""
+    failed_at = dict.fromkeys(capacity_types, -inf)
+    for name, observation in view.observations(QueryKind.UNAVAILABLE_OFFERING):
+        capacity_type = name.rpartition(" ")[2]
+        failed_at[capacity_type] = max(observation.at.mono, failed_at.get(capacity_type, -inf))
+    return sorted(capacity_types, key=failed_at.__getitem__)
 
 
 def get_unavailable_duration_s(view: View, offering: str) -> float:
