@@ -199,3 +199,13 @@ def test_validation_rechecks_every_replacement(change, expected):
     verdict = validate_command(ctx, msgspec.convert(effect.body, Disruption), nodes)
 
     assert expected in verdict.message if expected else verdict is None
+
+
+def test_an_empty_node_does_not_pass_its_budget_as_part_of_a_repack():
+    budget = '[{"nodes": "0", "reasons": ["Empty"]}]'
+    pool = replace_fields(consolidating_pool(), metadata__annotations={names.BUDGETS: budget})
+
+    proposal = propose(pool, *full_nodes(), node("empty", OLD))
+
+    assert len(proposal.command.replacements) > 1
+    assert "empty" not in disrupted_nodes(proposal)

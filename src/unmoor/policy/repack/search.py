@@ -64,11 +64,16 @@ HEADROOM = 0.01
 def find_repack(
     ctx: DisruptionContext, scan: CandidateScan, alternative: Removal | None, restrict: Restrict
 ) -> Removal | None:
-    """Return a repack of some candidates that is worth more than ``alternative``, or None."""
+    """Return a repack of some candidates that is worth more than ``alternative``, or None.
+
+    Empty nodes take no part. They have a budget of their own, and those that it allows are deleted
+    without a replacement unless pending pods need them.
+    """
     nodes = [
         candidate
         for candidate in cooldown.filter_replaceable(ctx, scan.candidates)
-        if estimate.is_enabled(ctx.view, candidate.node_pool)
+        if candidate.pods
+        and estimate.is_enabled(ctx.view, candidate.node_pool)
         and not cooldown.get_instance_type_cooldowns(ctx, [candidate])
     ]
     if not nodes or ctx.assumed_removed or ctx.simulation is None:
