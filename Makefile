@@ -16,11 +16,12 @@ E2E_WORKERS ?= 3
 SEEDS ?= 1-12
 CI_SEEDS ?= 13-48
 WIDE ?= 1-500
+COMMIT ?= $(shell git rev-parse HEAD)
 SHUTDOWN_SEEDS ?= 1-4
 SHUTDOWN_WIDE ?= 1-60
 SEED ?= 1
 # A stage with a + runs in the background, on the CPU time that the later ones leave unused.
-SOAK ?= install system-packages controlplane chart-tools +swarm-wide soak-e2e tutorial soak-slow thorough
+SOAK ?= install system-packages controlplane chart-tools +swarm-wide +swarm-fresh soak-e2e tutorial soak-slow thorough
 
 # Write bytecode files; otherwise every worker and subprocess compiles its modules again.
 PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
@@ -62,6 +63,11 @@ swarm: $(STAMP) ## Run random simulated clusters and check invariants (SEEDS=1-1
 swarm-wide: $(STAMP) ## Run 500 seeds (WIDE=1-500) and 60 shutdown seeds; require every method, phase and fault
 	@$(BIN)/unmoor swarm --seeds $(WIDE) --hours 1 --jobs $(WORKERS) --coverage
 	@$(BIN)/unmoor swarm --shutdowns --seeds $(SHUTDOWN_WIDE) --hours 0.5 --jobs $(WORKERS) --coverage
+
+.PHONY: swarm-fresh
+swarm-fresh: $(STAMP) ## Run and print 500 seeds derived from the commit hash (COMMIT=TEXT picks others)
+	@seeds=$$($(PY) hack/fresh_seeds.py "$(COMMIT)") && echo "seeds $$seeds, derived from $(COMMIT)" && \
+		$(BIN)/unmoor swarm --seeds $$seeds --hours 1 --jobs $(WORKERS)
 
 ##@ Develop
 
