@@ -37,30 +37,11 @@ def add_command(harness: InvariantHarness, number: int, phase: str, reason: str)
     harness.time_s += 1.0
 
 
-@pytest.mark.parametrize(
-    ("commands", "is_reported"),
-    [
-        pytest.param([], True, id="none"),
-        pytest.param(
-            [("Cancelled", FAILED)] * 5, False, id="five failures open the circuit breaker"
-        ),
-        pytest.param([("Cancelled", FAILED)] * 4, True, id="four"),
-        pytest.param([("Cancelled", "Unfit")] * 5, True, id="cancelled by validation"),
-        pytest.param(
-            [("Cancelled", FAILED)] * 5 + [("Succeeded", "")], True, id="the last has succeeded"
-        ),
-        pytest.param(
-            [("Succeeded", "")] + [("Cancelled", FAILED)] * 5, False, id="the first has succeeded"
-        ),
-        pytest.param([("Succeeded", FAILED)] * 5, True, id="only some nodes were excluded"),
-    ],
-)
-def test_overdue_node_is_reported_unless_the_circuit_breaker_is_open(
-    commands: list[tuple[str, str]], *, is_reported: bool
-) -> None:
+@pytest.mark.parametrize("failures", [0, 5])
+def test_overdue_node_is_reported_however_many_replacements_failed(failures: int) -> None:
     harness = harness_with_overdue_node()
-    for number, (phase, reason) in enumerate(commands):
-        add_command(harness, number, phase, reason)
+    for number in range(failures):
+        add_command(harness, number, "Cancelled", FAILED)
     messages = [
         message
         for invariant, message, _ in liveness.check_liveness(harness.truth)
@@ -69,7 +50,6 @@ def test_overdue_node_is_reported_unless_the_circuit_breaker_is_open(
 
     assert messages == (
         ["node a is overdue for removal by emptiness: it has been empty for longer than 30 s"]
-        * is_reported
     )
 
 

@@ -13,10 +13,18 @@ from unmoor.sim.invariants.audit import CLOUD_SUFFIX
 
 
 def launch(harness: InvariantHarness, writer: str, attempt: int) -> None:
-    """Record an attempt on Machine m, and create its instance."""
-    claim, instance = MACHINES.ref("m"), INSTANCES.ref(f"i-{attempt}")
+    record_attempt(harness, writer, attempt)
+    create_instance(harness, writer, attempt)
+
+
+def record_attempt(harness: InvariantHarness, writer: str, attempt: int) -> None:
+    claim = MACHINES.ref("m")
     patch = {"metadata": {"annotations": {names.LAUNCH_ATTEMPT: str(attempt)}}}
     harness.write_as(writer, ApiCall("patch", claim), lambda: harness.server.patch(claim, patch))
+
+
+def create_instance(harness: InvariantHarness, writer: str, attempt: int) -> None:
+    instance = INSTANCES.ref(f"i-{attempt}")
     token = f"{harness.truth.get('Machine', 'm')['metadata']['uid']}-{attempt}"
     body = {"metadata": {"name": instance.name}, "spec": {"cluster": "harbour", "token": token}}
     harness.write_as(
@@ -38,5 +46,17 @@ def test_second_instance_is_excused_only_if_two_processes_launch_at_once(
     launch(harness, "unmoor-a", 1)
     harness.time_s += after_s
     launch(harness, writer, 2)
+
+    assert len(harness.messages_for("a-machine-is-launched-once")) == is_reported
+
+
+@pytest.mark.parametrize(("after_s", "is_reported"), [(1.0, False), (STALENESS_S, True)])
+def test_launch_with_an_old_token_is_excused_only_while_a_cache_may_be_stale(after_s, is_reported):
+    harness = InvariantHarness()
+    harness.user_node_claim("m")
+    record_attempt(harness, "unmoor-a", 1)
+    launch(harness, "unmoor-b", 2)
+    harness.time_s += after_s
+    create_instance(harness, "unmoor-a", 1)
 
     assert len(harness.messages_for("a-machine-is-launched-once")) == is_reported

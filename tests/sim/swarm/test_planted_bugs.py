@@ -14,6 +14,7 @@ import pytest
 from tests.support.engine import mutants
 from tests.support.sim import disruption_bugs, planted_bugs, provisioning_bugs, replacement_bugs
 from tests.support.sim.engine_bugs import BuggyEngine
+from unmoor.sim.invariants import holds
 from unmoor.sim.swarm import stalls
 from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.sim.swarm.runner import SeedResult
@@ -46,6 +47,7 @@ BUGS: list[tuple[type[Interceptor], str]] = [
     (disruption_bugs.StallNotMarked, stalls.INVARIANT),
     (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT),
     (disruption_bugs.LastReplicaEvicted, "one-replica-stays-ready"),
+    (disruption_bugs.BudgetNeverReleased, holds.INVARIANT),
 ]
 """(bug, violated invariant). Bugs that the swarm rarely triggers have targeted tests instead."""
 
@@ -66,12 +68,14 @@ FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
     (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT): 5,
     (disruption_bugs.LastReplicaEvicted, "one-replica-stays-ready"): 15,
     (disruption_bugs.ExhaustedPdbIgnored, "a-started-drain-finishes"): 45,
+    (disruption_bugs.BudgetNeverReleased, holds.INVARIANT): 13,
 }
 """The seed at which the search for a bug starts."""
 
 SHORT_HOURS: dict[type[Interceptor], float] = {
     disruption_bugs.ExhaustedPdbIgnored: 0.05,
     planted_bugs.BatchNeverEnds: 0.2,
+    disruption_bugs.BudgetNeverReleased: 0.2,
     disruption_bugs.StallNotMarked: 0.05,
     disruption_bugs.StalledCommandStillBlocks: 0.05,
 }

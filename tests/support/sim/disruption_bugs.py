@@ -15,7 +15,7 @@ from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_pool import without_budgets
-from unmoor.model.kinds import DISRUPTIONS, Resource, object_ref
+from unmoor.model.kinds import DISRUPTIONS, NODES, Resource, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.ports import Cloud
@@ -237,3 +237,19 @@ class LastReplicaEvicted(_ViewBug):
 
     def overrides(self, view: View) -> dict[str, Any]:
         return {"settings": msgspec.structs.replace(view.settings, last_replica_wait_s=None)}
+
+
+class BudgetNeverReleased(_ViewBug):
+    """Goes on counting a node against its budget after the node is gone."""
+
+    def __init__(self) -> None:
+        self._deleted: dict[Any, Node] = {}
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        self._deleted |= {key: node for key, node in view.all(NODES).items() if node.is_deleting}
+
+        def all_objects(resource: Resource[Any]) -> Any:
+            actual = view.all(resource)
+            return {**self._deleted, **actual} if resource.kind == "Node" else actual
+
+        return {"all": all_objects}

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator
 
 from unmoor.model import names, quantity
 from unmoor.model.cluster import SIMULATED_SCHEME
-from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.sim.invariants import command_history, replacements
 from unmoor.sim.invariants.command_history import CommandHistory
@@ -206,10 +205,9 @@ def _commands_are_finished(truth: GroundTruth) -> Iterator[LivenessGap]:
 def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
     """Nodes are removed as their NodePool requires, unless they are protected.
 
-    Nothing is checked while the circuit breaker has stopped disruption after consecutive failed
-    commands.
+    Failed replacements excuse nothing: only empty nodes can be overdue, and they need none.
     """
-    for node in () if _is_circuit_breaker_open(truth) else truth.all("Node"):
+    for node in truth.all("Node"):
         node_pool = truth.node_pool_for(node)
         if node_pool is None or not truth.is_managed_node(node) or is_deleting(node):
             continue
@@ -227,31 +225,6 @@ def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
                     f"node {name_of(node)} is overdue for removal by {method}: {reason}",
                     _ref(node),
                 )
-
-
-def _is_circuit_breaker_open(truth: GroundTruth) -> bool:
-    max_failures = Settings().max_consecutive_failures
-    finished = [
-        ((command["metadata"]["creationTimestamp"], status["finishedAt"]), status)
-        for command in truth.all("Disruption")
-        if (status := command.get("status") or {}).get("finishedAt")
-        and (
-            _has_failed(status)
-            or (status.get("phase") == "Succeeded" and command["spec"].get("replacements"))
-        )
-    ]
-    finished.sort(key=lambda item: item[0])
-    last = [status for _, status in finished[-max_failures:]]
-    return len(last) == max_failures and all(map(_has_failed, last))
-
-
-def _has_failed(status: JSON) -> bool:
-    has_launched = bool(status.get("launched")) or "ReplacementFailed" in _reasons(status)
-    return status.get("phase") == "Cancelled" and has_launched
-
-
-def _reasons(status: JSON) -> set[str]:
-    return {left_out["reason"] for left_out in (status.get("leftOut") or {}).values()}
 
 
 def _no_pod_is_orphaned(truth: GroundTruth) -> Iterator[LivenessGap]:
@@ -298,7 +271,8 @@ def _node_pool_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]:
 def _pods_are_scheduled(truth: GroundTruth) -> Iterator[LivenessGap]:
     """No pod stays unschedulable. This is checked only if some NodePool has no limits.
 
-    A pod whose node selector names a NodePool that a user has deleted is exempt.
+    A pod whose node selector names a NodePool that a user has deleted is excused, because only that
+    pool could launch a node with the label. The pod counts again if the pool is recreated.
     """
     pools = {name_of(pool): pool for pool in truth.all("Provisioner") if not is_deleting(pool)}
     has_unlimited_node_pool = any(not pool["spec"].get("limits") for pool in pools.values())

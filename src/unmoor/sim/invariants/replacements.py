@@ -33,8 +33,11 @@ def check_replacement_created(
     """Yield a violation if no active command needs this replacement, or if the command has already
     launched it.
 
-    The NodeClaim's creator may not know yet that the command has just ended, or that another
-    process has just launched the replacement. Both are excused.
+    Two cases are excused for as long as a cache may be stale: the command has just ended, or
+    another process has just created, recorded and lost the replacement. A create request cannot
+    carry a precondition on the Disruption, so no controller could avoid either. The process that
+    made the record is never excused, and ``no-machine-waits-for-a-command`` checks that the
+    NodeClaim is released or deleted.
     """
     name = replacement_for(node_claim)
     command = truth.get("Disruption", name)

@@ -309,8 +309,9 @@ def _launched_once(
 def _is_launch_race(checker: InvariantChecker, *tokens: str) -> bool:
     """Return whether one process gave up the older token while another was launching with it.
 
-    Its own call failed, and it could not know of the other. The extra instance must still be
-    garbage collected, which ``no-instance-is-leaked`` checks.
+    This is excused because its own call failed for certain, and nothing that it can read shows the
+    other call. It takes two processes, and neither may act on what it should have seen by then. The
+    extra instance must still be garbage collected, which ``no-instance-is-leaked`` checks.
     """
     attempts = {int(n) for token in tokens if (n := token.rpartition("-")[2]).isdigit()}
     if len(attempts) < len(tokens):
@@ -322,7 +323,8 @@ def _is_launch_race(checker: InvariantChecker, *tokens: str) -> bool:
     _, launcher, launched_s = checker.launches.get(f"{node_claim}-{older}", ("", "", 0.0))
     recorder, recorded_s = checker.truth.launch_tokens.get(f"{node_claim}-{older + 1}", ("", 0.0))
     is_other = bool(launcher and recorder) and launcher.removesuffix(CLOUD_SUFFIX) != recorder
-    return is_other and recorded_s < launched_s + checker.tolerances.watch_lag_s
+    tolerances = checker.tolerances
+    return is_other and -tolerances.staleness_s < recorded_s - launched_s < tolerances.watch_lag_s
 
 
 def _finalizer_outlasts_instance(

@@ -26,6 +26,7 @@ from unmoor.sim.faults.crash_points import CrashPoint, CrashTiming
 from unmoor.sim.faults.injectors import FaultyApi, FaultyCloud
 from unmoor.sim.invariants import nominations
 from unmoor.sim.invariants.audit import CLOUD_SUFFIX, AuditLog
+from unmoor.sim.invariants.holds import HoldTracker
 from unmoor.sim.invariants.nominations import NominationChecker
 from unmoor.sim.invariants.safety import InvariantChecker
 from unmoor.sim.swarm.scenario import CLUSTER, SwarmScenario
@@ -59,7 +60,7 @@ class ChaosReplica:
             OperatorOptions(identity=identity, cluster=CLUSTER, lease=lease),
             api=chaos.interceptor.wrap_api(self.api),
             cloud=chaos.interceptor.wrap_cloud(self.cloud),
-            observers=(self.trace, partial(chaos.check_step, identity)),
+            observers=(self.trace, chaos.holds.record, partial(chaos.check_step, identity)),
             reconcilers=chaos.reconcilers,
         )
 
@@ -107,6 +108,7 @@ class ChaosRunner:
         self.reconcilers = interceptor.wrap_reconcilers(RECONCILERS)
         self.counts: Counter[str] = Counter()
         self._nominations = NominationChecker(checker.truth, checker.report)
+        self.holds = HoldTracker(checker.truth)
         self.primary = ChaosReplica(self, "unmoor-a", LEASE)
         self.standby = ChaosReplica(self, "unmoor-b", LEASE)
         self.unelected = ChaosReplica(self, "unmoor-c", None)

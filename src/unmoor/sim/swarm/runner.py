@@ -28,7 +28,7 @@ from unmoor.sim.apiserver import LENIENT
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.environment import Environment, SimDelays
 from unmoor.sim.faults.injectors import NEVER
-from unmoor.sim.invariants import liveness
+from unmoor.sim.invariants import holds, liveness
 from unmoor.sim.invariants.audit import AuditLog
 from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances, name_of, uid_of
 from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
@@ -261,7 +261,9 @@ class SwarmRun:
         if self._checker.violations:
             return
         await self._recover()
+        self._chaos.holds.end_faults()
         await self._until_quiet()
+        await self._check_holds()
         if self._interruptions is not None and self._is_quiet() and not self._checker.violations:
             await self._interruptions.check_drain()
             await self._until_quiet()
@@ -277,6 +279,21 @@ class SwarmRun:
         if not self._checker.violations and not self._is_quiet():
             self._checker.report("unmoor-comes-to-rest", "unmoor is still writing")
         self._check_user_cordons()
+
+    async def _check_holds(self) -> None:
+        """Wait for each hold without a cause to end, and for the commands that then start."""
+        if self._checker.violations or not (remaining := self._chaos.holds.find_without_cause()):
+            return
+
+        def have_ended() -> bool:
+            for hold in remaining.keys() - self._chaos.holds.find_without_cause().keys():
+                del remaining[hold]
+            return bool(self._checker.violations) or not remaining
+
+        await self._until(have_ended, holds.MAX_HOLD_S)
+        for (ref, _, _), message in () if self._checker.violations else remaining.items():
+            self._checker.report(holds.INVARIANT, f"{ref} is still held back: {message}", ref)
+        await self._until_quiet()
 
     async def _until_quiet(self) -> None:
         await self._until(
