@@ -1,55 +1,46 @@
-# The input of pin.py. Between them the Provisioners set most fields that the drift hashes cover.
-apiVersion: v1
-kind: ConfigMap
-metadata: {name: karpenter-global-settings, namespace: karpenter}
-data: {aws.clusterName: pinned}
----
-apiVersion: karpenter.k8s.aws/v1alpha1
-kind: AWSNodeTemplate
+# The input of clusters.py. Between them the pools set most fields that the drift hashes cover.
+apiVersion: karpenter.k8s.aws/v1
+kind: EC2NodeClass
 metadata: {name: minimal}
 spec:
-  subnetSelector: {team: "*"}
-  securityGroupSelector: {team: "*"}
+  role: nodes
+  amiSelectorTerms: [{alias: al2023@latest}]
+  subnetSelectorTerms: [{tags: {team: "*"}}]
+  securityGroupSelectorTerms: [{tags: {team: "*"}}]
 ---
-apiVersion: karpenter.k8s.aws/v1alpha1
-kind: AWSNodeTemplate
+apiVersion: karpenter.sh/v1
+kind: NodePool
+metadata: {name: default}
+spec:
+  template:
+    spec:
+      nodeClassRef: {group: karpenter.k8s.aws, kind: EC2NodeClass, name: minimal}
+      requirements:
+        - {key: node.kubernetes.io/instance-type, operator: In, values: [m5.2xlarge]}
+        - {key: karpenter.sh/capacity-type, operator: In, values: [on-demand]}
+  disruption: {consolidateAfter: Never, budgets: [{nodes: 100%}]}
+---
+apiVersion: karpenter.k8s.aws/v1
+kind: EC2NodeClass
 metadata: {name: full}
 spec:
-  amiFamily: Bottlerocket
+  amiSelectorTerms: [{alias: bottlerocket@latest}]
   userData: "[settings.kubernetes]\nregistry-qps = 20\n"
   context: example
   instanceProfile: nodes
   tags: {team: shop}
   detailedMonitoring: true
-  metadataOptions: {httpEndpoint: enabled, httpProtocolIPv6: disabled, httpPutResponseHopLimit: 1, httpTokens: required}
+  associatePublicIPAddress: false
+  instanceStorePolicy: RAID0
+  metadataOptions: {httpEndpoint: enabled, httpProtocolIPv6: disabled, httpPutResponseHopLimit: 2, httpTokens: required}
   blockDeviceMappings:
     - deviceName: /dev/xvdb
+      rootVolume: true
       ebs: {volumeSize: 50Gi, volumeType: gp3, iops: 3000, throughput: 125, encrypted: true, deleteOnTermination: true}
-  subnetSelector: {team: "*"}
-  securityGroupSelector: {team: "*"}
----
-apiVersion: karpenter.sh/v1alpha5
-kind: Provisioner
-metadata: {name: web}
-spec:
-  providerRef: {name: minimal}
-  requirements:
-    - {key: node.kubernetes.io/instance-type, operator: In, values: [m5.large, m5.4xlarge]}
-    - {key: topology.kubernetes.io/zone, operator: In, values: [us-east-1a]}
----
-apiVersion: karpenter.sh/v1alpha5
-kind: Provisioner
-metadata: {name: full}
-spec:
-  providerRef: {name: full}
-  labels: {team: shop}
-  annotations: {example.com/owner: shop}
-  taints: [{key: example.com/dedicated, value: shop, effect: NoSchedule}]
-  startupTaints: [{key: node.kubernetes.io/not-ready, effect: NoSchedule}]
-  limits: {resources: {cpu: "100"}}
-  kubeletConfiguration:
+  subnetSelectorTerms: [{tags: {team: "*"}}]
+  securityGroupSelectorTerms: [{tags: {team: "*"}}]
+  kubelet:
     clusterDNS: [10.0.0.10]
-    containerRuntime: containerd
     maxPods: 20
     podsPerCore: 10
     systemReserved: {cpu: 100m}
@@ -62,15 +53,23 @@ spec:
     imageGCLowThresholdPercent: 80
     cpuCFSQuota: true
 ---
-apiVersion: karpenter.k8s.aws/v1alpha1
-kind: AWSNodeTemplate
-metadata: {name: custom}
+apiVersion: karpenter.sh/v1
+kind: NodePool
+metadata: {name: full}
 spec:
-  launchTemplate: custom
-  subnetSelector: {team: "*"}
----
-apiVersion: karpenter.sh/v1alpha5
-kind: Provisioner
-metadata: {name: custom}
-spec:
-  providerRef: {name: custom}
+  template:
+    metadata:
+      labels: {team: shop}
+      annotations: {example.com/owner: shop}
+    spec:
+      nodeClassRef: {group: karpenter.k8s.aws, kind: EC2NodeClass, name: full}
+      requirements:
+        - {key: karpenter.k8s.aws/instance-family, operator: In, values: [m5]}
+        - {key: karpenter.sh/capacity-type, operator: In, values: [on-demand]}
+      taints: [{key: example.com/dedicated, value: shop, effect: NoSchedule}]
+      startupTaints: [{key: node.kubernetes.io/not-ready, effect: NoSchedule}]
+      expireAfter: 1000h
+      terminationGracePeriod: 1h
+  limits: {cpu: "100"}
+  weight: 10
+  disruption: {consolidateAfter: Never, budgets: [{nodes: 100%}]}

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import click
 import msgspec
+import yaml
 from click.testing import CliRunner
 
 import unmoor
@@ -24,6 +25,7 @@ from unmoor.policy.verdict import Reason
 from unmoor.sim.virtual_time import run
 
 SOURCE = Path(unmoor.__file__).parent
+CHART = Path(__file__).parents[2] / "charts/unmoor"
 QUALIFIED_NAME = re.compile(r'"((?:[a-z0-9-]+\.)+(?:dev|sh|aws|io))/([\w.-]*\w)"')
 
 
@@ -83,6 +85,19 @@ def plan_fields():
     """Every field that a plan can have, whether or not the fixture's plan has it."""
     section, schema = new_section(), json.loads(plan_schema.render_schema())
     _add_schema(section, "Plan", schema, schema["$defs"])
+    return section
+
+
+def chart_values():
+    """The values that the chart's schema accepts."""
+    section, schema = new_section(), json.loads((CHART / "values.schema.json").read_text())
+    _add_schema(section, "values", schema, schema["definitions"])
+    # Helm merges values.yaml first, so a user need not give a required value that it has.
+    for owner in [owner for owner in section if owner.endswith(REQUIRES)]:
+        defaults = yaml.safe_load((CHART / "values.yaml").read_text())
+        for key in owner.removesuffix(REQUIRES).split(".")[1:]:
+            defaults = defaults.get(key, {})
+        section[owner] -= set(defaults)
     return section
 
 
@@ -202,6 +217,7 @@ def _add_signature(section, owner, function):
 
 
 SECTIONS = {
+    "chart-values": chart_values,
     "commands": commands,
     "crds": crds,
     "labels-and-annotations": labels_and_annotations,

@@ -15,13 +15,19 @@ from click.testing import CliRunner
 
 from tests.compatibility.record import new_section
 from tests.support.app import loopback_cluster
+from tests.support.model.v1_manifests import node_pool
 from unmoor.app.cli import main
 from unmoor.model.core.meta import Ref
 
 UNMOOR = (sys.executable, "-c", "from unmoor.app.cli import main; main()")
 OPAQUE = {"items", "met", "moves", "nodesRefusing"}
 """Keys whose content is keyed by data, or is Kubernetes objects."""
-CONTROLLER_ROUTES = {"metrics_port": ["/metrics"], "health_port": ["/healthz", "/readyz"]}
+EXPLAINED_KINDS = {"node", "provisioner", "nodepool", "disruption"}
+CONTROLLER_ROUTES = {
+    "metrics_port": ["/metrics"],
+    "health_port": ["/healthz", "/readyz"],
+    "ui_port": ["/", "/plan", "/status"],
+}
 SIMULATOR_ROUTES = ["/api", "/apis", "/healthz", "/livez", "/openapi/v3", "/readyz", "/version"]
 
 
@@ -57,7 +63,7 @@ def reports(release, directory):
     for item in json.loads(dump.read_text())["items"]:
         kind, metadata = item["kind"].lower(), item["metadata"]
         name = "/".join(filter(None, (kind, metadata.get("namespace"), metadata["name"])))
-        if kind in {"node", "provisioner", "disruption"} or name.startswith("pod/default/un"):
+        if kind in EXPLAINED_KINDS or name.startswith("pod/default/un"):
             add_output(section, f"explain {kind}", invoke("explain", name, *source))
         if kind == "node":
             shutdown = ("shutdown", name, "--shutdown-grace-period", "30s")
@@ -73,6 +79,8 @@ def reports(release, directory):
         "version": (),
     }.items():
         add_output(section, command, invoke(*command.split(), *arguments))
+    template = json.loads(invoke("infra", "aws"))
+    section |= {f"infra aws .{key}": set(template[key]) for key in ("Parameters", "Outputs")}
     return section
 
 
@@ -119,14 +127,25 @@ async def _live(release, directory):
             add_output(section, "sim nodes", (await process.stdout.readline()).decode())
         await _add_controller(section, cluster, directory)
         await _add_simulator_routes(section, json.loads(cluster.kubeconfig.read_text()))
+    await _add_handover(section, directory / "v1")
     async with _start(directory / "sim", "sim", "up", "--port", "0", "--speed", "50") as process:
         add_output(section, "sim up", (await process.stdout.readline()).decode())
     return section
 
 
+async def _add_handover(section, directory):
+    directory.mkdir()
+    async with loopback_cluster.serve_cluster(directory, api="v1") as cluster:
+        await cluster.api.create(Ref("NodePool", "default"), node_pool())
+        for command in ("adopt --all", "uninstall --dry-run", "release --all"):
+            async with _start(directory, *command.split()) as process:
+                add_output(section, command, (await process.stdout.read()).decode())
+
+
 async def _add_controller(section, cluster, directory):
     await cluster.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
     listen = ("--address", "127.0.0.1", "--metrics-port", "0", "--health-port", "0")
+    listen += ("--ui-port", "0")
     options = ("--cloud", "simulated", "--cluster-name", "test", *listen)
     async with _start(directory, "run", *options) as process, aiohttp.ClientSession() as session:
         ports = json.loads(await process.stdout.readline())
@@ -134,7 +153,9 @@ async def _add_controller(section, cluster, directory):
         for port, routes in CONTROLLER_ROUTES.items():
             for route in routes:
                 response = await session.get(f"http://127.0.0.1:{ports[port]}{route}")
-                await response.read()
+                body = await response.read()
+                if route == "/status":
+                    add_keys(section, "GET /status", json.loads(body))
                 if response.status in {200, 503}:  # 503: not ready yet
                     section[f"GET run {port}"].add(route)
 

@@ -44,8 +44,15 @@ def read_section(title):
     return PAGE.read_text().split(f"\n## {title}\n")[1].partition("\n## ")[0]
 
 
-@each_release
-@pytest.mark.parametrize("name", interfaces.SECTIONS)
+@pytest.mark.parametrize(
+    ("release", "name"),
+    [
+        pytest.param(release, name, id=f"{name}-{release.name}")
+        for release in record.RELEASES
+        for name in interfaces.SECTIONS
+        if (release.name, name) != ("0.1.0", "chart-values")  # That release has no chart.
+    ],
+)
 def test_nothing_declared_was_removed(release, name):
     released = record.read(release / f"{name}.txt")
 

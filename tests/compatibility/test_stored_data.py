@@ -1,12 +1,12 @@
 """What each release stored loads whole, and an upgrade disturbs nothing (docs/compatibility.md)."""
 
 import json
-from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 
 import msgspec
 import pytest
 
+from tests.compatibility.clusters import RUNNING, get_phase, open_cluster, read_cluster, restore
 from tests.compatibility.outputs import invoke
 from tests.compatibility.record import RELEASES
 from unmoor.analysis.apply.next_action import ApplyMode
@@ -15,24 +15,27 @@ from unmoor.app.apply.cluster import TargetCluster
 from unmoor.app.apply.runner import PlanRunner
 from unmoor.app.replay.world import Restored
 from unmoor.app.snapshot.loader import SnapshotOptions, from_files
-from unmoor.cloud.catalog.instance_types import ec2_types
-from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.host.state_file import StateFile
-from unmoor.model.core.meta import Ref
+from unmoor.model import handover
 from unmoor.model.kinds import KINDS
-from unmoor.runtime.operator import OperatorOptions
-from unmoor.runtime.ports import Query
-from unmoor.sim.environment import ControllerProcess, Environment
-from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.sim.virtual_time import run
 
-pytestmark = pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
+each_release = pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
 
-RUNNING = ("pending", "launching", "deleting", "settling")
 PHASES = ("Pending", "Launching", "Deleting", "Settling", "Succeeded")
-CUSTOM_KINDS = ("Provisioner", "AWSNodeTemplate", "Machine", "Disruption")
+CLAIM_KINDS = ("Machine", "NodeClaim")
+CUSTOM_KINDS = (
+    *("Provisioner", "NodePool", "AWSNodeTemplate", "EC2NodeClass", "Disruption"),
+    *CLAIM_KINDS,
+)
 OBSERVED_S = 600
 """Long enough for several drift polls."""
+
+
+def each_cluster(*patterns):
+    paths = sorted(p for release in RELEASES for pattern in patterns for p in release.glob(pattern))
+    assert paths, patterns
+    return pytest.mark.parametrize("path", paths, ids=lambda p: f"{p.parent.name}/{p.name}")
 
 
 def find_lost_paths(stored, loaded, path=""):
@@ -54,123 +57,138 @@ def as_json(value):
     return json.loads(msgspec.json.encode(value))
 
 
-def by_name(items, kind):
-    return {item["metadata"]["name"]: item for item in items if item["kind"] == kind}
+def by_name(items, *kind_names):
+    return {item["metadata"]["name"]: item for item in items if item["kind"] in kind_names}
 
 
-def list_by_name(env, kind):
-    items = env.server.list(KINDS[kind], Query()).items
-    return {item["metadata"]["name"]: item for item in items}
+def has_condition(claim, *types):
+    conditions = claim.get("status", {}).get("conditions", ())
+    return any(c["type"] in types and c["status"] == "True" for c in conditions)
 
 
-def get_phase(disruption):
-    return disruption.get("status", {}).get("phase", "Pending")
+def list_drifted(items):
+    claims = by_name(items, *CLAIM_KINDS)
+    return {name for name, c in claims.items() if has_condition(c, "Drifted", "MachineDrifted")}
 
 
-@asynccontextmanager
-async def restore_cluster(cluster):
-    """The stored objects in an API server with today's CRDs, at the time that they were saved."""
-    types = {instance_type.name: instance_type for instance_type in ec2_types()}
-    epoch = datetime.fromisoformat(cluster["takenAt"])
-    env = Environment(2, cloud=SimulatedCloud, types=types, epoch=epoch)
-    for item in sorted(cluster["items"], key=lambda item: item["kind"] != "Namespace"):
-        metadata = item["metadata"]
-        ref = Ref(item["kind"], metadata["name"], namespace=metadata.get("namespace", ""))
-        if not env.server.has(ref):
-            assert find_lost_paths(item, env.server.restore(ref, item)) in (
-                [],
-                [".metadata.resourceVersion"],
-            )
-    async with env:
-        yield env
-
-
-async def upgrade(cluster):
+def upgrade(path, directory, stored):
     """Run today's controller. Return the final objects, the phases seen and what ever drifted."""
     phases, drifted = {}, set()
+    mode = "beside" if path.name.startswith("beside") else "standalone"
+    api = "v1" if by_name(stored["items"], "NodePool") else "v1alpha5"
 
-    def after_call(_call):
-        for name, disruption in list_by_name(env, "Disruption").items():
+    def list_items(server, *kind_names):
+        served = (resource for resource in server.resources() if resource.kind in kind_names)
+        return [item | {"kind": r.kind} for r in served for item in server.list(r).items]
+
+    def observe(server):
+        for name, disruption in by_name(list_items(server, "Disruption"), "Disruption").items():
             phases.setdefault(name, []).append(get_phase(disruption))
-        for name, machine in list_by_name(env, "Machine").items():
-            conditions = machine.get("status", {}).get("conditions", ())
-            drifted.update(name for c in conditions if c["type"] == "MachineDrifted")
+        drifted.update(list_drifted(list_items(server, *CLAIM_KINDS)))
 
-    async with restore_cluster(cluster) as env:
-        process = ControllerProcess(
-            env, OperatorOptions(lease=None), api=ApiGate(env.api, after=after_call)
-        )
-        await process.start()
-        await env.clock.sleep(OBSERVED_S)
-        await process.stop()
-        return (
-            {kind: list_by_name(env, kind) for kind in (*CUSTOM_KINDS, "Instance")},
-            phases,
-            drifted,
-        )
+    async def play():
+        async with open_cluster(mode, directory, api) as cluster:
+            for item, restored in await restore(cluster, stored):
+                assert set(find_lost_paths(item, restored)) <= {".metadata.resourceVersion"}
+            cluster.server.observers.append(lambda *_: observe(cluster.server))
+            await cluster.start()
+            await cluster.run_for(OBSERVED_S)
+            return list_items(cluster.server, *CUSTOM_KINDS, "Node", "Pod")
+
+    return run(play()), phases, drifted
 
 
-@pytest.mark.parametrize("state", [*RUNNING, "idle"])
-def test_custom_resources_decode_whole(release, state):
-    items = json.loads((release / f"cluster-{state}.json").read_text())["items"]
+@each_cluster("*-*.json*")
+def test_custom_resources_decode_whole(path):
+    items = [item for item in read_cluster(path)["items"] if item["kind"] in CUSTOM_KINDS]
+
+    assert by_name(items, *CLAIM_KINDS)
+    for item in items:
+        stored = {key: item[key] for key in ("spec", "status") if key in item}
+        loaded = as_json(msgspec.convert(item, KINDS[item["kind"]].type))
+        assert find_lost_paths(stored, loaded) == []
+
+
+@each_cluster("*-idle.json*", "*-halted.json*")
+def test_an_upgrade_drifts_no_node_and_changes_no_record(path, tmp_path):
+    stored = read_cluster(path)
+
+    after, _, drifted = upgrade(path, tmp_path, stored)
+
+    assert drifted == list_drifted(stored["items"])
     for kind in CUSTOM_KINDS:
-        assert by_name(items, kind)
-        for item in by_name(items, kind).values():
-            stored = {key: item[key] for key in ("spec", "status") if key in item}
-
-            assert find_lost_paths(stored, as_json(msgspec.convert(item, KINDS[kind].type))) == []
-
-
-def test_an_upgrade_drifts_no_machine_and_changes_no_record(release):
-    cluster = json.loads((release / "cluster-idle.json").read_text())
-    disruptions = by_name(cluster["items"], "Disruption")
-    assert set(map(get_phase, disruptions.values())) == {"Observed", "Succeeded", "Cancelled"}
-
-    after, _, drifted = run(upgrade(cluster))
-
-    assert drifted == set()
-    for kind in CUSTOM_KINDS:
-        before = by_name(cluster["items"], kind)
-        assert after[kind].keys() == before.keys()
+        before, now = by_name(stored["items"], kind), by_name(after, kind)
+        assert now.keys() == before.keys()
         for name, item in before.items():
-            assert after[kind][name]["spec"] == item["spec"]
-            assert "deletionTimestamp" not in after[kind][name]["metadata"]
-    for name, disruption in disruptions.items():
-        assert after["Disruption"][name]["status"] == disruption["status"]
+            assert now[name]["spec"] == item["spec"]
+            assert "deletionTimestamp" not in now[name]["metadata"]
+            assert kind != "Disruption" or now[name]["status"] == item["status"]
 
 
-def test_an_edit_after_the_upgrade_still_drifts_the_stored_machines(release):
-    cluster = json.loads((release / "cluster-idle.json").read_text())
-    for provisioner in by_name(cluster["items"], "Provisioner").values():
-        provisioner["spec"]["annotations"] = {"example.com/edited": "true"}
+@each_cluster("cluster-idle.json", "standalone-*-idle.json.gz")
+def test_an_edit_after_the_upgrade_still_drifts_the_stored_nodes(path, tmp_path):
+    stored, edit = read_cluster(path), {"annotations": {"example.com/edited": "true"}}
+    for provisioner in by_name(stored["items"], "Provisioner").values():
+        provisioner["spec"] |= edit
+    for pool in by_name(stored["items"], "NodePool").values():
+        pool["spec"]["template"].setdefault("metadata", {}).update(edit)
 
-    _, _, drifted = run(upgrade(cluster))
+    _, _, drifted = upgrade(path, tmp_path, stored)
 
-    assert drifted == by_name(cluster["items"], "Machine").keys()
-
-
-@pytest.mark.parametrize("state", RUNNING)
-def test_a_running_disruption_continues_where_it_was(release, state):
-    cluster = json.loads((release / f"cluster-{state}.json").read_text())
-    ((name, before),) = by_name(cluster["items"], "Disruption").items()
-    assert get_phase(before).lower() == state
-
-    after, phases, drifted = run(upgrade(cluster))
-
-    assert phases.keys() == {name}
-    assert phases[name][-1] == "Succeeded"
-    assert phases[name] == sorted(phases[name], key=PHASES.index)
-    assert after["Disruption"][name]["metadata"]["uid"] == before["metadata"]["uid"]
-    assert after["Disruption"][name]["spec"] == before["spec"]
-    (replacement,) = before["spec"]["replacements"]
-    assert after["Machine"].keys() == {replacement["name"]}
-    if launched := by_name(cluster["items"], "Machine").get(replacement["name"]):
-        assert (
-            after["Machine"][replacement["name"]]["metadata"]["uid"] == launched["metadata"]["uid"]
-        )
-    assert drifted == set()
+    assert drifted == by_name(stored["items"], *CLAIM_KINDS).keys()
 
 
+@each_cluster("beside-adopted-idle.json.gz")
+def test_an_adopted_pool_is_still_adopted_and_can_be_released(path, tmp_path):
+    stored = read_cluster(path)
+    [deployment] = by_name(stored["items"], "Deployment").values()
+    deployment["spec"]["replicas"] = 0
+
+    after, phases, _ = upgrade(path, tmp_path, stored)
+
+    assert [seen[-1] for seen in phases.values()] == ["Succeeded"]
+    assert by_name(after, "NodeClaim") == {}
+    patch = handover.release_patch(by_name(after, "NodePool")["default"])
+    assert patch["spec"] == {"disruption": {"budgets": [{"nodes": "100%"}]}}
+
+
+@each_cluster(*(f"*-{state}.json*" for state in (*RUNNING, "baking", "wave")))
+def test_a_running_command_continues_where_it_was(path, tmp_path):
+    stored = read_cluster(path)
+    before = by_name(stored["items"], "Disruption")
+
+    after, phases, drifted = upgrade(path, tmp_path, stored)
+
+    commands, claims = by_name(after, "Disruption"), by_name(after, *CLAIM_KINDS)
+    assert len(phases) == (2 if "rollout" in path.name else 1), "a rollout has a canary and a wave"
+    for seen in phases.values():
+        assert (seen[-1], seen) == ("Succeeded", sorted(seen, key=PHASES.index))
+    for name, command in before.items():
+        assert commands[name]["metadata"]["uid"] == command["metadata"]["uid"]
+        assert commands[name]["spec"] == command["spec"]
+    replacements = {r["name"] for c in commands.values() for r in c["spec"]["replacements"]}
+    assert claims.keys() == replacements
+    for name, launched in by_name(stored["items"], *CLAIM_KINDS).items():
+        assert name not in claims or claims[name]["metadata"]["uid"] == launched["metadata"]["uid"]
+    assert drifted == list_drifted(stored["items"])
+    assert [node for node in by_name(after, "Node").values() if node["spec"].get("taints")] == []
+    assert {pod["status"]["phase"] for pod in by_name(after, "Pod").values()} == {"Running"}
+
+
+@each_cluster("beside-*-launching.json.gz", "beside-*-deleting.json.gz")
+def test_a_cancelled_command_removes_the_taint_of_the_release(path, tmp_path):
+    stored = read_cluster(path)
+    assert any(node["spec"].get("taints") for node in by_name(stored["items"], "Node").values())
+    [pool] = by_name(stored["items"], "NodePool").values()
+    pool["spec"] |= handover.release_patch(pool)["spec"]
+
+    after, phases, _ = upgrade(path, tmp_path, stored)
+
+    assert [seen[-1] for seen in phases.values()] == ["Cancelled"]
+    assert [node for node in by_name(after, "Node").values() if node["spec"].get("taints")] == []
+
+
+@each_release
 def test_the_dump_loads_whole(release):
     dump = json.loads((release / "dump.json").read_text())
 
@@ -184,6 +202,7 @@ def test_the_dump_loads_whole(release):
     )
 
 
+@each_release
 def test_the_dump_has_the_same_plan(release):
     def summary(text):
         return [[c["method"], c["nodes"], c["moves"]] for c in json.loads(text)["commands"]]
@@ -195,6 +214,7 @@ def test_the_dump_has_the_same_plan(release):
     assert find_lost_paths(stored, planned) == []
 
 
+@each_release
 def test_the_plan_file_loads_whole_and_is_applied(release):
     text = (release / "plan.json").read_bytes()
     plan = plan_file.read_plan(text, "plan.json")
@@ -218,6 +238,7 @@ def test_the_plan_file_loads_whole_and_is_applied(release):
     assert [result["state"] for result in run(apply())] == ["done"] * len(plan.commands)
 
 
+@each_release
 async def test_the_state_file_of_the_agent_loads(release):
     record = await StateFile(release).load()
 

@@ -25,7 +25,7 @@ from unmoor.model.crds.definitions import all_crds
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 
-RELEASE = "ef46e87"
+RELEASES = {"0.1.0": "ef46e87", "0.2.0": "95ab7e9a"}
 VALUES = {"cloud": "simulated", "api": "v1alpha5", "aws": {"region": ""}}
 LOCAL = ("--address=127.0.0.1", "--metrics-port=0", "--health-port=0")
 CLASS = {"apiVersion": "karpenter.k8s.aws/v1alpha1", "kind": "AWSNodeTemplate"}
@@ -169,13 +169,14 @@ def test_the_standby_finishes_the_command(cluster, fault):
         assert cluster.log_file("first").read_text().count("waiting for the lease") == 2
 
 
-@pytest.fixture(scope="module")
-def release(tmp_path_factory):
-    """The source tree of the last release."""
-    command = ["git", "archive", RELEASE, "src", "deploy"]
+@pytest.fixture(scope="module", params=RELEASES)
+def release(request, tmp_path_factory):
+    """The source tree of a release."""
+    commit = RELEASES[request.param]
+    command = ["git", "archive", commit, "src", "deploy"]
     archive = subprocess.run(command, cwd=DEPLOY.parent, capture_output=True, check=False)
     if archive.returncode != 0:
-        pytest.skip(f"the commit {RELEASE} is not in this checkout: run `git fetch --unshallow`")
+        pytest.skip(f"the commit {commit} is not in this checkout: run `git fetch --unshallow`")
     directory = tmp_path_factory.mktemp("release")
     subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
     return directory
