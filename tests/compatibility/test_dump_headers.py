@@ -6,7 +6,6 @@ import pytest
 
 from tests.support.app.kubectl_dumps import encode_list, node, obj, pod
 from unmoor.app.dump.writer import encode_dump
-from unmoor.app.snapshot import completeness
 from unmoor.app.snapshot.loader import from_files
 from unmoor.app.snapshot.sources.files import read_paths
 from unmoor.app.snapshot.types import INPUT_KINDS, Inventory
@@ -37,14 +36,6 @@ def rewrite(path):
     return path
 
 
-def add_required_kind(monkeypatch):
-    """Add the most demanding kind: every input must have it, and is unsafe without it."""
-    expected = completeness._expected_kinds
-    monkeypatch.setitem(INPUT_KINDS, "Future", INPUT_KINDS["Lease"])
-    monkeypatch.setitem(completeness.REQUIRED_KINDS, "Future", "what a later release needs")
-    monkeypatch.setattr(completeness, "_expected_kinds", lambda found: (*expected(found), "Future"))
-
-
 @pytest.mark.parametrize("release", LISTED)
 def test_a_complete_dump_of_a_release_is_complete(release, tmp_path):
     path = write_dump(tmp_path, listed=LISTED[release])
@@ -53,29 +44,18 @@ def test_a_complete_dump_of_a_release_is_complete(release, tmp_path):
         assert (snapshot.is_safe, snapshot.unread, snapshot.left_out) == (True, (), ())
 
 
-@pytest.mark.parametrize("release", [*LISTED, "today"])
-def test_adding_a_kind_leaves_a_dump_complete(release, tmp_path, monkeypatch):
-    if release == "today":
-        path = write_dump(tmp_path, listed=list(INPUT_KINDS), knownKinds=list(INPUT_KINDS))
-    else:
-        path = write_dump(tmp_path, listed=LISTED[release])
-    add_required_kind(monkeypatch)
+@pytest.mark.parametrize("kind", sorted(INPUT_KINDS.keys() - FIRST_KINDS))
+def test_a_later_kind_is_required_only_of_a_dump_whose_release_knew_it(kind, tmp_path):
+    others = sorted(INPUT_KINDS.keys() - {kind})
 
-    snapshot = from_files([path])
+    older = from_files([write_dump(tmp_path, listed=others, knownKinds=others)])
+    partial = from_files([write_dump(tmp_path, listed=others, knownKinds=[*others, kind])])
 
-    assert (snapshot.is_safe, snapshot.unread) == (True, ())
+    assert (older.is_safe, older.unread, partial.is_safe) == (True, (), False)
 
 
-@pytest.mark.parametrize(
-    "header",
-    [
-        {"listed": ["Node", "Pod", "PodDisruptionBudget"]},
-        {"listed": ["Node", "Pod"], "knownKinds": []},
-        {"listed": FIRST_KINDS, "knownKinds": [*FIRST_KINDS, "Future"]},
-        {"listed": FIRST_KINDS, "refused": {"Future": "forbidden"}},
-    ],
-)
-def test_a_dump_that_lacks_a_kind_of_its_own_release_is_incomplete(header, tmp_path, monkeypatch):
-    add_required_kind(monkeypatch)
+@pytest.mark.parametrize("header", [{}, {"knownKinds": []}])
+def test_a_dump_that_lacks_a_kind_of_the_first_release_is_incomplete(header, tmp_path):
+    path = write_dump(tmp_path, listed=["Node", "Pod", "PodDisruptionBudget"], **header)
 
-    assert not from_files([write_dump(tmp_path, **header)]).is_safe
+    assert not from_files([path]).is_safe

@@ -61,13 +61,16 @@ def test_nothing_declared_was_removed(release, name):
 
 
 @pytest.mark.slow
-@each_release
 @pytest.mark.parametrize("name", outputs.SECTIONS)
-def test_no_json_key_or_route_was_removed(release, name, tmp_path):
-    released = record.read(release / f"{name}.txt")
+def test_no_json_key_or_route_was_removed(name, tmp_path):
+    current = None
+    for release in reversed(record.RELEASES):
+        if current is None or name == "output-reports":  # Only their keys depend on the dump.
+            current = outputs.SECTIONS[name](release, tmp_path)
+        released = record.read(release / f"{name}.txt")
 
-    assert released
-    assert record.find_breaks(released, outputs.SECTIONS[name](release, tmp_path)) == []
+        assert released
+        assert record.find_breaks(released, current) == [], release.name
 
 
 @each_release
