@@ -57,6 +57,9 @@ nodeSelector:
 tolerations:
   - key: CriticalAddonsOnly
     operator: Exists
+# Each key that you set replaces its default, and {} removes it. By default, podAntiAffinity puts the replicas on
+# different nodes, and nodeAffinity requires nodes outside every pool (standalone) or prefers them (beside).
+affinity: {}
 podAnnotations: {}
 podLabels: {}
 

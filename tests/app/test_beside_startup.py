@@ -8,11 +8,12 @@ from tests.support.app.run import run_controller
 from tests.support.kube.fake_server import FakeServer, respond
 from unmoor.app import karpenter
 from unmoor.app.cli.run import run
-from unmoor.app.connect import connect
+from unmoor.app.connect import check_served, connect
 from unmoor.app.errors import Failure
 from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog, check_crds
 from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.model import kinds
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
 from unmoor.runtime.cache.store import Store
@@ -40,7 +41,7 @@ def test_bad_flags_are_rejected_before_connecting(args, message, tmp_path):
 @pytest.mark.parametrize(
     ("kind", "message"),
     [
-        ("NodeClaim", "nodeclaims.karpenter.sh/v1: --mode beside needs Karpenter 1.0"),
+        ("NodeClaim", "nodeclaims.karpenter.sh/v1: --mode beside needs Karpenter 1.1"),
         ("Disruption", "unmoor crds --mode beside"),
     ],
 )
@@ -50,6 +51,26 @@ async def test_a_missing_crd_is_named_with_its_remedy(kind, message, tmp_path):
         async with connect(str(cluster.kubeconfig), "", cluster.clock) as api:
             with pytest.raises(Failure, match=message):
                 await check_crds(api)
+
+
+@pytest.mark.parametrize(
+    ("unserved", "remedy"),
+    [
+        ({"EC2NodeClass"}, "use --mode beside; otherwise .* --api v1 \\| kubectl create"),
+        ({"EC2NodeClass", "Disruption"}, "use --mode beside; otherwise .* kubectl create"),
+        ({"NodePool", "NodeClaim", "EC2NodeClass"}, "v1: add the missing .* kubectl create"),
+        ({"Disruption"}, "crds --mode beside \\| kubectl apply"),
+    ],
+)
+async def test_no_remedy_overwrites_the_crds_of_karpenter(unserved, remedy, tmp_path):
+    required = (kinds.NODE_POOLS, kinds.NODE_CLAIMS, kinds.NODE_CLASSES, kinds.DISRUPTIONS)
+    async with serve_cluster(tmp_path, "v1") as cluster:
+        cluster.unserved_kinds |= unserved
+        async with connect(str(cluster.kubeconfig), "", cluster.clock) as api:
+            with pytest.raises(Failure, match=remedy) as raised:
+                await check_served(api, required)
+
+    assert ("kubectl apply" in str(raised.value)) is (unserved == {"Disruption"})
 
 
 @pytest.mark.slow

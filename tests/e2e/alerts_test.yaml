@@ -39,6 +39,36 @@ tests:
             exp_annotations:
               summary: Reconciles of the provisioning controller keep failing.
               runbook: docs/monitoring.md#unmoorreconcilesfailing
+  - name: two patches are half reverted for 20 minutes, and after 30 only the observer o is left
+    interval: 1m
+    input_series:
+      - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x30 0x30"}
+      - {series: 'unmoor_leader{job="unmoor", instance="o"}', values: "1x61"}
+      - {series: 'unmoor_nodepool_handover{job="unmoor", instance="a", provisioner="web", state="served"}', values: "1x61"}
+      - {series: 'unmoor_nodepool_handover{job="unmoor", instance="o", provisioner="web", state="observed"}', values: "1x61"}
+      - {series: 'unmoor_nodepool_handover{job="unmoor", instance="a", provisioner="batch", state="annotation-missing"}', values: "1x20 stale"}
+      - {series: 'unmoor_nodepool_handover{job="unmoor", instance="a", provisioner="gpu", state="budget-missing"}', values: "1x20 stale"}
+    alert_rule_test:
+      - {alertname: UnmoorHandoverUnserved, eval_time: 14m}
+      - alertname: UnmoorHandoverUnserved
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, provisioner: batch, state: annotation-missing}
+            exp_annotations:
+              summary: unmoor does not serve the handover of NodePool batch (annotation-missing).
+              runbook: docs/monitoring.md#unmoorhandoverunserved
+          - exp_labels: {severity: warning, job: unmoor, provisioner: gpu, state: budget-missing}
+            exp_annotations:
+              summary: unmoor does not serve the handover of NodePool gpu (budget-missing).
+              runbook: docs/monitoring.md#unmoorhandoverunserved
+      - {alertname: UnmoorHandoverUnserved, eval_time: 25m}
+      - alertname: UnmoorHandoverUnserved
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, provisioner: web, state: observed}
+            exp_annotations:
+              summary: unmoor does not serve the handover of NodePool web (observed).
+              runbook: docs/monitoring.md#unmoorhandoverunserved
   - name: only the leader's gauges count
     interval: 1m
     input_series:

@@ -88,6 +88,7 @@ def test_plain_manifest_is_up_to_date(file):
         ("beside", {"settings": {"unmoor.pause": "true"}}, '"unmoor.pause"'),
         ("beside", {"aws": {"roleArn": ROLE}}, f"aws.roleArn is {ROLE}"),
         ("beside", {"api": "v1alpha5"}, "api is v1alpha5"),
+        ("beside", {"affinity": {"nodeAfinity": {}}}, "'nodeAfinity'"),
         ("beside", {"uiPort": 8000}, "uiPort is 8000"),
         ("beside", {"podLabels": {"app.kubernetes.io/name": "a"}}, "podLabels has"),
         ("beside", {"prices": PRICES, "karpenter": {"metrics": "leader"}}, "karpenter.metrics"),
@@ -102,6 +103,30 @@ def test_wrong_value_is_named(mode, values, named):
 
     assert result.returncode != 0
     assert named in result.stderr
+
+
+def get_affinity(mode, values=None):
+    return find(render(mode, values), "Deployment")["spec"]["template"]["spec"]["affinity"]
+
+
+@pytest.mark.parametrize("values", [{}, {"affinity": None}], ids=["default", "older-values"])
+def test_only_standalone_mode_requires_a_node_outside_every_pool(values):
+    kinds = {mode: list(get_affinity(mode, values)["nodeAffinity"]) for mode in MODES}
+
+    assert kinds == {
+        "observe": ["preferredDuringSchedulingIgnoredDuringExecution"],
+        "beside": ["preferredDuringSchedulingIgnoredDuringExecution"],
+        "standalone": ["requiredDuringSchedulingIgnoredDuringExecution"],
+    }
+
+
+@pytest.mark.parametrize("mode", ["beside", "standalone"])
+def test_an_affinity_replaces_only_its_own_default(mode):
+    term = {"matchExpressions": [{"key": "team", "operator": "Exists"}]}
+    nodes = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}
+
+    for override in ({"nodeAffinity": nodes}, {"podAntiAffinity": {}}):
+        assert get_affinity(mode, {"affinity": override}) == get_affinity(mode) | override
 
 
 def test_only_standalone_mode_may_write_more_than_claims_cordons_and_evictions():

@@ -23,6 +23,20 @@ groups:
         annotations:
           summary: Reconciles of the {{ $labels.controller }} controller keep failing.
           runbook: docs/monitoring.md#unmoorreconcilesfailing
+      - alert: UnmoorHandoverUnserved
+        expr: >-
+          max by (job, namespace, provisioner, state) (
+            unmoor_nodepool_handover{job="unmoor", state!="served"} and on (job, instance) unmoor_leader == 1
+          )
+          unless on (job, provisioner) (
+            unmoor_nodepool_handover{job="unmoor", state="served"} and on (job, instance) unmoor_leader == 1
+          )
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: unmoor does not serve the handover of NodePool {{ $labels.provisioner }} ({{ $labels.state }}).
+          runbook: docs/monitoring.md#unmoorhandoverunserved
       - alert: UnmoorDrainStalled
         expr: >-
           max by (job, namespace, blocker) (

@@ -53,7 +53,31 @@ spec:
       {{- with $v.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
+      {{- $affinity := $v.affinity | default dict }}
       affinity:
+        {{- with $affinity }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- if hasKey $affinity "nodeAffinity" }}
+        {{- else if eq $v.mode "beside" }}
+        nodeAffinity:
+          # No label tells which pools are adopted, and a cluster may have no node outside a pool.
+          # Any node is safe, because Karpenter launches one for an evicted replica.
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              preference:
+                matchExpressions:
+                  - key: karpenter.sh/nodepool
+                    operator: DoesNotExist
+            # The built-in pools of EKS Auto Mode cannot be adopted.
+            - weight: 50
+              preference:
+                matchExpressions:
+                  - key: eks.amazonaws.com/compute-type
+                    operator: In
+                    values: [auto]
+                  - key: karpenter.sh/nodepool
+                    operator: In
+                    values: [system, general-purpose]
+        {{- else }}
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             nodeSelectorTerms:
@@ -63,12 +87,15 @@ spec:
                     operator: DoesNotExist
                   - key: karpenter.sh/nodepool
                     operator: DoesNotExist
+        {{- end }}
+        {{- if not (hasKey $affinity "podAntiAffinity") }}
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels:
                   {{- include "unmoor.label" . | nindent 18 }}
+        {{- end }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1

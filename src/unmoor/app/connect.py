@@ -13,7 +13,14 @@ from unmoor.app.errors import Failure
 from unmoor.kube.client import CredentialsUnavailable, KubeApi
 from unmoor.kube.config import loader as config_loader
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.model.kinds import MACHINES, NODE_CLAIMS, NODE_POOLS, PROVISIONERS, Resource
+from unmoor.model.kinds import (
+    DISRUPTIONS,
+    MACHINES,
+    NODE_CLAIMS,
+    NODE_POOLS,
+    PROVISIONERS,
+    Resource,
+)
 from unmoor.runtime.ports import Api, ApiError, Clock, Unreachable
 
 
@@ -63,11 +70,25 @@ async def check_served(api: Api, resources: Iterable[Resource[Any]]) -> None:
     missing = [r for r, is_found in zip(required, served, strict=True) if not is_found]
     if missing:
         missing_names = ", ".join(f"{r.plural}.{r.group}/{r.version}" for r in missing)
-        flag = " --api v1" if NODE_CLAIMS in required else ""
-        raise Failure(
-            f"the API server does not serve {missing_names}: install the CRDs with `unmoor crds"
-            f"{flag} | kubectl apply -f -`"
-        )
+        remedy = _describe_crd_remedy(required, missing)
+        raise Failure(f"the API server does not serve {missing_names}: {remedy}")
+
+
+def _describe_crd_remedy(required: list[Resource[Any]], missing: list[Resource[Any]]) -> str:
+    """Return a remedy that cannot overwrite a CRD of Karpenter's, as ``kubectl apply`` would.
+
+    Such a CRD may exist even if its kind is missing here, because it serves another version.
+    """
+    if missing == [DISRUPTIONS]:
+        return "install the CRD with `unmoor crds --mode beside | kubectl apply -f -`"
+    flag = " --api v1" if NODE_CLAIMS in required else ""
+    remedy = (
+        f"add the missing CRDs with `unmoor crds{flag} | kubectl create -f -`, which leaves "
+        "existing ones as they are"
+    )
+    if NODE_CLAIMS in required and NODE_CLAIMS not in missing:
+        return f"if Karpenter runs in this cluster, use --mode beside; otherwise {remedy}"
+    return remedy
 
 
 async def is_served(api: Api, resource: Resource[Any]) -> bool:

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
+from unmoor.analysis.check.adoption import Difference
 from unmoor.app.errors import Failure
 from unmoor.model import handover, names
 from unmoor.model.core.meta import JSON
 from unmoor.model.formatting import format_names
-from unmoor.model.kinds import LEASES, NODE_POOLS, NODES
-from unmoor.policy.karpenter_lease import judge_leases
-from unmoor.runtime.leader_election import LEASE_NAME
-from unmoor.runtime.ports import Api, ApiError, Clock, PortError, Query
+from unmoor.model.kinds import NODE_POOLS, NODES
+from unmoor.runtime.ports import Api, ApiError, PortError, Query
 
 MAX_ATTEMPTS = 5
 """Karpenter updates a pool's status often, and each update makes a patch conflict."""
@@ -27,52 +27,61 @@ class PoolChange(msgspec.Struct, frozen=True, kw_only=True):
     """The change to one NodePool. ``patch`` is a merge patch, or None if nothing changes."""
 
     name: str
-    result: Literal["adopted", "released", "unchanged", "skipped"]
+    result: Literal["adopted", "released", "unchanged", "skipped", "refused"]
     patch: JSON | None = None
     budgets_before: list[JSON]
     budgets_after: list[JSON]
     note: str = ""
+    differences: tuple[Difference, ...] = ()
+
+
+async def select_pools(api: Api, action: Action, pool_names: Sequence[str]) -> list[JSON]:
+    """Return the named pools, or all if none is named. Raises Failure if one cannot be changed."""
+    pools = await _list_pools(api)
+    if missing := [name for name in pool_names if name not in pools]:
+        existing = f"there are {format_names(sorted(pools))}" if pools else "the cluster has none"
+        raise Failure(f"nodepool/{missing[0]} not found: {existing}")
+    selected = [pools[name] for name in dict.fromkeys(pool_names or sorted(pools))]
+    for pool in selected:
+        _plan_change(action, pool, is_named=bool(pool_names))
+    return selected
 
 
 async def change_pools(
     api: Api,
     action: Action,
-    pool_names: Sequence[str],
+    pools: Sequence[JSON],
+    differences: Mapping[str, tuple[Difference, ...]],
     *,
     send: Literal["yes", "dry-run", "no"],
+    force: bool,
 ) -> AsyncIterator[PoolChange]:
-    """Change the named pools, or all if none is named, and yield each change once it is made.
+    """Change the pools, and yield each change once it is made. Raises Failure.
 
-    Every pool is checked before the first one is changed. Raises Failure.
+    If a pool that is yet to be adopted has an unsafe difference, every change is refused.
     """
-    pools = await _list_pools(api)
-    if missing := [name for name in pool_names if name not in pools]:
-        existing = f"there are {format_names(sorted(pools))}" if pools else "the cluster has none"
-        raise Failure(f"nodepool/{missing[0]} not found: {existing}")
-    is_named = bool(pool_names)
-    selected = [pools[name] for name in dict.fromkeys(pool_names or sorted(pools))]
-    changes = [_plan_change(action, pool, is_named=is_named) for pool in selected]
-    for pool, change in zip(selected, changes, strict=True):
+    changes = [_plan_change(action, pool, is_named=False) for pool in pools]
+    unsafe = [
+        change.name
+        for change in changes
+        if change.patch and not force and any(d.unsafe for d in differences.get(change.name, ()))
+    ]
+    for pool, change in zip(pools, changes, strict=True):
         made = change
-        if change.patch is not None and send != "no":
+        if change.patch is not None and unsafe:
+            made = replace(made, result="refused", patch=None, budgets_after=made.budgets_before)
+        elif change.patch is not None and send != "no":
             made = await _patch(api, action, pool, dry_run=send == "dry-run")
-        if action == "release" and (tainted := await _describe_tainted_nodes(api, made.name)):
-            made = msgspec.structs.replace(made, note="; ".join(filter(None, (made.note, tainted))))
-        yield made
-
-
-async def check_controller(api: Api, clock: Clock) -> str:
-    """Return a warning if no controller holds the Lease that lets it act, or ""."""
-    try:
-        page = await api.list(LEASES, Query(fields=f"metadata.name={LEASE_NAME}"))
-    except PortError:  # A handover needs no permission to read Leases.
-        return ""
-    if judge_leases(page.items, clock.now().wall).state == "alive":
-        return ""
-    return (
-        f"no unmoor controller holds a Lease named {LEASE_NAME}, and without one nothing "
-        "consolidates an adopted pool: start `unmoor run --mode beside`, without --observe"
-    )
+        if action == "release":
+            risk = handover.describe_release_risk(pool)
+            notes = (made.note, risk, await _describe_tainted_nodes(api, made.name))
+            made = replace(made, note="; ".join(filter(None, notes)))
+        yield replace(made, differences=differences.get(made.name, ()))
+    if unsafe:
+        raise Failure(
+            f"no pool is adopted, because that is unsafe for {format_names(unsafe)}: apply the "
+            "remedies, or accept the differences with --force"
+        )
 
 
 async def _describe_tainted_nodes(api: Api, pool_name: str) -> str:
@@ -96,7 +105,7 @@ async def _list_pools(api: Api) -> dict[str, JSON]:
         if error.code == HTTPStatus.NOT_FOUND:
             raise Failure(
                 "the API server does not serve nodepools.karpenter.sh/v1: this command needs "
-                "Karpenter 1.0 or newer; check --context"
+                "Karpenter 1.1 or newer; check --context"
             ) from None
         raise _to_failure("cannot list nodepools", error) from None
     return {pool["metadata"]["name"]: pool for pool in page.items}
@@ -147,19 +156,19 @@ def _plan_change(action: Action, pool: JSON, *, is_named: bool) -> PoolChange:
     if action == "adopt" and (reason := handover.why_unsupported(pool)):
         if is_named:
             raise Failure(f"nodepool/{name} cannot be adopted: {reason}; leave it to Karpenter")
-        return msgspec.structs.replace(unchanged, result="skipped", note=reason)
+        return replace(unchanged, result="skipped", note=reason)
     patch = handover.adopt_patch(pool) if action == "adopt" else handover.release_patch(pool)
     if patch is None:
         return unchanged
     if action == "release":
-        return msgspec.structs.replace(unchanged, result="released", patch=patch, budgets_after=own)
+        return replace(unchanged, result="released", patch=patch, budgets_after=own)
     if len(before) >= handover.MAX_BUDGETS:
         raise Failure(
             f"nodepool/{name} cannot be adopted: spec.disruption.budgets has {len(before)} "
             "entries, which is the maximum; remove one to make room for unmoor's"
         )
     after = [*before, handover.ZERO_BUDGET]
-    return msgspec.structs.replace(unchanged, result="adopted", patch=patch, budgets_after=after)
+    return replace(unchanged, result="adopted", patch=patch, budgets_after=after)
 
 
 def _describe_own_zero(action: Action, own: Sequence[JSON]) -> str:
@@ -172,4 +181,5 @@ def _describe_own_zero(action: Action, own: Sequence[JSON]) -> str:
     note = "the pool has its own budget of 0, which blocks unmoor too"
     if handover.ZERO_BUDGET in zeros:
         note += "; it is identical to unmoor's, so release the pool before you remove it"
+        note += ". If an earlier handover left it behind, do that now and adopt the pool again"
     return note

@@ -15,11 +15,12 @@ from typing import Annotated, Literal, TypeVar
 
 import msgspec
 
-from unmoor.model import names
+from unmoor.model import gitops, names
 from unmoor.model.core.meta import JSON
 
 B = TypeVar("B")
 """A budget, either as JSON or as a struct with the same fields."""
+Half = Literal["annotation", "budget"]
 
 ZERO_BUDGET: JSON = {"nodes": "0", "reasons": ["Underutilized", "Empty", "Drifted"]}
 """It names its reasons, so that it does not cover any that Karpenter adds later."""
@@ -41,6 +42,18 @@ class _Record(
 def is_handed_over(annotations: Mapping[str, str], budgets: Sequence[object]) -> bool:
     """Return whether both halves of the handover are in place."""
     return _find_added_budget(annotations, budgets) is not None
+
+
+def find_missing_half(annotations: Mapping[str, str], budgets: Sequence[object]) -> Half | None:
+    """Return the half that a partly reverted handover lacks, or None if there are both or neither.
+
+    Without the annotation, a user's own budget cannot be told from an identical one of unmoor's.
+    """
+    if _read_record(annotations) is None:
+        if _find_zero_budgets(budgets):
+            return "annotation"
+        return "budget" if names.ADOPTED in annotations else None
+    return None if is_handed_over(annotations, budgets) else "budget"
 
 
 def user_budgets(annotations: Mapping[str, str], budgets: Sequence[B]) -> tuple[B, ...]:
@@ -107,6 +120,22 @@ def release_patch(pool: JSON) -> JSON | None:
     return patch | {"spec": {"disruption": None if is_removed else {"budgets": None}}}
 
 
+def describe_release_risk(pool: JSON) -> str:
+    """Return a warning if the pool's source may hand it over again after a release, or ""."""
+    metadata = pool["metadata"]
+    tool = gitops.find_tool(metadata)
+    if gitops.is_annotation_applied(metadata, names.ADOPTED):
+        cause = f"the handover is in the manifest that {tool or 'kubectl'} applies"
+    elif tool and names.ADOPTED in get_annotations(pool):
+        cause = f"{tool} manages the pool, and the handover may be in its source"
+    else:
+        return ""
+    return (
+        f"{cause}: remove the annotation {names.ADOPTED} and unmoor's budget of 0 there too, or "
+        "the next sync stops Karpenter again"
+    )
+
+
 def _get_disruption(pool: JSON) -> JSON | None:
     disruption: JSON | None = pool.get("spec", {}).get("disruption")
     return disruption
@@ -124,9 +153,13 @@ def _find_added_budget(annotations: Mapping[str, str], budgets: Sequence[object]
     """Return the index of the budget that unmoor added, or None if the pool is not handed over."""
     if names.ADOPTED not in annotations or (record := _read_record(annotations)) is None:
         return None
-    matches = [
+    matches = _find_zero_budgets(budgets)
+    return matches[-1] if len(matches) > record.identical_budgets else None
+
+
+def _find_zero_budgets(budgets: Sequence[object]) -> list[int]:
+    return [
         index
         for index, budget in enumerate(msgspec.json.decode(msgspec.json.encode(budgets)))
         if {field: value for field, value in budget.items() if value is not None} == ZERO_BUDGET
     ]
-    return matches[-1] if len(matches) > record.identical_budgets else None

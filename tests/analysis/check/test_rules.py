@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.support.analysis.adoption_cases import CASES as ADOPTION_CASES
 from tests.support.analysis.explain import (
     NODE_A,
     SSD_SELECTOR,
@@ -286,7 +287,7 @@ def test_rule_reports_only_its_own_problem(rule: str, common: Any, bad: Any, goo
 def test_every_rule_is_tested_and_documented() -> None:
     page = (Path(__file__).parents[3] / "docs/check.md").read_text()
 
-    assert {rule for rule, *_ in CASES} == set(RULES)
+    assert {rule for rule, *_ in (*CASES, *ADOPTION_CASES)} == set(RULES)
     assert [rule for rule, (level, _) in RULES.items() if f"`{rule}` | {level}" not in page] == []
 
 

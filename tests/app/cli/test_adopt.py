@@ -8,10 +8,14 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
+from tests.support.app import kubectl_dumps
+from tests.support.kube.fake_server import FakeServer, ManualClock, respond, status
 from tests.support.model.v1_manifests import node_claim, node_pool
+from unmoor.app.adoption_check import read_facts
 from unmoor.app.cli import main
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
+from unmoor.model.gitops import LAST_APPLIED
 from unmoor.model.handover import ZERO_BUDGET
 from unmoor.model.moment import rfc3339_micro
 from unmoor.runtime.clock import SystemClock
@@ -22,6 +26,7 @@ from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.http import HttpApiServer
 
 AUTO_MODE = {"group": "eks.amazonaws.com", "kind": "NodeClass", "name": "default"}
+EMPTY_LIST = {"items": [], "metadata": {"resourceVersion": "1"}}
 POOLS = (
     node_pool("web"),
     node_pool("batch", disruption={"budgets": [{"nodes": "0"}]}),
@@ -35,19 +40,31 @@ class Cluster:
 
     def __init__(self, directory, api="v1"):
         now = datetime(2026, 1, 1, tzinfo=UTC)
-        self.server = ApiServer(lambda: now, features=ServerFeatures(karpenter_api=api))
+        features = ServerFeatures(karpenter_api=api, tracks_managers=True)
+        self.server = ApiServer(lambda: now, features=features)
         self.api, self.kubeconfig = DirectApi(self.server), directory / "kubeconfig"
         self.before_patch = []
+        self.forbidden = lambda _kind: False
 
     async def create(self, *pools):
         for pool in pools:
             await self.api.create(Ref("NodePool", pool["metadata"]["name"]), pool)
+
+    async def add_batch_pod(self, pool):
+        """Add a node to the pool, with a pod of a scheduler that unmoor does not simulate."""
+        labels = kubectl_dumps.POOL_LABELS | {names.NODE_POOL: pool}
+        pod = kubectl_dumps.pod("job", "a", schedulerName="volcano")
+        await self.api.create(Ref("Node", "a"), kubectl_dumps.node("a", labels))
+        pod["metadata"]["namespace"] = "default"
+        await self.api.create(Ref("Pod", "job", namespace="default"), pod)
 
     async def get(self, name):
         return await self.api.get(Ref("NodePool", name))
 
     async def run(self, *args):
         async def intercept(request):
+            if self.forbidden(request.kind):
+                raise ApiError(403, "Forbidden", "no")
             if request.verb == "patch" and self.before_patch:
                 await self.before_patch.pop()()
 
@@ -203,3 +220,136 @@ async def test_a_cluster_without_the_v1_crds_is_an_error(tmp_path):
 
     assert result.exit_code == 1
     assert "does not serve nodepools.karpenter.sh/v1" in result.stderr
+
+
+@pytest.mark.parametrize("flags", [(), ("--dry-run",), ("--print-patch",)])
+async def test_an_unsafe_difference_stops_every_change_unless_forced(cluster, flags):
+    await cluster.add_batch_pod("web")
+    version = cluster.server.version
+
+    refused = await cluster.run("adopt", "--all", *flags)
+    assert (refused.exit_code, cluster.server.version) == (1, version)
+    forced = await cluster.run("adopt", "--all", "--force", *flags)
+
+    assert "unsafe for web: " in refused.stderr
+    assert forced.exit_code == 0
+    for result in (refused, forced):
+        listed = result.stderr if "--print-patch" in flags else result.stdout
+        assert "  UNSAFE [adopt-pod-keeps-node] workflow/default/job: " in listed
+        assert "(nodes: a)\n    Fix: add the scheduler to unmoor.equivalentSchedulers" in listed
+    if "--print-patch" in flags:
+        assert (refused.stdout, len([*yaml.safe_load_all(forced.stdout)])) == ("", 2)
+    assert (cluster.server.version == version) is bool(flags)
+
+
+async def test_adopt_and_check_show_the_same_list(cluster):
+    await cluster.add_batch_pod("web")
+    owner = {"manager": "argocd-controller", "operation": "Update", "fieldsType": "FieldsV1"}
+    owner |= {"apiVersion": "karpenter.sh/v1", "fieldsV1": {"f:spec": {}}}
+    await cluster.api.patch(Ref("NodePool", "web"), {"metadata": {"managedFields": [owner]}})
+
+    adopt = await cluster.run("adopt", "web", "-o", "json")
+    check = await cluster.run("check", "-o", "json")
+
+    [pool] = json.loads(adopt.stdout)["nodepools"]
+    assert (adopt.exit_code, pool["result"], pool["patch"]) == (1, "refused", None)
+    assert [(d["rule"], d["unsafe"]) for d in pool["differences"]] == [
+        ("adopt-pod-keeps-node", True),
+        ("adopt-no-controller", False),
+        ("adopt-no-karpenter-lease", False),
+        ("adopt-gitops", False),
+    ]
+    assert {(d["rule"], d["cause"], d["remedy"]) for d in pool["differences"]} == {
+        (f["rule"], f["why"], f["fix"])
+        for f in json.loads(check.stdout)["findings"]
+        if f["object"] == "nodepool/web" and f["rule"].startswith("adopt-")
+    }
+
+
+async def test_the_settings_of_the_controller_count(cluster):
+    await cluster.add_batch_pod("web")
+    body = {"metadata": {"name": "own"}, "data": {"unmoor.equivalentSchedulers": "volcano"}}
+    await cluster.api.create(Ref("ConfigMap", "own", namespace="default"), body)
+
+    result = await cluster.run("adopt", "web", "--namespace=default", "--settings-name=own")
+
+    assert result.exit_code == 0, result.output
+
+
+async def test_a_pool_that_is_already_adopted_is_not_refused(cluster):
+    await cluster.run("adopt", "web")
+    await cluster.add_batch_pod("web")
+
+    result = await cluster.run("adopt", "--all")
+
+    assert result.exit_code == 0
+    assert "nodepool/batch adopted" in result.stdout
+    assert "UNSAFE" in result.stdout
+
+
+async def test_permissions_on_nodepools_suffice_and_the_rest_is_named_as_unchecked(cluster):
+    old = node_pool("old")
+    old["metadata"]["annotations"] = {names.KUBELET_COMPATIBILITY: '{"maxPods":20}'}
+    await cluster.create(old)
+    cluster.forbidden = lambda kind: kind != "NodePool"
+
+    result = await cluster.run("adopt", "web", "-o", "json")
+    refused = await cluster.run("adopt", "old")
+
+    assert result.exit_code == 0, result.output
+    assert [warning.partition(":")[0] for warning in json.loads(result.stdout)["warnings"]] == [
+        "could not check the pods, limits, prices and settings",
+        "could not check whether unmoor and Karpenter run",
+    ]
+    assert refused.exit_code == 1
+    assert "UNSAFE [adopt-karpenter-too-old]" in refused.stdout
+
+
+async def test_check_fails_for_an_adopted_pool_without_a_controller(cluster):
+    await cluster.run("adopt", "web")
+
+    result = await cluster.run("check")
+
+    assert result.exit_code == 1
+    assert "ERROR nodepool/web [handover-unserved]" in result.stdout
+
+
+@pytest.mark.parametrize(
+    ("annotations", "warning"),
+    [
+        ({}, ""),
+        ({"argocd.argoproj.io/tracking-id": "a"}, "Argo CD manages the pool"),
+        ({LAST_APPLIED: json.dumps({names.ADOPTED: "true"})}, "the manifest that kubectl applies"),
+    ],
+)
+async def test_a_release_warns_if_a_sync_may_undo_it(cluster, annotations, warning):
+    await cluster.run("adopt", "web")
+    await cluster.api.patch(Ref("NodePool", "web"), {"metadata": {"annotations": annotations}})
+
+    result = await cluster.run("release", "web")
+
+    assert result.exit_code == 0, result.output
+    assert warning in result.output
+    assert ("the next sync stops Karpenter again" in result.output) is bool(warning)
+
+
+@pytest.mark.parametrize(
+    ("code", "body", "is_served"),
+    [
+        (200, EMPTY_LIST, True),
+        (500, status(500, "InternalError", "conversion webhook for NodePool failed"), True),
+        (404, status(404, "NotFound"), False),
+        (403, status(403, "Forbidden"), None),
+    ],
+)
+async def test_the_crds_of_karpenter_1_0_are_recognized_by_serving_v1beta1(code, body, is_served):
+    async def answer(request):
+        if request.path == "/apis/karpenter.sh/v1beta1/nodepools":
+            return await respond(code, body)(request)
+        return await respond(200, EMPTY_LIST)(request)
+
+    async with FakeServer() as server, server.api() as api:
+        server.default_handler = answer
+        facts = await read_facts(api, ManualClock(), kubectl_dumps.load_snapshot())
+
+    assert facts.serves_v1beta1 is is_served

@@ -119,8 +119,8 @@ async def test_missing_crds_are_reported_with_remedy(cluster: LoopbackCluster) -
     assert code == 1
     assert error == (
         "unmoor: the API server does not serve disruptions.unmoor.dev/v1alpha1, "
-        "machines.karpenter.sh/v1alpha5: install the CRDs with "
-        "`unmoor crds | kubectl apply -f -`"
+        "machines.karpenter.sh/v1alpha5: add the missing CRDs with "
+        "`unmoor crds | kubectl create -f -`, which leaves existing ones as they are"
     )
 
 

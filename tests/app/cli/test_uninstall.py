@@ -134,6 +134,17 @@ async def test_beside_karpenter_releases_pools_and_keeps_its_finalizers(cluster)
     assert cluster.finalizers("a") == [FINALIZERS] * 2
 
 
+async def test_a_pool_that_gitops_may_hand_over_again_is_listed(cluster):
+    pool = node_pool("web")
+    pool["metadata"]["labels"] = {"kustomize.toolkit.fluxcd.io/name": "pools"}
+    await cluster.api.create(Ref("NodePool", "web"), pool)
+    await cluster.run("adopt", "web")
+
+    _, out, _ = await cluster.run("uninstall", "--yes")
+
+    assert "Left for you:\n  nodepool/web may not stay released: Flux manages the pool" in out
+
+
 @pytest.mark.parametrize("has_karpenter", [True, False])
 async def test_finalizers_stay_for_karpenter_or_on_request(cluster, has_karpenter):
     await cluster.add_node("a")

@@ -26,6 +26,16 @@ class Severity(StrEnum):
 
 
 _DRAIN_HANGS = "nodes with these pods are never removed, and draining them hangs"
+_DRIFT_MAY_STOP = "once the pool is adopted, drifted nodes may never be replaced"
+UNSAFE_RULES = {
+    "adopt-karpenter-too-old": "once the pool is adopted, replacements fail or are misconfigured",
+    "adopt-auto-mode": _DRIFT_MAY_STOP,
+    "adopt-pool-unsupported": "once the pool is adopted, nodes stay or are replaced wrongly",
+    "adopt-pod-keeps-node": "once the pool is adopted, these nodes stay until they expire",
+    "adopt-limit-reached": _DRIFT_MAY_STOP,
+}
+"""The rules for which ``unmoor adopt`` refuses a pool, each with its impact."""
+_NOTHING_DISRUPTS = "once the pool is adopted, nothing consolidates it or replaces drifted nodes"
 RULES: Mapping[str, tuple[Severity, str]] = {
     "pdb-never-allows": (Severity.ERROR, _DRAIN_HANGS),
     "pdb-single-replica": (
@@ -63,6 +73,21 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     ),
     "rollout-halted": (Severity.ERROR, "none of its nodes with pods is replaced or consolidated"),
     "expiry-too-short": (Severity.ERROR, "nodes are replaced continuously, starving other methods"),
+    "handover-unserved": (Severity.ERROR, "nothing consolidates it or replaces drifted nodes"),
+    "handover-incomplete": (Severity.WARNING, "unmoor disrupts none of its nodes"),
+    **{
+        rule: (Severity.WARNING, f"{impact}, so adopt refuses it without --force")
+        for rule, impact in UNSAFE_RULES.items()
+    },
+    "adopt-no-controller": (Severity.INFO, _NOTHING_DISRUPTS),
+    "adopt-no-karpenter-lease": (Severity.INFO, _NOTHING_DISRUPTS),
+    "adopt-disruption-held": (
+        Severity.INFO,
+        "once the pool is adopted, its nodes may stay",
+    ),
+    "adopt-no-prices": (Severity.INFO, "once the pool is adopted, consolidation may save less"),
+    "adopt-value-ignored": (Severity.INFO, "unmoor does not apply the value as Karpenter does"),
+    "adopt-gitops": (Severity.INFO, "a sync may revert the handover, or half of it"),
     "shutdown-exceeds-limit": (
         Severity.ERROR,
         "the machine powers off before its pods have stopped",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 
-from unmoor.analysis.check import node_pools, pdbs, shutdowns, workloads
+from unmoor.analysis.check import adoption, node_pools, pdbs, shutdowns, workloads
 from unmoor.analysis.check.finding import CheckContext, Finding, Severity
 from unmoor.analysis.shutdown_preview import ShutdownOverrides
 from unmoor.model.moment import Moment
@@ -41,12 +41,14 @@ def run_checks(
     ignored: Collection[str] = (),
     progress: Callable[[str], None] = lambda _: None,
     overrides: ShutdownOverrides = ShutdownOverrides(),
+    facts: adoption.HandoverFacts = adoption.HandoverFacts(),
 ) -> tuple[Finding, ...]:
     """Return the findings sorted by severity, rule and cost, except ``ignored`` rules."""
     cluster = CheckContext(view, moment, progress)
     slow = (check for rule, check in _SLOW_CHECKS.items() if rule not in ignored)
     results = [finding for check in (*_CHECKS, *slow) for finding in check(cluster)]
     results += shutdowns.check_graceful_shutdown(cluster, overrides)
+    results += adoption.check_handovers(cluster, facts)
     return tuple(sorted((f for f in results if f.rule not in ignored), key=_sort_key))
 
 

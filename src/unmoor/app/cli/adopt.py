@@ -8,6 +8,7 @@ import click
 
 from unmoor.app.cli.handover_options import HandoverOptions, handover_options, run_handover
 from unmoor.app.cli.options import CliCommand
+from unmoor.app.cli.source_options import settings_options
 
 
 @click.command(
@@ -20,8 +21,13 @@ from unmoor.app.cli.options import CliCommand
     ),
 )
 @handover_options
+@click.option("--force", is_flag=True, help="Adopt a pool although a difference is unsafe.")
+@settings_options
 def adopt(**kwargs: Any) -> None:
     """Hand the consolidation and drift of NodePools over from Karpenter to unmoor.
+
+    First lists what would behave differently under unmoor, as `unmoor check` does. If a difference
+    is unsafe, no pool is changed without --force. What you may not read is not checked.
 
     Adds a budget of 0, which stops Karpenter, and the annotation unmoor.dev/adopted, which tells
     unmoor to ignore that one budget. Your own budgets keep applying to unmoor. No node drifts.

@@ -13,7 +13,9 @@ from unmoor.app.cli.source_options import SourceOptions, read_snapshot, source_o
 from unmoor.app.errors import Failure
 
 if TYPE_CHECKING:
+    from unmoor.analysis.check.adoption import HandoverFacts
     from unmoor.analysis.shutdown_preview import ShutdownOverrides
+    from unmoor.app.snapshot.types import ClusterSnapshot
 
 _LEVELS = ("never", "error", "warning", "info")
 
@@ -57,6 +59,8 @@ def check(
     Each finding names the object, why it is a problem, its impact and how to fix it. Incomplete
     input counts as an error. Read-only.
 
+    For Karpenter's NodePools, the rules that begin with adopt- list what `unmoor adopt` would.
+
     Shutdown checks use the configuration that each node's agent reports, or --config and the
     shutdown flags for all nodes.
     """
@@ -72,7 +76,8 @@ def check(
             )
     with without_gc(), status_line() as progress:
         snapshot = read_snapshot(source)
-        all_findings = run_checks(snapshot.store, snapshot.moment, ignore, progress, overrides)
+        view, facts = snapshot.store, _read_handover_facts(source, snapshot)
+        all_findings = run_checks(view, snapshot.moment, ignore, progress, overrides, facts)
     findings = [
         f
         for f in all_findings
@@ -90,3 +95,24 @@ def check(
         raise click.exceptions.Exit(1)
     if is_incomplete:
         raise Failure("the input is incomplete, so the check cannot pass; use unmoor dump")
+
+
+def _read_handover_facts(source: SourceOptions, snapshot: ClusterSnapshot) -> HandoverFacts:
+    from unmoor.analysis.check.adoption import HandoverFacts  # noqa: PLC0415
+
+    if snapshot.unconverted is None:
+        return HandoverFacts()
+    if source.paths or source.sample:
+        return HandoverFacts(pools=snapshot.karpenter_pools)
+    import asyncio  # noqa: PLC0415 - for a live cluster only
+
+    from unmoor.app.adoption_check import read_facts  # noqa: PLC0415
+    from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
+    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
+
+    async def read() -> HandoverFacts:
+        clock = SystemClock()
+        async with connect(source.kubeconfig, source.context, clock) as api:
+            return await read_facts(api, clock, snapshot)
+
+    return asyncio.run(read())

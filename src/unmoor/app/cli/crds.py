@@ -12,7 +12,7 @@ from unmoor.app.render.json_output import print_json
     cls=CliCommand,
     examples=(
         "unmoor crds --mode beside | kubectl apply -f -",
-        "unmoor crds --api v1 | kubectl apply -f -",
+        "unmoor crds --api v1 | kubectl create -f -",
         "unmoor crds -o json > crds.json",
     ),
 )
@@ -35,6 +35,9 @@ from unmoor.app.render.json_output import print_json
 @output_option
 def crds(api: str, mode: str, output: str) -> None:
     """Print the CustomResourceDefinitions that unmoor needs, ready to apply.
+
+    Without --mode beside, the output has CRDs of the same names as Karpenter's. Where Karpenter is
+    or was installed, add them with `kubectl create`, since `kubectl apply` would overwrite its own.
 
     Text output is YAML documents; JSON output is one List.
     """

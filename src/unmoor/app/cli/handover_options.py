@@ -8,17 +8,24 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 
 from unmoor.app.cli.options import F, cluster_options, output_option, print_yaml
+from unmoor.app.cli.source_options import status_line
 from unmoor.app.render.json_output import print_json
+from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
+from unmoor.model.formatting import format_names
 
 if TYPE_CHECKING:
+    from unmoor.analysis.check.adoption import Difference
+    from unmoor.app.adoption_check import AdoptionReport
     from unmoor.app.handover import Action, PoolChange
+    from unmoor.model.core.meta import JSON
+    from unmoor.runtime.ports import Api, Clock
 
 _KIND_NAMES = {"nodepool", "nodepools", "nodepool.karpenter.sh", "nodepools.karpenter.sh"}
 _UNCHANGED = {"adopt": "is already adopted", "release": "is not adopted"}
 
 
 class HandoverOptions(NamedTuple):
-    """The values of :func:`handover_options`."""
+    """The values of :func:`handover_options`, and of the options that only ``adopt`` has."""
 
     pools: tuple[str, ...]
     all_pools: bool
@@ -27,6 +34,9 @@ class HandoverOptions(NamedTuple):
     kubeconfig: str
     context: str
     output: str
+    force: bool = False
+    namespace: str = NAMESPACE
+    settings_name: str = CONFIG_MAP_NAME
 
 
 def handover_options(function: F) -> F:
@@ -67,29 +77,34 @@ def _parse_pool_name(value: str) -> str:
 async def _run(action: Action, pool_names: list[str], options: HandoverOptions) -> None:
     import msgspec  # noqa: PLC0415
 
+    from unmoor.analysis.check.adoption import CLUSTER_RULES  # noqa: PLC0415
     from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.app.handover import change_pools, check_controller  # noqa: PLC0415
+    from unmoor.app.handover import change_pools, select_pools  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
     changes: list[PoolChange] = []
-    is_dry = options.dry_run or options.print_patch
-    warnings: list[str] = []
-    summary, clock = {"action": action, "dry_run": is_dry, "warnings": warnings}, SystemClock()
+    is_dry, clock = options.dry_run or options.print_patch, SystemClock()
     async with connect(options.kubeconfig, options.context, clock) as api:
+        pools = await select_pools(api, action, pool_names)
+        report = await _check_pools(api, clock, pools if action == "adopt" else [], options)
+        warnings = report.list_warnings(("adopt-no-controller",))
+        summary = {"action": action, "dry_run": is_dry, "warnings": warnings}
+        for warning in report.list_warnings(CLUSTER_RULES):
+            click.echo(f"warning: {warning}", err=True)
         try:
             async for change in change_pools(
                 api,
                 action,
-                pool_names,
+                pools,
+                report.differences,
                 send="no" if options.print_patch else "dry-run" if is_dry else "yes",
+                force=options.force,
             ):
                 changes.append(change)
                 if options.output == "text":
                     _print_change(action, change, options)
-            is_adopting = action == "adopt" and any(c.result != "skipped" for c in changes)
-            if is_adopting and (warning := await check_controller(api, clock)):
-                warnings.append(warning)
-                click.echo(f"warning: {warning}", err=True)
+                    own = [d for d in change.differences if d.rule not in CLUSTER_RULES]
+                    _print_differences(change.name, own, err=options.print_patch)
         finally:
             if options.output == "json" and changes:
                 print_json({**summary, "nodepools": msgspec.to_builtins(changes)})
@@ -99,12 +114,37 @@ async def _run(action: Action, pool_names: list[str], options: HandoverOptions) 
         click.echo("the cluster has no NodePools", err=True)
 
 
+async def _check_pools(
+    api: Api, clock: Clock, pools: list[JSON], options: HandoverOptions
+) -> AdoptionReport:
+    from unmoor.app.adoption_check import AdoptionReport, check_pools  # noqa: PLC0415
+    from unmoor.app.snapshot.loader import without_gc  # noqa: PLC0415
+    from unmoor.app.snapshot.types import Inventory  # noqa: PLC0415
+
+    if not pools:
+        return AdoptionReport()
+    with status_line() as progress, without_gc():
+        inventory = Inventory((options.namespace, options.settings_name), progress=progress)
+        return await check_pools(api, clock, inventory, pools)
+
+
+def _print_differences(name: str, differences: list[Difference], *, err: bool) -> None:
+    if differences:
+        click.echo(f"nodepool/{name} behaves differently under unmoor:", err=err)
+    for found in differences:
+        nodes = f" (nodes: {format_names(found.nodes)})" if found.nodes else ""
+        mark = "UNSAFE " if found.unsafe else ""
+        click.echo(f"  {mark}[{found.rule}] {found.cause}{nodes}\n    Fix: {found.remedy}", err=err)
+
+
 def _print_change(action: Action, change: PoolChange, options: HandoverOptions) -> None:
     subject = f"nodepool/{change.name}"
     if change.result == "skipped":
         click.echo(f"{subject} skipped: {change.note}", err=options.print_patch)
         return
-    if change.patch is None:
+    if change.result == "refused":
+        click.echo(f"{subject} is not adopted", err=options.print_patch)
+    elif change.patch is None:
         click.echo(f"{subject} {_UNCHANGED[action]}", err=options.print_patch)
     elif options.print_patch:
         kind = {"apiVersion": "karpenter.sh/v1", "kind": "NodePool"}

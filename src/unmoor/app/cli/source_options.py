@@ -43,6 +43,20 @@ class SourceOptions(NamedTuple):
     karpenter_metrics: str = ""
 
 
+def settings_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options that locate the settings ConfigMap."""
+    function = click.option(
+        "--settings-name",
+        default=CONFIG_MAP_NAME,
+        show_default=True,
+        metavar="NAME",
+        help="The name of the settings ConfigMap.",
+    )(function)
+    return click.option(
+        "--namespace", default=NAMESPACE, show_default=True, help="The namespace of the settings."
+    )(function)
+
+
 _DUMP_OPTIONS: tuple[Callable[[Any], Any], ...] = (
     click.option(
         "--sample", is_flag=True, help="Read the bundled sample cluster instead of a live one."
@@ -89,16 +103,7 @@ _LIVE_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         metavar="NAME",
         help="As for `unmoor run`. Defaults to the name in the settings, then on NodeClaims.",
     ),
-    click.option(
-        "--namespace", default=NAMESPACE, show_default=True, help="The namespace of the settings."
-    ),
-    click.option(
-        "--settings-name",
-        default=CONFIG_MAP_NAME,
-        show_default=True,
-        metavar="NAME",
-        help="The name of the settings ConfigMap.",
-    ),
+    settings_options,
     karpenter_metrics_option,
 )
 

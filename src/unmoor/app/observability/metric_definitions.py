@@ -217,6 +217,13 @@ UNMOOR_METRICS = (
         "provisioner",
         "capacity_type",
     ),
+    _gauge(
+        "nodepool_handover",
+        "1 for the state of each NodePool that has a part of a handover: `served`, `observed`, "
+        "`annotation-missing` or `budget-missing`.",
+        "provisioner",
+        "state",
+    ),
     _gauge("nodes_unpriced", "Nodes whose price is unknown."),
     _counter(
         "deprovisioning_saving_usd_per_hour_total",

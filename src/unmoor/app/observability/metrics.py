@@ -37,8 +37,10 @@ from unmoor.app.observability.state_metrics import (
     sum_node_costs,
 )
 from unmoor.lifecycle.effects import Evict, MetricSample
+from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.beside import handover_state
 from unmoor.runtime.ports import Clock, Executor
 from unmoor.runtime.trace import EffectOutcome, StepRecord
 
@@ -142,6 +144,7 @@ class Metrics:
         try:
             if view is not None:
                 await executor.run(lambda: self._observe_costs(view))
+                self._observe_handovers(view)
             return await executor.run(self.render)
         finally:
             self._state_collector.view = None
@@ -153,6 +156,12 @@ class Metrics:
             labels = {"provisioner": pool, "capacity_type": capacity_type}
             self.observe("nodes_cost_usd_per_hour", labels, cost)
         self.observe("nodes_unpriced", {}, unpriced)
+
+    def _observe_handovers(self, view: View) -> None:
+        self._families["nodepool_handover"].drop({})
+        for pool in view.sorted(NODE_POOLS):
+            if state := handover_state.get_state(view, pool):
+                self.observe("nodepool_handover", {"provisioner": pool.name, "state": state})
 
     def render(self) -> bytes:
         """Render all metrics in the text format; safe to call from another thread."""

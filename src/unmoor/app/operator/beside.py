@@ -14,7 +14,7 @@ import structlog
 from msgspec.structs import replace
 
 from unmoor.app import karpenter
-from unmoor.app.connect import is_served
+from unmoor.app.connect import check_served, is_served
 from unmoor.app.errors import Failure
 from unmoor.app.snapshot.conversion import karpenter_v1, node_classes
 from unmoor.app.snapshot.instance_types import ClusterCatalog, PriceSource
@@ -56,19 +56,20 @@ async def check_crds(api: Api) -> set[str]:
         if not await is_served(api, resource):
             raise Failure(
                 f"the API server does not serve {resource.plural}.{resource.api_version}: "
-                "--mode beside needs Karpenter 1.0 or later; check --context"
+                "--mode beside needs Karpenter 1.1 or later; check --context"
             )
-    if not await is_served(api, kinds.DISRUPTIONS):
-        raise Failure(
-            f"the API server does not serve disruptions.{kinds.DISRUPTIONS.api_version}: install "
-            "the CRD with `unmoor crds --mode beside | kubectl apply -f -`"
-        )
+    await check_served(api, (kinds.DISRUPTIONS,))
     return set() if await is_served(api, kinds.NODE_CLASSES) else {kinds.NODE_CLASSES.kind}
 
 
 def log_handover(view: View) -> None:
     if pools := [p.name for p in view.sorted(kinds.NODE_POOLS) if permission.is_handed_over(p)]:
         log.info("NodePools are handed over", pools=format_names(pools))
+        if view.identity.is_observing:
+            log.warning(
+                "this process only observes, and Karpenter does not disrupt handed-over NodePools",
+                remedy="unless another unmoor acts, remove --observe or run unmoor release --all",
+            )
     elif not view.identity.is_observing:
         log.warning(
             "no NodePool is handed over yet, so no node is disrupted",

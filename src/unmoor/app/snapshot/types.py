@@ -25,6 +25,7 @@ from unmoor.model.karpenter.ignored_fields import (
     describe_unknown_fields,
 )
 from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
@@ -113,6 +114,12 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
         if self.is_one_namespace:
             return False
         return all(gap.is_safe for gap in self.unread) and all(gap.is_safe for gap in self.left_out)
+
+    @property
+    def karpenter_pools(self) -> dict[str, NodePool]:
+        """Karpenter's NodePools as they were read, by name. Standalone unmoor leaves it none."""
+        pools = self.unconverted.sorted(kinds.NODE_POOLS) if self.unconverted else ()
+        return {pool.name: pool for pool in pools}
 
     @property
     def unsafe_cause(self) -> str:

@@ -69,7 +69,9 @@ class Leftovers:
                 return self._examine_command(body, now)
             case "NodePool":
                 patch = handover.release_patch(body)
-                return Finding(patch, ("hand disruption back to Karpenter",) if patch else ())
+                changes = ("hand disruption back to Karpenter",) if patch else ()
+                risk = handover.describe_release_risk(body)
+                return Finding(patch, changes, (f"may not stay released: {risk}",) if risk else ())
             case "EC2NodeClass":
                 return self._examine_node_class(body)
             case _:

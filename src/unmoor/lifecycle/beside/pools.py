@@ -1,35 +1,45 @@
-"""Warns about a NodePool that was handed over, but in which unmoor cannot replace nodes."""
+"""Warns about a NodePool whose handover is partly reverted, or that gets no replacements."""
 
 from __future__ import annotations
 
 from unmoor.lifecycle.step import Step, join, report_step
-from unmoor.model import names
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.beside import permission
+from unmoor.policy.beside import handover_state, permission
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 SETTLE_S = 15.0
-"""After any edit, Karpenter briefly reports a pool as not Ready."""
+"""After any edit, Karpenter briefly reports a pool as not Ready. A user may also apply the halves
+of a handover one after the other.
+"""
 
 
 def reconcile(view: View, key: str, memory: float | None, moment: Moment) -> Step[float]:
     """``memory`` is the monotonic time at which the pool's problem is reported."""
     pool = view.node_pool(key)
-    if pool is None or names.ADOPTED not in pool.metadata.annotations:
-        return Step()
-    if not (problem := permission.check_launch(view, pool)):
+    if pool is None or (problem := _find_problem(view, pool)) is None:
         return Step()
     due_at = moment.after(SETTLE_S) if memory is None else memory
     if moment.mono < due_at:
         return Step(memory=due_at, wake_at=due_at)
+    event, message = problem
     verdict = Verdict(
         subject=object_ref(pool),
         method=Method.LIFECYCLE,
         reason=Reason.NODE_POOL_SKIPPED,
-        message=f"unmoor launches no replacements here: {problem}",
-        event="ReplacementsBlocked",
+        message=message,
+        event=event,
         is_warning=True,
     )
     return join(report_step(verdict), Step(memory=due_at))
+
+
+def _find_problem(view: View, pool: NodePool) -> tuple[str, str] | None:
+    """Return the reason and the message of the pool's event."""
+    if incomplete := handover_state.describe_missing_half(pool):
+        return "HandoverIncomplete", ": ".join(incomplete)
+    if permission.is_handed_over(pool) and (problem := permission.check_launch(view, pool)):
+        return "ReplacementsBlocked", f"unmoor launches no replacements here: {problem}"
+    return None

@@ -1,0 +1,282 @@
+"""Lists what behaves differently once a NodePool is handed over from Karpenter to unmoor.
+
+A difference is unsafe if unmoor may never replace a drifted node that Karpenter would, or would
+replace it with the wrong node. ``unmoor adopt`` and ``unmoor check`` show the same list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+import msgspec
+
+from unmoor.analysis.check.finding import UNSAFE_RULES, CheckContext, Finding
+from unmoor.engine.pods import replacement, volumes
+from unmoor.model import gitops, handover, karpenter_v1, names
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.node_selector import NodeSelectorTerm
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import ReplacementSpec
+from unmoor.model.formatting import format_names, join_limited
+from unmoor.model.karpenter.api import Origin
+from unmoor.model.karpenter.ignored_fields import describe_ignored_values
+from unmoor.model.karpenter.node_pool import NodePool, validate
+from unmoor.model.kinds import NODE_POOLS
+from unmoor.model.requirement import IN
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode, pause
+from unmoor.policy.beside import handover_state, limits, permission
+from unmoor.policy.disruption import budgets, circuit_breakers, do_not_disrupt, unsimulated
+from unmoor.policy.disruption.savings import NodePricer
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.karpenter_lease import KarpenterStatus
+from unmoor.policy.provisioning import offerings
+
+NO_CONTROLLER = "no unmoor controller holds a Lease named unmoor"
+START_CONTROLLER = "start `unmoor run --mode beside`, without --observe"
+CLUSTER_RULES = ("adopt-no-controller", "adopt-no-karpenter-lease")
+"""The rules whose differences are the same for every pool."""
+
+
+class HandoverFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """What the view does not hold. A fact is None, or absent from its mapping, if it was not read.
+
+    ``pools``: Karpenter's NodePools by name, before they were converted for the view.
+    ``metadata``: their metadata with ``managedFields``.
+    ``serves_v1beta1``: whether the NodePool CRD still has that version, which 1.1 removed.
+    """
+
+    pools: Mapping[str, NodePool] = {}
+    metadata: Mapping[str, JSON] = {}
+    has_controller: bool | None = None
+    karpenter: KarpenterStatus | None = None
+    serves_v1beta1: bool | None = None
+
+
+class Difference(msgspec.Struct, frozen=True):
+    """One way in which a pool behaves differently under unmoor, named by its rule of ``check``."""
+
+    rule: str
+    unsafe: bool
+    cause: str
+    remedy: str
+    nodes: tuple[str, ...]
+
+
+def make_difference(rule: str, cause: str, remedy: str, nodes: Iterable[str] = ()) -> Difference:
+    return Difference(rule, rule in UNSAFE_RULES, cause, remedy, tuple(sorted(set(nodes))))
+
+
+def list_differences(cluster: CheckContext, facts: HandoverFacts, name: str) -> list[Difference]:
+    """Return the differences for one NodePool, whether or not it is adopted, unsafe ones first."""
+    written, pool = facts.pools.get(name), _find_converted(cluster.view, name)
+    if written is None or pool is None or not _is_adoptable(written):
+        return []
+    nodes = cluster.managed.get(pool.name, [])
+    found = (
+        *_check_provider(facts, written),
+        *_check_fields(written, pool),
+        *_check_pods(cluster, nodes),
+        *_check_limits(cluster.view, pool, nodes),
+        *_check_prices(cluster.view, written, nodes),
+        *_check_settings(cluster, written),
+        *_check_controllers(cluster.view, facts),
+        *_check_source(facts, written),
+    )
+    return sorted(found, key=lambda difference: not difference.unsafe)
+
+
+def check_handovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Finding]:
+    """Report each pool's differences, and the handovers that no running unmoor serves."""
+    for name, pool in facts.pools.items():
+        subject, converted = pool.display_ref, _find_converted(cluster.view, name)
+        managed = cluster.managed.get(converted.name, []) if converted else []
+        nodes = [candidate.node.name for candidate in managed]
+        if incomplete := handover_state.describe_missing_half(pool):
+            yield cluster.make_finding("handover-incomplete", subject, *incomplete, nodes)
+        is_unserved = facts.has_controller is False and permission.is_handed_over(pool)
+        if is_unserved:
+            cause = f"its budget of 0 stops Karpenter, and {NO_CONTROLLER}"
+            fix = f"{START_CONTROLLER}, or run `unmoor release {subject}`"
+            yield cluster.make_finding("handover-unserved", subject, cause, fix, nodes)
+        for found in list_differences(cluster, facts, name):
+            if is_unserved and found.cause == NO_CONTROLLER:
+                continue
+            yield cluster.make_finding(found.rule, subject, found.cause, found.remedy, found.nodes)
+
+
+def _find_converted(view: View, name: str) -> NodePool | None:
+    """Return the pool in the view, where it has another name if a Provisioner has its own."""
+    pools = (pool for pool in view.sorted(NODE_POOLS) if pool.origin is Origin.NODE_POOL)
+    return next((p for p in pools if p.template_labels.get(names.NODE_POOL) == name), None)
+
+
+def _is_adoptable(pool: NodePool) -> bool:
+    return not handover.why_unsupported(msgspec.to_builtins(pool))
+
+
+def _check_provider(facts: HandoverFacts, pool: NodePool) -> Iterator[Difference]:
+    if names.KUBELET_COMPATIBILITY in pool.metadata.annotations:
+        yield make_difference(
+            "adopt-karpenter-too-old",
+            f"it has Karpenter 1.0's annotation {names.KUBELET_COMPATIBILITY}, and replacements "
+            "would be launched without those kubelet settings",
+            "move the settings to the node class, remove the annotation, and upgrade Karpenter "
+            "to 1.1 or newer",
+        )
+    elif facts.serves_v1beta1:
+        yield make_difference(
+            "adopt-karpenter-too-old",
+            "the NodePool CRD serves v1beta1, so it is older than Karpenter 1.1, and the "
+            "NodeClaim CRD of that version may reject every replacement",
+            "upgrade Karpenter and its CRDs to 1.1 or newer",
+        )
+    if pool.node_class_ref and pool.node_class_ref.group == names.AUTO_MODE_GROUP:
+        yield make_difference(
+            "adopt-auto-mode",
+            "it is not known whether EKS Auto Mode admits NodeClaims that a user creates",
+            "adopt a test pool first, and check that a drifted node of it is replaced",
+        )
+
+
+def _check_fields(written: NodePool, pool: NodePool) -> Iterator[Difference]:
+    for error in (*validate(pool), *budgets.parse_budgets(pool)[1]):
+        yield make_difference("adopt-pool-unsupported", error.cause, error.remedy)
+    if written.unknown_fields:
+        yield make_difference(
+            "adopt-pool-unsupported",
+            f"unmoor does not know {join_limited(written.unknown_fields)}, so its decisions and "
+            "its replacements ignore what is set there",
+            "upgrade unmoor, or remove what it does not know",
+        )
+    for cause in describe_ignored_values(written):
+        yield make_difference("adopt-value-ignored", cause, "change the value, or upgrade unmoor")
+
+
+def _check_pods(cluster: CheckContext, nodes: Iterable[Candidate]) -> Iterator[Difference]:
+    """Report, by workload, the pods that keep their node under unmoor only."""
+    pods = (pod for node in nodes if not _is_kept_by_karpenter(cluster, node) for pod in node.pods)
+    for name, members in cluster.group_by_workload(pods).items():
+        blockers = [(p, found) for p in members if (found := _find_blocker(cluster.view, p))]
+        if blockers:
+            cause, remedy = blockers[0][1]
+            held = (pod.node_name for pod, _ in blockers)
+            yield make_difference("adopt-pod-keeps-node", f"{name}: {cause}", remedy, held)
+
+
+def _is_kept_by_karpenter(cluster: CheckContext, candidate: Candidate) -> bool:
+    """Return whether an annotation keeps the node from drifting for good, also under Karpenter."""
+    if do_not_disrupt.get_node_protection(candidate.node, candidate.node_claim):
+        return True
+    return not candidate.node_claim.spec.termination_grace_period and any(
+        pod.metadata.annotations.get(names.DO_NOT_DISRUPT) == names.TRUE
+        for pod in cluster.view.pods_on(candidate.node.name)
+        if not pod.is_terminal
+    )
+
+
+def _find_blocker(view: View, pod: Pod) -> tuple[str, str] | None:
+    """Return the cause and the remedy if unmoor would not move a pod that Karpenter would."""
+    other_pool = "move the workload to a pool that is not adopted"
+    if pod.is_do_not_evict:
+        cause = f"its pods have the annotation {names.DO_NOT_EVICT}, which only unmoor honors"
+        return cause, f"remove it, or replace it with {names.DO_NOT_DISRUPT}"
+    if pod.metadata.controller is None:
+        return None
+    if cause := unsimulated.describe_other_scheduler(view, pod):
+        return cause, unsimulated.SCHEDULER_REMEDY
+    if cause := replacement.describe_pinned_node(view, pod):
+        return cause, "select the node by a label that its replacement has too"
+    predicted = replacement.predict_replacement(view, pod)
+    if predicted.spec.resource_claims:
+        cause = "its pods have spec.resourceClaims, which are not simulated"
+        return cause, f"request the devices as an extended resource, or {other_pool}"
+    if predicted.spec.scheduling_gates:
+        return "its template has spec.schedulingGates, which are not simulated", other_pool
+    for need in volumes.get_volume_requirements(predicted, view):
+        if any(terms and all(map(_selects_host, terms)) for terms in need.topologies):
+            cause = f"claim {need.claim} has a local volume, which would be lost with its node"
+            return cause, f"delete drifted nodes yourself, or {other_pool}"
+    return None
+
+
+def _selects_host(term: NodeSelectorTerm) -> bool:
+    return any(req.key == names.HOSTNAME and req.operator == IN for req in term.match_expressions)
+
+
+def _check_limits(view: View, pool: NodePool, nodes: Iterable[Candidate]) -> Iterator[Difference]:
+    """Report nodes for which the limits leave no room for another of the same type."""
+    by_type: dict[str, list[str]] = {}
+    for candidate in nodes:
+        if candidate.pods:
+            instance_type = candidate.node.metadata.labels.get(names.INSTANCE_TYPE, "")
+            by_type.setdefault(instance_type, []).append(candidate.node.name)
+    full = [
+        name
+        for name in sorted(by_type.keys() & offerings.get_types_by_name(view).keys())
+        if limits.find_over_limits(view, [ReplacementSpec(name, pool.name, instance_types=(name,))])
+    ]
+    if full:
+        yield make_difference(
+            "adopt-limit-reached",
+            f"spec.limits leaves no room for another {format_names(full)}, and unmoor launches a "
+            "replacement only if it fits beside the old node",
+            "raise spec.limits by at least the largest node",
+            (node for name in full for node in by_type[name]),
+        )
+
+
+def _check_prices(view: View, pool: NodePool, nodes: Iterable[Candidate]) -> Iterator[Difference]:
+    pricer, ref = NodePricer(view), pool.node_class_ref
+    unpriced = [c.node for c in nodes if pricer.get_price(c.node) is None]
+    remedy = "give the controller a list of instance types and prices with --prices"
+    if unpriced:
+        types = {node.metadata.labels.get(names.INSTANCE_TYPE, "unknown") for node in unpriced}
+        cause = f"no price is known for {format_names(sorted(types))}, so such nodes are not "
+        cause += "replaced with cheaper ones"
+        yield make_difference("adopt-no-prices", cause, remedy, (node.name for node in unpriced))
+    elif ref and not pool.is_aws and ref.kind != karpenter_v1.AUTO_MODE_CLASSES.kind:
+        cause = f"its node class is of kind {ref.kind}, for which unmoor has no catalog of its own"
+        yield make_difference("adopt-no-prices", cause, remedy)
+
+
+def _check_settings(cluster: CheckContext, pool: NodePool) -> Iterator[Difference]:
+    """Report the user's own instructions that stop unmoor, but did not stop Karpenter."""
+    view, moment, held = cluster.view, cluster.moment, []
+    if paused := pause.get_cluster_pause(view, moment):
+        held.append((f"the cluster is {paused}", f"remove the setting {pause.SETTING}"))
+    if paused := pause.get_node_pool_pause(pool, moment):
+        held.append((f"it is {paused}", f"remove its annotation {names.PAUSED}"))
+    if observe_mode.has_observe_annotation(pool):
+        held.append(("it is only observed", f"remove its annotation {names.OBSERVE}"))
+    if view.settings.observe:
+        cause = f"these methods are only observed: {join_limited(sorted(view.settings.observe))}"
+        held.append((cause, f"remove the setting {observe_mode.SETTING}"))
+    if view.settings.drift_enabled is False:
+        held.append(("drift is turned off", "remove the setting featureGates.driftEnabled"))
+    held += [(c, "remove that setting") for c in circuit_breakers.check_apply_only_mode(view)]
+    for cause, remedy in held:
+        yield make_difference("adopt-disruption-held", cause, remedy)
+
+
+def _check_controllers(view: View, facts: HandoverFacts) -> Iterator[Difference]:
+    if facts.has_controller is False:
+        yield make_difference("adopt-no-controller", NO_CONTROLLER, START_CONTROLLER)
+    status = facts.karpenter
+    if status is None or status.state == "alive" or not view.settings.require_karpenter_lease:
+        return
+    remedy = "check that Karpenter is running"
+    if status.state == "absent":
+        remedy += f"; if your cloud provider runs it, set {permission.LEASE_SETTING} to false"
+    yield make_difference("adopt-no-karpenter-lease", status.message, remedy)
+
+
+def _check_source(facts: HandoverFacts, pool: NodePool) -> Iterator[Difference]:
+    metadata = facts.metadata.get(pool.name) or msgspec.to_builtins(pool.metadata)
+    tool = gitops.find_tool(metadata)
+    if tool and not gitops.is_annotation_applied(metadata, names.ADOPTED):
+        yield make_difference(
+            "adopt-gitops",
+            f"{tool} manages the pool, and the handover is not known to be in its source",
+            f"put the output of `unmoor adopt {pool.display_ref} --print-patch` there",
+        )

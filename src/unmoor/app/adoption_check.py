@@ -1,0 +1,121 @@
+"""Reads what the checks of a handover need, as far as the user's permissions allow."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+from http import HTTPStatus
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.analysis.check.adoption import (
+    Difference,
+    HandoverFacts,
+    list_differences,
+    make_difference,
+)
+from unmoor.analysis.check.finding import CheckContext
+from unmoor.app import karpenter
+from unmoor.app.errors import Failure
+from unmoor.app.snapshot import loader
+from unmoor.app.snapshot.instance_types import PriceSource
+from unmoor.app.snapshot.sources import live
+from unmoor.app.snapshot.types import ClusterSnapshot, InputLocation, Inventory, TypeMeta
+from unmoor.model.core.meta import JSON
+from unmoor.model.kinds import LEASES, NODE_POOLS, NODES
+from unmoor.policy.karpenter_lease import judge_leases
+from unmoor.runtime.leader_election import LEASE_NAME
+from unmoor.runtime.ports import Api, ApiError, Clock, PortError, Query
+
+_NEEDED_FOR = {
+    "Node": "the pods, limits, prices and settings",
+    "NodeClaim": "which nodes are protected",
+    "Pod": "the pods and limits",
+    "ConfigMap": "the settings",
+    **dict.fromkeys(("PersistentVolumeClaim", "PersistentVolume"), "local volumes"),
+    **dict.fromkeys(("ReplicaSet", "StatefulSet", "Job"), "pod templates"),
+}
+"""The kinds that the checks read, with what cannot be checked without each."""
+
+
+class AdoptionReport(NamedTuple):
+    """The differences by NodePool, and a message for each thing that could not be checked."""
+
+    differences: Mapping[str, tuple[Difference, ...]] = {}
+    unchecked: tuple[str, ...] = ()
+
+    def list_warnings(self, rules: Collection[str]) -> list[str]:
+        """Return what was not checked, and each difference of these rules once."""
+        found = (d for own in self.differences.values() for d in own if d.rule in rules)
+        messages = (f"[{d.rule}] {d.cause}: {d.remedy}" for d in found)
+        return [*self.unchecked, *dict.fromkeys(messages)]
+
+
+async def check_pools(
+    api: Api, clock: Clock, inventory: Inventory, pools: Iterable[JSON]
+) -> AdoptionReport:
+    """Read the cluster into the empty ``inventory``, and list the differences for these pools."""
+    try:
+        await live.read_cluster(api, clock, inventory)
+    except Failure as error:
+        inventory.list_errors[NODES.kind] = str(error)
+        inventory.taken_at = clock.now().wall
+    checked = {pool["metadata"]["name"]: pool for pool in pools}
+    type_meta = TypeMeta(NODE_POOLS.api_version, NODE_POOLS.kind)
+    for pool in checked.values():
+        inventory.add(msgspec.Raw(msgspec.json.encode(pool)), InputLocation(""), type_meta)
+    snapshot = loader.assemble(inventory, PriceSource())
+    facts = await read_facts(api, clock, snapshot)
+    cluster = CheckContext(snapshot.store, snapshot.moment, inventory.progress)
+    differences = {name: tuple(list_differences(cluster, facts, name)) for name in checked}
+    for broken in inventory.broken:
+        if broken.ref.kind == NODE_POOLS.kind:
+            cause, remedy = f"unmoor cannot read it: {broken.problem}", "upgrade unmoor"
+            differences[broken.ref.name] = (
+                make_difference("adopt-pool-unsupported", cause, remedy),
+            )
+    return AdoptionReport(differences, tuple(_list_unchecked(inventory, facts)))
+
+
+async def read_facts(api: Api, clock: Clock, snapshot: ClusterSnapshot) -> HandoverFacts:
+    """Read the facts that only a live cluster has. One that cannot be read is left out."""
+    facts = HandoverFacts(pools=snapshot.karpenter_pools)
+    with suppress(PortError):
+        page = await api.list(LEASES, Query(fields=f"metadata.name={LEASE_NAME}"))
+        is_held = judge_leases(page.items, clock.now().wall).state == "alive"
+        facts = replace(facts, has_controller=is_held)
+        facts = replace(facts, karpenter=await karpenter.read_status(api, clock))
+    with suppress(PortError):
+        pools = (await api.list(NODE_POOLS.raw())).items
+        facts = replace(facts, metadata={p["metadata"]["name"]: p["metadata"] for p in pools})
+    with suppress(PortError):
+        facts = replace(facts, serves_v1beta1=await _is_v1beta1_served(api))
+    return facts
+
+
+async def _is_v1beta1_served(api: Api) -> bool:
+    """List the pools in that version, which needs no permission to read CRDs."""
+    try:
+        await api.list(replace(NODE_POOLS.raw(), version="v1beta1"), limit=1)
+    except ApiError as error:
+        if error.code == HTTPStatus.NOT_FOUND:
+            return False
+        if "conversion webhook" not in error.message:  # Only a served version is converted.
+            raise
+    return True
+
+
+def _list_unchecked(inventory: Inventory, facts: HandoverFacts) -> list[str]:
+    errors = inventory.list_errors
+    causes = {
+        what: errors[kind] if kind == NODES.kind else f"cannot list kind {kind} ({errors[kind]})"
+        for kind, what in _NEEDED_FOR.items()
+        if kind in errors
+    }
+    if facts.karpenter is None:
+        causes["whether unmoor and Karpenter run"] = "cannot list leases in all namespaces"
+    if facts.serves_v1beta1 is None:
+        causes["Karpenter's version"] = "the request for NodePools of version v1beta1 failed"
+    return [f"could not check {what}: {cause}" for what, cause in causes.items()]

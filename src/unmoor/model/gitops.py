@@ -1,0 +1,46 @@
+"""Recognizes the tool that keeps an object equal to its source, such as a Git repository."""
+
+from __future__ import annotations
+
+from unmoor.model.core.meta import JSON
+
+LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
+_SIGNS = {
+    "Argo CD": (
+        "argocd.argoproj.io/tracking-id",
+        "argocd.argoproj.io/instance",
+        "argocd-controller",
+        "argocd-application-controller",
+    ),
+    "Flux": (
+        "kustomize.toolkit.fluxcd.io/name",
+        "helm.toolkit.fluxcd.io/name",
+        "kustomize-controller",
+        "helm-controller",
+    ),
+    "Config Sync": ("configmanagement.gke.io/managed",),
+    "Terraform": ("Terraform",),
+    "Helm": ("meta.helm.sh/release-name", "helm"),
+}
+"""The labels, annotations and field managers of each tool. Helm is last, as the others run it."""
+
+
+def find_tool(metadata: JSON) -> str:
+    """Return the name of the tool that manages the object, or ""."""
+    found = {*(metadata.get("labels") or ()), *(metadata.get("annotations") or ())}
+    found |= {entry.get("manager") for entry in metadata.get("managedFields") or ()}
+    return next((tool for tool, signs in _SIGNS.items() if found.intersection(signs)), "")
+
+
+def is_annotation_applied(metadata: JSON, key: str) -> bool:
+    """Return whether an applied manifest is known to have the annotation.
+
+    A tool that applies neither on the server nor as kubectl does leaves no such record.
+    """
+    if f'"{key}"' in (metadata.get("annotations") or {}).get(LAST_APPLIED, ""):
+        return True
+    return any(
+        f"f:{key}" in entry.get("fieldsV1", {}).get("f:metadata", {}).get("f:annotations", {})
+        for entry in metadata.get("managedFields") or ()
+        if entry.get("operation") == "Apply"
+    )

@@ -1,0 +1,131 @@
+"""For each rule on handovers, a cluster that breaks it and a similar one that does not."""
+
+from tests.support.app.kubectl_dumps import node_with_claim, obj, pod, pool
+from unmoor.model import names
+from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
+from unmoor.model.gitops import LAST_APPLIED
+from unmoor.model.handover import ZERO_BUDGET
+from unmoor.policy.karpenter_lease import KarpenterStatus
+
+ADOPTED = {names.ADOPTED: "true"}
+AUTO_MODE = {"nodeClassRef": {"group": names.AUTO_MODE_GROUP, "kind": "NodeClass", "name": "a"}}
+AZURE = {"nodeClassRef": {"group": "karpenter.azure.com", "kind": "AKSNodeClass", "name": "a"}}
+FLUX = {"kustomize.toolkit.fluxcd.io/name": "pools"}
+NO_LEASE = {"karpenter": KarpenterStatus("absent", "no Lease")}
+PROTECTED = {names.DO_NOT_DISRUPT: "true"}
+
+
+def cluster(*others, template=None, annotations=None, spec=None, claim=None, **facts):
+    """Return the objects and the facts of a cluster whose pool has one node with one pod."""
+    main = pool(template)
+    main["metadata"]["annotations"] = annotations
+    main["spec"] |= spec or {}
+    return [main, *node_with_claim("a", **(claim or {})), pod("web", "a"), *others], facts
+
+
+def with_budgets(*budgets, **options):
+    return cluster(spec={"disruption": {"budgets": list(budgets)}}, **options)
+
+
+def adopted(**facts):
+    return with_budgets(ZERO_BUDGET, annotations=ADOPTED, **facts)
+
+
+def settings(key, value):
+    return obj("ConfigMap", CONFIG_MAP_NAME, {"namespace": NAMESPACE}, data={key: value})
+
+
+def with_volume(key):
+    term = {"matchExpressions": [{"key": key, "operator": "In", "values": ["a"]}]}
+    affinity = {"required": {"nodeSelectorTerms": [term]}}
+    bound = {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
+    return cluster(
+        pod("db", "a", volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]),
+        obj("PersistentVolumeClaim", "data", bound, spec={"volumeName": "pv"}),
+        obj("PersistentVolume", "pv", spec={"nodeAffinity": affinity}),
+    )
+
+
+def with_template(**pod_spec):
+    member = pod("db-0", "a")
+    owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "db", "uid": "ReplicaSet-db"}
+    member["metadata"]["ownerReferences"] = [owner | {"controller": True}]
+    template = {"spec": {"containers": member["spec"]["containers"], **pod_spec}}
+    return cluster(member, obj("ReplicaSet", "db", spec={"template": template}))
+
+
+def with_unknown_type():
+    objects, facts = cluster()
+    for item in objects[1:3]:
+        item["metadata"]["labels"] = item["metadata"]["labels"] | {names.INSTANCE_TYPE: "own.big"}
+    return objects, facts
+
+
+BATCH = pod("job", "a", schedulerName="volcano")
+KEPT = (BATCH, pod("kept", "a", PROTECTED))
+CASES = [
+    ("handover-unserved", adopted(has_controller=False), adopted(has_controller=True)),
+    ("handover-unserved", adopted(has_controller=False), adopted()),
+    ("handover-incomplete", with_budgets(ZERO_BUDGET), with_budgets({"nodes": "0"})),
+    ("handover-incomplete", cluster(annotations=ADOPTED), adopted()),
+    ("handover-incomplete", with_budgets(ZERO_BUDGET, annotations={names.ADOPTED: "1"}), adopted()),
+    ("adopt-karpenter-too-old", cluster(serves_v1beta1=True), cluster(serves_v1beta1=False)),
+    ("adopt-karpenter-too-old", cluster(annotations={names.KUBELET_COMPATIBILITY: ""}), cluster()),
+    ("adopt-auto-mode", cluster(template=AUTO_MODE), cluster()),
+    ("adopt-pool-unsupported", cluster(template={"newField": 1}), cluster()),
+    ("adopt-pool-unsupported", with_budgets({"nodes": "x"}), with_budgets({"nodes": "1"})),
+    (
+        "adopt-pod-keeps-node",
+        cluster(BATCH),
+        cluster(BATCH, settings("unmoor.equivalentSchedulers", "volcano")),
+    ),
+    ("adopt-pod-keeps-node", cluster(BATCH), cluster(BATCH, spec={"replicas": 1})),
+    (
+        "adopt-pod-keeps-node",
+        cluster(*KEPT, claim={"terminationGracePeriod": "1h"}),
+        cluster(*KEPT),
+    ),
+    (
+        "adopt-pod-keeps-node",
+        cluster(pod("old", "a", {names.DO_NOT_EVICT: "true"})),
+        cluster(pod("new", "a", PROTECTED)),
+    ),
+    ("adopt-pod-keeps-node", cluster(pod("gpu", "a", resourceClaims=[{"name": "a"}])), cluster()),
+    ("adopt-pod-keeps-node", with_template(schedulingGates=[{"name": "a"}]), with_template()),
+    ("adopt-pod-keeps-node", with_volume(names.HOSTNAME), with_volume(names.ZONE)),
+    (
+        "adopt-limit-reached",
+        cluster(spec={"limits": {"cpu": "15"}}),
+        cluster(spec={"limits": {"cpu": "16"}}),
+    ),
+    (
+        "adopt-limit-reached",
+        cluster(spec={"limits": {"nodes": "1"}}),
+        cluster(spec={"limits": {"nodes": "2"}}),
+    ),
+    ("adopt-no-controller", cluster(has_controller=False), cluster(has_controller=True)),
+    (
+        "adopt-no-karpenter-lease",
+        cluster(**NO_LEASE),
+        cluster(settings("unmoor.requireKarpenterLease", "false"), **NO_LEASE),
+    ),
+    ("adopt-disruption-held", cluster(annotations={names.PAUSED: "true"}), cluster()),
+    ("adopt-disruption-held", cluster(annotations={names.OBSERVE: "true"}), cluster()),
+    *(
+        ("adopt-disruption-held", cluster(settings(key, value)), cluster())
+        for key, value in (
+            ("unmoor.paused", "true"),
+            ("unmoor.observe", "drift"),
+            ("unmoor.applyOnly", "true"),
+            ("featureGates.driftEnabled", "false"),
+        )
+    ),
+    ("adopt-no-prices", cluster(template=AZURE), cluster()),
+    ("adopt-no-prices", with_unknown_type(), cluster()),
+    ("adopt-value-ignored", cluster(spec={"disruption": {"consolidationPolicy": "X"}}), cluster()),
+    (
+        "adopt-gitops",
+        cluster(annotations=FLUX),
+        cluster(annotations=FLUX | {LAST_APPLIED: f'{{"{names.ADOPTED}": "true"}}'}),
+    ),
+]
