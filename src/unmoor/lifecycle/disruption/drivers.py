@@ -205,7 +205,7 @@ class BesideDriver(NodeDriver):
         return claims.check_launch(view, command, claim, moment)
 
     def find_capacity_error(self, view: View, uid: str, claim: NodeClaim | None) -> Problem | None:
-        return claim and capacity.find_error(view, claim)
+        return capacity.find_error(view, claim) if claim else None
 
     def blocks_provisioning(self, claim: NodeClaim) -> bool:
         return not claim.provider_id
