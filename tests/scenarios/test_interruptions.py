@@ -19,10 +19,10 @@ from unmoor.app.observability.logging import LogObserver, configure_logging
 from unmoor.app.observability.metrics import Metrics
 from unmoor.cloud.aws.interruptions import parse_message
 from unmoor.cloud.simulated.provider import SimulatedCloud
-from unmoor.lifecycle.effects import Create, Evict, Launch
+from unmoor.lifecycle.effects import Create, Evict, Launch, Publish
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.interruption import instance_id
-from unmoor.model.cloudprovider.types import LaunchRequest
+from unmoor.model.cloudprovider.types import InstanceState, LaunchRequest
 from unmoor.model.cluster import MAINTENANCE, SPOT_WARNING
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.runtime.middleware import ApiMiddleware
@@ -152,6 +152,10 @@ class InterruptionCluster(ScenarioCluster):
             and record.moment.mono >= since_s
         ]
 
+    def published(self, reason):
+        effects = (outcome.effect for record in self.records for outcome in record.outcomes)
+        return [e for e in effects if isinstance(e, Publish) and e.reason == reason]
+
     def metric(self, series):
         lines = self.metrics.render().decode().splitlines()
         return sum(float(line.split()[-1]) for line in lines if line.startswith(series))
@@ -164,11 +168,13 @@ def _default_logging():
 
 
 @asynccontextmanager
-async def interruption_cluster(*, boot_s=1.0, queue="interruptions", simulated=False, **node_pool):
+async def interruption_cluster(
+    *, boot_s=1.0, queue="interruptions", simulated=False, cloud=SimulatedCloud, **node_pool
+):
     kubelet = msgspec.structs.replace(FAST_DELAYS.kubelet, boot_s=(boot_s, boot_s))
     delays = msgspec.structs.replace(FAST_DELAYS, kubelet=kubelet)
     async with Environment(
-        0, cloud=lambda api: SimulatedCloud(api, TYPES), types=TYPES_BY_NAME, delays=delays
+        0, cloud=lambda api: cloud(api, TYPES), types=TYPES_BY_NAME, delays=delays
     ) as env:
         cluster = InterruptionCluster(env)
         if simulated:
@@ -340,6 +346,102 @@ async def test_t388_t393_foreign_and_unknown_messages_are_deleted_quietly():
             [],
         )
         assert (await cluster.node_claim("theirs")).reclaim_at is None
+        assert cluster.metric("karpenter_interruption_unmatched_messages") == 3
+
+
+@pytest.mark.parametrize("kind", ["Node", "Machine"])
+@in_virtual_time
+async def test_a_rejected_write_that_holds_up_the_drain_is_an_event(kind):
+    async def refuse(call):
+        if call.is_write and call.ref.kind == kind and not call.subresource:
+            raise ApiError(403, "Forbidden", "denied by the policy freeze")
+
+    async with interruption_cluster() as cluster:
+        (node,) = await cluster.create_nodes("shop", "a")
+        if kind == "Node":
+            await cluster.api.delete(kinds.NODES.ref(node))
+        cluster.intercepted.before = refuse
+        cluster.queue.send(events.spot_warning(node, cluster.now))
+        await cluster.elapse(30)
+
+        assert "denied by the policy freeze" in cluster.published("FailedDraining")[0].message
+        cluster.intercepted.before = None
+        await cluster.elapse(90)
+        assert (await cluster.remaining_node_claims(), cluster.queue.messages) == ([], {})
+        assert cluster.metric("karpenter_interruption_unmatched_messages") == 0
+
+
+class FailingCloud(SimulatedCloud):
+    """Terminates each new instance of the ``failing`` zones, as EC2 does without a volume's key."""
+
+    def __init__(self, api, types):
+        super().__init__(api, types)
+        self.failing, self.queue, self._ended = ("",), None, {}
+
+    async def create(self, request):
+        instance = await super().create(request)
+        if instance.zone.startswith(self.failing):
+            await self.terminate(instance.provider_id)
+            self._ended[instance.provider_id] = msgspec.structs.replace(
+                instance, state=InstanceState.TERMINATED, state_reason="no key"
+            )
+            if self.queue is not None:
+                self.queue.send(
+                    events.state_change(instance_id(instance.provider_id), "terminated")
+                )
+        return instance
+
+    async def get(self, provider_id):
+        return self._ended.get(provider_id) or await super().get(provider_id)
+
+
+@pytest.mark.parametrize("has_queue", [True, False])
+@in_virtual_time
+async def test_instances_that_die_at_launch_are_reported_and_relaunched_with_backoff(has_queue):
+    async with interruption_cluster(boot_s=30, cloud=FailingCloud) as cluster:
+        cluster.env.cloud.queue = cluster.queue if has_queue else None
+        await cluster.apply(objects.deployment("web", namespace="shop", replicas=1))
+        await cluster.elapse(1800)
+
+        times = cluster.effect_times(Launch, 0)
+        assert 5 <= len(times) <= 12
+        assert times[-1] - times[-2] >= 300
+        failures = cluster.published("LaunchFailed")
+        assert {event.regarding.kind for event in failures} == {"Machine", "Provisioner"}
+        assert all(event.is_warning and event.message.endswith(": no key") for event in failures)
+
+        cluster.env.cloud.failing = ()
+        await cluster.elapse(480)
+        assert [pod.is_ready for pod in await cluster.pods("shop")] == [True]
+
+        since_s = cluster.clock.now().mono
+        big = [{"name": "main", "image": "app", "resources": {"requests": {"cpu": "1500m"}}}]
+        await cluster.apply(objects.deployment("big", namespace="shop", replicas=3, containers=big))
+        await cluster.elapse(5)
+        assert len(cluster.effect_times(Launch, since_s)) >= 2, "no longer one at a time"
+
+
+@in_virtual_time
+async def test_a_termination_notice_counts_even_if_the_cloud_never_gives_a_reason():
+    async with interruption_cluster(boot_s=600) as cluster:
+        await cluster.apply(objects.machine("a", node_pool="shop"))
+        await cluster.elapse(3)
+        (provider_id,) = await cluster.instances("a")
+        cluster.queue.send(events.state_change(instance_id(provider_id), "terminated", cluster.now))
+        await cluster.elapse(70)
+
+        assert (await cluster.remaining_node_claims(), cluster.queue.messages) == ([], {})
+        assert "the cloud gave no reason" in cluster.published("LaunchFailed")[0].message
+
+
+@in_virtual_time
+async def test_an_offering_whose_instances_die_at_launch_gives_way_to_another():
+    async with interruption_cluster(boot_s=30, cloud=FailingCloud) as cluster:
+        cluster.env.cloud.queue, cluster.env.cloud.failing = cluster.queue, ("us-east-1a",)
+
+        await cluster.deploy_web()
+
+        assert len(cluster.effect_times(Launch, 0)) == 3
 
 
 @in_virtual_time

@@ -143,7 +143,7 @@ class Nominate(Effect, frozen=True, kw_only=True):
 class MarkUnavailable(Effect, frozen=True, kw_only=True, tag="Avoid"):
     """Mark an offering as unavailable in the view. Not persisted.
 
-    ``kind`` distinguishes a NodePool's registration failures from insufficient capacity.
+    ``kind`` distinguishes a NodePool's failed launches or registrations from insufficient capacity.
     ``subject`` is the key of that observation, ``count`` the number of consecutive failures.
     """
 

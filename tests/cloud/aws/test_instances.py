@@ -109,3 +109,20 @@ async def test_instance_in_another_region_is_not_reported_missing(instances):
         await instances.get(provider_id("eu-west-1a", "i-0abc"))
 
     assert raised.value.kind == "failed"
+
+
+@pytest.mark.parametrize("prefix", ["Client.InternalError: ", ""])
+async def test_an_ended_instance_has_the_state_reason_and_a_remedy(aws, instances, prefix):
+    def describe(params):
+        response = aws.forward("ec2:DescribeInstances", params)
+        reason = {"Code": "Client.InternalError", "Message": f"{prefix}Client error on launch"}
+        response["Reservations"][0]["Instances"][0]["StateReason"] = reason
+        return response
+
+    (instance,) = run_instances(aws)
+    aws.handlers["ec2:DescribeInstances"] = describe
+
+    reason = (await instances.get(instance)).state_reason
+
+    assert reason.startswith("Client.InternalError: Client error on launch; check")
+    assert "KMS key" in reason

@@ -18,7 +18,7 @@ from tests.support.lifecycle.reconcilers import (
     MACHINE,
     TERMINATION,
 )
-from unmoor.lifecycle.effects import Delete, Evict, Observe, Patch, Terminate
+from unmoor.lifecycle.effects import Delete, Evict, MarkUnavailable, Observe, Patch, Terminate
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceState
 from unmoor.model.cluster import Lease
@@ -47,6 +47,19 @@ def test_t149_node_claim_without_instance_is_deleted(age_s, states) -> None:
     assert [f.labels["reason"] for f in env.metrics if f.name == "machines_terminated"] == [
         "garbage_collected"
     ]
+
+
+def test_a_thousand_launches_that_fail_together_count_as_one_failure() -> None:
+    labels = {names.INSTANCE_TYPE: "m.large", names.ZONE: "z1", names.CAPACITY_TYPE: "spot"}
+    claims = [
+        machine(f"m-{number}", conditions=LAUNCHED, node_name="", labels=labels)
+        for number in range(1_001)
+    ]
+    env = FakeEnvironment(provisioner(), *claims)
+    env.run(GARBAGE_COLLECTION, for_s=2)
+
+    assert len(env.effects_by_type(Delete)) == len(claims)
+    assert {mark.count for mark in env.effects_by_type(MarkUnavailable)} == {1}
 
 
 def test_t150_hundred_node_claims_are_collected_with_one_list() -> None:

@@ -18,7 +18,7 @@ def recorded_observations(
                 (QueryKind.NOMINATION, target, pods) for target, pods in effect.nominations.items()
             ]
         case MarkUnavailable():
-            return [(QueryKind.REGISTRATION_FAILURES, effect.subject, effect.count)]
+            return [(effect.kind, effect.subject, effect.count)]
         case AssumeConditions():
             return [(QueryKind.ASSUMED_CONDITIONS, effect.node_claim.uid, effect.conditions)]
         case Publish():

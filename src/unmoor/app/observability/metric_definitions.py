@@ -164,6 +164,10 @@ KARPENTER_METRICS = (
         "message_type",
     ),
     _counter("interruption_deleted_messages", "Messages deleted from the interruption queue."),
+    _counter(
+        "interruption_unmatched_messages",
+        "Messages about instances that no managed NodeClaim has, such as those of other clusters.",
+    ),
     _histogram(
         "interruption_message_latency_time_seconds",
         "Time from the cloud event until its message was handled.",

@@ -54,6 +54,7 @@ TOKEN_MISMATCH = "IdempotentParameterMismatch"  # noqa: S105 - an error code
 
 CREDENTIALS_REMEDY = "check the controller's AWS credentials (IRSA or Pod Identity) and its clock"
 _NEW_ACCOUNT_REMEDY = "finish the verification of the AWS account"
+_KMS_REMEDY = "check that the volumes' KMS key is enabled and that the controller's role may use it"
 _REMEDY_BY_CODE: Mapping[str, str] = {
     **dict.fromkeys(QUOTA, "request a higher EC2 quota; other instance types may fail too"),
     **dict.fromkeys(BAD_CREDENTIALS, CREDENTIALS_REMEDY),
@@ -64,6 +65,9 @@ _REMEDY_BY_CODE: Mapping[str, str] = {
     "InvalidAMIID.NotFound": "check the node template's amiSelector",
     "InvalidAMIID.Malformed": "check the node template's amiSelector",
     "InvalidUserData.Malformed": "check the node template's userData",
+    "Client.InternalError": _KMS_REMEDY,
+    "Client.InvalidKMSKey.InvalidState": _KMS_REMEDY,
+    "Client.VolumeLimitExceeded": "delete unused volumes, or request a higher EBS quota",
 }
 _BY_MESSAGE: Mapping[str, tuple[CloudErrorKind, str]] = {
     "Invalid IAM Instance Profile": ("failed", "create the instance profile, or correct its name"),
@@ -108,6 +112,13 @@ def classify(action: str, code: str, message: str, status: int = 0) -> AwsError 
         return AwsError("not-found", text, code)
     is_invalid = code.startswith(("Invalid", "Missing")) and code not in BAD_CREDENTIALS
     return AwsError("invalid" if is_invalid else "failed", _with_remedy(text, code), code)
+
+
+def describe_state_reason(reason: Mapping[str, str]) -> str:
+    """Describe an instance's StateReason, whose message usually begins with its code."""
+    code, message = reason.get("Code", ""), reason.get("Message", "")
+    text = message if message.startswith(code) else f"{code}: {message}"
+    return _with_remedy(text.rstrip(".: "), code)
 
 
 def _with_remedy(text: str, code: str) -> str:

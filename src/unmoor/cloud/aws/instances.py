@@ -167,6 +167,7 @@ def _convert(item: JSON) -> CloudInstance:
         security_groups=tuple(sorted(group["GroupId"] for group in item.get("SecurityGroups", ()))),
         launched_at=item.get("LaunchTime"),
         labels={key: instance_tags[key] for key in tags.POOL if key in instance_tags},
+        state_reason=errors.describe_state_reason(item.get("StateReason", {})),
     )
 
 

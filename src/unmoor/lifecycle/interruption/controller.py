@@ -21,7 +21,9 @@ from unmoor.lifecycle.effects import (
     publish,
 )
 from unmoor.lifecycle.instance_status import proves_absence
+from unmoor.lifecycle.node_claim.launch import report_ended_instance
 from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.lifecycle.termination.events import check_rejected_write
 from unmoor.model import names
 from unmoor.model.cloudprovider.interruption import SPOT_NOTICE_S, Interruption, InterruptionKind
 from unmoor.model.cloudprovider.types import InstanceState, OfferingName
@@ -31,7 +33,7 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.ownership import is_managed_node_claim
-from unmoor.policy.provisioning import offerings
+from unmoor.policy.provisioning import launch_failures, offerings
 from unmoor.policy.termination import last_replica
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -69,6 +71,8 @@ class Memory(msgspec.Struct, frozen=True):
     """When the notice was first handled (monotonic). Redeliveries do not change it."""
 
     first_seen_at: float
+    is_matched: bool = False
+    """Whether the notice has named a managed NodeClaim, which may be gone by now."""
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
@@ -84,12 +88,17 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         for node_claim in view.node_claims_with_instance_id(instance_id)
         if is_managed_node_claim(node_claim, view.identity)
     ]
-    steps = [_interrupt(view, notice, node_claim, memory, moment) for node_claim in node_claims]
+    memory = Memory(memory.first_seen_at, memory.is_matched or bool(node_claims))
+    steps = [
+        join(step, report_step(*check_rejected_write(view, claim, Method.INTERRUPTION)))
+        for claim in node_claims
+        if (step := _interrupt(view, notice, claim, memory, moment)) is not None
+    ]
     if _awaits_launch(view, notice, moment.mono - memory.first_seen_at):
         steps.append(Step(wake_at=moment.after(UNMATCHED_POLL_S)))
-    if unfinished := [step for step in steps if step is not None]:
-        return reduce(join, unfinished, Step(memory=memory, metrics=metrics))
-    done = Step[Memory](effects=(_acknowledge(notice, moment),), metrics=metrics)
+    if steps:
+        return reduce(join, steps, Step(memory=memory, metrics=metrics))
+    done = Step[Memory](effects=(_acknowledge(notice, memory, moment),), metrics=metrics)
     return reduce(join, _report(view, notice, node_claims), done)
 
 
@@ -114,7 +123,10 @@ def _interrupt(
         return None
     if node_claim.is_deleting and not _is_drained_voluntarily(view, node_claim):
         return None  # unmoor's own terminations also come back as notices, and are ignored here.
-    if notice.kind is InterruptionKind.STOPPING:
+    is_failed_launch = notice.kind is InterruptionKind.TERMINATING and (
+        launch_failures.is_awaiting_first_node(view, node_claim)
+    )
+    if notice.kind is InterruptionKind.STOPPING or is_failed_launch:
         return _delete_if_stopped(view, notice, node_claim, memory, moment)
     return _delete(view, notice, node_claim, moment)
 
@@ -156,7 +168,11 @@ def _record_spot_warning(
 def _delete_if_stopped(
     view: View, notice: Interruption, node_claim: NodeClaim, memory: Memory, moment: Moment
 ) -> Step[Memory] | None:
-    """Confirm with the cloud first: a late message may refer to a restarted instance."""
+    """Ask the cloud first, since a late message may refer to a restarted instance.
+
+    The answer also tells why a launch failed. A termination needs no confirmation, so it waits for
+    that answer only for STATE_LAG_S.
+    """
     provider_id = node_claim.provider_ids[0]
     obs = view.instance(provider_id)
     query_step = Step[Memory](
@@ -172,9 +188,12 @@ def _delete_if_stopped(
         return query_step
     state = obs.result.state if obs.result is not None else None
     is_up = state in {InstanceState.PENDING, InstanceState.RUNNING}
-    if proves_absence(view, obs, provider_id) or (state is not None and not is_up):
-        return _delete(view, notice, node_claim, moment)
     age_s = max(obs.requested_at - memory.first_seen_at, obs.at.since_s(notice.sent_at))
+    is_overdue = notice.kind is InterruptionKind.TERMINATING and age_s >= STATE_LAG_S
+    if is_overdue or proves_absence(view, obs, provider_id) or (state is not None and not is_up):
+        # The failure is recorded before the deletion, which triggers provisioning.
+        failure = report_ended_instance(view, node_claim, moment)
+        return join(failure, _delete(view, notice, node_claim, moment))
     if is_up and age_s >= STATE_LAG_S:
         return None
     retry_at = obs.retry_at(STATE_POLL_S)
@@ -261,11 +280,13 @@ def _malformed(view: View, notice: Interruption) -> Verdict:
     )
 
 
-def _acknowledge(notice: Interruption, moment: Moment) -> Acknowledge:
+def _acknowledge(notice: Interruption, memory: Memory, moment: Moment) -> Acknowledge:
     metrics = [MetricSample("interruption_deleted_messages")] if notice.receipt else []
     if notice.receipt and notice.instance_ids and notice.sent_at is not None:
         latency_s = moment.since_s(notice.sent_at)
         metrics.append(MetricSample("interruption_message_latency_time_seconds", value=latency_s))
+    if notice.receipt and notice.instance_ids and not memory.is_matched:
+        metrics.append(MetricSample("interruption_unmatched_messages"))
     return Acknowledge(notice=notice, metrics=tuple(metrics))
 
 

@@ -24,8 +24,8 @@ from unmoor.lifecycle.instance_status import (
     termination_error_verdict,
     termination_retry_at,
 )
-from unmoor.lifecycle.node_claim.launch import delete_failed_node_claim
-from unmoor.lifecycle.step import Step
+from unmoor.lifecycle.node_claim.launch import delete_failed_node_claim, report_ended_instance
+from unmoor.lifecycle.step import Step, join
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
 from unmoor.model.core.meta import Ref
@@ -41,7 +41,8 @@ from unmoor.policy.ownership import is_managed_node, is_managed_node_claim
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_SUSPECTS_PER_STEP = 1_000
-"""Applies to NodeClaims and to instances separately."""
+MAX_EFFECTS_PER_BATCH = 2_000
+"""Both limits apply to NodeClaims and to instances separately."""
 
 SKIP_REASONS = frozenset(
     {
@@ -112,8 +113,12 @@ def _next_list_at(view: View, memory: Memory) -> float:
 
 
 def _limit_batch(steps: list[Step[Memory]]) -> list[Step[Memory]]:
-    active = [index for index, step in enumerate(steps) if step.effects]
-    return steps if len(active) <= MAX_SUSPECTS_PER_STEP else steps[: active[MAX_SUSPECTS_PER_STEP]]
+    suspects = effects = 0
+    for index, step in enumerate(steps):
+        suspects, effects = suspects + bool(step.effects), effects + len(step.effects)
+        if suspects > MAX_SUSPECTS_PER_STEP or effects > MAX_EFFECTS_PER_BATCH:
+            return steps[:index]
+    return steps
 
 
 InstanceList = Observation[tuple[CloudInstance, ...]]
@@ -144,7 +149,8 @@ def _node_claims_without_instance(
         elif proves_absence(view, obs, node_claim.provider_id) or (
             obs.result is not None and obs.result.state.is_terminating
         ):
-            steps.append(_collect_node_claim(node_claim, moment))
+            failure = report_ended_instance(view, node_claim, moment)
+            steps.append(join(failure, _collect_node_claim(node_claim, moment)))
         elif obs.problem is not None and not obs.is_not_found:
             cause = f"checking whether instance {node_claim.provider_id} exists"
             query = Observe(kind=QueryKind.INSTANCE, subject=node_claim.provider_id, cause=cause)

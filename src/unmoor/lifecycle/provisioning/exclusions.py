@@ -16,11 +16,11 @@ from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
 from unmoor.model import resources
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
-from unmoor.model.moment import Moment
+from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.modes import get_mode
-from unmoor.policy.provisioning import offerings, pending_pods
+from unmoor.policy.provisioning import launch_failures, offerings, pending_pods
 from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes, get_node_pool_backoffs
 
 
@@ -67,9 +67,27 @@ def _node_pool_holds(
     for node_pool in view.sorted(NODE_POOLS):
         if message := mode.check_launch(view, node_pool) or _describe_exceeded_limits(node_pool):
             holds[node_pool.name] = NodePoolHold(message)
+        hold = _hold_after_failed_launches(view, node_pool, moment)
+        if hold is not None and not (hold.allows_probe and node_pool.name in holds):
+            holds[node_pool.name] = hold
     for name, pause in get_node_pool_backoffs(view, unready_nodes, moment).items():
         holds[name] = NodePoolHold(f"launches are paused: {pause}")
     return holds
+
+
+def _hold_after_failed_launches(view: View, pool: NodePool, moment: Moment) -> NodePoolHold | None:
+    failures = launch_failures.get_failures(view, pool, moment)
+    if failures is None or not failures.pause_s:
+        return None
+    message = (
+        f"its instances ended before their nodes registered, {failures.count} times in a row "
+        "(see its LaunchFailed events)"
+    )
+    if moment.mono < failures.at.after(failures.pause_s):
+        until = rfc3339(add_seconds(failures.at.wall, failures.pause_s))
+        return NodePoolHold(f"{message}; launches are paused until {until}")
+    probing = f"launching one {pool.terms.claim_noun} at a time"
+    return NodePoolHold(f"{message}; {probing}", allows_probe=True)
 
 
 def _describe_exceeded_limits(node_pool: NodePool) -> str:

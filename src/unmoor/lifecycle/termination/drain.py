@@ -242,7 +242,8 @@ def _reconcile_phase(
             if options.is_node_claim:
                 taints = taint.merge(node.spec.taints, (taint.KARPENTER_DISRUPTED,))
                 patch.body["spec"]["taints"] = msgspec.to_builtins(taints)
-            return _to_progress(Step(effects=(patch,)), observed)
+            warning = report_step(*events.check_rejected_write(view, node, options.method))
+            return _to_progress(join(Step(effects=(patch,)), warning), observed)
         case AwaitingLoadBalancers(until):
             wait_s = view.settings.load_balancer_wait_s
             verdict = events.load_balancer_verdict(node, options.method, wait_s)

@@ -72,6 +72,8 @@ class CloudInstance(msgspec.Struct, frozen=True, kw_only=True):
     price_book: str = ""
     unavailable_offerings: tuple[OfferingName, ...] = ()
     """In a launch result: the offerings that had no capacity before the launch succeeded."""
+    state_reason: str = ""
+    """The cloud's explanation of why the instance stopped or terminated."""
 
     def __post_init__(self) -> None:
         _drop_invalid_price(self)

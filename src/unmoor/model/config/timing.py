@@ -75,7 +75,8 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
         float, "retry interval for a pod that is still pending"
     ] = 10.0
     max_machine_create_backoff_s: Annotated[
-        float, "maximum backoff after the API server rejects a NodePool's NodeClaims"
+        float,
+        "maximum backoff after a NodePool's NodeClaims are rejected or their instances end early",
     ] = 5 * MINUTE
     not_ready_node_timeout_s: Annotated[
         float,

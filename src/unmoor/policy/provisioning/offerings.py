@@ -43,6 +43,14 @@ class RegistrationFailure(msgspec.Struct, frozen=True):
     backoff_s: float
 
 
+def get_launched_offering(node_claim: NodeClaim, node_pool: NodePool) -> OfferingName | None:
+    """Return a NodeClaim's offering; None if it is unknown or the NodePool has changed since."""
+    labels = node_claim.metadata.labels
+    parts = [labels.get(key, "") for key in (names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)]
+    is_known = node_claim.provider_id and all(parts) and _is_launched_by(node_claim, node_pool)
+    return OfferingName(*parts) if is_known else None
+
+
 def build_registration_failure(
     view: View, node_claim: NodeClaim, moment: Moment
 ) -> RegistrationFailure | None:
@@ -51,17 +59,10 @@ def build_registration_failure(
     Return None if its offering is unknown or its NodePool has changed. Failures are consecutive
     if the next one occurs soon after the backoff ends.
     """
-    labels, node_pool = node_claim.metadata.labels, view.node_pool(node_claim.node_pool_name)
-    parts = [labels.get(key, "") for key in (names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)]
-    if (
-        not node_claim.provider_id
-        or node_pool is None
-        or not all(parts)
-        or not _is_launched_by(node_claim, node_pool)
-    ):
+    node_pool = view.node_pool(node_claim.node_pool_name)
+    if node_pool is None or (offering := get_launched_offering(node_claim, node_pool)) is None:
         return None
-    offering = OfferingName(*parts)
-    subject = f"{_get_node_pool_key(node_pool)} {offering}"
+    subject = f"{get_node_pool_key(node_pool)} {offering}"
     previous, count = view.observation(QueryKind.REGISTRATION_FAILURES, subject), 1
     if previous is not None and previous.result is not None:
         retry_window_s = 2 * view.settings.timing.registration_timeout_s
@@ -85,7 +86,7 @@ def get_avoided_offerings(view: View, moment: Moment) -> dict[str, dict[str, str
             by_key.setdefault(key, {})[offering] = until
     if not by_key:
         return {}  # The common case.
-    by_name = {p.name: by_key.get(_get_node_pool_key(p)) for p in view.sorted(NODE_POOLS)}
+    by_name = {p.name: by_key.get(get_node_pool_key(p)) for p in view.sorted(NODE_POOLS)}
     return {name: entries for name, entries in by_name.items() if entries is not None}
 
 
@@ -94,7 +95,7 @@ def list_avoided_by(view: View, node_pool: str, moment: Moment) -> tuple[Offerin
     return tuple(OfferingName(*name.rsplit(" ", 2)) for name in offering_names)
 
 
-def _get_node_pool_key(node_pool: NodePool) -> str:
+def get_node_pool_key(node_pool: NodePool) -> str:
     """Return a key that changes with anything that affects whether NodeClaims register."""
     ref = node_pool.node_class_ref
     template = f"{ref.kind}/{ref.name}" if ref is not None else ""
