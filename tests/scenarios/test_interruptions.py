@@ -395,6 +395,7 @@ class FailingCloud(SimulatedCloud):
         return self._ended.get(provider_id) or await super().get(provider_id)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_queue", [True, False])
 @in_virtual_time
 async def test_instances_that_die_at_launch_are_reported_and_relaunched_with_backoff(has_queue):

@@ -1,9 +1,11 @@
 """The controller takes an EC2NodeClass from creation to deletion, on the simulated cloud."""
 
+import pytest
+
 from tests.support.model import v1_manifests
 from tests.support.scenarios import objects
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
-from tests.support.sim.cluster import TYPES_BY_NAME
+from tests.support.sim.cluster import TYPES_BY_NAME, in_virtual_time
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.runtime.operator import OperatorOptions
@@ -19,11 +21,15 @@ def test_a_class_becomes_ready_sizes_a_node_and_outlives_its_claim():
     run(scenario())
 
 
-async def scenario():
+def environment():
     features = ServerFeatures(karpenter_api="v1", evaluates_cel=True)
-    env = Environment(
+    return Environment(
         0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, manners=features
     )
+
+
+async def scenario():
+    env = environment()
     node_class = v1_manifests.ec2_node_class(
         amiSelectorTerms=[{"alias": "al2023@v7"}], kubelet={"maxPods": "vcpus * 8"}
     )
@@ -55,4 +61,31 @@ async def scenario():
         await env.clock.sleep(120)
         assert not env.server.has(CLAIM)
         assert not env.server.has(CLASS)
+        await process.stop()
+
+
+@pytest.mark.parametrize("selected", [None, "dedicated"])
+@in_virtual_time
+async def test_a_pod_chooses_among_the_tenancies_of_its_pool_and_the_node_does_not_drift(selected):
+    key = names.INSTANCE_TENANCY
+    both = {"key": key, "operator": "In", "values": ["dedicated", "default"]}
+    pool = v1_manifests.node_pool()
+    pool["spec"]["template"]["spec"]["requirements"] = [both]
+    selector = {key: selected} if selected else {}
+    async with environment() as env:
+        process = ControllerProcess(env, OperatorOptions(cluster="demo"))
+        await env.api.create(*objects.namespace("karpenter"))
+        await process.start()
+        await env.api.create(CLASS, v1_manifests.ec2_node_class())
+        await env.api.create(kinds.NODE_POOLS.ref("default"), pool)
+        await env.api.create(
+            *objects.deployment("web", namespace="karpenter", replicas=1, nodeSelector=selector)
+        )
+        await env.clock.sleep(90)
+
+        (claim,) = (await env.api.list(kinds.NODE_CLAIMS)).items
+        (pod,) = (await env.api.list(kinds.PODS)).items
+        assert claim.metadata.labels[key] == (selected or "default")
+        assert pod.node_name == claim.node_name != ""
+        assert claim.since("Drifted") is None
         await process.stop()
