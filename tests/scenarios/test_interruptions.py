@@ -346,7 +346,7 @@ async def test_t388_t393_foreign_and_unknown_messages_are_deleted_quietly():
             [],
         )
         assert (await cluster.node_claim("theirs")).reclaim_at is None
-        assert cluster.metric("karpenter_interruption_unmatched_messages") == 3
+        assert cluster.metric("unmoor_interruption_unmatched_messages") == 3
 
 
 @pytest.mark.parametrize("kind", ["Node", "Machine"])
@@ -368,7 +368,7 @@ async def test_a_rejected_write_that_holds_up_the_drain_is_an_event(kind):
         cluster.intercepted.before = None
         await cluster.elapse(90)
         assert (await cluster.remaining_node_claims(), cluster.queue.messages) == ([], {})
-        assert cluster.metric("karpenter_interruption_unmatched_messages") == 0
+        assert cluster.metric("unmoor_interruption_unmatched_messages") == 0
 
 
 class FailingCloud(SimulatedCloud):

@@ -5,7 +5,7 @@ import pytest
 from tests.support.model import v1_manifests
 from tests.support.scenarios import objects
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
-from tests.support.sim.cluster import TYPES_BY_NAME, in_virtual_time
+from tests.support.sim.cluster import TYPES_BY_NAME
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.runtime.operator import OperatorOptions
@@ -65,8 +65,11 @@ async def scenario():
 
 
 @pytest.mark.parametrize("selected", [None, "dedicated"])
-@in_virtual_time
-async def test_a_pod_chooses_among_the_tenancies_of_its_pool_and_the_node_does_not_drift(selected):
+def test_a_pod_chooses_among_the_tenancies_of_its_pool_and_the_node_does_not_drift(selected):
+    run(tenancy_scenario(selected))
+
+
+async def tenancy_scenario(selected):
     key = names.INSTANCE_TENANCY
     both = {"key": key, "operator": "In", "values": ["dedicated", "default"]}
     pool = v1_manifests.node_pool()

@@ -13,16 +13,21 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Any
 
-from unmoor.lifecycle.effects import Observe
+from unmoor.lifecycle.effects import MarkUnavailable, Observe
+from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
 from unmoor.model.core.meta import Ref
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, NodeClaim
+from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
 from unmoor.policy import node_heartbeat
+from unmoor.policy.provisioning import launch_failures, offerings
 from unmoor.policy.verdict import Method, Reason, Verdict
 
+MAX_STATE_REASON_CHARS = 300
 _TRANSIENT = frozenset({ProblemKind.UNKNOWN, ProblemKind.TOO_MANY_REQUESTS, ProblemKind.NOT_FOUND})
 """Termination errors that need no operator. Not-found is retried only soon after a launch."""
 
@@ -165,3 +170,40 @@ def _latest_observation(
         )
     ]
     return max(conclusive, key=lambda observation: observation.at.mono, default=None)
+
+
+def report_ended_instance(view: View, claim: NodeClaim, moment: Moment) -> Step[Any]:
+    """Report an instance that has ended as a failed launch, if its node never registered.
+
+    The caller reads the instance beforehand, and deletes the NodeClaim.
+    """
+    if not launch_failures.is_awaiting_first_node(view, claim):
+        return Step()
+    pool, observation = view.node_pool(claim.node_pool_name), view.instance(claim.provider_id)
+    instance = None if observation is None else observation.result
+    cause = (instance and instance.state_reason) or "the cloud gave no reason"
+    verdict = Verdict(
+        subject=object_ref(claim),
+        method=Method.LIFECYCLE,
+        reason=Reason.LAUNCH_FAILED,
+        message=(
+            f"instance {claim.provider_id} of {claim.display_name} ended before its node "
+            f"registered: {truncate_text(cause, MAX_STATE_REASON_CHARS)}"
+        ),
+        evidence={"provider_id": claim.provider_id},
+        event="LaunchFailed",
+        is_warning=True,
+        also_publish_on=() if pool is None else (object_ref(pool),),
+    )
+    step: Step[Any] = report_step(verdict)
+    if pool is None or (offering := offerings.get_launched_offering(claim, pool)) is None:
+        return step
+    if (count := launch_failures.count_failure(view, pool, claim, moment)) is None:
+        return step
+    mark = MarkUnavailable(
+        kind=QueryKind.LAUNCH_FAILURES,
+        subject=f"{offerings.get_node_pool_key(pool)} {offering}",
+        count=count,
+        cause="the instance ended before its node registered",
+    )
+    return join(Step(effects=(mark,)), step)

@@ -164,10 +164,6 @@ KARPENTER_METRICS = (
         "message_type",
     ),
     _counter("interruption_deleted_messages", "Messages deleted from the interruption queue."),
-    _counter(
-        "interruption_unmatched_messages",
-        "Messages about instances that no managed NodeClaim has, such as those of other clusters.",
-    ),
     _histogram(
         "interruption_message_latency_time_seconds",
         "Time from the cloud event until its message was handled.",
@@ -215,6 +211,10 @@ KARPENTER_METRICS = (
 
 UNMOOR_METRICS = (
     _gauge("leader", "1 on the replica that leads, and 0 on a standby."),
+    _counter(
+        "interruption_unmatched_messages",
+        "Messages about instances that no managed NodeClaim has, such as those of other clusters.",
+    ),
     _gauge(
         "nodes_cost_usd_per_hour",
         "Hourly price of the nodes whose price is known.",

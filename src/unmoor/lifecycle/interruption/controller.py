@@ -20,10 +20,9 @@ from unmoor.lifecycle.effects import (
     Patch,
     publish,
 )
-from unmoor.lifecycle.instance_status import proves_absence
-from unmoor.lifecycle.node_claim.launch import report_ended_instance
+from unmoor.lifecycle.instance_status import proves_absence, report_ended_instance
+from unmoor.lifecycle.rejected_writes import check_rejected_write
 from unmoor.lifecycle.step import Step, join, report_step
-from unmoor.lifecycle.termination.events import check_rejected_write
 from unmoor.model import names
 from unmoor.model.cloudprovider.interruption import SPOT_NOTICE_S, Interruption, InterruptionKind
 from unmoor.model.cloudprovider.types import InstanceState, OfferingName

@@ -21,10 +21,11 @@ from unmoor.lifecycle.instance_status import (
     is_missing_but_alive,
     is_terminating_or_gone,
     proves_absence,
+    report_ended_instance,
     termination_error_verdict,
     termination_retry_at,
 )
-from unmoor.lifecycle.node_claim.launch import delete_failed_node_claim, report_ended_instance
+from unmoor.lifecycle.node_claim.launch import delete_failed_node_claim
 from unmoor.lifecycle.step import Step, join
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState

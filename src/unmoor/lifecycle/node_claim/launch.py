@@ -22,7 +22,6 @@ from unmoor.lifecycle import conditions, instance_status
 from unmoor.lifecycle.effects import (
     AnyEffect,
     Launch,
-    MarkUnavailable,
     MetricSample,
     Observe,
     Patch,
@@ -30,7 +29,7 @@ from unmoor.lifecycle.effects import (
     patch_metadata,
     publish,
 )
-from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.lifecycle.step import Step, report_step
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import CloudInstance, LaunchRequest, OfferingName
 from unmoor.model.core import taint
@@ -351,43 +350,6 @@ def _linked_instance_missing(node_claim: NodeClaim, provider_id: str) -> Step[in
     return delete_failed_node_claim(
         node_claim, verdict, cause=cause, metric_reason="garbage_collected"
     )
-
-
-def report_ended_instance(view: View, claim: NodeClaim, moment: Moment) -> Step[Any]:
-    """Report an instance that has ended as a failed launch, if its node never registered.
-
-    The caller reads the instance beforehand, and deletes the NodeClaim.
-    """
-    if not launch_failures.is_awaiting_first_node(view, claim):
-        return Step()
-    pool, observation = view.node_pool(claim.node_pool_name), view.instance(claim.provider_id)
-    instance = None if observation is None else observation.result
-    cause = (instance and instance.state_reason) or "the cloud gave no reason"
-    verdict = Verdict(
-        subject=object_ref(claim),
-        method=Method.LIFECYCLE,
-        reason=Reason.LAUNCH_FAILED,
-        message=(
-            f"instance {claim.provider_id} of {claim.display_name} ended before its node "
-            f"registered: {truncate_message(cause)}"
-        ),
-        evidence={"provider_id": claim.provider_id},
-        event="LaunchFailed",
-        is_warning=True,
-        also_publish_on=() if pool is None else (object_ref(pool),),
-    )
-    step: Step[Any] = report_step(verdict)
-    if pool is None or (offering := offerings.get_launched_offering(claim, pool)) is None:
-        return step
-    if (count := launch_failures.count_failure(view, pool, claim, moment)) is None:
-        return step
-    mark = MarkUnavailable(
-        kind=QueryKind.LAUNCH_FAILURES,
-        subject=f"{offerings.get_node_pool_key(pool)} {offering}",
-        count=count,
-        cause="the instance ended before its node registered",
-    )
-    return join(Step(effects=(mark,)), step)
 
 
 def delete_failed_node_claim(

@@ -18,6 +18,7 @@ import msgspec
 
 from unmoor.lifecycle import event_dedupe, live_reads
 from unmoor.lifecycle.effects import AnyEffect, Delete, cordon, publish_all
+from unmoor.lifecycle.rejected_writes import check_rejected_write
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.lifecycle.termination import events, eviction, replica_wait
 from unmoor.lifecycle.termination.eviction import Memory
@@ -242,7 +243,7 @@ def _reconcile_phase(
             if options.is_node_claim:
                 taints = taint.merge(node.spec.taints, (taint.KARPENTER_DISRUPTED,))
                 patch.body["spec"]["taints"] = msgspec.to_builtins(taints)
-            warning = report_step(*events.check_rejected_write(view, node, options.method))
+            warning = report_step(*check_rejected_write(view, node, options.method))
             return _to_progress(join(Step(effects=(patch,)), warning), observed)
         case AwaitingLoadBalancers(until):
             wait_s = view.settings.load_balancer_wait_s

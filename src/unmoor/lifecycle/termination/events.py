@@ -11,9 +11,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.kinds import object_ref
-from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
-from unmoor.model.state.snapshot import View
-from unmoor.model.validation import truncate_text
+from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.policy.pods import describe_unreadable
 from unmoor.policy.termination.drain import (
     DrainDeadline,
@@ -45,19 +43,6 @@ def drain_warning(
         event="FailedDraining",
         is_warning=True,
     )
-
-
-def check_rejected_write(view: View, subject: Object, method: Method) -> tuple[Verdict, ...]:
-    """Warn if the API server rejected the last write to a node or NodeClaim that must drain."""
-    observation = view.observation(QueryKind.WRITE, subject.uid)
-    if observation is None or (problem := observation.problem) is None:
-        return ()
-    message = (
-        f"the drain cannot start: the API server rejected a write to {object_ref(subject)} "
-        f"({problem.kind}): {truncate_text(problem.message)}; check admission webhooks, policies "
-        "and unmoor's RBAC"
-    )
-    return (drain_warning(subject, method, Reason.NODE_UPDATE_REJECTED, message),)
 
 
 def load_balancer_verdict(node: Node, method: Method, wait_s: float) -> Verdict:
