@@ -7,7 +7,7 @@ metadata:
   name: unmoor-reader
 rules:
   - apiGroups: [""]
-    resources: [nodes, pods, namespaces, persistentvolumeclaims, persistentvolumes]
+    resources: [nodes, pods, podtemplates, namespaces, persistentvolumeclaims, persistentvolumes]
     verbs: [list]
   - apiGroups: [""]
     resources: [configmaps]
@@ -39,6 +39,9 @@ rules:
     verbs: [list]
   - apiGroups: [eks.amazonaws.com]
     resources: [nodeclasses]
+    verbs: [list]
+  - apiGroups: [autoscaling.x-k8s.io]
+    resources: [capacitybuffers]
     verbs: [list]
   - apiGroups: [unmoor.dev]
     resources: [disruptions]

@@ -16,6 +16,7 @@ from msgspec import inspect
 import unmoor.sim
 from unmoor.model.core import meta
 from unmoor.model.kinds import KINDS, Resource
+from unmoor.sim.apiserver.passive_kinds import SERVED_KINDS
 
 SIMULATED = Path(unmoor.sim.__file__).parent / "data"
 REAL = json.loads((Path(__file__).parent / "data" / "openapi-fields.json").read_text())
@@ -73,16 +74,17 @@ def test_every_field_name_exists_in_the_api(kind: str) -> None:
 
 
 def test_recorded_api_data_covers_every_built_in_kind() -> None:
-    """Scripts generate three files: field names, schemas and protobuf encodings."""
+    """Scripts generate three files: field names, and the simulator's schemas and encodings."""
     built_in = [item for item in KINDS.values() if item.is_built_in]
     schemas = json.loads((SIMULATED / "openapi.json").read_text())["schemas"].values()
     modelled = [gvk for item in schemas for gvk in item.get("x-kubernetes-group-version-kind", ())]
     encoded = json.loads((SIMULATED / "wire.json").read_text())["kinds"]
 
     assert {item.kind for item in built_in} == set(BUILT_IN_KINDS), "run hack.openapi_fields"
-    missing = [o.kind for o in built_in if group_version_kind(o) not in modelled]
+    served = [item for item in built_in if item.kind in SERVED_KINDS]
+    missing = [o.kind for o in served if group_version_kind(o) not in modelled]
     assert missing == [], "run hack.openapi_extract"
-    missing = [o.kind for o in built_in if f"{o.api_version}/{o.kind}" not in encoded]
+    missing = [o.kind for o in served if f"{o.api_version}/{o.kind}" not in encoded]
     assert missing == [], "add them to hack/controlplane/wire/main.go, and run hack.wire_extract"
 
 

@@ -45,6 +45,15 @@ rules:
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [list, watch]
+  {{- if hasKey $apis "v1" }}
+  # CapacityBuffers, and the pods that they keep room for.
+  - apiGroups: [autoscaling.x-k8s.io]
+    resources: [capacitybuffers]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [podtemplates]
+    verbs: [list, watch]
+  {{- end }}
   # Karpenter's Lease shows whether it is running.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

@@ -51,13 +51,15 @@ class SchedulingResult(msgspec.Struct, frozen=True, kw_only=True):
     pods created in that order all fit. ``unschedulable`` maps a pod key to each NodePool's
     failures, closest to fitting first, preceded by those of a node or NodeClaim that comes closer.
     The failures are () once the limit on diagnosis work is reached. ``relaxed`` describes the
-    preferences that each pod dropped.
+    preferences that each pod dropped. A caller may move the placements of pods that only stand for
+    spare room to ``virtual_placements``.
     """
 
     placements: dict[Key, str] = {}
     node_claims: tuple[NewNodeClaim, ...] = ()
     unschedulable: Mapping[Key, tuple[FilterFailure, ...]] = {}
     relaxed: dict[Key, tuple[str, ...]] = {}
+    virtual_placements: dict[Key, str] = {}
 
     @property
     def price_usd_per_h(self) -> float | None:

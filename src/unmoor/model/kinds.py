@@ -13,7 +13,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from unmoor.model import cluster, disruption
+from unmoor.model import capacity_buffer, cluster, disruption
 from unmoor.model.core import node, pdb, pod, storage, workload
 from unmoor.model.core.meta import JSON, Object, Ref
 from unmoor.model.karpenter import machine, node_template, provisioner, v1alpha1, v1alpha5
@@ -74,6 +74,7 @@ PVCS = Resource(
 VOLUMES = Resource(
     "PersistentVolume", "persistentvolumes", "", "v1", False, storage.PersistentVolume
 )
+POD_TEMPLATES = Resource("PodTemplate", "podtemplates", "", "v1", True, capacity_buffer.PodTemplate)
 REPLICA_SETS = Resource("ReplicaSet", "replicasets", "apps", "v1", True, workload.ReplicaSet)
 DEPLOYMENTS = Resource("Deployment", "deployments", "apps", "v1", True, workload.Deployment)
 STATEFUL_SETS = Resource("StatefulSet", "statefulsets", "apps", "v1", True, workload.StatefulSet)
@@ -106,6 +107,14 @@ NODE_CLASSES = Resource("EC2NodeClass", "ec2nodeclasses", AWS_GROUP, "v1", False
 NODE_OVERLAYS = Resource(
     "NodeOverlay", "nodeoverlays", KARPENTER_GROUP, "v1alpha1", False, NodeOverlay
 )
+CAPACITY_BUFFERS = Resource(
+    "CapacityBuffer",
+    "capacitybuffers",
+    "autoscaling.x-k8s.io",
+    "v1beta1",
+    True,
+    capacity_buffer.CapacityBuffer,
+)
 NODE_TEMPLATES = Resource(
     "AWSNodeTemplate",
     "awsnodetemplates",
@@ -124,8 +133,11 @@ KINDS: dict[str, Resource[Any]] = {
 }
 """Every kind that unmoor reads or writes, by its name."""
 
-OPTIONAL_KINDS = frozenset({NODE_OVERLAYS.kind})
+OPTIONAL_RESOURCES: tuple[Resource[Any], ...] = (NODE_OVERLAYS, CAPACITY_BUFFERS, POD_TEMPLATES)
+OPTIONAL_KINDS = frozenset(resource.kind for resource in OPTIONAL_RESOURCES)
 """The kinds that a cluster need not serve. One that is not served has no objects."""
+OLDER_VERSIONS = {CAPACITY_BUFFERS.kind: ("v1alpha1",)}
+"""The versions in which to read a kind if a cluster does not serve the usual one."""
 
 KIND_BY_TYPE: dict[type[Any], str] = {resource.type: kind for kind, resource in KINDS.items()}
 
@@ -150,6 +162,12 @@ CONVERSIONS = (
 _BY_OLD_TYPE = {entry.old.type: entry for entry in CONVERSIONS}
 _BY_CORE_TYPE = {entry.core.type: entry for entry in CONVERSIONS}
 _BY_KIND = {resource.kind: entry for entry in CONVERSIONS for resource in (entry.old, entry.core)}
+
+
+def list_versions(resource: Resource[T]) -> list[Resource[T]]:
+    """Return the resource in each version that can be read, in the order in which to try them."""
+    older = OLDER_VERSIONS.get(resource.kind, ())
+    return [resource, *(msgspec.structs.replace(resource, version=version) for version in older)]
 
 
 def stored_kind(kind: str) -> str:

@@ -85,6 +85,8 @@ class Reason(StrEnum):
     """The command would violate a NodePool's minValues or limits.nodes, or a node group's minimum
     size.
     """
+    CAPACITY_BUFFER = "capacity-buffer"
+    """A CapacityBuffer would lose room, or one cannot be read and the node is empty."""
     # Emptiness.
     NOT_CONFIGURED = "not-configured"
     NOT_EMPTY = "not-empty"

@@ -120,9 +120,9 @@ class OperatorOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def watched_kinds(self) -> tuple[Resource[Any], ...]:
-        """The kinds in ``watched``, as the API version serves them, and a pool's overlays."""
+        """The kinds in ``watched``, as the API version serves them, and on v1 the optional ones."""
         served = tuple(kinds.served_as(resource.kind, self.api) for resource in self.watched)
-        return (*served, kinds.NODE_OVERLAYS) if kinds.NODE_POOLS in served else served
+        return (*served, *kinds.OPTIONAL_RESOURCES) if kinds.NODE_POOLS in served else served
 
 
 class Operator:

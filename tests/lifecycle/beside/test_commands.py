@@ -1,13 +1,10 @@
 """Commands beside Karpenter, from the decision to the end, in virtual time."""
 
-import functools
-import inspect
-
 import pytest
 
 from tests.support.app.kubectl_dumps import encode_list
 from tests.support.e2e.karpenter import requirement
-from tests.support.sim.beside import HASHES, LEASE, POOL, ZONE, beside_cluster
+from tests.support.sim.beside import HASHES, LEASE, POOL, ZONE, beside_cluster, in_virtual_time
 from unmoor.analysis.explain.disruption import explain_disruption
 from unmoor.app.observability.log_messages import format_verdict
 from unmoor.app.snapshot.loader import from_files
@@ -18,23 +15,6 @@ from unmoor.sim.node.kubelet import STOP_SECONDS
 from unmoor.sim.virtual_time import run
 
 OLD = NODE_CLAIMS.ref("old")
-
-
-def in_virtual_time(test):
-    """Run an async test, whose first argument is a cluster, as a plain one."""
-
-    @functools.wraps(test)
-    def wrapper(tmp_path, **parameters):
-        async def scenario():
-            async with beside_cluster(tmp_path) as cluster:
-                await test(cluster, **parameters)
-
-        run(scenario())
-
-    first, *others = inspect.signature(test).parameters.values()
-    wrapper.__signature__ = inspect.Signature([first.replace(name="tmp_path"), *others])
-    del wrapper.__wrapped__
-    return wrapper
 
 
 def add_oversized(cluster, instance_type="large", **pool):

@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.builders import replace_fields
+from tests.support.capacity_buffers import capacity_buffer, pod_template
 from tests.support.engine.states import instance_type
 from tests.support.policy.priced_cluster import (
     consolidate,
@@ -22,6 +23,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.api import Origin
+from unmoor.model.kinds import KINDS
 from unmoor.policy.consolidation import method
 from unmoor.policy.disruption import candidates
 from unmoor.policy.orchestration.validation import validate_command
@@ -62,6 +64,18 @@ def test_replaces_nodes_with_several_cheaper_node_claims_in_several_zones():
     assert [len(node_claim.pods) for node_claim in command.replacements] == [1] * 6
     assert len({m.requirements.labels()[names.ZONE] for m in command.replacements}) == 3
     assert command.saving_usd_per_h == pytest.approx(3.0 - 6 * 0.3)
+
+
+def test_a_repack_keeps_the_room_of_a_capacity_buffer():
+    """The pod of ``d`` and the virtual pod need a node of type ``new``."""
+    manifests = (capacity_buffer(replicas=1), pod_template("3500m"))
+    buffer = [msgspec.convert(body, KINDS[body["kind"]].type) for body in manifests]
+
+    command = propose(*full_nodes(), *node("d", OLD), pod("d-1", "d", "3500m"), *buffer).command
+
+    assert len(command.nodes) == 4
+    assert sorted(len(node_claim.pods) for node_claim in command.replacements) == [0] + [1] * 7
+    assert len(command.plan.placements) == 7
 
 
 @pytest.mark.parametrize(("omitted", "node_claims"), [("a", 8), ("abc", 4)])

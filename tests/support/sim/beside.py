@@ -5,6 +5,8 @@ nor detects drift. The tests in ``tests/e2e/karpenter`` use the real one.
 """
 
 import asyncio
+import functools
+import inspect
 import json
 from contextlib import asynccontextmanager
 
@@ -23,6 +25,7 @@ from unmoor.runtime.ports import DeleteOptions
 from unmoor.runtime.reconcile.registry import select_reconcilers
 from unmoor.sim.apiserver.options import ServerFeatures
 from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.virtual_time import run
 
 ZONE = "zone-a"
 TYPES_JSON = json.dumps(
@@ -219,5 +222,23 @@ async def beside_cluster(directory):
         yield cluster
         assert not karpenter.done(), karpenter.exception()
         karpenter.cancel()
-        await cluster.process.stop()
+        if cluster.process is not None:
+            await cluster.process.stop()
     assert cluster.crashes == []
+
+
+def in_virtual_time(test):
+    """Run an async test, whose first argument is a cluster, as a plain one."""
+
+    @functools.wraps(test)
+    def wrapper(tmp_path, **parameters):
+        async def scenario():
+            async with beside_cluster(tmp_path) as cluster:
+                await test(cluster, **parameters)
+
+        run(scenario())
+
+    first, *others = inspect.signature(test).parameters.values()
+    wrapper.__signature__ = inspect.Signature([first.replace(name="tmp_path"), *others])
+    del wrapper.__wrapped__
+    return wrapper

@@ -272,7 +272,7 @@ def _simulate_placement(
 ) -> Placement:
     if spec.is_rolling and (static := [c for c in candidates if c.node_pool.is_static]):
         return _simulate_static(ctx, spec, static[0], planned if len(candidates) == 1 else ())
-    if not planned and not any(candidate.pods for candidate in candidates):
+    if not (planned or ctx.buffers.pods or any(candidate.pods for candidate in candidates)):
         return Placement()
     assert ctx.simulation is not None, "a cluster snapshot includes instance types"
     nodes = [candidate.node.name for candidate in candidates]

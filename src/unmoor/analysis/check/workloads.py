@@ -221,7 +221,9 @@ def check_daemon_sets(cluster: CheckContext) -> Iterator[Finding]:
     for node in simulation.state.nodes:
         if not (node.daemon_reserved and node.is_initialized and node.allocatable):
             continue
-        free = resources.add(simulation.get_load(node.name).free, node.daemon_reserved)
+        free = resources.add(
+            simulation.without_buffers().get_load(node.name).free, node.daemon_reserved
+        )
         for daemon in daemon_overhead.matching_daemon_sets(
             all_daemons, node.name, node.labels, node.taints
         ):

@@ -78,7 +78,12 @@ PER_METHOD = (
     GateSpec(
         PLACEMENT,
         "every pod can be rescheduled",
-        (Reason.PODS_UNSCHEDULABLE, Reason.TYPES_UNKNOWN, Reason.NODE_POOL_CONSTRAINT),
+        (
+            Reason.PODS_UNSCHEDULABLE,
+            Reason.TYPES_UNKNOWN,
+            Reason.NODE_POOL_CONSTRAINT,
+            Reason.CAPACITY_BUFFER,
+        ),
     ),
     GateSpec(
         SAVING,

@@ -207,8 +207,9 @@ class Planner:
         ctx = self.new_context()
         if (simulation := ctx.simulation) is not None:
             # The nodes are deleted before any launch, so they no longer count against limits.
+            # Nothing keeps their pods out of the room of CapacityBuffers.
             templates = (replace(t, counts_removed=False) for t in simulation.state.templates)
-            simulation = simulation.with_templates(templates)
+            simulation = simulation.without_buffers().with_templates(templates)
         self._nominations = _get_nominations(ctx)
         command = Command(
             method=Method.TERMINATION,

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from unmoor.app.snapshot.conversion import adoption, node_groups
 from unmoor.app.snapshot.types import INPUT_KINDS, Inventory
 from unmoor.model import duration, names, requirement
+from unmoor.model.capacity_buffer import ACTIVE_CAPACITY
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config.parsers import parse_names
 from unmoor.model.core.meta import JSON, ObjectMeta
@@ -148,6 +149,8 @@ _STANDARD_CONDITION = re.compile(
 _DROPPED_FIELDS = {"message", "summary", "replacementSummary", "priceBook", "clusterDNS"}
 _KEPT_VALUES = {
     "namespace": {names.NODE_LEASES},
+    "provisioningStrategy": {ACTIVE_CAPACITY},
+    "apiGroup": {"apps"},
     "schedulerName": {"default-scheduler"},
     "priorityClassName": {names.SYSTEM_CLUSTER_CRITICAL, names.SYSTEM_NODE_CRITICAL},
     "apiVersion": {resource.api_version for resource in INPUT_KINDS.values()}

@@ -59,6 +59,7 @@ BLOCKING_REASONS = {
     Reason.REPLICAS_LOST,
     Reason.PAUSED,
     Reason.NODE_POOL_CONSTRAINT,
+    Reason.CAPACITY_BUFFER,
     Reason.PODS_UNSCHEDULABLE,
 }
 """Reasons for which a budget, an annotation or a pod blocks an otherwise eligible node."""

@@ -43,6 +43,7 @@ OPTIONAL_KINDS = {
     "AWSNodeTemplate": "the disks, images and zones of new nodes",
     "EC2NodeClass": "the kubelet settings, disks, images and zones of new nodes",
     "NodeOverlay": "adjusted prices and extended resources",
+    "CapacityBuffer": "the spare room that must be kept",
     "Lease": "node heartbeats",
     "PriorityClass": "the priority of pods that are not created yet",
 }

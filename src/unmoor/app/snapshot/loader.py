@@ -36,6 +36,7 @@ from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy.beside import permission
 from unmoor.policy.managed_by import check_cluster_name, get_scheme
+from unmoor.policy.provisioning import buffers
 from unmoor.runtime.cache.store import Store
 
 AUTOSCALER = "cluster-autoscaler"
@@ -148,6 +149,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         revisions.update_converted(found, store)
     _report_ignored_values(found, is_managed=is_managed)
     notes += node_classes.describe_unusable_pools(store)
+    notes += buffers.read_buffers(store).problems
     notes += cost_notes.describe(store, catalog.types)
     if found.ignored:
         ignored = join_limited(f"{count:,} {kind}" for kind, count in sorted(found.ignored.items()))

@@ -161,7 +161,7 @@ def _revalidate(
     ctx = DisruptionContext(
         view, moment, simulator, excluded, is_observing=True, assumed_removed=earlier_nodes
     )
-    if validation.can_skip_simulation(command, candidates) or ctx.simulation is None:
+    if validation.can_skip_simulation(view, command, candidates) or ctx.simulation is None:
         return ""
     failure = validation.validate_command(ctx, command, candidates)
     return "" if failure is None else failure.message

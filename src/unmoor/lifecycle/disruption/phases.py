@@ -306,7 +306,7 @@ def _validate(
     step = live_reads.ensure_pods_listed(view, cordoned, method, since + quiet_s, moment)
     if step is not None:
         return AwaitingValidation(since, step, message)
-    if validation.can_skip_simulation(command, nodes):
+    if validation.can_skip_simulation(view, command, nodes):
         return None
     types = offerings.get_observed_types(view)
     if types is None:

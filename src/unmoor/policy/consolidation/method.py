@@ -25,6 +25,7 @@ from unmoor.policy.consolidation import multi_node
 from unmoor.policy.disruption import (
     budget_accounting,
     budgets,
+    buffer_room,
     candidates,
     causes,
     cost,
@@ -103,6 +104,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
     full_scan = _relabel_pdb_verdicts(
         candidates.scan_pass(ctx, Method.CONSOLIDATION, should_disrupt)
     )
+    full_scan = buffer_room.keep_for_unreadable(ctx, full_scan)
     order = ctx.view.settings.consolidation_order
     ordered = cost.sort_candidates(full_scan.candidates, order, ctx.moment)
     # Empty reserved nodes go last, since they can take the pods of nodes that cost money (R91).
@@ -117,7 +119,9 @@ def _propose_among(
     ctx: DisruptionContext, full_scan: CandidateScan, ordered: Sequence[Candidate]
 ) -> Proposal:
     empties = [candidate for candidate in ordered if not candidate.pods]
-    scan, empty = budget_accounting.select_within_budgets(ctx, full_scan, empties, budgets.EMPTY)
+    needed = buffer_room.find_needed(ctx, empties)
+    spare = [candidate for candidate in empties if candidate.node.uid not in needed]
+    scan, empty = budget_accounting.select_within_budgets(ctx, full_scan, spare, budgets.EMPTY)
     empty_removal = _try_removal(ctx, empty[:MAX_COMMAND_NODES]) if empty else None
     if isinstance(empty_removal, Removal) and not empty_removal.is_replacement:
         saving = empty_removal.saving_usd_per_h

@@ -15,15 +15,22 @@ from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
-from unmoor.model.formatting import join_limited, pluralize
+from unmoor.model.formatting import format_names, join_limited, pluralize
+from unmoor.policy.disruption import buffer_room
+from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import reject_unschedulable
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import RemovalRejection
+from unmoor.policy.provisioning.buffers import list_buffer_names
+from unmoor.policy.verdict import Reason
 
 if TYPE_CHECKING:
     from unmoor.engine.removal.refusals import Refusals
     from unmoor.engine.removal.unremovable import BlockingPod
+
+_KEPT_REASONS = frozenset({Reason.LOW_SAVINGS_OR_COOLDOWN, Reason.NODE_POOL_CONSTRAINT})
+"""Reasons with a remedy of their own, which a CapacityBuffer does not take the place of."""
 
 
 def list_stranded_pods(plan: SchedulingResult) -> list[Key]:
@@ -59,7 +66,20 @@ def add_cause(ctx: DisruptionContext, node: str, rejection: RemovalRejection) ->
     """Add why the node's pods do not all fit on the other nodes, unless they do."""
     if ctx.simulation is None:
         return rejection
-    keys = list_stranded_pods(ctx.simulation.simulate_removal([node]).plan)
+    outcome = ctx.simulation.simulate_removal([node])
+    if ctx.simulation.virtual_pods and (outcome.node_claims or not outcome.is_feasible):
+        stranded = list_stranded_buffers(outcome.plan)
+        bare = ctx.simulation.without_buffers().simulate_removal([node])
+        if bare.is_feasible and not (bare.node_claims and outcome.is_feasible):
+            held = (pod.key for pods in ctx.simulation.virtual_pods.values() for pod in pods)
+            cause = buffer_room.reject(stranded or list_buffer_names(held))
+            if rejection.reason not in _KEPT_REASONS:
+                return cause
+            return replace(rejection, message=f"{rejection.message}; {cause.message}")
+        if stranded:
+            note = f"it also holds room for CapacityBuffer {format_names(stranded)}"
+            rejection = replace(rejection, message=f"{rejection.message}; {note}")
+    keys = list_stranded_pods(outcome.plan)
     return _add_refusals(ctx, node, find_pods(ctx.simulation, node, keys), rejection)
 
 

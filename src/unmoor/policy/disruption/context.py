@@ -29,6 +29,7 @@ from unmoor.policy.disruption.simulation import (
     compute_throttle,
 )
 from unmoor.policy.provisioning import offerings, pending_pods, reservations
+from unmoor.policy.provisioning.buffers import Buffers, read_buffers
 
 if TYPE_CHECKING:
     from unmoor.policy.disruption.types import WorkloadCooldown
@@ -170,6 +171,10 @@ class DisruptionContext:
         nodes = self.simulation.state.nodes if pending and self.simulation else ()
         placed = {pod.key for node in nodes for pod in node.pods}
         return [pod for pod in pending if pod.key not in placed]
+
+    @cached_property
+    def buffers(self) -> Buffers:
+        return read_buffers(self.view)
 
     @cached_property
     def zones(self) -> frozenset[str]:

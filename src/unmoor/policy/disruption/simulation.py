@@ -2,12 +2,13 @@
 
 Pending pods, pods on deleted nodes and pods that running commands move are placed first, and their
 capacity is not available to others. Pods are never moved to nodes that are uninitialized, NotReady
-or cordoned, nor to in-flight NodeClaims.
+or cordoned, nor to in-flight NodeClaims. The virtual pods of CapacityBuffers are placed last.
+Every query keeps room for them, but no result moves them and ``state`` does not have them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
@@ -28,13 +29,16 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.formatting import pluralize
-from unmoor.model.kinds import DISRUPTIONS, NODE_OVERLAYS, NODE_POOLS
+from unmoor.model.kinds import CAPACITY_BUFFERS, DISRUPTIONS, NODE_OVERLAYS, NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.policy import modes
+from unmoor.policy.disruption import buffer_placement
+from unmoor.policy.disruption.buffer_placement import BufferDemand
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.provisioning import nomination, pool_rules
+from unmoor.policy.provisioning.buffers import is_virtual
 from unmoor.policy.provisioning.pending_pods import PendingPods
 from unmoor.policy.provisioning.reservations import PendingMoves
 
@@ -78,6 +82,7 @@ def _get_fingerprint(view: View) -> tuple[object, ...]:
         view.settings,
         [(p.definition, p.metadata.annotations) for p in view.sorted(NODE_POOLS)],
         [overlay.spec for overlay in view.sorted(NODE_OVERLAYS)],
+        [buffer.spec for buffer in view.sorted(CAPACITY_BUFFERS)],
         [(command.uid, command.phase) for command in view.sorted(DISRUPTIONS)],
     )
 
@@ -144,10 +149,13 @@ class SchedulingSimulation:
         types: Mapping[str, InstanceType],
         removed: Collection[str] = (),
         cached_loads: Mapping[str, _CachedLoad] = MappingProxyType({}),
+        virtual_pods: Mapping[str, Collection[Pod]] = MappingProxyType({}),
     ) -> None:
         """``types`` includes unavailable instance types. ``removed`` nodes are absent in every
-        query. ``cached_loads`` come from an earlier simulation.
+        query. ``cached_loads`` come from an earlier simulation. ``virtual_pods`` are those in
+        ``what_if``, by node name.
         """
+        self.virtual_pods = virtual_pods
         self.types = types
         self._prices = NodePrices(what_if.state.view, types)
         self._removed = frozenset(removed)
@@ -166,20 +174,23 @@ class SchedulingSimulation:
         """The number of queries so far that missed every cache."""
         return self._what_if.simulation_count
 
-    @property
+    @cached_property
     def state(self) -> ClusterState:
         """The simulated cluster state, with the pending pods already placed."""
-        return self._what_if.state
+        state, holders = self._what_if.state, self.virtual_pods
+        return buffer_placement.remove_pods(state, holders) if holders else state
 
     @property
     def nominated_pods(self) -> dict[Key, str]:
         """The node on which capacity is reserved for each pending pod."""
-        nodes = (node for node in self._state_nodes.values() if node.is_node)
+        nodes = (node for node in self.state.nodes if node.is_node)
         return {p.key: node.name for node in nodes for p in node.pods if p.node_name != node.name}
 
     def with_removed(self, removed: Collection[str]) -> SchedulingSimulation:
         """Return a simulation in which these nodes are removed and their pods rescheduled."""
-        return SchedulingSimulation(self._what_if, self.types, removed, self.cached_loads)
+        return SchedulingSimulation(
+            self._what_if, self.types, removed, self.cached_loads, self.virtual_pods
+        )
 
     def with_cordoned(self, nodes: Collection[str]) -> SchedulingSimulation:
         """Return a simulation with these nodes cordoned. Expensive: it is rebuilt."""
@@ -191,9 +202,28 @@ class SchedulingSimulation:
     def with_nodes(self, state_nodes: Iterable[StateNode]) -> SchedulingSimulation:
         """Return a simulation with these nodes instead. Expensive: it is rebuilt."""
         state = msgspec.structs.replace(self.state, nodes=tuple(state_nodes))
-        return SchedulingSimulation(
-            _create_or_update(None, state, self._usage_cache), self.types, self._removed
-        )
+        return self._rebuild(state, self.virtual_pods)
+
+    def _rebuild(
+        self, state: ClusterState, virtual_pods: Mapping[str, Collection[Pod]]
+    ) -> SchedulingSimulation:
+        what_if = _create_or_update(None, _with_pods(state, virtual_pods), self._usage_cache)
+        return SchedulingSimulation(what_if, self.types, self._removed, virtual_pods=virtual_pods)
+
+    @cached_property
+    def _bare(self) -> SchedulingSimulation:
+        return self._rebuild(self.state, {})
+
+    def without_buffers(self) -> SchedulingSimulation:
+        """Return a simulation in which real pods may take the room of CapacityBuffers."""
+        return self._bare if self.virtual_pods else self
+
+    def find_lost_room(self, nodes: Iterable[StateNode]) -> list[Key]:
+        """Return the virtual pods that have room now, but would have none on just these nodes."""
+        pods = [pod for held in self.virtual_pods.values() for pod in held]
+        state = BufferDemand().prepare(msgspec.structs.replace(self.state, nodes=tuple(nodes)))
+        placed = _create_or_update(None, state, self._usage_cache).place_pending(pods)
+        return [pod.key for pod in pods if pod.key not in placed]
 
     def with_template(self, template: NodeClaimTemplate) -> SchedulingSimulation:
         """Return a simulation in which a pool has this template. Expensive: it is rebuilt."""
@@ -205,9 +235,7 @@ class SchedulingSimulation:
         state = msgspec.structs.replace(self.state, templates=tuple(templates))
         if state.templates == self.state.templates:
             return self
-        return SchedulingSimulation(
-            _create_or_update(None, state, self._usage_cache), self.types, self._removed
-        )
+        return self._rebuild(state, self.virtual_pods)
 
     @cached_property
     def without_pool_rules(self) -> SchedulingSimulation | None:
@@ -218,9 +246,7 @@ class SchedulingSimulation:
     def with_nominations(self, nominations: Mapping[Key, str]) -> SchedulingSimulation:
         """Return a simulation in which pods try these nodes first. Expensive: it is rebuilt."""
         state = msgspec.structs.replace(self.state, nominations=nominations)
-        return SchedulingSimulation(
-            _create_or_update(None, state, self._usage_cache), self.types, self._removed
-        )
+        return self._rebuild(state, self.virtual_pods)
 
     def simulate_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
         """Simulate removing these nodes and rescheduling their pods by bin packing."""
@@ -244,11 +270,16 @@ class SchedulingSimulation:
                 pool_rules.apply_to_node_claim(m, templates[m.node_pool]) for m in plan.node_claims
             )
             plan = msgspec.structs.replace(plan, node_claims=tuple(claims))
-        return SchedulingOutcome(plan)
+        return self._separate(plan)
+
+    def _separate(self, plan: SchedulingResult) -> SchedulingOutcome:
+        return SchedulingOutcome(
+            buffer_placement.separate_placements(plan) if self.virtual_pods else plan
+        )
 
     def simulate_spread_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
         """Simulate the removal with each pod, largest first, placed on the emptiest node."""
-        return SchedulingOutcome(
+        return self._separate(
             self._what_if.simulate_removal_with_scoring([*nodes, *self._removed.difference(nodes)])
         )
 
@@ -259,13 +290,13 @@ class SchedulingSimulation:
         the most efficient types. ``seed`` orders equal pods.
         """
         batches = {owner.uid: owner.batch for owner in evict_first}
-        return SchedulingOutcome(
+        return self._separate(
             self._what_if.simulate_ordered_removal([*nodes, *self._removed], batches, seed)
         )
 
     def estimate_pod_cost(self, node: str) -> float:
         """Return what the node's pods would cost on perfectly filled claims, in USD per hour."""
-        return self._what_if.pricer.estimate_cost(self.get_displaced_pods(node))
+        return self._what_if.pricer.estimate_cost(self._what_if.pods_to_reschedule((node,)))
 
     def get_core_price(self, pod: Pod) -> float:
         """Return the lowest price of one core that a displaced pod may use, or infinity."""
@@ -300,7 +331,13 @@ class SchedulingSimulation:
 
     def get_displaced_pods(self, node: str) -> list[Pod]:
         """Return the pods that need another node if this one is removed, nominated ones too."""
-        return self._what_if.pods_to_reschedule((node,))
+        pods = self._what_if.pods_to_reschedule((node,))
+        return [p for p in pods if not is_virtual(p.key)] if node in self.virtual_pods else pods
+
+    def list_virtual_requests(self, plan: SchedulingResult, target: str) -> list[Resources]:
+        """Return the requests of each virtual pod that the plan puts on a node or NodeClaim."""
+        pods = (pod for held in self.virtual_pods.values() for pod in held)
+        return [self.get_requests(p) for p in pods if plan.virtual_placements.get(p.key) == target]
 
     def get_load(self, node: str) -> NodeLoad:
         if node not in self.cached_loads:
@@ -349,7 +386,8 @@ class SchedulingSimulation:
 
         This is a quick check: other nodes may be unremovable too.
         """
-        return self._what_if.find_unremovable(nodes)
+        found = self._what_if.find_unremovable(nodes)
+        return {node: blocking for node, blocking in found.items() if not is_virtual(blocking.pod)}
 
     def explain_launch(self, pod: Pod) -> FilterFailures:
         """Return why the closest NodePool has no node for the pod, whatever else is running."""
@@ -370,6 +408,7 @@ class SimulationCache:
         self._builder = builder or ClusterStateBuilder()
         self.usage_cache = usage_cache
         self._pending_what_if: RemovalSimulator | None = None
+        self._buffer_what_if: RemovalSimulator | None = None
         self._last: _CachedSimulation | None = None
         self._first_pass_at: float | None = None
         self._candidate_cache: CandidateCache | None = None
@@ -389,6 +428,7 @@ class SimulationCache:
             self._candidate_cache = None
         if self._last is not None and self._last.what_if.state.view.version < oldest:
             self._builder, self._pending_what_if, self._last = ClusterStateBuilder(), None, None
+            self._buffer_what_if = None
 
     def get_candidate_cache(self, view: View, moment: Moment) -> CandidateCache:
         """Return the candidate cache for this view, reusing entries of the previous one."""
@@ -420,22 +460,27 @@ class SimulationCache:
             nominations = moves.get_nominations(state) | nominations
             state = msgspec.structs.replace(state, nominations=nominations)
         last, self._last = self._last, None  # If this fails midway, the state is not reused.
+        demand = buffer_placement.find_demand(view)
         if (
             last is None
+            or last.demand != demand
             or last.closed != moves.replacements
             or not last.inputs.matches(state, pending.pods)
         ):
             cached_loads = {} if last is None else last.simulation.cached_loads
-            what_if = self._update_with_pending(
-                state, pending, None if last is None else last.what_if, moves.replacements
+            what_if, virtual_pods = self._update_with_pending(
+                state, pending, None if last is None else last.what_if, moves.replacements, demand
             )
             simulation = SchedulingSimulation(
-                what_if, {it.name: it for it in instance_types}, cached_loads=cached_loads
+                what_if,
+                {it.name: it for it in instance_types},
+                cached_loads=cached_loads,
+                virtual_pods=virtual_pods,
             )
         else:
             what_if, simulation = last.what_if, last.simulation
         self._last = _CachedSimulation(
-            SolveInputs(state, pending.pods), what_if, simulation, moves.replacements
+            SolveInputs(state, pending.pods), what_if, simulation, moves.replacements, demand
         )
         return simulation
 
@@ -445,20 +490,29 @@ class SimulationCache:
         pending: PendingPods,
         previous: RemovalSimulator | None,
         closed: Collection[str],
-    ) -> RemovalSimulator:
-        """Place the pending pods. After that, the ``closed`` nodes accept no others."""
+        demand: BufferDemand,
+    ) -> tuple[RemovalSimulator, dict[str, list[Pod]]]:
+        """Place the pending pods. After that, the ``closed`` nodes accept no others.
+
+        Then place the virtual pods, and return them too, by node name.
+        """
         solver, self._pending_what_if = self._pending_what_if, None
         if pending.pods:
             solver = _create_or_update(
                 solver, state, previous.usage_cache if previous else self.usage_cache
             )
-            state = _with_nominated_pods(state, pending.pods, solver.place_pending(pending.pods))
+            state = _with_pods(state, _place_pods(solver, pending.pods))
             self._pending_what_if = solver
+        state = _exclude_unready(_close_nodes(state, closed))
+        usage_cache = solver.usage_cache if solver else self.usage_cache
+        virtual_pods: dict[str, list[Pod]] = {}
+        placer, self._buffer_what_if = self._buffer_what_if, None
+        if demand.pods:
+            placer = _create_or_update(placer, demand.prepare(state), usage_cache)
+            virtual_pods, self._buffer_what_if = _place_pods(placer, demand.pods), placer
         return _create_or_update(
-            previous,
-            _exclude_unready(_close_nodes(state, closed)),
-            solver.usage_cache if solver else self.usage_cache,
-        )
+            previous, _with_pods(state, virtual_pods), usage_cache
+        ), virtual_pods
 
 
 class _CachedSimulation(NamedTuple):
@@ -466,6 +520,7 @@ class _CachedSimulation(NamedTuple):
     what_if: RemovalSimulator
     simulation: SchedulingSimulation
     closed: frozenset[str]
+    demand: BufferDemand
 
 
 def _create_or_update(
@@ -484,18 +539,22 @@ def is_reschedulable(pod: Pod) -> bool:
     return not (pod.is_daemon_or_static or pod.is_terminal or pod.is_deleting or pod.is_unmanaged)
 
 
-def _with_nominated_pods(
-    state: ClusterState, pods: Iterable[Pod], placements: Mapping[Key, str]
-) -> ClusterState:
-    """Return the state with these pods on their planned nodes, ignoring new NodeClaims."""
-    nominated: dict[str, list[Pod]] = {}
+def _place_pods(solver: RemovalSimulator, pods: Sequence[Pod]) -> dict[str, list[Pod]]:
+    """Return the pods that fit, by the name of their node or NodeClaim."""
+    placements, placed = solver.place_pending(pods), dict[str, list[Pod]]()
     for pod in pods:
         if pod.key in placements:
-            nominated.setdefault(placements[pod.key], []).append(
-                predict_replacement(state.view, pod)
-            )
+            replacement = predict_replacement(solver.state.view, pod)
+            placed.setdefault(placements[pod.key], []).append(replacement)
+    return placed
+
+
+def _with_pods(state: ClusterState, pods: Mapping[str, Collection[Pod]]) -> ClusterState:
+    """Return the state with these further pods on its nodes, ignoring new NodeClaims."""
+    if not pods:
+        return state
     state_nodes = tuple(
-        msgspec.structs.replace(n, pods=(*n.pods, *nominated[n.name])) if n.name in nominated else n
+        msgspec.structs.replace(n, pods=(*n.pods, *pods[n.name])) if n.name in pods else n
         for n in state.nodes
     )
     return msgspec.structs.replace(state, nodes=state_nodes)

@@ -11,7 +11,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.moment import Moment, add_seconds
-from unmoor.policy.disruption import budget_accounting, budgets, candidates
+from unmoor.policy.disruption import budget_accounting, budgets, buffer_room, candidates
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
     Candidate,
@@ -25,7 +25,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return one command for all nodes whose TTL has expired, and verdicts for the others."""
-    scan = candidates.scan_pass(ctx, Method.EMPTINESS, should_disrupt)
+    scan = buffer_room.keep_needed(ctx, candidates.scan_pass(ctx, Method.EMPTINESS, should_disrupt))
     scan, chosen = budget_accounting.select_within_budgets(
         ctx, scan, scan.candidates, budgets.EMPTY
     )

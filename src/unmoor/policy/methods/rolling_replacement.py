@@ -1,10 +1,10 @@
 """Rolling replacement, shared by expiration and drift.
 
-Empty nodes are deleted in one command. Otherwise the node that has waited longest is replaced,
-with as many NodeClaims as its pods need, whatever they cost. A node whose pods would be
-unschedulable gets a verdict, and the next one is tried. If its pool allows concurrent commands and
-has a budget, further nodes join the command, as many as that budget allows. The nodes of a static
-pool are replaced one for one, even if they are empty.
+Empty nodes that no CapacityBuffer needs are deleted in one command. Otherwise the node that has
+waited longest is replaced, with as many NodeClaims as its pods need, whatever they cost. A node
+whose pods would be unschedulable gets a verdict, and the next one is tried. If its pool allows
+concurrent commands and has a budget, further nodes join the command, as many as that budget allows.
+The nodes of a static pool are replaced one for one, even if they are empty.
 
 Where possible, pods are not planned onto nodes that the same method will replace later, since they
 would have to move again. A PreferNoSchedule (soft) taint steers kube-scheduler the same way.
@@ -27,6 +27,7 @@ from unmoor.model.moment import Moment
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption import (
     budget_accounting,
+    buffer_room,
     candidates,
     causes,
     concurrency,
@@ -160,10 +161,12 @@ def propose(
     """Return the next command. ``reasons`` holds the command reason by node UID."""
     ordered = _sort_candidates(ctx, spec, scan.candidates)
     empties = [c for c in ordered if not (c.pods or c.node_pool.is_static)]
+    needed = buffer_room.find_needed(ctx, empties)
+    empties = [c for c in empties if c.node.uid not in needed]
     scan, empty = budget_accounting.select_within_budgets(ctx, scan, empties, spec.budget_reason)
     if empty:
         return build_proposal(scan, empty, f"{spec.annotation_value} and empty")
-    non_empty = [c for c in ordered if c.pods or c.node_pool.is_static]
+    non_empty = [c for c in ordered if c.pods or c.node_pool.is_static or c.node.uid in needed]
     scan, allowed = budget_accounting.filter_individually_allowed(
         ctx, scan, non_empty, lambda _: spec.budget_reason
     )

@@ -18,13 +18,14 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import object_ref
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import cooldown, pdb_deadlock
+from unmoor.policy.disruption import buffer_room, cooldown, pdb_deadlock
+from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingOutcome
 from unmoor.policy.disruption.types import Candidate, reject_candidate
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.registry import get_method, get_method_spec
-from unmoor.policy.provisioning import reservations
+from unmoor.policy.provisioning import buffers, reservations
 from unmoor.policy.repack import validation as repack_validation
 from unmoor.policy.repack.eviction_batches import is_repack, order_evictions
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
@@ -34,7 +35,7 @@ from unmoor.policy.verdict import Reason, Verdict
 _NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
 
 
-def can_skip_simulation(command: Disruption, nodes: Sequence[Candidate]) -> bool:
+def can_skip_simulation(view: View, command: Disruption, nodes: Sequence[Candidate]) -> bool:
     """Return whether no pod needs rescheduling and no replacement needs revalidation."""
     spec = get_method_spec(command)
     may_lose_savings = (
@@ -43,7 +44,8 @@ def can_skip_simulation(command: Disruption, nodes: Sequence[Candidate]) -> bool
     checks_replacements = bool(command.spec.replacements) and (
         command.phase in _NOT_STARTED or may_lose_savings
     )
-    return not (checks_replacements or any(candidate.pods for candidate in nodes))
+    has_pods = any(candidate.pods for candidate in nodes)
+    return not (checks_replacements or has_pods or buffers.read_buffers(view).pods)
 
 
 def _is_repack(command: Disruption) -> bool:
@@ -67,7 +69,7 @@ def validate_command(
     ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
 ) -> Verdict | None:
     """Return why a command is no longer valid, or None. Instance types must be known."""
-    if can_skip_simulation(command, nodes):
+    if can_skip_simulation(ctx.view, command, nodes):
         return None
     if _is_repack(command) and command.phase in _NOT_STARTED:
         message = repack_validation.check_before_launch(ctx, command, nodes)
@@ -172,10 +174,12 @@ def build_types_unknown_verdict(command: Disruption, error: str) -> Verdict:
 
 
 def _check_fit(command: Disruption, outcome: SchedulingOutcome) -> str:
-    if not outcome.is_feasible:
-        return f"not all pods would schedule now: {outcome.diagnosis}"
     is_started = command.phase not in _NOT_STARTED
     expected = () if is_started else command.spec.replacements
+    if not expected and (stranded := list_stranded_buffers(outcome.plan)):
+        return buffer_room.reject(stranded).message
+    if not outcome.is_feasible:
+        return f"not all pods would schedule now: {outcome.diagnosis}"
     if len(outcome.node_claims) != len(expected):
         needed = pluralize(len(outcome.node_claims), "new node")
         extra_note = f" in addition to its {len(command.spec.replacements)}" if is_started else ""

@@ -298,9 +298,13 @@ class _RepackSearch:
             incoming.setdefault(target, []).append(key)
         used = []
         for node_claim, node in zip(node_claims, expected, strict=True):
-            if keys := incoming.get(node.name):
+            keys, virtual = (
+                incoming.get(node.name, ()),
+                simulation.list_virtual_requests(plan, node.name),
+            )
+            if keys or virtual:
                 requests = (simulation.get_requests(pods[key]) for key in keys)
-                total = resources.total((node.daemon_reserved, *requests))
+                total = resources.total((node.daemon_reserved, *requests, *virtual))
                 used.append(replace(node_claim, pods=tuple(keys), requests=total))
         if len(used) < MIN_REPLACEMENTS:
             return None

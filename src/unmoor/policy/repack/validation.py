@@ -8,7 +8,8 @@ from unmoor.engine.results import NewNodeClaim, placeholder_name
 from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.requirement import RequirementError, Requirements
-from unmoor.policy.disruption import cooldown, pool_limits
+from unmoor.policy.disruption import buffer_room, cooldown, pool_limits
+from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import get_total_price
 from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
@@ -72,7 +73,8 @@ def check_before_launch(
     )
     for key in (*outcome.unschedulable, *(key for m in outcome.node_claims for key in m.pods)):
         return f"pod {'/'.join(key)} would no longer fit on the other nodes or its replacements"
-    return ""
+    stranded = list_stranded_buffers(outcome.plan)
+    return buffer_room.reject(stranded).message if stranded else ""
 
 
 def _check_rules(

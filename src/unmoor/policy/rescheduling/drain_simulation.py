@@ -318,17 +318,25 @@ def simulate_remainder(
     """Bin pack the pods that ``binder`` did not bind, assuming that the replacements are ready and
     the other pods are bound.
     """
+    nodes = list_bound_nodes(simulation, request, binder)
+    return simulation.with_nodes(nodes).simulate_removal(request.node_names)
+
+
+def list_bound_nodes(
+    simulation: SchedulingSimulation, request: Drain, binder: PodBinder
+) -> list[StateNode]:
+    """Return the existing and the expected nodes, with each pod where ``binder`` has bound it."""
     view, placed = simulation.state.view, binder.placements
     incoming: dict[str, list[Pod]] = {}
     for key, to in placed.items():
         incoming.setdefault(to, []).append(predict_replacement(view, view.all(kinds.PODS)[key]))
-    return simulation.with_nodes(
+    return [
         replace(
             node,
             pods=(*(p for p in node.pods if p.key not in placed), *incoming.get(node.name, ())),
         )
         for node in list_nodes(simulation, request.plan).values()
-    ).simulate_removal(request.node_names)
+    ]
 
 
 def as_drained(view: View, state: StateNode) -> StateNode:

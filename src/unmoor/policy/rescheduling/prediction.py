@@ -14,16 +14,19 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import buffer_room
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.pdb_deadlock import PdbLookup
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.disruption.types import RemovalRejection
+from unmoor.policy.provisioning.buffers import list_buffer_names
 from unmoor.policy.rescheduling import deadlock_check, order_search, surge, unschedulable_check
 from unmoor.policy.rescheduling.drain_simulation import (
     Drain,
     DrainSimulation,
     build_expected_node,
     get_expected_name,
+    list_bound_nodes,
 )
 from unmoor.policy.rescheduling.order_search import MAX_ORDER_SEARCH_NODES, OrderSearchMode
 from unmoor.policy.verdict import Reason
@@ -93,7 +96,21 @@ class DrainPrediction:
         if self._held is not None:
             return self._held
         risk = self._pending_risk
-        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, risk.message) if risk else None
+        return (
+            RemovalRejection(Reason.PODS_UNSCHEDULABLE, risk.message) if risk else self._lost_room
+        )
+
+    @property
+    def _lost_room(self) -> RemovalRejection | None:
+        """Why a saving is refused: kube-scheduler would split up the room of a CapacityBuffer."""
+        simulation, request = self._ctx.simulation, self._request
+        if not (request.is_cost_driven and simulation and simulation.virtual_pods):
+            return None
+        if (result := order_search.simulate_best_order(self._ctx, request)) is None:
+            return None
+        nodes = list_bound_nodes(simulation, request, result.binder)
+        lost = simulation.find_lost_room(n for n in nodes if n.name not in request.node_names)
+        return buffer_room.reject(list_buffer_names(lost)) if lost else None
 
     @cached_property
     def _pending_risk(self) -> unschedulable_check.PendingRisk | None:

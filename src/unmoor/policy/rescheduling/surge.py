@@ -145,13 +145,14 @@ def _add_node_claims(
 def _apply_placements(
     ctx: DisruptionContext, plan: SchedulingResult, result: SimulationResult
 ) -> SchedulingResult:
-    """Use the simulated placements, and drop NodeClaims that received no pod."""
+    """Use the simulated placements, and drop NodeClaims that have no pod, real or virtual."""
     planned = {drain_simulation.get_expected_name(m): m.name for m in plan.node_claims}
     placements = {pod: planned.get(to, to) for pod, to in result.binder.placements.items()}
     node_claims = (
         _pin_node_claim(ctx, node_claim, pods)
         for node_claim in plan.node_claims
         if (pods := tuple(pod for pod, to in placements.items() if to == node_claim.name))
+        or node_claim.name in plan.virtual_placements.values()
     )
     return SchedulingResult(
         placements=placements, node_claims=tuple(node_claims), relaxed=result.binder.relaxed

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
 from unmoor.model.config.timing import Timing
-from unmoor.model.kinds import OPTIONAL_KINDS, Resource
+from unmoor.model.kinds import OPTIONAL_KINDS, Resource, list_versions
 from unmoor.model.state.observations import MAX_RETRY_AFTER_S
 from unmoor.runtime.ports import (
     ALL,
@@ -168,13 +168,16 @@ class Informer:
                 tasks.create_task(self._run_kind(res, query), name=f"informer of {res.plural}")
 
     async def _run_kind(self, resource: Resource[Any], query: Query) -> None:
-        cursor = _Cursor()
+        cursor, versions = _Cursor(), list_versions(resource)
         while True:
             try:
-                await self._list_and_watch(resource, query, cursor)
+                await self._list_and_watch(versions[0], query, cursor)
             except PortError as error:
+                if isinstance(error, ApiError) and error.code == _NOT_FOUND and versions[1:]:
+                    cursor, versions = _Cursor(), versions[1:]
+                    continue
                 if await self._wait_if_not_served(resource, error):
-                    cursor = _Cursor()
+                    cursor, versions = _Cursor(), list_versions(resource)
                     continue
                 cursor.failures += 1
                 problem = str(error)

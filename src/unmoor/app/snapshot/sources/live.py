@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from unmoor.app.errors import Failure
 from unmoor.app.snapshot.types import INPUT_KINDS, InputLocation, Inventory, TypeMeta
 from unmoor.model import karpenter_v1, names
-from unmoor.model.kinds import Resource
+from unmoor.model.kinds import OPTIONAL_KINDS, Resource, list_versions
 from unmoor.runtime.ports import Api, ApiError, Clock, Query, Unreachable
 
 PAGE_SIZE = 500
@@ -59,16 +59,17 @@ async def _list_any_version(
 ) -> tuple[str, list[msgspec.Raw]]:
     """List a kind in the first API version that is served; return that version and the items.
 
-    A custom kind whose CRD is not installed has no items.
+    A custom or optional kind that is not served has no items.
     """
-    for version in (
-        karpenter_v1.VERSIONS if resource in karpenter_v1.RESOURCES else (resource.version,)
-    ):
-        served = replace(resource, version=version)
+    versions = list_versions(resource)
+    if resource in karpenter_v1.RESOURCES:
+        versions = [replace(resource, version=version) for version in karpenter_v1.VERSIONS]
+    is_required = resource.is_built_in and resource.kind not in OPTIONAL_KINDS
+    for served in versions:
         try:
             return served.api_version, await _list_all(api, clock, served, inventory, limit)
         except ApiError as error:
-            if error.code != HTTPStatus.NOT_FOUND or resource.is_built_in:
+            if error.code != HTTPStatus.NOT_FOUND or is_required:
                 raise
     return resource.api_version, []
 
