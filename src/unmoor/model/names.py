@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 # API groups.
 KARPENTER_GROUP = "karpenter.sh"
 AWS_GROUP = "karpenter.k8s.aws"
+AKS_GROUP = "kubernetes.azure.com"
 UNMOOR_GROUP = "unmoor.dev"
 SIM_GROUP = "sim.unmoor.dev"
 
@@ -334,7 +335,15 @@ MAX_NAME_CHARS = 63
 MAX_PREFIX_CHARS = 253
 
 _TYPE_LABEL = re.compile(
-    r"(karpenter\.(k8s\.[a-z]+|azure\.com)|eks\.amazonaws\.com)/(instance|sku)-[-a-z]+"
+    r"(karpenter\.k8s\.[a-z]+|(karpenter|kubernetes)\.azure\.com|eks\.amazonaws\.com)"
+    r"/(instance|sku)-[-a-z]+"
+)
+_CLOUD_LABEL_PREFIXES = (
+    "karpenter.",
+    AUTO_MODE_LABEL_PREFIX,
+    f"{AUTO_MODE_GROUP}/capacity-reservation-",
+    f"{AKS_GROUP}/",
+    "cloud.google.com/",
 )
 _NAME = re.compile(r"[A-Za-z0-9](?:[-A-Za-z0-9_.]*[A-Za-z0-9])?")
 _PREFIX = re.compile(r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?(?:\.[a-z0-9](?:[-a-z0-9]*[a-z0-9])?)*")
@@ -351,6 +360,11 @@ def with_aliases(labels: Mapping[str, str]) -> dict[str, str]:
 
 def is_instance_type_label(key: str) -> bool:
     return _TYPE_LABEL.fullmatch(key) is not None
+
+
+def is_set_by_cloud(key: str) -> bool:
+    """Return whether Karpenter, its provider or the kubelet chooses the value of a node's label."""
+    return key.startswith(_CLOUD_LABEL_PREFIXES) or key in PROVIDER_LABELS or key == HOSTNAME
 
 
 def get_pool_name(labels: Mapping[str, str]) -> str:

@@ -42,6 +42,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatu
 from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import LIFECYCLE_CONDITIONS, READY, NodeClaim
 from unmoor.model.karpenter.node_pool import validate
+from unmoor.model.label_aliases import add_aliases
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
@@ -81,6 +82,8 @@ TIME_BASED_CONDITIONS = (
 class Projection(View):
     """An editable view. ``moment`` is the simulated time."""
 
+    _alias_sources = frozenset()  # The aliases outlast the nodes that showed them.
+
     def __init__(self, view: View, moment: Moment) -> None:
         """Copy a view; objects are shared, as they are frozen."""
         super().__init__(view.settings, view.identity)
@@ -94,6 +97,7 @@ class Projection(View):
         self.launched: dict[str, Node] = {}
         """Every node launched so far, by name."""
         self._types = offerings.get_types_by_name(view)
+        self._aliases = view.label_aliases
         self._names = {name for _, name in (*view.all(kinds.NODES), *view.all(kinds.NODE_CLAIMS))}
         self._name_counters = Counter[str]()
         self.created_node_claims: set[str] = set()
@@ -276,6 +280,7 @@ class Projection(View):
         self._add_csi_node(name, node_claim.node_pool_name, resolved_class, choice.type)
         agent_labels = read_agent_labels(self, node_claim.node_pool_name).for_node(choice.type)
         labels = {**agent_labels, **node_claim.metadata.labels, **choice.node_labels(name)}
+        labels = add_aliases(labels, self.label_aliases)
         provider_id = node_claim.provider_id or f"{self.identity.scheme}:///{name}"
         quantities: dict[str, Any] = {
             "capacity": resources.render(choice.type.capacity),
@@ -311,7 +316,7 @@ class Projection(View):
             *(t.identity for t in node_claim.spec.startup_taints),
         }
         taints = tuple(taint for taint in node.spec.taints if taint.identity not in transient)
-        labels = names.with_aliases(node_claim.metadata.labels) | node.metadata.labels
+        labels = add_aliases(node_claim.metadata.labels, self.label_aliases) | node.metadata.labels
         labels |= names.LIFECYCLE_LABELS
         status = replace(node.status, conditions=(conditions.true(READY),))
         with suppress(QuantityError):

@@ -29,6 +29,7 @@ from unmoor.model.core.meta import JSON, ObjectMeta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod_spec import KUBELET_PLUGINS, HostPathSource
 from unmoor.model.karpenter.node_template import ID_FILTERS
+from unmoor.model.label_aliases import find_aliases
 from unmoor.model.moment import rfc3339
 from unmoor.model.validation import ONE_INTEGER
 from unmoor.policy import pause
@@ -224,9 +225,12 @@ class Anonymizer:
     ) -> None:
         """``bodies`` must include everything later passed to :meth:`anonymize_object`.
 
-        The labels of the instance ``types`` are kept, or requirements would no longer select them.
+        The labels of the instance ``types`` and the aliases of the zone are kept, or requirements
+        would no longer select them.
         """
         self._instance_type_labels = {key for t in types for key in t.labels}
+        nodes, csi_nodes = (inventory.objects[kind].values() for kind in ("Node", "CSINode"))
+        self._instance_type_labels.update(find_aliases(nodes, csi_nodes))
         self._pseudonyms = Pseudonyms()
         self._numeric_keys: set[str] = set()
         self._stateful_pods = {
@@ -250,7 +254,7 @@ class Anonymizer:
             **dict.fromkeys(("uid", "machineUID"), self._pseudonyms.uid),
             **dict.fromkeys(("topologyKey", "matchLabelKeys", "mismatchLabelKeys"), self._key),
             **dict.fromkeys(("id", "image", "subnet", "securityGroups"), self._aws_id),
-            "finalizers": self._key,
+            **dict.fromkeys(("finalizers", "topologyKeys"), self._key),
             "hostIP": self._pseudonyms.address,
             "providerID": self._provider_id,
             "volumesInUse": lambda text: anonymize_volume_in_use(text, self.anonymize_name),

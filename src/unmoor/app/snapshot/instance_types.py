@@ -368,13 +368,13 @@ def min_allocatable(instance_type: InstanceType, nodes: Sequence[Node]) -> dict[
 def _add_node_labels(
     types: Sequence[InstanceType], nodes: Sequence[Node]
 ) -> Iterator[InstanceType]:
-    """Copy the ``karpenter.*/instance-*`` labels of the nodes to their instance types."""
+    """Copy the provider's ``instance-*`` and ``sku-*`` labels from nodes to their types."""
     labels_by_type = {
         name: {
             key: value
             for key, value in max((node.metadata.labels for node in type_nodes), key=len).items()
-            if key.startswith("karpenter.")
-            and ("/instance-" in key or names.is_instance_type_label(key))
+            if (key.startswith("karpenter.") and "/instance-" in key)
+            or (names.is_instance_type_label(key) and not key.startswith(names.AUTO_MODE_GROUP))
         }
         for name, type_nodes in group_by_type(nodes).items()
     }

@@ -44,6 +44,7 @@ from unmoor.model.core.pod import Pod, PodSpec
 from unmoor.model.core.pod_spec import Affinity, NodeAffinity, PodAffinity, TopologySpreadConstraint
 from unmoor.model.core.taint import Toleration
 from unmoor.model.formatting import join_limited
+from unmoor.model.label_aliases import NO_ALIASES, LabelAliases, translate
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import (
     IN,
@@ -65,9 +66,13 @@ def build_alternatives(
     terms: tuple[NodeSelectorTerm, ...] | None,
     preference: NodeSelectorTerm | None,
     needs: Iterable[VolumeRequirement],
+    aliases: LabelAliases = NO_ALIASES,
 ) -> tuple[tuple[Requirements, ...], tuple[FilterFailure, ...]]:
     """Return the alternative requirement sets, or the failure if none is valid."""
-    always = [Requirement.parse(key, IN, (value,)) for key, value in selector.items()]
+    always = [
+        _parse(NodeSelectorRequirement(key=key, operator=IN, values=(value,)), aliases)
+        for key, value in selector.items()
+    ]
     choices = [
         (None,) if terms is None else terms,
         *(topology for need in needs for topology in need.topologies),
@@ -85,7 +90,7 @@ def build_alternatives(
     for combination in product(*choices):
         parts = [term for term in (*combination, preference) if term is not None]
         try:
-            requirements = [req for term in parts for req in _term_requirements(term)]
+            requirements = [req for term in parts for req in _term_requirements(term, aliases)]
         except RequirementError as error:
             problem = problem or str(error)
             continue
@@ -95,7 +100,7 @@ def build_alternatives(
     return (), (FilterFailure(Constraint.NODE_AFFINITY, "node affinity", problem or "no terms"),)
 
 
-def _term_requirements(term: NodeSelectorTerm) -> list[Requirement]:
+def _term_requirements(term: NodeSelectorTerm, aliases: LabelAliases) -> list[Requirement]:
     """Convert a node selector term to requirements for a new node.
 
     Raises RequirementError if the term is invalid, empty, or selects a node by name. A term that
@@ -105,7 +110,12 @@ def _term_requirements(term: NodeSelectorTerm) -> list[Requirement]:
         raise RequirementError("an empty term matches no node")
     if not all(_excludes_one_node(field) for field in term.match_fields):
         raise RequirementError("a term that selects a node by name cannot match a new node")
-    return [Requirement.parse(e.key, e.operator, e.values) for e in term.match_expressions]
+    return [_parse(expression, aliases) for expression in term.match_expressions]
+
+
+def _parse(expression: NodeSelectorRequirement, aliases: LabelAliases) -> Requirement:
+    translated = translate(expression, aliases)
+    return Requirement.parse(translated.key, translated.operator, translated.values)
 
 
 def _excludes_one_node(field: NodeSelectorRequirement) -> bool:
@@ -233,8 +243,10 @@ def build_base_info(
     preferred = [item.index for item in kept if item.kind == _NODE_AFFINITY]
     preference = node_affinity.preferred[preferred[0]].preference if preferred else None
     needs = volumes.get_volume_requirements(pod, view)
-    selector = pod.spec.node_selector
-    alternatives, new_node_failures = build_alternatives(selector, terms, preference, needs)
+    selector, aliases = pod.spec.node_selector, view.label_aliases
+    alternatives, new_node_failures = build_alternatives(
+        selector, terms, preference, needs, aliases
+    )
     tolerates_soft_taints = any(item.kind == _SOFT_TAINT for item in relaxed)
     problems += _check_term_counts(pod, affinity, terms)
     return PodInfo(
@@ -248,8 +260,8 @@ def build_base_info(
         new_node_failures=new_node_failures,
         strict_alternatives=alternatives
         if preference is None
-        else build_alternatives(selector, terms, None, needs)[0],
-        spread_alternatives=build_alternatives(selector, terms, None, ())[0],
+        else build_alternatives(selector, terms, None, needs, aliases)[0],
+        spread_alternatives=build_alternatives(selector, terms, None, (), aliases)[0],
         required_terms=terms,
         preferred_term=preference,
         spreads=spreads,

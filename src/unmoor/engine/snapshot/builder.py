@@ -119,7 +119,7 @@ class ClusterStateBuilder:
         lost = [
             node_claim for node_claim in tracker.lost.values() if node_claim.name not in removed
         ]
-        nodes = builder.complete_starting(node_cache.list_nodes(removed))
+        nodes = builder.complete_starting(view, node_cache.list_nodes(removed))
         node_pools = [p for p in view.sorted(NODE_POOLS) if not p.is_deleting]
         used = _sum_limited_capacity(
             frozenset(node_pool.name for node_pool in node_pools if node_pool.limits),

@@ -46,6 +46,7 @@ from unmoor.model.karpenter.node_pool import (
     validate,
 )
 from unmoor.model.kinds import NODE_POOLS, NODES
+from unmoor.model.label_aliases import add_aliases
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
@@ -128,9 +129,9 @@ class TemplateBuilder:
             current = node_classes.volume_limits(resolved_class.node_class, reported.get(name, {}))
             self._volume_limits[name] = limits[name] if limits.get(name) == current else current
 
-    def complete_starting(self, nodes: tuple[StateNode, ...]) -> tuple[StateNode, ...]:
-        """Update uninitialized nodes with the DaemonSet reservations and volume limits they will
-        have.
+    def complete_starting(self, view: View, nodes: tuple[StateNode, ...]) -> tuple[StateNode, ...]:
+        """Update uninitialized nodes with the labels, DaemonSet reservations and volume limits they
+        will have.
 
         Such nodes are at the end of ``nodes``.
         """
@@ -142,10 +143,11 @@ class TemplateBuilder:
             if pool and (it := pool.by_name.get(node.labels.get(names.INSTANCE_TYPE, ""))):
                 labels = pool.overhead.agent_labels.for_node(it) | it.labels | labels
                 limits = limits or self._volume_limits[node.node_pool].for_type(it)
-            inputs, cached = (node, labels, limits, self._daemons), before.get(node.name)
+            own = add_aliases(node.labels, view.label_aliases) | node.labels
+            inputs, cached = (node, labels, own, limits, self._daemons), before.get(node.name)
             if cached is None or cached[0] != inputs:
-                final = with_final_labels(node, self._daemons, labels)
-                final = msgspec.structs.replace(final, volume_limits=limits)
+                final = msgspec.structs.replace(node, labels=own, volume_limits=limits)
+                final = with_final_labels(final, self._daemons, labels)
                 cached = (inputs, node if final == node else final)
             self._starting[node.name], starting[index] = cached, cached[1]
         return (*nodes[: -len(starting)], *reversed(starting)) if self._starting else nodes

@@ -7,7 +7,7 @@ the instance types and zones whose prices are known.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -147,15 +147,15 @@ def _build_create(
     written = pool.as_written
     template = written.spec.template
     requirements = planned.requirements.intersection(node_requirements(written))
-    labels = (
-        _pick_custom_labels(requirements, types[planned.instance_types[0]]) | written.node_labels
-    )
+    reported = {*types[planned.instance_types[0]].labels, *view.label_aliases}
+    labels = _pick_custom_labels(requirements, reported) | written.node_labels
     spec = replace(
         template.spec,
         requirements=tuple(
             _to_api(requirements.intersection(Requirements.from_labels(labels)), written)
         ),
         resources=NodeClaimResources(dict(resources.render(planned.requests))),
+        termination_grace_period=node_claim_template.get_termination_grace_period(written),
     )
     hashes = {key: pool.metadata.annotations[key] for key in names.KARPENTER_POOL_HASHES}
     annotations = template.metadata.annotations | hashes | purpose.annotations
@@ -167,7 +167,7 @@ def _build_create(
     return replace(effect, body=body | {"metadata": metadata, "spec": msgspec.to_builtins(spec)})
 
 
-def _pick_custom_labels(requirements: Requirements, example: InstanceType) -> dict[str, str]:
+def _pick_custom_labels(requirements: Requirements, reported: Container[str]) -> dict[str, str]:
     """Choose a value for each required label that the cloud does not set.
 
     A claim's label would override what the cloud reports.
@@ -175,14 +175,9 @@ def _pick_custom_labels(requirements: Requirements, example: InstanceType) -> di
     return {
         req.key: value
         for req in requirements
-        if not (req.may_be_absent or req.key in example.labels or _is_set_by_cloud(req.key))
+        if not (req.may_be_absent or req.key in reported or names.is_set_by_cloud(req.key))
         and (value := pick_label_value(req) if req.is_complement else min(req.values, default=""))
     }
-
-
-def _is_set_by_cloud(key: str) -> bool:
-    is_provider_key = key.startswith(("karpenter.", names.AUTO_MODE_LABEL_PREFIX))
-    return is_provider_key or key in names.PROVIDER_LABELS or key == names.HOSTNAME
 
 
 def _to_api(requirements: Requirements, pool: NodePool) -> Iterator[NodeClaimRequirement]:

@@ -38,6 +38,8 @@ MAX_ANNOTATED_PODS = 100
 """Only the largest pods are listed in the NodeClaim's annotation."""
 PROVISIONING_REASON, STATIC_REASON = "provisioning", "static"
 """Values of the ``reason`` label of ``machines_created``."""
+AUTO_MODE_GRACE_PERIOD = "24h"
+"""EKS Auto Mode gives this ``terminationGracePeriod`` to the claims of a pool that has none."""
 _OMITTED_KEYS = frozenset((names.INSTANCE_TYPE, names.HOSTNAME))
 """Requirement keys that are written separately, or have no value before the node exists."""
 
@@ -190,4 +192,13 @@ def _spec(node_pool: NodePool, planned: NewNodeClaim) -> NodeClaimSpec:
         requirements=tuple(requirements),
         resources=NodeClaimResources(dict(resources.render(planned.requests))),
         expire_after=node_pool.expire_after,
+        termination_grace_period=get_termination_grace_period(node_pool),
     )
+
+
+def get_termination_grace_period(pool: NodePool) -> str:
+    """Return the ``terminationGracePeriod`` of a pool's new claims, or "" if they have none."""
+    ref = pool.node_class_ref
+    is_auto_mode = ref is not None and ref.group == names.AUTO_MODE_GROUP
+    default = AUTO_MODE_GRACE_PERIOD if is_auto_mode else ""
+    return pool.spec.template.spec.termination_grace_period or default

@@ -97,6 +97,7 @@ class CSINodeDriver(Struct):
     name: str = ""
     node_id: str = field(default="", name="nodeID")
     allocatable: VolumeNodeResources | None = None
+    topology_keys: tuple[str, ...] | None = None
 
 
 class CSINodeSpec(Struct):

@@ -30,7 +30,17 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.api import KarpenterApi, PoolTerms
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import KIND_BY_TYPE, KINDS, Resource, served_as, stored_kind, to_core
+from unmoor.model.kinds import (
+    CSI_NODES,
+    KIND_BY_TYPE,
+    KINDS,
+    NODES,
+    Resource,
+    served_as,
+    stored_kind,
+    to_core,
+)
+from unmoor.model.label_aliases import LabelAliases, find_aliases
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.versioned_table import TableSnapshot, VersionedTable
 
@@ -159,6 +169,9 @@ class View:
     Lookups return None or () for missing objects. Index lookups are sorted by (namespace, name).
     """
 
+    _alias_sources = frozenset((NODES.kind, CSI_NODES.kind))
+    """The kinds whose changes make ``label_aliases`` be found again."""
+
     def __init__(
         self, settings: Settings = Settings(), identity: OperatorIdentity = OperatorIdentity()
     ) -> None:
@@ -173,6 +186,7 @@ class View:
         self._undecodable: dict[str, dict[Key, DecodeFailure]] = by_kind(dict)
         self._caches: dict[tuple[str, Key], dict[object, Any]] = {}
         self._renewals: dict[Key, float] = {}
+        self._aliases: LabelAliases | None = None
 
     @classmethod
     def from_objects(
@@ -323,6 +337,14 @@ class View:
         """The PVCs whose ``spec.volumeName`` is this volume. At most one of them is bound to it."""
         return self._lookup("claims_by_volume", "PersistentVolumeClaim", volume)
 
+    @property
+    def label_aliases(self) -> LabelAliases:
+        """The labels that repeat the zone, region or capacity type on this cluster's nodes."""
+        if self._aliases is None:
+            nodes, csi_nodes = self.all(NODES), self.all(CSI_NODES)
+            self._aliases = find_aliases(nodes.values(), csi_nodes.values())
+        return self._aliases
+
     def observation(self, query_kind: QueryKind, subject: str) -> Observation[Any] | None:
         return self._observations.get(query_kind, {}).get(subject)
 
@@ -370,7 +392,7 @@ class View:
         """Return a snapshot that later changes to the live View do not affect."""
         frozen: View = View.__new__(View)
         frozen.settings, frozen.identity = self.settings, self.identity
-        frozen.version, frozen._caches = self.version, {}
+        frozen.version, frozen._caches, frozen._aliases = self.version, {}, self._aliases
         frozen._objects = {kind: _as_snapshot(objects) for kind, objects in self._objects.items()}
         frozen._indexes = {name: _as_snapshot(entries) for name, entries in self._indexes.items()}
         copied = {kind: dict(items) for kind, items in self._observations.items()}
@@ -437,6 +459,8 @@ class View:
             self._reindex(kind, key, old, None)
 
     def _reindex(self, kind: str, key: Key, old: Any | None, new: Any | None) -> None:
+        if kind in self._alias_sources:
+            self._aliases = None
         if self._caches:
             self._caches.pop((stored_kind(kind), key), None)
         for index in _INDEXES_BY_KIND[kind]:

@@ -24,12 +24,13 @@ from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.instance_selection import predict_launch
 from unmoor.engine.scheduling.nodes import ExistingNode, pick_label_value
 from unmoor.engine.snapshot.state_node import NodeSources, build_state_node
-from unmoor.model import kinds, names
+from unmoor.model import kinds
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
+from unmoor.model.label_aliases import add_aliases
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
@@ -294,7 +295,7 @@ def build_expected_node(simulation: SchedulingSimulation, node_claim: NewNodeCla
     }
     return StateNode(
         name=name,
-        labels=names.with_aliases(labels),
+        labels=add_aliases(labels, simulation.state.view.label_aliases),
         taints=template.taints,
         allocatable=choice.type.allocatable,
         daemon_reserved=template.add_extra_overhead(template.daemon_overhead, (choice.type.name,)),

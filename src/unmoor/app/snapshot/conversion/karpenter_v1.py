@@ -36,8 +36,10 @@ from unmoor.model.karpenter.node_pool import (
     NodePoolSpec,
     WrittenTemplate,
 )
+from unmoor.model.label_aliases import find_aliases, translate
 from unmoor.model.quantity import is_quantity
 from unmoor.model.requirement import NodeSelectorRequirement, Requirement, RequirementError
+from unmoor.model.resources import CPU
 from unmoor.model.validation import truncate_text
 from unmoor.policy.beside import permission
 from unmoor.runtime.cache.store import Store
@@ -192,7 +194,7 @@ def _is_unmodelled(key: str, types: Sequence[InstanceType]) -> bool:
     """Return True for a cloud provider's label whose value on a new node unmoor cannot predict."""
     domain = names.label_domain(key)
     is_provider_label = domain.startswith("karpenter.") and domain != names.KARPENTER_GROUP
-    is_provider_label = is_provider_label or key.startswith(names.AUTO_MODE_LABEL_PREFIX)
+    is_provider_label = is_provider_label or names.is_instance_type_label(key)
     if not is_provider_label or key in names.PROVIDER_LABELS:
         return False
     return bool(names.check_restricted_label(key)) or any(key not in t.labels for t in types)
@@ -215,6 +217,8 @@ def _types_known_to_satisfy(
         for labels in labelled
         if parsed.allows(labels.get(parsed.key))
     }
+    if parsed.key.endswith("/sku-cpu"):
+        return tuple(t.name for t in types if parsed.allows(str(t.capacity.get(CPU, 0) // 1000)))
     may_lack = parsed.may_be_absent and not names.is_instance_type_label(parsed.key)
     return tuple(
         t.name
@@ -237,8 +241,9 @@ def _convert_requirements(
     """
     kept, labels = [], {}
     implied_labels = _class_labels(pool.spec.template.spec.node_class_ref) | _EC2_DEFAULT_LABELS
+    aliases = find_aliases(inventory.objects["Node"].values())
     for written in pool.spec.template.spec.requirements:
-        req = _check_min_values(inventory, pool, written, types)
+        req = _check_min_values(inventory, pool, translate(written, aliases), types)
         try:
             parsed = Requirement.parse(req.key, req.operator, req.values)
         except RequirementError:
