@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sized
 
 import msgspec
 
 from unmoor.engine.node_prices import find_overlays
 from unmoor.model import names
-from unmoor.model.cloudprovider import node_model
+from unmoor.model.cloudprovider import capacity_reservations, node_model
 from unmoor.model.cloudprovider.overlays import apply_overlays
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import AWS_SCHEME
@@ -28,7 +29,7 @@ from unmoor.model.karpenter.node_claim import READY, NodeClaim
 from unmoor.model.karpenter.node_class import NodeClass, find_unsupported_fields, validate
 from unmoor.model.karpenter.node_overlay import Overlay
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import CSI_NODES, NODE_CLASSES, served_as
+from unmoor.model.kinds import CSI_NODES, NODE_CLAIMS, NODE_CLASSES, NODES, served_as
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
@@ -37,7 +38,8 @@ from unmoor.model.validation import truncate_text
 class ResolvedNodeClass(msgspec.Struct, frozen=True):
     """A node class with the subnets, security groups and images that it selects.
 
-    If ``problem`` is set, the NodePool launches nothing.
+    If ``problem`` is set, the NodePool launches nothing. ``reserved`` counts the instances in each
+    capacity reservation.
     """
 
     node_class: LaunchConfig
@@ -46,13 +48,17 @@ class ResolvedNodeClass(msgspec.Struct, frozen=True):
     problem: str = ""
     remedy: str = ""
     overlays: tuple[Overlay, ...] = ()
+    reserved: Mapping[str, int] = {}
 
     def resolve(self, types: Iterable[InstanceType]) -> tuple[InstanceType, ...]:
         """Return the cloud's types, adjusted for this node class and the pool's NodeOverlays."""
         resolved = node_model.resolve_types(
             tuple(types), self.node_class, self.selection, self.settings
         )
-        return apply_overlays(resolved, self.overlays)
+        sizes = self.node_class.imported.reservations
+        return capacity_reservations.limit(
+            apply_overlays(resolved, self.overlays), sizes, self.reserved
+        )
 
     def explain_unusable(self, resolved: Sized, listed: Sized) -> tuple[str, str] | None:
         """Return a problem and its remedy if the node class can launch none of the ``listed``
@@ -155,7 +161,21 @@ def for_node_pool(view: View, node_pool: NodePool) -> ResolvedNodeClass:
         problem, remedy = _check_template(view, template, selection)
         problem = problem and f"{subject}: {problem}"
     overlays = find_overlays(view, node_pool)
-    return ResolvedNodeClass(converted, view.settings.aws, selection, problem, remedy, overlays)
+    used = count_reserved(view) if any(converted.imported.reservations.values()) else {}
+    return ResolvedNodeClass(
+        converted, view.settings.aws, selection, problem, remedy, overlays, used
+    )
+
+
+def count_reserved(view: View) -> Counter[str]:
+    """Count the instances in each capacity reservation, including those being terminated."""
+    objects: Iterable[Node | NodeClaim] = (
+        *view.all(NODES).values(),
+        *view.all(NODE_CLAIMS).values(),
+    )
+    reserved = (obj for obj in objects if names.is_reserved(obj.metadata.labels))
+    by_instance = {obj.provider_id: obj.metadata.labels for obj in reserved if obj.provider_id}
+    return capacity_reservations.count_used(by_instance.values())
 
 
 def for_node_claim(

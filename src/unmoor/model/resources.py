@@ -175,3 +175,8 @@ def _clamp_amount(amount: int) -> int:
     if abs(amount) <= MAX_AMOUNT:
         return amount
     return max(min(amount, MAX_AMOUNT), -MAX_AMOUNT)
+
+
+def is_added_by_node(name: str) -> bool:
+    """Check for a resource that comes from a device plugin or from the node's own configuration."""
+    return "/" in name or name.startswith("hugepages-")

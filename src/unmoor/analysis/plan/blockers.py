@@ -348,8 +348,8 @@ def _pool_limit_causes(view: Projection, verdicts: list[Verdict]) -> Iterator[tu
     The pool may be the replacement's rather than the node's.
     """
     for evidence in (v.evidence for v in verdicts if v.reason is Reason.NODE_POOL_CONSTRAINT):
-        if pool := view.node_pool(str(evidence["pool"])):
-            key = str(evidence["bound"])
+        key = str(evidence["bound"])
+        if key in POOL_LIMIT_NAMES and (pool := view.node_pool(str(evidence["pool"]))):
             cause = _Cause(
                 pool.terms.kind,
                 pool.name,

@@ -16,6 +16,7 @@ from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.pods.requests import pod_requests
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.model import kinds, names, resources
+from unmoor.model.cloudprovider import capacity_reservations
 from unmoor.model.core.meta import Key, parse_key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -98,6 +99,7 @@ def execute_and_describe(
     worst_case_saving = compute_saving_usd_per_h(projection, command)
     stage, bake_s = _get_stage(projection, command)
     launched = projection.execute(command, duration_s)
+    risks += tuple(_find_idle_reservations(candidates, launched.values()))
     old, new = (sum_usd(map(projection.get_price, group)) for group in (nodes, launched.values()))
     saving = None if old is None or new is None else old - new
     return schema.PlanCommand(
@@ -119,6 +121,28 @@ def execute_and_describe(
         stage=stage,
         bake_seconds=bake_s,
     )
+
+
+def _find_idle_reservations(
+    removed: Sequence[Candidate], launched: Iterable[Node]
+) -> Iterator[PlanRisk]:
+    """Yield a risk for each node whose pods leave a reservation that no replacement enters."""
+    entered = capacity_reservations.count_used(node.metadata.labels for node in launched)
+    for candidate in removed:
+        labels, pool = candidate.node.metadata.labels, candidate.node_pool
+        name = capacity_reservations.get_node_reservation(labels)
+        entered[name] -= 1
+        if name and candidate.pods and entered[name] < 0:
+            until = (
+                "consolidation moves pods back or a new node is launched in it"
+                if pool.is_consolidation_enabled
+                else f"a new node is launched in it: {pool.display_name} does not consolidate"
+            )
+            message = (
+                f"it leaves the reservation of {labels.get(names.INSTANCE_TYPE)} in "
+                f"{labels.get(names.ZONE)}, which stays billed while idle, until {until}"
+            )
+            yield PlanRisk(RiskKind.IDLE_RESERVATION, "/".join(candidate.pods[0].key), message)
 
 
 def _get_stage(view: Projection, command: Command) -> tuple[str | UnsetType, int | UnsetType]:

@@ -22,6 +22,7 @@ from unmoor.engine.node_prices import NodePrices
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.instance_selection import predict_launch
+from unmoor.engine.scheduling.nodes import filter_available
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.engine.snapshot.new_node_overhead import read_agent_labels
 from unmoor.engine.snapshot.state_node import fill_missing
@@ -276,7 +277,11 @@ class Projection(View):
             else self._next_name(NEW_PREFIX)
         )
         resolved_class = node_classes.for_node_claim(self, node_claim)
-        choice = predict_launch(resolved_class.resolve(self._types[n] for n in types), requirements)
+        listed = [self._types[n] for n in types]
+        # After a manual deletion, the replacements take the room that the nodes leave behind.
+        resolved = filter_available(resolved_class.resolve(listed), requirements)
+        resolved = resolved or replace(resolved_class, reserved={}).resolve(listed)
+        choice = predict_launch(resolved, requirements)
         self._add_csi_node(name, node_claim.node_pool_name, resolved_class, choice.type)
         agent_labels = read_agent_labels(self, node_claim.node_pool_name).for_node(choice.type)
         labels = {**agent_labels, **node_claim.metadata.labels, **choice.node_labels(name)}

@@ -103,6 +103,7 @@ class RiskKind(StrEnum):
     UNSCHEDULABLE = "no-place"
     MAY_STAY_PENDING = "may-stay-pending"
     NOT_SIMULATED = "not-simulated"
+    IDLE_RESERVATION = "idle-reservation"
 
 
 class PlanRisk(ReportStruct):

@@ -136,10 +136,10 @@ _VERBATIM_FIELD = re.compile(
     r"eviction\w+|budgets|(consolidate|expire)After|terminationGracePeriod|m(in|axUn)[aA]vailable|"
     r"maxSurge|resourceVersion|\w+(Time|Timestamp|At|Since|PerHour)|timeAdded|zone|capacityType|"
     r"instanceTypes?|volumeSize|metadataOptions|alias|driver|attacher|"
-    r"deviceName|zoneID|size|maxPods|price(Adjustment)?"
+    r"deviceName|availabilityZone|zoneID|size|maxPods|price(Adjustment)?"
 )
 _ENUM_FIELD = re.compile(
-    r"kind|type|status|phase|reason|operator|effect|protocol|\w+Policy|whenUnsatisfiable|method|"
+    r"kind|type|status|state|phase|reason|operator|effect|protocol|\w+Policy|whenUnsatisfiable|method|"
     r"accessModes|volumeBindingMode|action|result|amiFamily|volumeType|containerRuntime"
 )
 _STANDARD_CONDITION = re.compile(

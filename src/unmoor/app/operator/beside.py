@@ -125,6 +125,7 @@ class KarpenterCatalog:
                 inventory.sorted(kinds.NODES),
                 is_managed=False,
                 subnets=tuple(node_classes.list_subnets(inventory)),
+                classes=inventory.sorted(kinds.NODE_CLASSES),
             )
             built = await self._executor.run(build)
             if seen == len(self._seen):  # Otherwise a new kind of node appeared meanwhile.
@@ -170,11 +171,16 @@ class KarpenterCatalog:
     def _on_change(self, kind: str, _old: Any | None, new: Any | None) -> None:
         """Have the types listed again when a node or node class shows something new."""
         if new is not None and kind == kinds.NODES.kind and new.is_initialized:
-            keys = (names.NODE_POOL, names.INSTANCE_TYPE, names.ZONE)
+            keys = (names.NODE_POOL, names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)
             fact = tuple(new.metadata.labels.get(key, "") for key in keys)
         elif new is not None and kind == kinds.NODE_CLASSES.kind:
             ready = find_condition(new.status.conditions, READY)
-            fact = (new.uid, str(new.metadata.generation), str(ready))
+            fact = (
+                new.uid,
+                str(new.metadata.generation),
+                str(ready),
+                str(new.status.capacity_reservations),
+            )
         else:
             return
         if fact not in self._seen:

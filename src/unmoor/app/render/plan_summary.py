@@ -87,6 +87,7 @@ RISK_PHRASES: dict[str, str] = {
     RiskKind.UNSCHEDULABLE: "unschedulable pod",
     RiskKind.MAY_STAY_PENDING: "pod may stay Pending",
     RiskKind.NOT_SIMULATED: "placement is not fully simulated",
+    RiskKind.IDLE_RESERVATION: "capacity reservation becomes idle",
 }
 BOUND_METHODS = {"linear-program": "a linear program", "resources": "total resource requests"}
 

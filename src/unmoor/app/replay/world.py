@@ -6,7 +6,8 @@ with ``await env.unmoor().start()``.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
 from typing import Self
 
 from msgspec.structs import replace
@@ -16,10 +17,13 @@ from unmoor.app.snapshot.export import choose_api
 from unmoor.app.snapshot.types import ClusterSnapshot, make_uid
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
+from unmoor.model.cloudprovider import capacity_reservations
+from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest, OfferingName
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms
 from unmoor.model.karpenter.node_template import ID_FILTERS
+from unmoor.model.state.snapshot import View
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import Api, ApiError
@@ -39,7 +43,28 @@ SYNC_S = 1e-3
 
 
 class _PermissiveCloud(SimulatedCloud):
-    """A simulated cloud that also accepts selectors by ID, since a dump lacks the real account."""
+    """A simulated cloud that also accepts selectors by ID, since a dump lacks the real account.
+
+    It launches into a capacity reservation only while the reservation has room.
+    """
+
+    def __init__(
+        self, api: Api, types: Sequence[InstanceType], get_view: Callable[[], View]
+    ) -> None:
+        super().__init__(api, types)
+        self._get_view = get_view
+
+    def _resolve(
+        self, request: LaunchRequest, settings: dict[str, str]
+    ) -> tuple[InstanceType, ...]:
+        specs = (instance.spec for instance in self._get_view().all(kinds.INSTANCES).values())
+        used = Counter(
+            str(OfferingName(spec.instance_type, spec.zone, spec.capacity_type))
+            for spec in specs
+            if not spec.is_terminating
+        )
+        sizes = request.node_class.imported.reservations
+        return capacity_reservations.limit(super()._resolve(request, settings), sizes, used)
 
     def _discover(self, terms: SelectorTerms, settings: dict[str, str]) -> Selection:
         def as_tags(selector: dict[str, str]) -> dict[str, str]:
@@ -70,7 +95,7 @@ class Restored(Environment):
         """``survey`` must be read with ``keeps_raw``. ``settings`` override ConfigMap keys."""
         super().__init__(
             seed,
-            cloud=lambda api: _PermissiveCloud(api, survey.types),
+            cloud=lambda api: _PermissiveCloud(api, survey.types, lambda: self.ctx.store),
             types={instance_type.name: instance_type for instance_type in survey.types},
             delays=delays,
             manners=ServerFeatures(karpenter_api=choose_api(survey), holds_core_objects=True),
@@ -93,6 +118,7 @@ class Restored(Environment):
                 "many replicas as it has pods, and a DaemonSet to add no pods to new nodes"
             )
         self.kubelets.mounts.is_enabled = False
+        self.kubelets.label_aliases = survey.store.label_aliases
         self.ctx.options = ControllerManagerOptions(terminated_pod_gc_threshold=0)
         for node in survey.store.sorted(kinds.NODES):
             if node.is_initialized and not node.is_ready:

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from unmoor.app import pricing
 from unmoor.app.errors import Failure
 from unmoor.app.pricing import PricedCatalog
+from unmoor.app.snapshot.capacity_reservations import ReservationTracker
 from unmoor.cloud.catalog import instance_types
 from unmoor.engine.snapshot.state_node import effective_capacity
 from unmoor.inputs.files import InputError
@@ -32,6 +33,7 @@ from unmoor.model.cloudprovider.pricing import CAPACITY_TYPES, PriceBook
 from unmoor.model.cloudprovider.types import InstanceType, Offering
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.karpenter.node_template import Subnet
 from unmoor.model.quantity import QuantityError
 
@@ -146,6 +148,7 @@ class PriceSource:
         ``karpenter_book`` replaces the prices of either.
         """
         self.karpenter_book = karpenter_book
+        self._reservations = ReservationTracker()
         self.listing: RegionCatalog | None = None
         """The types of a cloud that the caller has connected to itself."""
         text = pricing.read_price_text(spec)
@@ -174,6 +177,7 @@ class PriceSource:
         *,
         is_managed: bool,
         subnets: Sequence[Subnet] = (),
+        classes: Sequence[NodeClass] = (),
         progress: Callable[[str], None] = lambda _: None,
     ) -> tuple[ClusterCatalog, list[str]]:
         """Return the instance types for a cluster with these nodes, and notes on the prices."""
@@ -198,6 +202,8 @@ class PriceSource:
             base = _add_node_types(base, nodes, zones)
         by_name = {t.name: t for t in (*book.apply(base), *self._types)}
         types = tuple(by_name[name] for name in sorted(by_name))
+        if not is_managed:
+            types = self._reservations.add_offerings(types, nodes, classes, self.karpenter_book)
         if not is_simulated:
             types = tuple(_add_node_labels(types, nodes))
             if any(zone_ids.values()):
@@ -316,9 +322,8 @@ def _add_node_types(
             },
         )
         allocatable = min_allocatable(bare, type_nodes)
-        types[name] = replace(
-            bare, allocatable={k: v for k, v in allocatable.items() if "/" not in k}
-        )
+        standard = {k: v for k, v in allocatable.items() if not resources.is_added_by_node(k)}
+        types[name] = replace(bare, allocatable=standard)
     return tuple(types.values())
 
 

@@ -129,6 +129,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         store.sorted(kinds.NODES),
         is_managed=is_managed,
         subnets=tuple(node_classes.list_subnets(found)),
+        classes=found.sorted(kinds.NODE_CLASSES),
         progress=found.progress,
     )
     store.record(

@@ -350,7 +350,11 @@ def _build_template(
     available = filter_available(not_avoided, requirements)
     fault = cause = retry_at = ""
     if not available and _is_reserved_only(requirements, types):
-        cause = "it launches only reserved capacity, and unmoor cannot see whether any is free"
+        cause = (
+            "it launches only reserved capacity, and no reservation is known to have room for one "
+            "more node; allow on-demand in its requirements, or enlarge a reservation and pass "
+            "--karpenter-metrics, which shows that it has room"
+        )
     elif not available:
         fault = _explain_invalid_requirements(node_pool, requirements, types, compatible)
         cause, retry_at = (
@@ -379,9 +383,9 @@ def _build_template(
 
 
 def _is_reserved_only(requirements: Requirements, types: tuple[InstanceType, ...]) -> bool:
-    """Check that reserved capacity is allowed, and that no capacity type with offerings is."""
+    """Check that reserved capacity is allowed, and that no other offered capacity type is."""
     req = requirements.get(names.CAPACITY_TYPE)
-    offered = (offering.capacity_type for it in types for offering in it.offerings)
+    offered = {o.capacity_type for it in types for o in it.offerings} - {names.RESERVED}
     return bool(types) and req.allows(names.RESERVED) and not any(map(req.allows, offered))
 
 

@@ -1,13 +1,14 @@
 """Builds the replacement NodeClaims that Karpenter launches, and checks what it made of them.
 
 A claim inherits nothing from its NodePool, so it carries the pool's whole template and Karpenter's
-hash. Karpenter does not know what a claim is meant to save, so it names one capacity type, and only
-the instance types and zones whose prices are known.
+hash. Karpenter does not know what a claim is meant to save, so it names one capacity type besides
+"reserved", and only the instance types and zones whose prices are acceptable.
 """
 
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping, Sequence
+from math import inf
 from typing import Any
 
 import msgspec
@@ -16,14 +17,23 @@ from msgspec.structs import replace
 from unmoor.engine import node_classes
 from unmoor.engine.node_prices import NodePrices
 from unmoor.engine.results import NewNodeClaim
-from unmoor.engine.scheduling.nodes import available_offerings, pick_label_value
+from unmoor.engine.scheduling.instance_selection import OfferingChoice
+from unmoor.engine.scheduling.min_values import MinValues, check_min_values
+from unmoor.engine.scheduling.nodes import (
+    available_offerings,
+    offering_filter,
+    offering_values,
+    pick_label_value,
+)
 from unmoor.lifecycle.beside import capacity
+from unmoor.lifecycle.beside.claim_requests import cap_requests
 from unmoor.lifecycle.disruption import record
 from unmoor.lifecycle.effects import Create
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
 from unmoor.lifecycle.step import Step
 from unmoor.model import names, requirement, resources
+from unmoor.model.cloudprovider import capacity_reservations
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.duration import format_duration
@@ -44,8 +54,10 @@ from unmoor.policy.disruption.savings import NodePricer
 from unmoor.policy.methods.registry import get_method_spec
 from unmoor.policy.provisioning import offerings
 
-CAPACITY_TYPE_ORDER = (names.RESERVED, names.SPOT, names.ON_DEMAND)
-"""Karpenter's own order of preference."""
+CAPACITY_TYPE_ORDER = (names.SPOT, names.ON_DEMAND)
+"""Karpenter's own order of preference, when no reservation has room."""
+MAX_PRICE_MARKUP = 2.0
+"""A type that replaces a drifted or expired node may cost this much of the cheapest that fits."""
 
 
 def create(
@@ -63,17 +75,19 @@ def create(
         return Step(wake_at=due_at)
     fitting, effects = limits.fit_types(view, pending), []
     unavailable = offerings.get_unavailable_offerings(view, moment)
+    order, affordable = _list_capacity_types(view, command), _get_affordable_price(view, command)
     for spec, pool in zip(pending, pools, strict=True):
         planned = record.to_new_node_claim(
             command, replace(spec, instance_types=fitting[spec.name])
         )
         types = node_classes.resolve_for_pool(view, pool.name)
-        order = _list_capacity_types(view, command)
         available = {
             it.name: it for it in offerings.mark_unavailable(tuple(types.values()), unavailable)
         }
         # If all offerings have become unavailable since the command was planned, try them anyway.
-        narrowed = _narrow(planned, pool, available, order) or _narrow(planned, pool, types, order)
+        narrowed = _narrow(planned, pool, available, order, affordable) or _narrow(
+            planned, pool, types, order, affordable
+        )
         if narrowed:
             effects.append(_build_create(view, pool, narrowed, types, purpose))
     return Step(effects=tuple(effects))
@@ -110,31 +124,92 @@ def _is_cost_driven(command: Disruption) -> bool:
 
 
 def _narrow(
-    planned: NewNodeClaim, pool: NodePool, types: Mapping[str, InstanceType], order: Sequence[str]
+    planned: NewNodeClaim,
+    pool: NodePool,
+    types: Mapping[str, InstanceType],
+    order: Sequence[str],
+    affordable: float = inf,
 ) -> NewNodeClaim | None:
-    """Restrict the claim to the offerings of the first capacity type in ``order`` that has any."""
+    """Restrict the claim to reservations and the first capacity type in ``order`` that is offered.
+
+    A type that costs at most ``affordable`` is kept even if others are much cheaper.
+    """
     allowed = planned.requirements.intersection(node_requirements(pool))
     if any(req.is_unsatisfiable for req in allowed):
         return None
-    offered = [
-        (name, offering)
-        for name in planned.instance_types
-        if name in types and allowed.get(names.INSTANCE_TYPE).allows(name)
-        for offering in available_offerings(types[name], allowed)
-    ]
-    for capacity_type in order:
-        if chosen := [(name, o.zone) for name, o in offered if o.capacity_type == capacity_type]:
-            values = {
-                names.CAPACITY_TYPE: [capacity_type],
-                names.INSTANCE_TYPE: [name for name, _ in chosen],
-                names.ZONE: [zone for _, zone in chosen],
-            }
-            only = Requirements.all_of(Requirement.parse(key, IN, v) for key, v in values.items())
-            type_names = tuple(dict.fromkeys(values[names.INSTANCE_TYPE]))
-            return replace(
-                planned, requirements=allowed.intersection(only), instance_types=type_names
-            )
-    return None
+    is_allowed = allowed.get(names.INSTANCE_TYPE).allows
+    listed = [types[name] for name in planned.instance_types if name in types and is_allowed(name)]
+    offered = [OfferingChoice(it, o) for it in listed for o in available_offerings(it, allowed)]
+    if not offered:
+        return None
+    groups = ([c for c in offered if c.offering.capacity_type == kind] for kind in order)
+    chosen = _drop_expensive(next(filter(None, groups), []), pool, affordable)
+    capacity_types = {choice.offering.capacity_type for choice in chosen}
+    if capacity_reservations.may_use(allowed, listed):
+        # Even a reservation that seems to be full is allowed, since only the cloud knows.
+        capacity_types.add(names.RESERVED)
+        allows = offering_filter(allowed)
+        chosen += [
+            OfferingChoice(it, offering)
+            for it in listed
+            for _, offering in capacity_reservations.list_reserved([it])
+            if allows(*offering_values(offering))
+        ]
+    if not chosen:
+        return None
+    type_names = {choice.type.name for choice in chosen}
+    values = {
+        names.CAPACITY_TYPE: capacity_types,
+        names.INSTANCE_TYPE: type_names,
+        names.ZONE: {choice.offering.zone for choice in chosen},
+    }
+    only = Requirements.all_of(Requirement.parse(key, IN, v) for key, v in values.items())
+    ordered = tuple(it.name for it in listed if it.name in type_names)
+    return replace(planned, requirements=allowed.intersection(only), instance_types=ordered)
+
+
+def _drop_expensive(
+    offered: list[OfferingChoice], pool: NodePool, affordable: float
+) -> list[OfferingChoice]:
+    """Drop the types that cost far more than the cheapest, except those that minValues needs.
+
+    If the others have no capacity, a later command is planned with the next cheapest.
+    """
+    prices: dict[str, float] = {}
+    for choice in offered:
+        if price := choice.offering.price_usd_per_h:
+            prices[choice.type.name] = max(price, prices.get(choice.type.name, 0.0))
+    if not prices:
+        return offered
+    types = {choice.type.name: choice.type for choice in offered}
+    # Spot is interrupted less often with many types, so all are kept that beat on-demand.
+    on_demand = (
+        o.price_usd_per_h or inf
+        for it in types.values()
+        for o in it.offerings
+        if o.capacity_type == names.ON_DEMAND
+    )
+    floor = min(on_demand, default=inf)
+    limit = max(MAX_PRICE_MARKUP * min(prices.values()), affordable, 0 if floor == inf else floor)
+    ranked = sorted(types.values(), key=lambda it: (prices.get(it.name, inf), it.name))
+    count = sum(prices.get(it.name, inf) <= limit for it in ranked)
+    while count < len(ranked) and check_min_values(_get_min_values(pool), ranked[:count]):
+        count += 1
+    kept = {it.name for it in ranked[:count]}
+    return [choice for choice in offered if choice.type.name in kept]
+
+
+def _get_min_values(pool: NodePool) -> MinValues:
+    requirements = pool.spec.template.spec.requirements
+    return tuple((names.normalize_label(r.key), r.min_values) for r in requirements if r.min_values)
+
+
+def _get_affordable_price(view: View, command: Disruption) -> float:
+    """Return the price of the most expensive old node. Consolidation has bounded its types."""
+    if _is_cost_driven(command):
+        return inf
+    pricer, nodes = NodePricer(view), (view.node(node.name) for node in command.nodes)
+    return max((pricer.get_price(node) or 0.0 for node in nodes if node), default=0.0)
 
 
 def _build_create(
@@ -154,7 +229,7 @@ def _build_create(
         requirements=tuple(
             _to_api(requirements.intersection(Requirements.from_labels(labels)), written)
         ),
-        resources=NodeClaimResources(dict(resources.render(planned.requests))),
+        resources=NodeClaimResources(dict(resources.render(cap_requests(view, pool, planned)))),
         termination_grace_period=node_claim_template.get_termination_grace_period(written),
     )
     hashes = {key: pool.metadata.annotations[key] for key in names.KARPENTER_POOL_HASHES}
@@ -182,10 +257,7 @@ def _pick_custom_labels(requirements: Requirements, reported: Container[str]) ->
 
 def _to_api(requirements: Requirements, pool: NodePool) -> Iterator[NodeClaimRequirement]:
     """Yield requirements that every v1 CRD accepts, also one without Gte and Lte."""
-    min_values = {
-        names.normalize_label(req.key): req.min_values
-        for req in pool.spec.template.spec.requirements
-    }
+    min_values = dict(_get_min_values(pool))
     for part in requirements.to_api():
         is_karpenters = names.label_domain(part.key) == names.KARPENTER_GROUP
         is_allowed = not is_karpenters or part.key in {names.CAPACITY_TYPE, names.NODE_POOL}

@@ -8,11 +8,12 @@ nothing about the pool: its offerings are skipped for a while, and no circuit br
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, TypeAlias, assert_never
 
 import msgspec
 
+from unmoor.engine.pods import volumes
 from unmoor.lifecycle.disruption import events, record
 from unmoor.lifecycle.disruption.drivers import get_driver
 from unmoor.lifecycle.effects import MarkUnavailable, MetricSample, Publish
@@ -21,11 +22,13 @@ from unmoor.lifecycle.provisioning import create_backoff, exclusions
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
 from unmoor.lifecycle.step import Step, join, report_step
-from unmoor.model import names
+from unmoor.model import names, resources
+from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, ExclusionReason, ReplacementSpec
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, LIFECYCLE_CONDITIONS, NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, validate
-from unmoor.model.kinds import object_ref
+from unmoor.model.kinds import PODS, object_ref
+from unmoor.model.label_aliases import add_aliases
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError
@@ -236,7 +239,39 @@ def describe_not_ready(view: View, node_claim: NodeClaim) -> str:
             return f"its node {node.name} is not ready"
         if node.is_cordoned:
             return f"its node {node.name} is cordoned"
+        if missing := next(_list_missing(view, node_claim, node), ""):
+            return f"its node {node.name} does not have {missing} yet"
     return ""
+
+
+def _list_missing(view: View, node_claim: NodeClaim, node: Node) -> Iterator[str]:
+    """Yield what the planned pods need from a node's agents, which initialization does not await.
+
+    These are the resources that the claim could not request in full, and a CSI driver's labels.
+    """
+    command = view.disruption(node_claim.replacement_for)
+    specs = command.spec.replacements if command else ()
+    spec = next((spec for spec in specs if spec.name == node_claim.name), None)
+    if command is None or spec is None:
+        return
+    try:
+        planned = record.to_new_node_claim(command, spec)
+        requested = resources.parse_resources(node_claim.spec.resources.requests)
+        reported = resources.parse_resources(node.status.allocatable)
+    except (RequirementError, QuantityError):
+        return  # Validation then judges the node as it is.
+    for name, amount in planned.requests.items():
+        is_short = amount > max(requested.get(name, 0), reported.get(name, 0))
+        if is_short and resources.is_added_by_node(name):
+            yield f"{spec.requests[name]} of {name}"
+    labels = node.metadata.labels
+    expected = add_aliases(labels, view.label_aliases).keys() - labels.keys()
+    for pod in filter(None, map(view.all(PODS).get, planned.pods)):
+        for need in volumes.get_volume_requirements(pod, view):
+            for terms in need.topologies:
+                keys = ({e.key for e in term.match_expressions} & expected for term in terms)
+                if terms and all(absent := list(keys)):
+                    yield f"the label {min(absent[0])}"
 
 
 def create(

@@ -58,8 +58,10 @@ def _adjust(instance_type: InstanceType, overlays: tuple[Overlay, ...]) -> Insta
     for offering in instance_type.offerings:
         matching = list(find_matching(instance_type, offering, overlays))
         matched.update(matching)
-        is_included = instance_type.price_book == KARPENTER_BOOK
-        offerings.append(offering if is_included else _reprice(offering, matching))
+        is_final = (
+            instance_type.price_book == KARPENTER_BOOK or offering.capacity_type == names.RESERVED
+        )
+        offerings.append(offering if is_final else _reprice(offering, matching))
     if not matched:
         return instance_type
     added = dict(item for o in reversed(overlays) if o in matched for item in o.capacity)

@@ -66,7 +66,8 @@ def describe_unknown_fields(obj: object) -> list[str]:
 def describe_unsupported_fields(obj: object) -> list[str]:
     """Return the fields of a node class that Karpenter applies at a launch and unmoor does not."""
     paths = find_unsupported_fields(obj) if isinstance(obj, NodeClass) else ()
-    return [f"{path} is not applied: new nodes are planned without it" for path in paths]
+    unplanned = (path for path in paths if path != "spec.capacityReservationSelectorTerms")
+    return [f"{path} is not applied: new nodes are planned without it" for path in unplanned]
 
 
 def describe_ignored_values(obj: object) -> Iterator[str]:

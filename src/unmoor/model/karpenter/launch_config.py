@@ -69,6 +69,8 @@ class ImportedNodeClass(
 
     Nodes launched during a simulated replay report the same limits.
     """
+    reservations: dict[str, int] = {}
+    """The size of each capacity reservation by offering name; 0 if the class cannot use it."""
     sizing: str = ""
     """The value of ``LaunchConfig.sizing`` at the time that ``allocatable`` was read from the
     nodes.

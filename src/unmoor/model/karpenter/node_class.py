@@ -109,10 +109,25 @@ class NodeClassSpec(Struct):
         return ALIAS_FAMILIES.get(self.alias.partition("@")[0], "")
 
 
+class CapacityReservation(Struct):
+    """A reservation that the class selects. The status does not say how many instances it holds."""
+
+    id: str = ""
+    instance_type: str = ""
+    availability_zone: str = ""
+    state: str = ""
+
+    @property
+    def is_active(self) -> bool:
+        """Karpenter launches nothing into a reservation that is about to end."""
+        return self.state != "expiring"
+
+
 class NodeClassStatus(AWSNodeTemplateStatus):
     """What the selectors matched, and whether the class can launch instances."""
 
     instance_profile: str = ""
+    capacity_reservations: tuple[CapacityReservation, ...] | None = None
     conditions: tuple[Condition, ...] = ()
 
 

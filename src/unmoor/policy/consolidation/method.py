@@ -263,13 +263,14 @@ def validate_savings(
         get_offering_price(m.metadata.labels, simulation) for m in node_claims if m is not None
     ]
     costs = sum(amount or 0.0 for amount in prices)
-    if price is not None and all(prices) and price > costs:
+    is_known = None not in prices
+    if price is not None and is_known and price > costs:
         return None
     only = "only " if command.status.excluded else ""
     message = (
         f"{only}{len(nodes)} of its {pluralize(len(command.spec.nodes), 'node')} would be removed, "
         f"saving {format_usd_per_h(price)}; the replacements cost "
-        f"{format_usd_per_h(costs if all(prices) else None)}"
+        f"{format_usd_per_h(costs if is_known else None)}"
     )
     return _to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))
 

@@ -16,6 +16,7 @@ from unmoor.engine.scheduling.min_values import get_label_values
 from unmoor.model import names
 from unmoor.model.formatting import pluralize
 from unmoor.policy.beside import limits
+from unmoor.policy.disruption import capacity_reservations
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.modes import get_mode
@@ -43,6 +44,12 @@ def check_launch_limits(
 ) -> PoolLimitViolation | None:
     counts_old = get_mode(ctx.view.identity).limits_count_old_nodes
     over_limits = limits.find_over_limits(ctx.view, node_claims) if counts_old else {}
+    if short := capacity_reservations.find_shortage(ctx, node_claims):
+        message = (
+            f"the capacity reservations of NodePool {short.node_pool} have no room for all "
+            "replacements; enlarge one, or allow on-demand in its requirements"
+        )
+        return PoolLimitViolation(short.node_pool, "capacityReservations", message)
     for node_claim in node_claims:
         pool = node_claim.node_pool
         if node_claim.name in over_limits:

@@ -1,8 +1,9 @@
 """Evaluates the removal of a set of nodes: what it requires and what it saves.
 
 The nodes can be deleted if their pods fit elsewhere. They can be replaced if one new NodeClaim
-suffices and is cheaper than they are together, whichever offering the cloud picks. An unknown or
-zero price prevents a replacement but not a deletion.
+suffices and is cheaper than they are together, whichever offering the cloud picks. A free
+capacity reservation is cheaper than any node. An unknown or zero price prevents a replacement but
+not a deletion.
 """
 
 from __future__ import annotations
@@ -16,10 +17,11 @@ from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.engine.scheduling.instance_selection import MAX_INSTANCE_TYPES, cheapest_offering
 from unmoor.engine.scheduling.nodes import available_offerings
 from unmoor.model import names
+from unmoor.model.cloudprovider.capacity_reservations import may_use
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.formatting import format_usd_per_h
-from unmoor.model.requirement import IN, Requirement, Requirements
-from unmoor.policy.disruption import balanced, cooldown, pool_limits
+from unmoor.model.requirement import Requirements
+from unmoor.policy.disruption import balanced, capacity_reservations, cooldown, pool_limits
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
@@ -108,7 +110,13 @@ def evaluate_outcome(
     if price is None:
         message = "the node price is unknown, so no replacement can be compared with it"
         return RemovalRejection(Reason.PRICE_UNKNOWN, message)
-    cheaper = _filter_cheaper_types(simulation, nodes, outcome.node_claims[0], price, ctx)
+    [planned] = outcome.node_claims
+    reserved = capacity_reservations.pin(simulation, planned)
+    cheaper = (
+        reserved
+        if reserved and not pool_limits.check_launch_limits(ctx, nodes, [reserved])
+        else _filter_cheaper_types(simulation, nodes, planned, price, ctx)
+    )
     if isinstance(cheaper, RemovalRejection):
         return cheaper
     plan = msgspec.structs.replace(outcome.plan, node_claims=(cheaper,))
@@ -183,11 +191,12 @@ def _filter_cheaper_types(
         message = f"spot nodes are only deleted, never replaced ({SPOT_TO_SPOT_SETTING} is off)"
         return RemovalRejection(Reason.SPOT_TO_SPOT, message, {"setting": SPOT_TO_SPOT_SETTING})
     # Require spot: failing to launch is better than a more expensive on-demand fallback.
-    only_spot = Requirements.all_of([Requirement.parse(names.CAPACITY_TYPE, IN, [names.SPOT])])
-    narrowed = requirements.intersection(only_spot)
+    narrowed = capacity_reservations.require_capacity_types(requirements, names.SPOT)
     spot = [name for name in type_names if available_offerings(types[name], narrowed)]
     if spot or is_spot:
-        type_names, requirements = spot, narrowed
+        free = (names.RESERVED,) if may_use(requirements, types.values()) else ()
+        requirements = capacity_reservations.require_capacity_types(requirements, names.SPOT, *free)
+        type_names = spot
     type_names = _filter_out_same_type(simulation, nodes, type_names, prices)
     if is_spot and len(type_names) < MIN_SPOT_TO_SPOT_TYPES:
         message = (

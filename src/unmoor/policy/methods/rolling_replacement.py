@@ -29,6 +29,7 @@ from unmoor.policy.disruption import (
     budget_accounting,
     buffer_room,
     candidates,
+    capacity_reservations,
     causes,
     concurrency,
     pdb_deadlock,
@@ -192,7 +193,8 @@ def propose(
         batch, chosen = _plan_batch(ctx, spec, should_disrupt, batch) or ([candidate], chosen)
         work = _describe_work(batch, len(chosen.node_claims))
         reason = format_reason(reasons[candidate.node.uid], work)
-        return build_proposal(scan.with_verdicts(rejections), batch, reason, chosen.plan)
+        plan = capacity_reservations.list_reserved_types(ctx.simulation, chosen.plan)
+        return build_proposal(scan.with_verdicts(rejections), batch, reason, plan)
     return build_proposal(scan.with_verdicts(rejections), (), "")
 
 

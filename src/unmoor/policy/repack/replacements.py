@@ -47,7 +47,8 @@ def add_pinned(
             node_claim.instance_types[0]
         ]
         offerings = available_offerings(instance_type, node_claim.requirements)
-        prices = {o: o.price_usd_per_h for o in offerings if o.price_usd_per_h}
+        # A reservation has room for few nodes, so it is left to single replacements.
+        prices = {o: o.price_usd_per_h for o in offerings if o.price_usd_per_h and not o.size}
         if not prices:
             return None
         limit = MAX_ZONE_MARKUP * min(prices.values())

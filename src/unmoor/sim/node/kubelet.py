@@ -24,6 +24,7 @@ from unmoor.model.core.meta import JSON, find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import CSI_NODES, INSTANCES, LEASES, NODES, PODS
+from unmoor.model.label_aliases import LabelAliases, add_aliases
 from unmoor.model.moment import HOUR, Moment, earliest
 from unmoor.runtime.ports import ApiError, PortError
 from unmoor.sim.controller import NOT_FOUND, ControllerContext, Key, Seconds, SimController
@@ -69,6 +70,8 @@ class HollowKubelets(SimController):
         super().__init__(ctx)
         self.types = types
         self.delays = delays
+        self.label_aliases: LabelAliases | None = None
+        """If set, nodes also get the labels that CSI drivers add: the fixed aliases and these."""
         self.mounts = VolumeManager(ctx, self.enqueue, delays.unmount_s)
         self.hosts = HostRegistry(self, delays.boot_s)
         self._registered: set[str] = set()
@@ -238,6 +241,8 @@ class HollowKubelets(SimController):
         body = kubelet_status.node_body(
             instance, overrides.apply(self.types.get(instance.spec.instance_type))
         )
+        if self.label_aliases is not None:
+            body["metadata"]["labels"] = add_aliases(body["metadata"]["labels"], self.label_aliases)
         await self.ctx.create(NODES.ref(name), body)
         return None
 

@@ -292,7 +292,7 @@ def test_an_unknown_zone_id_is_reported():
 
 @pytest.mark.parametrize(
     "key",
-    ["karpenter.k8s.aws/capacity-reservation-id", f"{AUTO}shine", "karpenter.azure.com/sku-x"],
+    ["karpenter.k8s.aws/placement-group-id", f"{AUTO}shine", "karpenter.azure.com/sku-x"],
 )
 def test_an_unknown_provider_label_allows_only_types_seen_with_it(key):
     snapshot = load_snapshot(

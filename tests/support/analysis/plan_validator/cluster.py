@@ -83,6 +83,8 @@ class Cluster:
         capacity_type = labels.get(
             CAPACITY_TYPE, "spot" if _SPOT.items() & labels.items() else "on-demand"
         )
+        if capacity_type == "reserved":
+            return 0.0  # The reservation is billed whether or not a node runs in it.
         offerings = dig(self.types.get(labels.get(TYPE), {}), "offerings")
         prices = {
             (offering["zone"], offering["capacityType"]): offering.get("price")

@@ -107,7 +107,7 @@ def _check_command(
         *(entry.price for entry in removed),
         *(entry.price and -entry.price for entry in launched),
     ]
-    saving = sum(filter(None, prices)) if all(prices) else None
+    saving = sum(filter(None, prices)) if None not in prices else None
     yield from _check_amount("saving", command, saving)
     if method == "consolidation" and command["replacements"] and (saving or 0) <= 0:
         yield "no-saving", f"the replacement saves {saving}"

@@ -258,6 +258,10 @@ def _convert_requirements(
             values = _types_known_to_satisfy(inventory, pool, parsed, types) or ("none",)
             if set(values) != {instance_type.name for instance_type in types}:
                 kept.append(NodeClaimRequirement(names.INSTANCE_TYPE, requirement.IN, values))
+            if "/capacity-reservation-" in req.key and not parsed.may_be_absent:
+                kept.append(
+                    NodeClaimRequirement(names.CAPACITY_TYPE, requirement.IN, (names.RESERVED,))
+                )
             if req.min_values:  # NotIn without values allows everything.
                 kept.append(replace(req, operator=requirement.NOT_IN, values=()))
             labels |= {req.key: parsed.only_value} if parsed.only_value is not None else {}

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.app.snapshot import instance_types
+from unmoor.app.snapshot import capacity_reservations, instance_types
 from unmoor.app.snapshot.conversion.karpenter_v1 import CLASS_SUFFIX
 from unmoor.app.snapshot.types import Inventory
 from unmoor.engine import node_classes
@@ -65,7 +65,8 @@ def annotate(
             imported = replace(imported, windows_build=builds.pop())
     has_pod_eni = any(names.POD_ENI in node.status.allocatable for node in nodes)
     limits = node_classes.reported_volume_limits(view, nodes)
-    imported = replace(imported, has_pod_eni=has_pod_eni, volume_limits=limits)
+    sizes = capacity_reservations.get_usable_sizes(template, types)
+    imported = replace(imported, has_pod_eni=has_pod_eni, volume_limits=limits, reservations=sizes)
     converted = replace(converted, imported=imported)
     measured = _measure_allocatable(view, converted, nodes, by_name)
     return _with_imported(
