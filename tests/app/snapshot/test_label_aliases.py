@@ -1,0 +1,142 @@
+"""Volumes, pods and pools may name the zone or the capacity type by a driver's or cloud's key."""
+
+import json
+
+import pytest
+
+from tests.support.app.kubectl_dumps import load_snapshot, obj, pod
+from tests.support.app.v1_dumps import ON_DEMAND, member, node_pool, plan, requirement, run
+from unmoor.analysis.plan.projection import Projection
+from unmoor.model import names
+
+AZURE, GKE = "topology.disk.csi.azure.com/zone", "topology.gke.io/zone"
+OTHER = "csi.example.com/site"
+PRIORITY = "kubernetes.azure.com/scalesetpriority"
+AKS_CLASS = {"nodeClassRef": {"group": "karpenter.azure.com", "kind": "AKSNodeClass", "name": "c"}}
+
+
+def pool(*requirements):
+    return node_pool(requirements=requirements or [ON_DEMAND], template=AKS_CLASS)
+
+
+def node(name, zone, labels, *conditions, topology_keys=None):
+    driver = {"name": "csi.example.com", "nodeID": name, "topologyKeys": topology_keys}
+    return [
+        *member(name, *conditions, labels={names.ZONE: zone, **labels}),
+        obj("CSINode", name, spec={"drivers": [driver]}),
+    ]
+
+
+def with_volume(name, node_name, key, value):
+    affinity = {
+        "required": {"nodeSelectorTerms": [{"matchExpressions": [requirement(key, value)]}]}
+    }
+    csi = {"driver": "csi.example.com", "volumeHandle": name}
+    bound = {"annotations": {names.BIND_COMPLETED: "yes"}}
+    volumes = [{"name": "v", "persistentVolumeClaim": {"claimName": name}}]
+    return [
+        obj("PersistentVolume", name, spec={"csi": csi, "nodeAffinity": affinity}),
+        obj("PersistentVolumeClaim", name, bound, spec={"volumeName": name}),
+        pod(name, node_name, cpu="7", volumes=volumes),
+    ]
+
+
+def cluster(key, zone, value, topology_keys):
+    """Node "b" is drifted and has a volume. The zone of node "a" would be chosen otherwise."""
+    return [
+        pool(),
+        *node("a", "+", {}),
+        *node("b", zone, {key: value}, "Drifted", topology_keys=topology_keys),
+        *with_volume("db", "b", key, value),
+    ]
+
+
+def get_replacements(result, field="zone"):
+    drifts = (command for command in result["commands"] if command["method"] == "drift")
+    return [new[field] for command in drifts for new in command["replacements"]]
+
+
+@pytest.mark.parametrize(
+    ("key", "zone", "value", "topology_keys"),
+    [
+        (AZURE, "westeurope-1", "westeurope-1", [names.ZONE, AZURE]),
+        (AZURE, "0", "", [AZURE]),
+        (GKE, "europe-west1-b", "europe-west1-b", None),
+        (OTHER, "north", "north", [OTHER]),
+    ],
+)
+def test_a_node_with_a_zonal_volume_is_replaced_in_its_zone(key, zone, value, topology_keys):
+    result = plan(cluster(key, zone, value, topology_keys))
+
+    assert get_replacements(result) == [zone]
+    assert "may-stay-pending" not in str(result)
+
+
+@pytest.mark.parametrize(
+    ("value", "topology_keys"), [("rack-7", [OTHER]), ("north", None)], ids=["rack", "user's"]
+)
+def test_a_label_that_no_driver_derives_from_the_zone_is_no_alias(value, topology_keys):
+    assert get_replacements(plan(cluster(OTHER, "north", value, topology_keys))) == []
+
+
+def test_one_node_that_disagrees_rules_an_alias_out():
+    items = [*node("a", "x", {GKE: "x"}), *node("b", "y", {GKE: "x"})]
+
+    assert load_snapshot(*items).store.label_aliases == {}
+    assert list(load_snapshot(*items[:3]).store.label_aliases) == [GKE]
+
+
+def test_in_a_plan_the_alias_outlasts_the_node_that_showed_it():
+    snapshot = load_snapshot(*cluster(OTHER, "north", "north", [OTHER]))
+    projection = Projection(snapshot.store.freeze(), snapshot.moment)
+
+    projection.drop(projection.node("b"))
+
+    assert list(projection.freeze().label_aliases) == [OTHER]
+
+
+def test_a_pool_and_a_pod_may_name_the_alias():
+    items = [pool(ON_DEMAND, requirement(AZURE, "z-2", "z-3"))]
+    items += [*node("a", "z-1", {AZURE: "z-1"}), *node("c", "z-2", {AZURE: "z-2"})]
+    items += [
+        *node("b", "z-3", {AZURE: "z-3"}, "Drifted"),
+        pod("p", "b", nodeSelector={AZURE: "z-3"}),
+    ]
+
+    assert get_replacements(plan(items)) == ["z-3"]
+
+
+def test_the_priority_of_an_azure_node_is_its_capacity_type():
+    items = [pool(requirement(PRIORITY, "regular", "spot"))]
+    items += node("a", "z", {PRIORITY: "regular"}, "Drifted")
+    items += [pod("p", "a", nodeSelector={PRIORITY: "regular"})]
+
+    assert get_replacements(plan(items), "capacityType") == [names.ON_DEMAND]
+
+
+@pytest.mark.parametrize(("bound", "count"), [("7", 1), ("8", 0)])
+def test_a_bound_on_azures_cpu_label_selects_instance_types(bound, count):
+    items = [pool(requirement("kubernetes.azure.com/sku-cpu", bound, operator="Gt"))]
+    items += [*node("a", "z", {}, "Drifted"), pod("p", "a")]
+    items[0]["spec"]["template"]["spec"]["requirements"] += [
+        requirement(names.INSTANCE_TYPE, "m5.large", "m5.2xlarge")
+    ]
+
+    assert get_replacements(plan(items), "instanceTypes") == [["m5.2xlarge"]] * count
+
+
+def test_an_anonymized_dump_keeps_the_alias(tmp_path):
+    path = tmp_path / "dump.json"
+
+    run(cluster(OTHER, "north", "north", [OTHER]), "dump", "--anonymize", str(path))
+
+    assert get_replacements(plan(path.read_text())) == ["north"]
+
+
+def test_a_replay_starts_the_pod_on_the_replacement():
+    items = cluster(AZURE, "z-1", "z-1", [AZURE])
+
+    report = json.loads(run(items, "sim", "replay", "--hours", "1", "-o", "json"))
+
+    assert ("drift/replace", "Succeeded") in {(c["action"], c["phase"]) for c in report["commands"]}
+    assert report["violations"] == []
