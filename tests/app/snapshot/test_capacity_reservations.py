@@ -21,12 +21,12 @@ def pool(*capacity_types, sizes=SIZES, **spec):
     return node_pool(requirements=[allowed, sizes], **spec)
 
 
-def node_class(*types, state="active", terms=({"tags": {"team": "shop"}},)):
+def node_class(*types, state="active", is_selecting=True):
     listed = [
         {"id": f"cr-{i}", "instanceType": name, "availabilityZone": ZONE, "state": state}
         for i, name in enumerate(types)
     ]
-    spec = {"capacityReservationSelectorTerms": terms}
+    spec = {"capacityReservationSelectorTerms": [{"tags": {"team": "shop"}}] * is_selecting}
     status = {"capacityReservations": listed} if types else {}
     return obj("EC2NodeClass", "class", spec=spec, status=status)
 
@@ -106,7 +106,7 @@ def test_consolidation_fills_a_reservation_and_no_more(capacity_type, count, ove
         pytest.param(
             [
                 pool(),
-                node_class(terms=()),
+                node_class(is_selecting=False),
                 node_class("m5.2xlarge") | {"metadata": {"name": "other", "uid": "other"}},
             ],
             id="selected by another class",
@@ -190,9 +190,11 @@ def test_the_size_is_remembered_and_one_reading_of_the_metrics_counts_once():
     assert get_size(b) == 1
 
 
+@pytest.mark.slow
 def test_a_replay_ends_in_the_reservation_too():
     items = [pool(), *busy("a", "Drifted", labels=RESERVED)]
 
     report = read_report(items, "sim", "replay", "--hours", "1")
 
     assert report.index("drift/replace") < report.index("consolidation/replace")
+    assert "price 0 USD/h -> 0 USD/h" in report

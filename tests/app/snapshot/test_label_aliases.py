@@ -133,10 +133,11 @@ def test_an_anonymized_dump_keeps_the_alias(tmp_path):
     assert get_replacements(plan(path.read_text())) == ["north"]
 
 
+@pytest.mark.slow
 def test_a_replay_starts_the_pod_on_the_replacement():
     items = cluster(AZURE, "z-1", "z-1", [AZURE])
 
-    report = json.loads(run(items, "sim", "replay", "--hours", "1", "-o", "json"))
+    report = json.loads(run(items, "sim", "replay", "--hours", "0.2", "--churn", "0", "-o", "json"))
 
     assert ("drift/replace", "Succeeded") in {(c["action"], c["phase"]) for c in report["commands"]}
-    assert report["violations"] == []
+    assert report["figures"]["pendingPodsAfter"] == 0

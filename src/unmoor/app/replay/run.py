@@ -111,7 +111,7 @@ class _Recorder:
         self._last_command_end_s = 0
         self._crashes: dict[str, None] = {}
         self._prices = {
-            (t.name, o.zone, o.capacity_type): o.price_usd_per_h
+            (t.name, o.zone, o.capacity_type): 0.0 if o.size else o.price_usd_per_h or None
             for t in env.survey.types
             for o in t.offerings
         }
@@ -137,12 +137,12 @@ class _Recorder:
             self._costs.stop((new or old).name, now_s)
         elif old is None and kind == "Instance":
             offering_key = (new.spec.instance_type, new.spec.zone, new.spec.capacity_type)
-            self._costs.start(new.name, now_s, self._prices.get(offering_key) or None)
+            self._costs.start(new.name, now_s, self._prices.get(offering_key))
         elif old is None:
             labels = new.metadata.labels
             capacity_type = names.get_capacity_type(labels)
             offering_key = (labels.get(names.INSTANCE_TYPE), labels.get(names.ZONE), capacity_type)
-            self._costs.start(new.name, now_s, self._prices.get(offering_key) or None)
+            self._costs.start(new.name, now_s, self._prices.get(offering_key))
 
     def _on_write(self, resource: kinds.Resource[Any], entry: WriteRecord) -> None:
         if resource.kind != kinds.DISRUPTIONS.kind or entry.type == "DELETED":
