@@ -49,7 +49,7 @@ class _PermissiveCloud(SimulatedCloud):
     """
 
     def __init__(
-        self, api: Api, types: Sequence[InstanceType], get_view: Callable[[], View]
+        self, api: Api, types: tuple[InstanceType, ...], get_view: Callable[[], View]
     ) -> None:
         super().__init__(api, types)
         self._get_view = get_view
