@@ -99,7 +99,6 @@ def execute_and_describe(
     worst_case_saving = compute_saving_usd_per_h(projection, command)
     stage, bake_s = _get_stage(projection, command)
     launched = projection.execute(command, duration_s)
-    risks += tuple(_find_idle_reservations(candidates, launched.values()))
     old, new = (sum_usd(map(projection.get_price, group)) for group in (nodes, launched.values()))
     saving = None if old is None or new is None else old - new
     return schema.PlanCommand(
@@ -114,7 +113,7 @@ def execute_and_describe(
         worst_case_saving_per_hour=round_hourly(worst_case_saving),
         disruption_cost=round(cost, 3),
         budgets=budgets,
-        risks=risks,
+        risks=(*risks, *_find_idle_reservations(candidates, launched.values())),
         is_estimate=is_estimate,
         start_seconds=round(start_s),
         duration_seconds=duration_s,
