@@ -132,9 +132,8 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         classes=found.sorted(kinds.NODE_CLASSES),
         progress=found.progress,
     )
-    store.record(
-        QueryKind.INSTANCE_TYPES, store.identity.scheme, Observation(moment, catalog.types)
-    )
+    listed = Observation(moment, catalog.types)
+    store.record(QueryKind.INSTANCE_TYPES, store.identity.scheme, listed)
     if is_managed:
         notes = [check_cluster_name(store)]
         for pool in store.sorted(kinds.NODE_POOLS) if store.identity.scheme == AWS_SCHEME else ():
