@@ -179,7 +179,7 @@ class NodeLifecycleController(SimController):
 def _desired_taints(node: Node, moment: Moment) -> tuple[Taint, ...]:
     """Return the node's taints with the managed ones brought up to date."""
     desired: list[tuple[str, str]] = []
-    if node.is_cordoned:
+    if node.spec.unschedulable:
         desired.append((names.UNSCHEDULABLE, NO_SCHEDULE))
     ready = find_condition(node.status.conditions, "Ready")
     key = _not_ready_key(ready)
