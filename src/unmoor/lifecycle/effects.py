@@ -223,8 +223,18 @@ def taint_disrupted(node: Node, disruption: str, *, cause: str = "") -> Patch:
     return patch_if_unchanged(node, body, cause=cause)
 
 
+def announce_drain(node: Node, *, cause: str = "") -> Patch | None:
+    """Exclude the node from load balancers and set the drain signal, unless it has both."""
+    body: dict[str, Any] = {}
+    if names.EXCLUDE_FROM_LOAD_BALANCERS not in node.metadata.labels:
+        body["metadata"] = {"labels": {names.EXCLUDE_FROM_LOAD_BALANCERS: names.DRAIN_SIGNAL_VALUE}}
+    if not taint.has(node.spec.taints, taint.DRAIN_SIGNAL):
+        body["spec"] = {"taints": msgspec.to_builtins((*node.spec.taints, taint.DRAIN_SIGNAL))}
+    return patch_if_unchanged(node, body, cause=cause) if body else None
+
+
 def uncordon(node: Node, *, was_uncordoned: bool = False, cause: str = "") -> Patch:
-    """Undo a command's :func:`cordon` or taint, but keep a user's cordon (R27).
+    """Undo a command's :func:`cordon`, or its taints and label, but keep a user's cordon (R27).
 
     The cordon is ours if its owner annotation names the node's command. ``was_uncordoned`` means
     that a user removed our cordon, so any current one is theirs.
@@ -236,9 +246,13 @@ def uncordon(node: Node, *, was_uncordoned: bool = False, cause: str = "") -> Pa
     if node.has_managed_cordon and not was_uncordoned:
         body = build_uncordon_body(node)
         body["metadata"]["annotations"][names.DISRUPTION] = None
-    if node.has_disrupted_taint:
-        kept = [other for other in node.spec.taints if other.key != names.DISRUPTED]
+    kept = [
+        t for t in node.spec.taints if not (t.key == names.DISRUPTED or taint.is_drain_signal(t))
+    ]
+    if len(kept) < len(node.spec.taints):
         body.setdefault("spec", {})["taints"] = msgspec.to_builtins(kept) or None
+    if node.has_drain_label:
+        body["metadata"]["labels"] = {names.EXCLUDE_FROM_LOAD_BALANCERS: None}
     return patch_if_unchanged(node, body, cause=cause)
 
 

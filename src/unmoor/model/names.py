@@ -182,6 +182,17 @@ it.
 """
 DISRUPTED = "unmoor.dev/disrupted"
 """The NoSchedule taint that takes the place of a command's cordon beside Karpenter."""
+TO_BE_DELETED = "ToBeDeletedByClusterAutoscaler"
+"""cluster-autoscaler's taint on a node that it drains.
+
+Load balancer controllers, CSI drivers and database operators act on it, while they do not know
+unmoor's own taint.
+"""
+DRAIN_SIGNAL_VALUE = "unmoor"
+"""The value of that taint and of the load balancer label when unmoor sets them beside Karpenter.
+
+It tells them from those of a user or of another controller, which are never removed.
+"""
 SHUTTING_DOWN = "unmoor.dev/shutting-down"
 """The taint that the shutdown agent sets on its Node during a shutdown."""
 SHUTDOWN_CONFIG = "unmoor.dev/shutdown-config"

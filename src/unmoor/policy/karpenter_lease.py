@@ -13,6 +13,8 @@ from unmoor.model.moment import rfc3339
 
 LEASE_NAME = "karpenter-leader-election"
 DEFAULT_DURATION_S = 15
+RESTART_GRACE_S = 60.0
+"""How long after its Lease was released or expired Karpenter is taken to be restarting."""
 
 
 class KarpenterStatus(msgspec.Struct, frozen=True):
@@ -26,6 +28,9 @@ class KarpenterStatus(msgspec.Struct, frozen=True):
     message: str
     namespace: str = ""
     pod: str = ""
+    is_restarting: bool = False
+    """The Lease is stale, but only since a moment ago."""
+    leader_since: datetime | None = None
 
 
 def judge_leases(leases: Iterable[Lease], now: datetime) -> KarpenterStatus:
@@ -37,16 +42,24 @@ def judge_leases(leases: Iterable[Lease], now: datetime) -> KarpenterStatus:
 
     def age_s(lease: Lease) -> float:
         renewed = lease.spec.renew_time
-        is_held = lease.spec.holder_identity
-        return (now - renewed).total_seconds() if is_held and renewed else float("inf")
+        return (now - renewed).total_seconds() if renewed else float("inf")
 
-    lease = min(leases, key=lambda lease: (age_s(lease), lease.key), default=None)
+    def rank(lease: Lease) -> tuple[float, tuple[str, ...]]:
+        # A Lease that was just released must not hide one that is held.
+        return age_s(lease) + (0 if lease.spec.holder_identity else DEFAULT_DURATION_S), lease.key
+
+    lease = min(leases, key=rank, default=None)
     if lease is None:
         return KarpenterStatus("absent", f"no namespace has a Lease named {LEASE_NAME}")
     subject, spec = f"Karpenter's Lease {lease.namespace}/{lease.name}", lease.spec
-    if not spec.holder_identity or spec.renew_time is None:
+    duration_s = (spec.lease_duration_seconds or DEFAULT_DURATION_S) if spec.holder_identity else 0
+    if spec.renew_time is None:
         return KarpenterStatus("stale", f"{subject} has no holder")
-    if age_s(lease) > (spec.lease_duration_seconds or DEFAULT_DURATION_S):
-        return KarpenterStatus("stale", f"{subject} was last renewed at {rfc3339(spec.renew_time)}")
+    if not spec.holder_identity or age_s(lease) > duration_s:
+        renewed = f"was last renewed at {rfc3339(spec.renew_time)}"
+        message = f"{subject} {renewed if spec.holder_identity else 'has no holder'}"
+        is_restarting = age_s(lease) < duration_s + RESTART_GRACE_S
+        return KarpenterStatus("stale", message, is_restarting=is_restarting)
     pod = spec.holder_identity.partition("_")[0]  # The identity is "<host name>_<uuid>".
-    return KarpenterStatus("alive", f"{subject} is held by {pod}", lease.namespace, pod)
+    message = f"{subject} is held by {pod}"
+    return KarpenterStatus("alive", message, lease.namespace, pod, leader_since=spec.acquire_time)

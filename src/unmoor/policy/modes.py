@@ -118,7 +118,7 @@ class BesideMode(Mode):
     # Karpenter takes a PreferNoSchedule taint for a hard one, and would launch nodes to avoid it.
     allows_soft_taints = False
     limits_count_old_nodes = True
-    drain_taints = (taint.DISRUPTED,)
+    drain_taints = (taint.DISRUPTED, taint.DRAIN_SIGNAL)
 
     def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool:
         return bool(claim.node_pool_name) and not claim.managed_by

@@ -102,19 +102,20 @@ def test_cordoned_node_is_still_a_domain(
 @pytest.mark.parametrize(
     ("is_beside", "tolerated", "is_deadlocked"),
     [
-        (False, names.UNSCHEDULABLE, True),
-        (False, names.DISRUPTED, False),
-        (True, names.UNSCHEDULABLE, False),
-        (True, names.DISRUPTED, True),
+        (False, [names.UNSCHEDULABLE], True),
+        (False, [names.DISRUPTED, names.TO_BE_DELETED], False),
+        (True, [names.UNSCHEDULABLE], False),
+        (True, [names.DISRUPTED], False),
+        (True, [names.DISRUPTED, names.TO_BE_DELETED], True),
     ],
 )
 def test_drained_node_is_a_domain_for_pods_that_tolerate_the_taint_of_the_mode(
-    tmp_path: Path, tolerated: str, *, is_beside: bool, is_deadlocked: bool, is_marked: bool
+    tmp_path: Path, tolerated: list[str], *, is_beside: bool, is_deadlocked: bool, is_marked: bool
 ) -> None:
     """``is_marked``: a running command is validated again, so its node has the taint already."""
     nodes, pods = three_zones("c"), spread_pods({"a": 2, "b": 2, "c": 2}, nodeTaintsPolicy="Honor")
     for manifest in pods:
-        manifest["spec"]["tolerations"] = [{"key": tolerated, "operator": "Exists"}]
+        manifest["spec"]["tolerations"] = [{"key": key, "operator": "Exists"} for key in tolerated]
     if is_marked:
         key = names.DISRUPTED if is_beside else names.UNSCHEDULABLE
         taints = [{"key": key, "effect": "NoSchedule"}]

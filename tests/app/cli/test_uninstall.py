@@ -30,6 +30,7 @@ NOT_READY = {"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}
 OWN_TAINTS = [
     {"key": names.SOFT_TAINT, "effect": "PreferNoSchedule"},
     {"key": "unmoor.dev/disrupted", "effect": "NoSchedule"},
+    {"key": names.TO_BE_DELETED, "value": "unmoor", "effect": "NoSchedule"},
 ]
 
 
@@ -122,12 +123,15 @@ async def test_beside_karpenter_releases_pools_and_keeps_its_finalizers(cluster)
     records = {names.REPLACEMENT: "true", names.REPLACED_TYPES: "m5.large"}
     copied = records | {names.REPLACEMENT_FOR: "c1"}
     await cluster.add_node("a", managed=False, claim=records, annotations=copied, taints=OWN_TAINTS)
+    labels = {names.EXCLUDE_FROM_LOAD_BALANCERS: "unmoor"}
+    await cluster.api.patch(Ref("Node", "a"), {"metadata": {"labels": labels}})
     assert (await cluster.run("adopt", "web"))[0] == 0
 
     await cluster.run("uninstall", "--yes")  # Karpenter has no Lease, as in EKS Auto Mode
 
     assert cluster.get("NodePool", "web")["spec"] == pool["spec"]
     assert cluster.get("Node", "a")["spec"]["taints"] == [NOT_READY]
+    assert not cluster.get("Node", "a")["metadata"].get("labels")
     assert cluster.get("Node", "a")["metadata"]["ownerReferences"]
     for kind in ("Node", "NodeClaim"):
         assert not cluster.get(kind, "a")["metadata"].get("annotations")

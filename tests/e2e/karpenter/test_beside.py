@@ -131,7 +131,6 @@ def test_it_runs_an_applied_plan(karpenter, beside, tmp_path):
     old = karpenter.claims("plan")
     karpenter.plane.kubectl("scale", "deployment/plan", "--replicas=1")
     beside.configure({"unmoor.applyOnly": "true"})
-    beside.restart()  # The node may be the first in its zone (docs/karpenter.md#limits).
     beside.cli("adopt", "nodepool/plan")
     beside.patch("nodepool", "plan", {"spec": {"disruption": {"consolidateAfter": "0s"}}})
     karpenter.wait(

@@ -2,8 +2,11 @@
 
 import pytest
 
-from tests.support.e2e.beside import find_starting
+from tests.support.e2e.beside import find_starting, get_phase, get_signals
 from tests.support.e2e.karpenter import deployment, node_pool
+from unmoor.model import names
+from unmoor.policy.karpenter_lease import RESTART_GRACE_S
+from unmoor.sim.node.kubelet import STOP_SECONDS
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -15,7 +18,7 @@ def pool(request, karpenter, beside):
     disruption = {"consolidateAfter": "Never", "budgets": [{"nodes": "100%"}]}
     karpenter.create_pool(node_pool(name, types=["c6a.large"], disruption=disruption))
     beside.cli("adopt", f"nodepool/{name}")
-    karpenter.deploy(deployment(name, pool=name))
+    karpenter.deploy(deployment(name, pool=name, terminationGracePeriodSeconds=600))
     beside.configure({"timing.replacementBackoff": "30m", "timing.karpenterLaunchTimeout": "20s"})
     return name
 
@@ -33,7 +36,7 @@ def delete_claim(beside, _pool, claim):
 
 
 def stop_karpenter(beside, _pool, _claim):
-    beside.karpenter.stop()
+    beside.karpenter.shut_down(ago_s=RESTART_GRACE_S)
 
 
 @pytest.mark.parametrize(
@@ -72,6 +75,55 @@ def test_a_claim_that_karpenter_cannot_launch_is_withdrawn(beside, pool, instanc
     command = beside.wait_for_phase(old, "Cancelled")
     assert "did not launch it within 20s (LaunchFailed" in command["status"]["message"]
     expect_unchanged(beside, pool, old)
+
+
+@pytest.mark.parametrize("ending", ["announced", "released"])
+def test_a_drain_is_announced_before_the_first_eviction(beside, pool, ending):
+    karpenter, old = beside.karpenter, beside.karpenter.claims(pool)
+    beside.configure({"unmoor.loadBalancerWait": "1h"})
+    edit_template(beside, pool, expireAfter="500h")
+
+    def find_announced():
+        return [node for node in beside.nodes(pool) if get_signals(node) == (True, True)]
+
+    [node] = beside.until("load balancer label and drain signal", find_announced)
+    assert node["metadata"]["name"] == old[0]["status"]["nodeName"]
+    assert "unschedulable" not in node["spec"]
+    beside.wait_for_event(node["metadata"]["name"], "AwaitingLoadBalancers")
+    assert beside.count_evictions(pool) == 0
+
+    if ending == "released":
+        beside.patch("nodepool", pool, {"metadata": {"annotations": {names.ADOPTED: None}}})
+        beside.wait_for_phase(old, "Cancelled")
+        expect_unchanged(beside, pool, old)
+        assert beside.count_evictions(pool) == 0
+    else:
+        beside.configure()
+        beside.wait_for_phase(old, "Succeeded")
+        assert beside.count_evictions(pool) == 1
+        assert beside.count_karpenters_claims(pool) == len(karpenter.claims(pool)) == 1
+
+
+@pytest.mark.parametrize("stop_s", [pytest.param("6000", id="restart")])
+def test_a_drain_pauses_while_karpenter_restarts(beside, pool, stop_s):
+    karpenter, old = beside.karpenter, beside.karpenter.claims(pool)
+    kubectl = beside.plane.kubectl
+    [pod] = beside.plane.get("pods", f"--selector=app={pool}")["items"]
+    name = f"pod/{pod['metadata']['name']}"
+    kubectl("annotate", name, f"{STOP_SECONDS}={stop_s}")
+    edit_template(beside, pool, expireAfter="500h")
+    karpenter.wait(name, "--for=jsonpath={.metadata.deletionTimestamp}")
+    [command] = beside.commands(old)
+
+    karpenter.shut_down()
+    beside.wait_for_event(command["metadata"]["name"], "DeprovisioningPaused")
+    kubectl("delete", name, "--force", "--grace-period=0")
+    karpenter.start()
+
+    beside.wait_for_phase(old, "Succeeded")
+    assert list(map(get_phase, beside.commands(old))) == ["Succeeded"]
+    assert beside.count_evictions(pool) == 1
+    assert beside.count_karpenters_claims(pool) == 1
 
 
 def expect_unchanged(beside, pool, old):

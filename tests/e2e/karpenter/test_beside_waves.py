@@ -53,11 +53,6 @@ def assert_each_node_has_a_ready_pod(beside, pool) -> None:
     assert sorted(p["spec"]["nodeName"] for p in pods) == sorted(map(get_name, beside.nodes(pool)))
 
 
-def count_evictions(beside, pool) -> int:
-    """Count unmoor's evictions, since a ReplicaSet sometimes creates a surplus pod by itself."""
-    return beside.log_file.read_text().count(f"evicted pod  pod=default/{pool}-")
-
-
 def set_template(beside, pool, template) -> None:
     beside.patch("nodepool", pool, {"spec": {"template": template}})
 
@@ -94,7 +89,7 @@ def test_it_repacks_two_nodes_into_four_cheaper_ones(karpenter, beside):
     assert set(command["status"]["launched"]) == set(map(get_name, new))
     assert not any(map(is_drifted, new))
     assert_each_node_has_a_ready_pod(beside, "repack")
-    assert count_evictions(beside, "repack") == 4
+    assert beside.count_evictions("repack-") == 4
     assert beside.count_karpenters_claims("repack") == 2
 
 
@@ -129,7 +124,7 @@ def test_drift_uses_the_budget_after_a_canary_and_runs_commands_at_once(karpente
     assert {(c["spec"]["method"], get_phase(c)) for c in commands} == {("drift", "Succeeded")}
     assert not any(map(is_drifted, karpenter.claims("wave")))
     assert_each_node_has_a_ready_pod(beside, "wave")
-    assert count_evictions(beside, "wave") == 4
+    assert beside.count_evictions("wave-") == 4
     assert beside.count_karpenters_claims("wave") == 4
 
 

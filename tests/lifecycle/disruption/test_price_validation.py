@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from math import inf
+
 import pytest
+from msgspec.structs import replace
 
 from tests.support.engine.states import instance_type
 from tests.support.lifecycle.consolidation import candidate_names, make_env
@@ -23,6 +26,7 @@ from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.observations import QueryKind
+from unmoor.policy.provisioning import offerings
 
 
 def test_no_replacement_for_nodes_that_became_empty() -> None:
@@ -51,6 +55,20 @@ def test_no_replacement_if_type_is_no_longer_cheaper(price: float, *, is_right: 
     if not is_right:
         assert "may launch as small" in first_command(env).status.message
         assert created_bodies(env, "Machine") == []
+
+
+def test_outdated_prices_are_read_again_for_validation_although_no_search_runs() -> None:
+    env = underutilized_env()
+    env.settle(*RECONCILERS)
+    env.view.settings = replace(env.view.settings, apply_only=True)
+    env.types = (instance_type("small", cpu=2, memory_gib=8, pods=100, price=1.6), MEDIUM, LARGE)
+    listed = offerings.get_observed_types(env.view)
+    outdated = replace(listed, at=replace(listed.at, mono=-inf))
+    env.view._observations[QueryKind.INSTANCE_TYPES][env.view.identity.scheme] = outdated
+
+    env.run(*RECONCILERS, for_s=VALIDATION_S + 3)
+
+    assert "may launch as small" in first_command(env).status.message
 
 
 def replacing_two(price: float) -> FakeEnvironment:

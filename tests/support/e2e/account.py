@@ -16,17 +16,29 @@ RBAC_KINDS = {"ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRo
 
 
 def audited_plane(directory, **options) -> ControlPlane:
-    """A control plane that audits ServiceAccounts, and authorizes owner references."""
+    """A control plane that audits ServiceAccounts and evictions, and checks owner references."""
     policy = directory / "audit-policy.json"
     rule = {"level": "Metadata", "userGroups": ["system:serviceaccounts"]}
+    evictions = {"level": "Metadata", "resources": [{"group": "", "resources": ["pods/eviction"]}]}
     header = {"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"]}
-    policy.write_text(json.dumps(header | {"rules": [rule]}))
+    policy.write_text(json.dumps(header | {"rules": [rule, evictions]}))
     args = (
         f"--audit-policy-file={policy}",
         f"--audit-log-path={directory / 'audit.log'}",
         "--enable-admission-plugins=OwnerReferencesPermissionEnforcement",
     )
     return ControlPlane(directory=directory, extra_args={"kube-apiserver": args}, **options)
+
+
+def read_audit_log(plane: ControlPlane):
+    *lines, _unfinished = (plane.directory / "audit.log").read_text().split("\n")
+    return list(map(json.loads, lines))
+
+
+def list_evicted_pods(plane: ControlPlane) -> list[str]:
+    """Name the pod of each eviction that the API server admitted, whichever client asked."""
+    events = (e for e in read_audit_log(plane) if _describe(e) == "create pods/eviction")
+    return [event["objectRef"]["name"] for event in events if _get_code(event) == 201]
 
 
 class Account:
@@ -61,8 +73,7 @@ class Account:
         self.plane.kubectl("apply", "--filename=-", input=json.dumps(body))
 
     def _read_events(self):
-        *lines, _unfinished = (self.plane.directory / "audit.log").read_text().split("\n")
-        return [e for e in map(json.loads, lines) if e["user"].get("username") == self.user]
+        return [e for e in read_audit_log(self.plane) if e["user"].get("username") == self.user]
 
     def read_requests(self):
         """Return the account's requests, as pairs such as ("patch nodes", 200)."""

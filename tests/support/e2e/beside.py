@@ -6,7 +6,7 @@ import subprocess
 from contextlib import contextmanager
 
 from tests.support.controlplane import eventually
-from tests.support.e2e.account import Account
+from tests.support.e2e.account import Account, list_evicted_pods
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import NAMESPACE, Karpenter, conditions
 from unmoor.model import names
@@ -119,7 +119,7 @@ class Beside:
         """Wait until the pool has no taint of unmoor's, and no replacement that awaits cleanup."""
 
         def is_clean():
-            is_marked = any(is_tainted(node) for node in self.nodes(pool))
+            is_marked = any(is_tainted(n) or any(get_signals(n)) for n in self.nodes(pool))
             return not is_marked and not any(
                 names.REPLACEMENT_FOR in claim["metadata"].get("annotations", {})
                 for claim in self.karpenter.claims(pool)
@@ -137,6 +137,10 @@ class Beside:
 
         return self.until(f"{reason} event of {name}", read)
 
+    def count_evictions(self, prefix: str) -> int:
+        """Count the evictions of pods whose names start with the prefix, by the audit log."""
+        return sum(name.startswith(prefix) for name in list_evicted_pods(self.plane))
+
     def count_karpenters_claims(self, pool) -> int:
         """Count the NodeClaims that Karpenter itself has ever created in the pool."""
         lines = self.karpenter.log_file.read_text().splitlines()
@@ -150,6 +154,13 @@ def get_phase(command) -> str:
 
 def is_tainted(node) -> bool:
     return any(taint["key"] == names.DISRUPTED for taint in node["spec"].get("taints", ()))
+
+
+def get_signals(node) -> tuple[bool, bool]:
+    """Return whether the node is excluded from load balancers, and has the drain signal."""
+    taints = [taint["key"] for taint in node["spec"].get("taints", ())]
+    is_excluded = names.EXCLUDE_FROM_LOAD_BALANCERS in node["metadata"]["labels"]
+    return is_excluded, names.TO_BE_DELETED in taints
 
 
 def find_starting(beside: Beside, pool) -> list[str]:

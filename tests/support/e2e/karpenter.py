@@ -11,6 +11,7 @@ import json
 import signal
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from datetime import timedelta
 
 from tests.support import ports
 from tests.support.controlplane import BUILD, ControlPlane, binaries_or_skip, eventually
@@ -19,6 +20,8 @@ from tests.support.e2e.deployment import UNMOOR
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import names, resources
 from unmoor.model.crds.definitions import all_crds
+from unmoor.model.moment import rfc3339_micro
+from unmoor.runtime.clock import SystemClock
 from unmoor.sim.node.kubelet import HOLLOW_LABEL
 
 NAMESPACE = "kube-system"
@@ -158,6 +161,14 @@ class Karpenter:
         if self.process is not None:
             self.process.kill()
             self.process.wait()
+
+    def shut_down(self, *, ago_s: float = 0.0) -> None:
+        """Stop Karpenter and release its Lease, as the AWS provider does on SIGTERM."""
+        self.stop()
+        released_at = rfc3339_micro(SystemClock().now().wall - timedelta(seconds=ago_s))
+        spec = {"holderIdentity": "", "leaseDurationSeconds": 1, "renewTime": released_at}
+        patch = ("--type=merge", f"--patch={json.dumps({'spec': spec})}")
+        self.plane.kubectl("patch", "lease", LEASE, f"--namespace={NAMESPACE}", *patch)
 
     def restart(self) -> None:
         self.stop()

@@ -164,6 +164,11 @@ class BesideCluster:
             (self.crashes, self.get_all(kinds.DISRUPTIONS), self.get_all(kinds.EVENTS))
         )
 
+    def restart_karpenter(self) -> None:
+        """Start the stand-in again, which takes its Lease anew."""
+        self.is_up = True
+        self.server.patch(LEASE, {"spec": {"acquireTime": self.now().replace("Z", ".000000Z")}})
+
     def now(self) -> str:
         return rfc3339(self.env.clock.now().wall.replace(microsecond=0))
 

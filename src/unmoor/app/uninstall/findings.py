@@ -94,9 +94,14 @@ class Leftovers:
             return Finding(stays=("cannot be decoded, so it is not changed: see `unmoor check`",))
         patch, changes = self._undo_command(body, node)
         meta, taints = patch["metadata"], body["spec"].get("taints") or []
-        if own := [taint["key"] for taint in taints if taint["key"] in OWN_TAINTS]:
-            patch["spec"]["taints"] = [taint for taint in taints if taint["key"] not in own]
-            changes += [f"remove taint {key}" for key in own]
+        if own := [taint for taint in taints if _is_own_taint(taint)]:
+            patch["spec"]["taints"] = [taint for taint in taints if taint not in own]
+            changes += [f"remove taint {taint['key']}" for taint in own]
+        label = names.EXCLUDE_FROM_LOAD_BALANCERS
+        is_excluded = node.metadata.labels.get(label) == names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE
+        if node.has_drain_label or (is_excluded and node.disruption):
+            meta["labels"] = {label: None}
+            changes.append(f"remove label {label}")
         # Karpenter copies all of a claim's annotations to its node.
         changes += _remove_annotations(body, meta, (*REPLACEMENT_RECORDS, names.REPLACEMENT_FOR))
         if is_managed and not self._keeps_finalizers:
@@ -129,10 +134,6 @@ class Leftovers:
             patch["spec"]["unschedulable"] = None
         changes = ["uncordon"] if patch["spec"] else []
         changes += [f"remove annotation {key}" for key, new in annotations.items() if new is None]
-        label = names.EXCLUDE_FROM_LOAD_BALANCERS
-        if node.metadata.labels.get(label) == names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE:
-            patch["metadata"]["labels"] = {label: None}
-            changes.append(f"remove label {label}")
         return patch, changes
 
     def _examine_claim(self, body: JSON) -> Finding:
@@ -229,6 +230,14 @@ def _get_provider_id(body: JSON, section: str) -> str:
 
 def _is_karpenter_object(owner: JSON) -> bool:
     return str(owner.get("apiVersion", "")).startswith(f"{names.KARPENTER_GROUP}/")
+
+
+def _is_own_taint(taint: JSON) -> bool:
+    is_signal = (taint["key"], taint.get("value")) == (
+        names.TO_BE_DELETED,
+        names.DRAIN_SIGNAL_VALUE,
+    )
+    return is_signal or taint["key"] in OWN_TAINTS
 
 
 def _is_managed(body: JSON) -> bool:

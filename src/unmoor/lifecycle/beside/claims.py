@@ -49,7 +49,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.requirement import IN, Requirement, Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.beside import limits
+from unmoor.policy.beside import limits, permission
 from unmoor.policy.disruption.savings import NodePricer
 from unmoor.policy.methods.registry import get_method_spec
 from unmoor.policy.provisioning import offerings
@@ -281,7 +281,11 @@ def check_launch(view: View, command: Disruption, claim: NodeClaim, moment: Mome
         if error := capacity.describe_reported_error(claim):
             return error
         limit_s = view.settings.timing.karpenter_launch_timeout_s
-        if moment.since_s(claim.metadata.creation_timestamp) < limit_s:
+        # The time during which Karpenter was restarting does not count.
+        leader_since = permission.get_karpenter_status(view, moment).leader_since
+        if moment.since_s(claim.metadata.creation_timestamp) < limit_s or moment.is_recent(
+            leader_since, limit_s
+        ):
             return ""
         launched = claim.condition(CLAIM_LAUNCHED)
         cause = f" ({launched.reason}: {truncate_text(launched.message)})" if launched else ""

@@ -2,13 +2,15 @@
 
 Karpenter plans for the pods of a deleting claim by its own rules, and may launch nodes that the
 command does not need. So the deletion comes last, and until then the command can be cancelled.
+Karpenter tells load balancers and operators of a drain only at that deletion, so this drain
+announces itself before the first eviction.
 """
 
 from __future__ import annotations
 
 from unmoor.lifecycle.beside.objections import check_node
 from unmoor.lifecycle.disruption import events, replacements
-from unmoor.lifecycle.effects import Delete, MetricSample, Publish
+from unmoor.lifecycle.effects import Delete, MetricSample, Publish, announce_drain
 from unmoor.lifecycle.step import Step, join
 from unmoor.lifecycle.termination import drain
 from unmoor.lifecycle.termination.eviction import Memory
@@ -19,10 +21,11 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
+from unmoor.policy.beside import permission
 from unmoor.policy.termination.last_replica import get_draining_command
 from unmoor.policy.verdict import Method
 
-OPTIONS = drain.DrainOptions(method=Method.TERMINATION)
+OPTIONS = drain.DrainOptions(method=Method.TERMINATION, excludes_from_load_balancers=True)
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
@@ -38,6 +41,9 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     if claim is None or not is_listed or get_draining_command(view, node) is None:
         return Step()
     poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
+    if announcement := announce_drain(node, cause=f"{command.name}: announcing the drain"):
+        must_stop = _must_stop(view, command, node, moment)
+        return Step(effects=() if must_stop else (announcement,), memory=memory, wake_at=poll_at)
     progress = drain.reconcile(view, node, OPTIONS, memory, moment)
     progress = drain.confirm(view, node, OPTIONS.method, progress, moment)
     # The check visits the whole command, and most steps of a large one only wait.
@@ -59,7 +65,9 @@ def _must_stop(view: View, command: Disruption, node: Node, moment: Moment) -> b
     if not all(m.has_disrupted_taint or ownership.is_being_removed(view, m) for m in members):
         return True
     return bool(
-        check_node(view, command, node, moment) or replacements.describe_lost(view, command)
+        permission.check_karpenter(view, moment)
+        or check_node(view, command, node, moment)
+        or replacements.describe_lost(view, command)
     )
 
 

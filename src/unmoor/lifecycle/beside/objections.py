@@ -43,7 +43,8 @@ def check_node(view: View, command: Disruption, node: Node, moment: Moment) -> V
 
 
 def _list_objections(view: View, command: Disruption, node: Node, moment: Moment) -> Iterator[str]:
-    yield permission.check_karpenter(view, moment)
+    if not permission.get_karpenter_status(view, moment).is_restarting:
+        yield permission.check_karpenter(view, moment)
     pool, claim = view.node_pool(node.node_pool_name), view.node_claim_for_node(node)
     if pool is None or pool.is_deleting:
         yield f"NodePool {node.node_pool_name} was deleted"

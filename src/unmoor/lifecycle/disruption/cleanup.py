@@ -53,13 +53,13 @@ def _delete_all(commands: Iterable[Disruption]) -> list[Delete]:
 
 
 def _marked_nodes(view: View) -> list[Node]:
-    marked = (node for node in view.sorted(NODES) if node.disruption or node.has_disrupted_taint)
+    marked = (node for node in view.sorted(NODES) if node.disruption or node.has_command_marks)
     return [node for node in marked if not node.is_deleting]
 
 
 def _clean_up_node(view: View, node: Node, moment: Moment) -> Step[Any]:
     if not node.disruption:
-        return _roll_back(node, "it has unmoor's taint, but no disruption annotation")
+        return _roll_back(node, "it has unmoor's taint or label, but no disruption annotation")
     command = view.disruption(node.disruption)
     if command is not None:
         if command.is_running:

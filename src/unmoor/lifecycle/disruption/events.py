@@ -28,12 +28,18 @@ from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption.pool_breaker import PoolBreaker
 from unmoor.policy.disruption.workload_recovery import UnrecoveredWorkload
+from unmoor.policy.karpenter_lease import RESTART_GRACE_S
 from unmoor.policy.methods.registry import get_method
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
 def progress_verdict(command: Disruption, message: str) -> Verdict:
     return _command_verdict(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
+
+
+def paused_verdict(command: Disruption, cause: str) -> Verdict:
+    message = f"paused for up to {RESTART_GRACE_S:g}s, in case Karpenter is restarting: {cause}"
+    return _command_verdict(command, Reason.COMMAND_RUNNING, message, "DeprovisioningPaused")
 
 
 def stalled_verdict(command: Disruption, stall: Stall) -> Verdict:

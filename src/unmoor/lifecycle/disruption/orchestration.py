@@ -24,6 +24,7 @@ import msgspec
 from unmoor.lifecycle.disruption import events, replacements, stall_marking
 from unmoor.lifecycle.disruption.drivers import get_driver
 from unmoor.lifecycle.disruption.phases import (
+    AwaitingProvisioner,
     AwaitingRecovery,
     AwaitingValidation,
     CommandFinished,
@@ -153,6 +154,9 @@ def _reconcile_phase(
             state = track_writes(phase, memory, moment)
             progress = stall_marking.reconcile(view, command, state, moment)
             return join(progress, _delete_nodes(view, command, phase, moment))
+        case AwaitingProvisioner(cause):
+            requeue_at = moment.after(view.settings.timing.replacement_poll_interval_s)
+            return report_step(events.paused_verdict(command, cause), wake_at=requeue_at)
         case AwaitingRecovery(owners):
             requeue_at = moment.after(view.settings.timing.drain_poll_interval_s)
             return report_step(events.recovery_verdict(command, owners), wake_at=requeue_at)

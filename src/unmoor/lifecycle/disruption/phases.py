@@ -112,6 +112,12 @@ class TemporarilyBlocked(msgspec.Struct, frozen=True):
     verdicts: tuple[Verdict, ...]
 
 
+class AwaitingProvisioner(msgspec.Struct, frozen=True):
+    """No node would be launched for an evicted pod right now, so the command pauses."""
+
+    cause: str
+
+
 class ValidationFailed(msgspec.Struct, frozen=True):
     """The command as a whole is no longer valid."""
 
@@ -172,6 +178,7 @@ Phase: TypeAlias = (
     | MarkingNodes
     | AwaitingValidation
     | TemporarilyBlocked
+    | AwaitingProvisioner
     | ValidationFailed
     | ReplacementPhase
     | Transitioning
@@ -190,6 +197,20 @@ def determine_phase(view: View, command: Disruption, memory: Memory, moment: Mom
         nodes = _filter_undeleted(view, stall.list_remaining_nodes(view, command))
         if kept := tuple(filter(None, (check_node(view, command, n, moment) for n in nodes))):
             return ExcludingNodes(kept)
+    phase = _determine_next(view, command, memory, moment)
+    # Whatever stops a command goes ahead during the pause; only its progress and timeouts wait.
+    is_progress = isinstance(phase, Transitioning | CreatingReplacements | ReplacementsFailed)
+    if is_progress or (isinstance(phase, DeletingNodes) and phase.pending):
+        cause = get_mode(view.identity).check_provisioner(view, moment)
+        return AwaitingProvisioner(cause) if cause and _has_nodes_to_keep(view, command) else phase
+    return phase
+
+
+def _has_nodes_to_keep(view: View, command: Disruption) -> bool:
+    return bool(_filter_undeleted(view, stall.list_remaining_nodes(view, command)))
+
+
+def _determine_next(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
     match command.phase:
         case DisruptionPhase.PENDING:
             return _while_pending(view, command, memory, moment)
@@ -309,7 +330,8 @@ def _validate(
     if validation.can_skip_simulation(view, command, nodes):
         return None
     types = offerings.get_observed_types(view)
-    if types is None:
+    # Nothing else refreshes the prices while no search runs, as under unmoor.applyOnly.
+    if types is None or (types.problem is None and live_reads.types_due(view, moment)):
         return AwaitingValidation(
             since, Step(effects=live_reads.cloud_queries_due(view, moment)), message
         )

@@ -6,7 +6,7 @@ from msgspec import field
 
 from unmoor.model import names
 from unmoor.model.core.meta import Object, Struct, TimedCondition, find_condition
-from unmoor.model.core.taint import Taint, is_soft_taint
+from unmoor.model.core.taint import Taint, is_drain_signal, is_soft_taint
 
 
 class NodeSpec(Struct):
@@ -52,6 +52,18 @@ class Node(Object):
     @property
     def has_disrupted_taint(self) -> bool:
         return self.has_taint(names.DISRUPTED)
+
+    @property
+    def has_drain_label(self) -> bool:
+        """Whether unmoor has excluded the node from load balancers beside Karpenter."""
+        value = self.metadata.labels.get(names.EXCLUDE_FROM_LOAD_BALANCERS)
+        return value == names.DRAIN_SIGNAL_VALUE
+
+    @property
+    def has_command_marks(self) -> bool:
+        """Whether the node has a taint or label that a command sets beside Karpenter."""
+        has_signal = self.has_drain_label or any(map(is_drain_signal, self.spec.taints))
+        return has_signal or self.has_disrupted_taint
 
     def has_taint(self, key: str) -> bool:
         return bool(self.spec.taints) and any(taint.key == key for taint in self.spec.taints)

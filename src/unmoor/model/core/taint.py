@@ -63,6 +63,8 @@ class Toleration(Struct):
 CORDON = Taint(key=names.UNSCHEDULABLE, effect=NO_SCHEDULE)
 """A pod that tolerates this may be bound to a cordoned node."""
 DISRUPTED = Taint(key=names.DISRUPTED, effect=NO_SCHEDULE)
+DRAIN_SIGNAL = Taint(key=names.TO_BE_DELETED, value=names.DRAIN_SIGNAL_VALUE, effect=NO_SCHEDULE)
+"""Beside Karpenter, this announces a drain to the controllers that watch the node."""
 UNREGISTERED = Taint(key=names.UNREGISTERED, effect=NO_EXECUTE)
 """On v1, a node joins with this taint, which keeps pods away until it has its labels and taints."""
 KARPENTER_DISRUPTED = Taint(key=names.KARPENTER_DISRUPTED, effect=NO_SCHEDULE)
@@ -76,6 +78,10 @@ A taint with the same key but another value belongs to a user.
 
 def is_soft_taint(taint: Taint) -> bool:
     return taint.identity == SOFT_TAINT.identity and taint.value == SOFT_TAINT.value
+
+
+def is_drain_signal(taint: Taint) -> bool:
+    return taint.identity == DRAIN_SIGNAL.identity and taint.value == DRAIN_SIGNAL.value
 
 
 def tolerates(toleration: Toleration, taint: Taint) -> bool:

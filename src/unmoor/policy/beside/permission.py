@@ -22,12 +22,16 @@ def is_handed_over(pool: NodePool) -> bool:
     return handover.is_handed_over(pool.metadata.annotations, pool.spec.disruption.budgets)
 
 
+def get_karpenter_status(view: View, moment: Moment) -> karpenter_lease.KarpenterStatus:
+    leases = (x for x in view.all(LEASES).values() if x.name == karpenter_lease.LEASE_NAME)
+    return karpenter_lease.judge_leases(leases, moment.wall)
+
+
 def check_karpenter(view: View, moment: Moment) -> str:
     """Return why Karpenter cannot be relied on to launch a node for a pod that needs one."""
     if view.identity.is_observing or not view.settings.require_karpenter_lease:
         return ""
-    leases = (x for x in view.all(LEASES).values() if x.name == karpenter_lease.LEASE_NAME)
-    status = karpenter_lease.judge_leases(leases, moment.wall)
+    status = get_karpenter_status(view, moment)
     if status.state == "absent":
         return (
             f"{status.message}: start Karpenter, or set {LEASE_SETTING} to false if your cloud "

@@ -39,7 +39,7 @@ T = TypeVar("T", bound=Object)
 DISRUPTION_TAINTS = {
     names.KARPENTER_DISRUPTED: "by-karpenter",
     "karpenter.sh/disruption": "by-karpenter",
-    "ToBeDeletedByClusterAutoscaler": "by-cluster-autoscaler",
+    names.TO_BE_DELETED: "by-cluster-autoscaler",
 }
 """Taints of nodes that another controller is removing.
 

@@ -1,0 +1,140 @@
+"""What load balancers, operators and a restarting Karpenter see of a command."""
+
+import pytest
+
+from tests.lifecycle.beside.test_commands import (
+    OLD,
+    add_oversized,
+    expect_cancelled,
+    in_virtual_time,
+    reach,
+    release,
+    untaint,
+)
+from tests.support.sim.beside import LEASE
+from unmoor.model import names
+from unmoor.model.kinds import NODES, PODS
+
+NODE = NODES.ref("old")
+LABEL = names.EXCLUDE_FROM_LOAD_BALANCERS
+
+
+def get_signals(cluster):
+    node = cluster.server.get(NODE)
+    taints = {taint["key"]: taint.get("value") for taint in node["spec"].get("taints", ())}
+    return node["metadata"]["labels"].get(LABEL), taints.get(names.TO_BE_DELETED)
+
+
+def count_evicted(cluster) -> int:
+    return sum("deletionTimestamp" in pod["metadata"] for pod in cluster.get_all(PODS))
+
+
+async def reach_load_balancer_wait(cluster):
+    add_oversized(cluster)
+    await cluster.start(unmoor__loadBalancerWait="40s")
+    await cluster.until(lambda: cluster.phases() == ["Deleting"])
+    await cluster.run_for(1)
+    return cluster.get_names(PODS)
+
+
+@in_virtual_time
+async def test_a_drain_is_announced_and_waits_for_load_balancers_before_it_evicts(cluster):
+    pods = await reach_load_balancer_wait(cluster)
+
+    assert get_signals(cluster) == ("unmoor", "unmoor")
+    await cluster.run_for(37)
+    assert cluster.get_names(PODS) == pods
+    await cluster.run_for(5)
+    assert cluster.get_names(PODS) != pods
+
+
+@in_virtual_time
+async def test_a_node_serves_traffic_and_is_not_cordoned_while_its_replacement_starts(cluster):
+    add_oversized(cluster)
+    await reach(cluster, "Launching")
+
+    assert get_signals(cluster) == (None, None)
+    assert [t["key"] for t in cluster.server.get(NODE)["spec"]["taints"]] == [names.DISRUPTED]
+
+
+def remove_own_taint(cluster):
+    taints = cluster.server.get(NODE)["spec"]["taints"]
+    kept = [taint for taint in taints if taint["key"] != names.DISRUPTED]
+    cluster.server.patch(NODE, {"spec": {"taints": kept}})
+
+
+@pytest.mark.parametrize("cancel", [release, untaint, remove_own_taint])
+@in_virtual_time
+async def test_a_cancelled_drain_returns_the_node_to_its_load_balancers(cluster, cancel):
+    await reach_load_balancer_wait(cluster)
+
+    cancel(cluster)
+
+    await expect_cancelled(cluster, "DeprovisioningCancelled", "old")
+    assert get_signals(cluster) == (None, None)
+
+
+@in_virtual_time
+async def test_a_users_own_exclusion_from_load_balancers_stays(cluster):
+    add_oversized(cluster)
+    cluster.server.patch(NODE, {"metadata": {"labels": {LABEL: "true"}}})
+    await reach(cluster, "Deleting")
+    assert get_signals(cluster) == ("true", "unmoor")
+
+    release(cluster)
+
+    await expect_cancelled(cluster, "DeprovisioningCancelled", "old")
+    assert get_signals(cluster) == ("true", None)
+
+
+@in_virtual_time
+async def test_signals_without_a_command_are_removed(cluster):
+    add_oversized(cluster, disruption={"consolidateAfter": "Never"})
+    signal = {"key": names.TO_BE_DELETED, "value": "unmoor", "effect": "NoSchedule"}
+    body = {"metadata": {"labels": {LABEL: "unmoor"}}, "spec": {"taints": [signal]}}
+    cluster.server.patch(NODE, body)
+
+    await cluster.start()
+
+    await cluster.until(lambda: get_signals(cluster) == (None, None), 30)
+
+
+def release_lease(cluster):
+    """An orderly shutdown, as client-go writes it."""
+    cluster.is_up = False
+    cluster.server.patch(LEASE, {"spec": {"holderIdentity": "", "leaseDurationSeconds": 1}})
+
+
+def crash(cluster):
+    cluster.is_up = False
+
+
+@pytest.mark.parametrize("stop", [release_lease, crash])
+@pytest.mark.parametrize("phase", ["Pending", "Launching", "Deleting"])
+@in_virtual_time
+async def test_a_command_pauses_while_karpenter_restarts(cluster, phase, stop):
+    add_oversized(cluster)
+    await reach(cluster, phase)
+
+    stop(cluster)
+    await cluster.run_for(55)
+    assert cluster.phases() == [phase]
+    cluster.server.patch(LEASE, {"spec": {"leaseDurationSeconds": 15}})
+    cluster.restart_karpenter()
+    await cluster.run_for(10)
+    cluster.launches = True
+
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"])
+    assert cluster.events("DeprovisioningPaused").count("Karpenter is restarting") == 1
+    assert not cluster.server.has(OLD)
+
+
+@in_virtual_time
+async def test_no_pod_is_evicted_while_karpenter_restarts(cluster):
+    pods = await reach_load_balancer_wait(cluster)
+
+    release_lease(cluster)
+    await cluster.run_for(55)
+
+    assert (cluster.get_names(PODS), count_evicted(cluster)) == (pods, 0)
+    assert cluster.phases() == ["Deleting"]
