@@ -71,7 +71,7 @@ class StandaloneMode(Mode):
     writes_conditions = True
     allows_soft_taints = True
     limits_count_old_nodes = False
-    drain_taints = (taint.CORDON,)
+    drain_taints: tuple[Taint, ...] = (taint.CORDON,)
 
     def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool:
         return managed_by.is_own_claim(claim, identity)
@@ -118,7 +118,7 @@ class BesideMode(Mode):
     # Karpenter takes a PreferNoSchedule taint for a hard one, and would launch nodes to avoid it.
     allows_soft_taints = False
     limits_count_old_nodes = True
-    drain_taints = (taint.DISRUPTED, taint.DRAIN_SIGNAL)
+    drain_taints: tuple[Taint, ...] = (taint.DISRUPTED, taint.DRAIN_SIGNAL)
 
     def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool:
         return bool(claim.node_pool_name) and not claim.managed_by
@@ -165,7 +165,7 @@ class BesideReportMode(StandaloneMode):
     """
 
     limits_count_old_nodes = BesideMode.limits_count_old_nodes
-    drain_taints = BesideMode.drain_taints
+    drain_taints: tuple[Taint, ...] = BesideMode.drain_taints
 
     def is_marked(self, node: Node) -> bool:
         return node.is_cordoned

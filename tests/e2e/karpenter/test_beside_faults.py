@@ -77,6 +77,38 @@ def test_a_claim_that_karpenter_cannot_launch_is_withdrawn(beside, pool, instanc
     expect_unchanged(beside, pool, old)
 
 
+@pytest.mark.parametrize("sold_out", [pytest.param("c5.large", id="shortage")])
+def test_a_rollout_goes_on_after_a_replacement_finds_no_capacity(beside, pool, sold_out):
+    """The kwok provider never runs out of capacity, so the test deletes the claim for Karpenter."""
+    old = beside.karpenter.claims(pool)
+    beside.configure({"timing.replacementBackoff": "1s", "timing.karpenterLaunchTimeout": "10m"})
+
+    def allow_only(instance_type):
+        template = node_pool(pool, types=[instance_type])["spec"]["template"]["spec"]
+        edit_template(beside, pool, requirements=template["requirements"])
+
+    def find_unlaunched():
+        return [
+            name for c in beside.commands(old) for name in c.get("status", {}).get("launched", ())
+        ]
+
+    allow_only(sold_out)  # The provider does not know this type, so the claim stays unlaunched.
+    [claim] = beside.until("replacement", find_unlaunched)
+    delete_claim(beside, pool, claim)
+
+    assert beside.wait_for_phase(old, "Cancelled")["status"]["insufficientCapacity"]
+    beside.wait_for_event(pool, "InsufficientCapacity")
+    assert beside.count_evictions(pool) == 0
+
+    allow_only("m5.large")
+
+    beside.wait_for_phase(old, "Succeeded")
+    beside.wait_until_clean(pool)
+    [new] = beside.karpenter.claims(pool)
+    assert new["metadata"]["labels"][names.INSTANCE_TYPE] == "m5.large"
+    assert beside.count_evictions(pool) == beside.count_karpenters_claims(pool) == 1
+
+
 @pytest.mark.parametrize("ending", ["announced", "released"])
 def test_a_drain_is_announced_before_the_first_eviction(beside, pool, ending):
     karpenter, old = beside.karpenter, beside.karpenter.claims(pool)
