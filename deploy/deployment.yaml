@@ -36,6 +36,8 @@ spec:
       priorityClassName: "system-cluster-critical"
       # Shutdown takes less than two seconds.
       terminationGracePeriodSeconds: 10
+      # As PID 1, unmoor would miss a SIGTERM that arrives while the interpreter starts.
+      shareProcessNamespace: true
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532

@@ -34,6 +34,13 @@ rules:
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [list, watch]
+  # CapacityBuffers, and the pods that they keep room for.
+  - apiGroups: [autoscaling.x-k8s.io]
+    resources: [capacitybuffers]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [podtemplates]
+    verbs: [list, watch]
   # Karpenter's Lease shows whether it is running.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

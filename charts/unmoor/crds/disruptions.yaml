@@ -287,6 +287,9 @@ spec:
                   type: string
                 description: Unschedulable replacement pods, by owner UID.
                 type: object
+              insufficientCapacity:
+                description: Whether a replacement found no capacity.
+                type: boolean
               lastUnreadyAt:
                 description: When the bake time last began again.
                 format: date-time
