@@ -121,8 +121,14 @@ Karpenter uses it too, so never act on the node of a NodeClaim that unmoor does 
 NODE_CLASS_FINALIZER = "karpenter.k8s.aws/termination"
 """Keeps an EC2NodeClass while a NodeClaim names it."""
 
+TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
+"""On a DaemonSet: the number of versions that its template has had."""
+POD_TEMPLATE_GENERATION = "pod-template-generation"
+"""A label of a DaemonSet's pod: the version of the template that it was created from."""
+
 # cluster-autoscaler annotations.
 SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict"
+DAEMON_SET_POD = "cluster-autoscaler.kubernetes.io/daemonset-pod"
 SCALE_DOWN_DISABLED = "cluster-autoscaler.kubernetes.io/scale-down-disabled"
 
 # Annotations in which release 0.1.0 kept the fields that v1alpha5 lacks. They are only read, by

@@ -2,7 +2,7 @@
 
 | pod | counts | may block | evicted | waited for | ruling |
 |---|---|---|---|---|---|
-| static (mirror), DaemonSet-owned | no | no | no | no | R1 |
+| per-node: static (mirror), or of a DaemonSet or a similar controller | no | no | no | no | R1 |
 | Succeeded or Failed | no | no | no | no | |
 | terminating | yes | no | no | yes | R5 |
 | stuck terminating | no | no | no | no | R5 |

@@ -18,7 +18,7 @@ from unmoor.analysis.plan.projection import Projection
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.engine.results import NewNodeClaim
-from unmoor.engine.snapshot.daemon_overhead import DaemonSetTracker
+from unmoor.engine.snapshot.daemon_overhead import DaemonSetTracker, with_final_labels
 from unmoor.engine.snapshot.state_node import NodeSources, build_state_node
 from unmoor.lifecycle.disruption import record
 from unmoor.model import kinds, names, resources
@@ -130,6 +130,7 @@ def _build_variants(
         labels = {**common, **types[name].labels, names.INSTANCE_TYPE: name}
         status = replace(node.status, allocatable=resources.render(types[name].allocatable))
         variant = with_meta(replace(node, status=status), labels=names.with_aliases(labels))
-        built = build_state_node(NodeSources(variant, None, ()), daemons).state_node
+        built = build_state_node(NodeSources(variant, None, ()), ()).state_node
+        built = with_final_labels(built, daemons, {})
         variants.append(replace(built, volume_limits=template.volume_limits.for_type(types[name])))
     return variants

@@ -24,6 +24,7 @@ from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.instance_selection import predict_launch
 from unmoor.engine.scheduling.nodes import filter_available
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
+from unmoor.engine.snapshot.daemon_overhead import DaemonSetTracker
 from unmoor.engine.snapshot.new_node_overhead import read_agent_labels
 from unmoor.engine.snapshot.state_node import fill_missing
 from unmoor.engine.solver import Solver
@@ -37,7 +38,7 @@ from unmoor.model import kinds, names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import Object, with_meta
 from unmoor.model.core.node import Node, NodeSpec, NodeStatus
-from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod import Pod, PodStatus
 from unmoor.model.core.storage import build_csi_node
 from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus, Health
 from unmoor.model.karpenter.hash import node_pool_hash
@@ -333,6 +334,7 @@ class Projection(View):
         node = replace(
             with_meta(node, labels=labels), spec=replace(node.spec, taints=taints), status=status
         )
+        self._add_per_node_pods(node)
         self.put(node)
         self.put(node_claim)
         updates = [
@@ -341,6 +343,14 @@ class Projection(View):
         ]
         self.set_conditions(node_claim, updates)
         return node
+
+    def _add_per_node_pods(self, node: Node) -> None:
+        """Copy per-node pods to a new node, so that their size outlasts the old nodes."""
+        missing = DaemonSetTracker(self).list_missing_pods(node, self.pods_on(node.name))
+        for index, pod in enumerate([*missing]):
+            name = f"{node.name}-per-node-{index}"
+            copy = with_meta(pod, name=name, uid=name, deletion_timestamp=None)
+            self.bind(replace(copy, status=PodStatus()), node.name)
 
     def _next_name(self, prefix: str) -> str:
         while (name := f"{prefix}-{self._name_counters[prefix]}") in self._names or self.pods_on(

@@ -171,6 +171,7 @@ _DESCRIPTIVE_LABELS = {
     names.INITIALIZED,
     names.REGISTERED,
     names.OBSERVED,
+    names.POD_TEMPLATE_GENERATION,
 }
 """Labels whose key and value are both kept."""
 _KNOWN_KEYS = {

@@ -33,6 +33,7 @@ ANNOTATION_PREFIXES = (
     "deployment.kubernetes.io/",
     names.JOB_INDEX_FAILURES,
     names.MIRROR_POD,
+    names.TEMPLATE_GENERATION,
     names.POD_DELETION_COST,
     names.SELECTED_NODE,
     names.BIND_COMPLETED,

@@ -146,6 +146,7 @@ class Restored(Environment):
             self.scheduler,
             self.successors,
             replay.ReplayDaemonSetController(self.ctx),
+            replay.PerNodePodController(self.ctx, self.server.get),
             replay.ReplayPdbController(self.successors),
             replay.StartingNodeController(self.ctx),
             replay.NodeAgentController(self.ctx),

@@ -88,9 +88,7 @@ def predict_replacement(view: View, pod: Pod) -> Pod:
     # A value that differs from an unchanged template was set by admission, and is set again.
     older, newer = (template, spec) if is_current else (spec, template)
     merged = replace(
-        spec,
-        containers=_merge_containers(spec.containers, template.containers),
-        init_containers=_merge_containers(spec.init_containers, template.init_containers),
+        merge_sizes(spec, template),
         node_selector=older.node_selector | newer.node_selector,
         affinity=_merge_affinity(spec.affinity, template, is_current=is_current),
         topology_spread_constraints=_add_missing(
@@ -104,11 +102,21 @@ def predict_replacement(view: View, pod: Pod) -> Pod:
         scheduler_name=_merge_scheduler(spec, template),
         host_network=spec.host_network or template.host_network,
     )
-    if merged.resources is not None or template.resources is not None:
-        merged = _merge_pod_resources(merged, template)
     if isinstance(owner, StatefulSet) and owner.may_be_outdated(pod):
         merged = _with_template_tolerations(merged, template)
     return pod if merged == spec else replace(pod, spec=merged)
+
+
+def merge_sizes(spec: PodSpec, template: PodSpec) -> PodSpec:
+    """Return a running pod's spec with the containers of both, and the larger of each request."""
+    merged = replace(
+        spec,
+        containers=_merge_containers(spec.containers, template.containers),
+        init_containers=_merge_containers(spec.init_containers, template.init_containers),
+    )
+    if merged.resources is None and template.resources is None:
+        return merged
+    return _merge_pod_resources(merged, template)
 
 
 def predict_scheduler(view: View, pod: Pod) -> str:

@@ -1,44 +1,49 @@
 """DaemonSet overhead: the resources that DaemonSet pods need on each matching node.
 
 Requests and tolerations come from the newest live pod, since admission may have changed the
-template (LimitRange defaults, tolerations). Node affinity comes from the template, since the
-DaemonSet controller replaces it on each pod. A DaemonSet with an invalid quantity or selector is
-ignored. The overhead is reserved whether or not it fits.
+template (LimitRange defaults, tolerations). If the template is newer than that pod, the larger
+of each request counts. Node affinity comes from the template, since the DaemonSet controller
+replaces it on each pod. A DaemonSet with an invalid quantity or selector is ignored. The overhead
+is reserved whether or not it fits.
+
+Other per-node pods count like a DaemonSet that is inferred from them (see ``per_node_pods``).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from datetime import UTC, datetime
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.pods.exclusive_resources import ExclusiveResource, get_exclusive_resources
 from unmoor.engine.pods.pod_info import build_alternatives
+from unmoor.engine.pods.replacement import merge_sizes
 from unmoor.engine.pods.requests import pod_requests, pod_usage
+from unmoor.engine.snapshot import per_node_pods
+from unmoor.engine.snapshot.per_node_pods import InferredDaemon, get_creation_key
 from unmoor.model import names, resources
 from unmoor.model.core import taint
 from unmoor.model.core.label_selector import SelectorError
-from unmoor.model.core.meta import Key
+from unmoor.model.core.node import Node
 from unmoor.model.core.node_selector import NodeSelector
 from unmoor.model.core.pod import Pod, PodSpec
 from unmoor.model.core.taint import Taint, Toleration
 from unmoor.model.core.workload import DAEMON_TOLERATIONS, DaemonSet
-from unmoor.model.kinds import DAEMON_SETS
+from unmoor.model.kinds import DAEMON_SETS, NODES
+from unmoor.model.moment import MIN_TIME
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
-
-_NEVER = datetime.min.replace(tzinfo=UTC)
 
 
 class DaemonSetInfo(msgspec.Struct, frozen=True):
     """One DaemonSet's requests and node constraints.
 
     ``selector`` and ``affinity`` match existing nodes, and ``alternatives`` future ones.
-    ``size_fields`` are the spec fields that ``requests`` was computed from.
+    ``size_fields`` are the spec fields that ``requests`` was computed from. If ``is_inferred``,
+    there is no DaemonSet object, and ``uid`` is the group of its pods.
     """
 
     uid: str
@@ -49,6 +54,7 @@ class DaemonSetInfo(msgspec.Struct, frozen=True):
     affinity: NodeSelector | None
     alternatives: tuple[Requirements, ...]
     exclusive_resources: tuple[ExclusiveResource, ...] = ()
+    is_inferred: bool = False
 
     @property
     def label_keys(self) -> set[str]:
@@ -81,24 +87,41 @@ class DaemonSetTracker:
 
     def __init__(self, view: View) -> None:
         self.all: tuple[DaemonSetInfo, ...]
-        """The DaemonSets that are not being deleted, sorted by namespace and name."""
+        """The DaemonSets that are not being deleted by namespace and name, then inferred ones."""
         self._read_all(view)
 
     def _read_all(self, view: View) -> None:
         self._owners = view.sorted(DAEMON_SETS)
         self._newest = {owner.uid: _newest(view.pods_owned_by(owner.uid)) for owner in self._owners}
+        self._inferred = tuple(per_node_pods.infer_daemons(view))
+        self._has_other_pods = bool(view.pods_without_daemon_set())
         self._rebuild()
 
     def _rebuild(self) -> None:
-        infos = (_build_info(owner, self._newest[owner.uid]) for owner in self._owners)
-        self.all = tuple(daemon for daemon in infos if daemon is not None)
+        samples = [(o, _predict_pod(o, self._newest[o.uid])) for o in self._owners]
+        entries: list[tuple[DaemonSetInfo | None, tuple[Pod, ...]]]
+        entries = [(_build_info(owner, pod), (pod,) if pod else ()) for owner, pod in samples]
+        entries += [(_build_inferred_info(daemon), daemon.pods) for daemon in self._inferred]
+        self.samples = tuple((info, pods) for info, pods in entries if info is not None)
+        """Each DaemonSet with the pods that a new node gets copies of; none if it has no pod."""
+        self.all = tuple(info for info, _ in self.samples)
+
+    def list_missing_pods(self, node: Node, present: Iterable[Pod]) -> Iterator[Pod]:
+        """Yield the pods of which a new node gets copies, in addition to those ``present``."""
+        covered = {uid for pod in present for uid in daemon_set_uids(pod)}
+        labels, taints = node.metadata.labels, node.spec.taints
+        for info, pods in self.samples:
+            if info.uid not in covered and matching_daemon_sets((info,), node.name, labels, taints):
+                yield from pods
 
     def update(
-        self, last: View, view: View, old_pods: Iterable[Pod], new_pods: Iterable[Pod]
+        self, last: View, view: View, old_pods: Sequence[Pod], new_pods: Sequence[Pod]
     ) -> None:
         """Advance from ``last`` to ``view``, given both versions of every changed pod."""
         owners = view.changed_since(last, DAEMON_SETS)
-        if owners is None or owners:
+        nodes = view.changed_since(last, NODES) if self._has_other_pods else ()
+        has_changed = any(keys is None or keys for keys in (owners, nodes))
+        if has_changed or any(pod.lacks_daemon_set for pod in (*old_pods, *new_pods)):
             self._read_all(view)
             return
         before = dict(self._newest)
@@ -109,7 +132,9 @@ class DaemonSetTracker:
         for pod in new_pods:
             for uid in self._owner_uids(pod):
                 newest = self._newest[uid]
-                if _is_live(pod) and (newest is None or _creation_key(pod) > _creation_key(newest)):
+                if _is_live(pod) and (
+                    newest is None or get_creation_key(pod) > get_creation_key(newest)
+                ):
                     self._newest[uid] = pod
         if any(self._newest[uid] is not pod for uid, pod in before.items()):
             self._rebuild()
@@ -121,11 +146,11 @@ class DaemonSetTracker:
 
 def _newest(pods: tuple[Pod, ...]) -> Pod | None:
     """Return the newest live pod; ties go to the last by name."""
-    newest, newest_at = None, _NEVER
+    newest, newest_at = None, MIN_TIME
     for pod in pods:
         if not _is_live(pod):
             continue
-        created = pod.metadata.creation_timestamp or _NEVER
+        created = pod.metadata.creation_timestamp or MIN_TIME
         if created >= newest_at:  # The pods are sorted by name.
             newest, newest_at = pod, created
     return newest
@@ -135,8 +160,34 @@ def _is_live(pod: Pod) -> bool:
     return pod.metadata.deletion_timestamp is None and not pod.is_terminal
 
 
-def _creation_key(pod: Pod) -> tuple[datetime, Key]:
-    return (pod.metadata.creation_timestamp or _NEVER, pod.key)
+def _predict_pod(owner: DaemonSet, newest: Pod | None) -> Pod | None:
+    """Return the newest pod, with the size of the template if that has been changed since."""
+    current = owner.metadata.annotations.get(names.TEMPLATE_GENERATION)
+    if newest is None or current is None:
+        return newest
+    if newest.metadata.labels.get(names.POD_TEMPLATE_GENERATION, current) == current:
+        return newest
+    return msgspec.structs.replace(newest, spec=merge_sizes(newest.spec, owner.spec.template.spec))
+
+
+def _build_inferred_info(daemon: InferredDaemon) -> DaemonSetInfo | None:
+    first, terms = daemon.pods[0], daemon.affinity.node_selector_terms
+    selector = per_node_pods.get_selector(first)
+    try:
+        requests = resources.total(map(pod_requests, daemon.pods))
+    except QuantityError:
+        return None
+    return DaemonSetInfo(
+        uid=daemon.group,
+        size_fields=_size_fields(first.spec),
+        requests=requests,
+        tolerations=per_node_pods.get_tolerations(first),
+        selector=selector,
+        affinity=daemon.affinity,
+        alternatives=build_alternatives(selector, terms, None, ())[0],
+        exclusive_resources=tuple(r for pod in daemon.pods for r in get_exclusive_resources(pod)),
+        is_inferred=True,
+    )
 
 
 def _build_info(owner: DaemonSet, newest: Pod | None) -> DaemonSetInfo | None:
@@ -236,6 +287,8 @@ def with_final_labels(
 
 def daemon_set_uids(pod: Pod) -> tuple[str, ...]:
     """Return the UIDs of the pod's controlling DaemonSets, normally at most one."""
+    if pod.lacks_daemon_set:
+        return (per_node_pods.get_group(pod),)
     uids: tuple[str, ...] = ()
     for reference in pod.metadata.owner_references:
         if reference.qualified_kind == DAEMON_SETS.kind and reference.controller:

@@ -43,6 +43,7 @@ _Choices: TypeAlias = tuple[tuple[str, frozenset[str]], ...]
 def agent_label_keys(daemons: Iterable[DaemonSetInfo]) -> frozenset[str]:
     """Return the labels that DaemonSets select by, except those that the cloud or unmoor set."""
     known = {*names.PROVIDER_LABELS, *names.LIFECYCLE_LABELS, names.HOSTNAME}
+    known |= {names.NODE_POOL, names.PROVISIONER_NAME}
     return frozenset(key for daemon in daemons for key in daemon.label_keys) - known
 
 

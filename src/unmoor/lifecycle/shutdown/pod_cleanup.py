@@ -17,7 +17,7 @@ from unmoor.lifecycle.step import Step
 from unmoor.model.config.settings import METHODS
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Job
-from unmoor.model.kinds import DAEMON_SETS, JOBS, REPLICA_SETS, STATEFUL_SETS
+from unmoor.model.kinds import JOBS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import MIN_TIME, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pause
@@ -61,7 +61,7 @@ def _filter_replaced(view: View, ended: list[Pod], pods: list[Pod]) -> list[Pod]
     owner, namespace = ended[0].metadata.controller, ended[0].namespace
     if owner is None or owner.qualified_kind == STATEFUL_SETS.kind:
         return []  # A StatefulSet deletes such a pod itself, since the replacement needs its name.
-    if owner.qualified_kind == DAEMON_SETS.kind:
+    if ended[0].is_daemon:
         covered_nodes = {pod.node_name for pod in ready}
         return [pod for pod in ended if pod.node_name in covered_nodes]
     if owner.qualified_kind == JOBS.kind:

@@ -19,6 +19,8 @@ from unmoor.model.core.pod_spec import (
 from unmoor.model.core.taint import Toleration
 from unmoor.model.moment import add_seconds
 
+_MOVING_OWNER_KINDS = {"ReplicaSet", "ReplicationController", "StatefulSet", "Job"}
+
 
 class PodSpec(Struct):
     """API reference: v1.PodSpec."""
@@ -87,21 +89,36 @@ class Pod(Object):
 
     @property
     def is_daemon(self) -> bool:
-        """Whether a DaemonSet owns the pod, which therefore never moves to another node (R1).
+        """Whether a controller runs the pod for its node, so that it never moves to another (R1).
 
-        A custom kind of the same name counts only if it ties the pod to its node, as the built-in
-        one does.
+        A custom kind named DaemonSet counts if it ties the pod to its node, as the built-in one
+        does. Other controllers declare it with cluster-autoscaler's annotation, which is ignored on
+        the pods of workloads that are known to move.
         """
         owner = self.metadata.controller
-        if owner is None or owner.kind != "DaemonSet":
-            return False
-        return owner.qualified_kind == "DaemonSet" or self._requires_node_by_name
+        kind = owner.kind if owner else ""
+        if owner and kind == "DaemonSet" and (owner.qualified_kind == kind or self.pinned_node):
+            return True
+        is_declared = self.metadata.annotations.get(names.DAEMON_SET_POD) == names.TRUE
+        return is_declared and kind not in _MOVING_OWNER_KINDS
 
     @property
-    def _requires_node_by_name(self) -> bool:
+    def pinned_node(self) -> str:
+        """The node that the pod's affinity requires by name, or ""."""
         affinity = self.spec.affinity.node_affinity if self.spec.affinity else None
         terms = affinity.required.node_selector_terms if affinity and affinity.required else ()
-        return bool(terms) and all(any(f.operator == "In" for f in t.match_fields) for t in terms)
+        named = [
+            [f.values for f in t.match_fields if f.operator == "In" and f.values] for t in terms
+        ]
+        return named[0][0][0] if named and all(named) else ""
+
+    @property
+    def lacks_daemon_set(self) -> bool:
+        """Whether this is a per-node pod that no built-in DaemonSet describes."""
+        if not self.is_daemon_or_static:
+            return False
+        owner = self.metadata.controller
+        return owner is None or owner.qualified_kind != "DaemonSet"
 
     @property
     def is_static(self) -> bool:
@@ -114,7 +131,7 @@ class Pod(Object):
 
     @property
     def is_daemon_or_static(self) -> bool:
-        """A DaemonSet or static pod, which exists only as long as its node."""
+        """A per-node pod: it exists only as long as its node, and new nodes get their own."""
         return self.is_daemon or self.is_static
 
     is_of_its_node = is_daemon_or_static  # the name in release 0.1.0

@@ -102,6 +102,10 @@ def _index_unbound(pod: Pod) -> tuple[str, ...]:
     return () if pod.spec.node_name or pod.is_terminal else ("",)
 
 
+def _index_without_daemon_set(pod: Pod) -> tuple[str, ...]:
+    return ("",) if pod.lacks_daemon_set and not pod.is_terminal else ()
+
+
 def _index_instance_ids(node_claim: NodeClaim) -> list[str]:
     return [instance_id(claim) for claim in node_claim.provider_ids]
 
@@ -125,6 +129,7 @@ INDEXES: tuple[Index, ...] = (
     Index("pods_by_node", "Pod", lambda pod: _non_empty(pod.spec.node_name)),
     Index("pods_by_nomination", "Pod", lambda pod: _non_empty(pod.nominated_to)),
     Index("pods_without_node", "Pod", _index_unbound),
+    Index("pods_without_daemon_set", "Pod", _index_without_daemon_set),
     Index("pods_by_owner", "Pod", lambda pod: [o.uid for o in pod.metadata.owner_references]),
     Index(
         "replica_sets_by_owner",
@@ -261,6 +266,10 @@ class View:
     def pods_without_node(self) -> tuple[Pod, ...]:
         """The unbound pods that are not terminal."""
         return self._lookup("pods_without_node", "Pod", "")
+
+    def pods_without_daemon_set(self) -> tuple[Pod, ...]:
+        """The per-node pods that are not terminal and that no built-in DaemonSet describes."""
+        return self._lookup("pods_without_daemon_set", "Pod", "")
 
     def pods_nominated_to(self, node_name: str) -> tuple[Pod, ...]:
         return self._lookup("pods_by_nomination", "Pod", node_name)

@@ -14,13 +14,12 @@ from functools import partial
 from typing import Any
 
 from unmoor.model.core.meta import JSON
+from unmoor.model.names import TEMPLATE_GENERATION
 from unmoor.sim.apiserver.passive_kinds import RBAC_GROUP
 from unmoor.sim.apiserver.service_allocator import NODE_PORT_SERVICE_TYPES
 
 DEFAULT_TERMINATION_GRACE_S = 30
 DEFAULT_FILE_MODE = 0o644
-TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
-"""Annotation in which the server counts changes to a DaemonSet's template."""
 _PROBE_DEFAULTS: JSON = {
     "failureThreshold": 3,
     "periodSeconds": 10,

@@ -10,11 +10,11 @@ from collections.abc import Iterable
 from typing import Literal, TypeAlias
 
 from unmoor.model.core.meta import JSON, Key
+from unmoor.model.names import TEMPLATE_GENERATION
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.apiserver import errors, service_allocator
 from unmoor.sim.apiserver.crd.validation import validate_crd_update
 from unmoor.sim.apiserver.create_defaults import default_allocatable
-from unmoor.sim.apiserver.defaulting import TEMPLATE_GENERATION
 from unmoor.sim.apiserver.errors import StatusCause
 from unmoor.sim.apiserver.field_tracking import new_field_manager, track_update
 from unmoor.sim.apiserver.json_patch import is_json_equal

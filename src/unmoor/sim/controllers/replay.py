@@ -17,9 +17,11 @@ import msgspec
 
 from unmoor.analysis.plan.scale_up import get_ready_at
 from unmoor.engine.pods.replacement import predict_replacement
+from unmoor.engine.snapshot.daemon_overhead import DaemonSetTracker
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.node import Node
+from unmoor.model.core.node_selector import FIELD_NAME
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import DaemonSet
@@ -149,20 +151,81 @@ class ReplayPdbController(PdbController):
 
 
 class ReplayDaemonSetController(DaemonSetController):
-    """Creates DaemonSet pods on new nodes only."""
+    """Creates pods from the template, on new nodes only, for DaemonSets without a pod to copy."""
 
     _restored: frozenset[str] = frozenset()
 
     def start(self) -> None:
-        """Record the restored nodes, which already have their pods."""
-        self._restored = frozenset(node.uid for node in self.store.sorted(kinds.NODES))
+        """Record the restored nodes, which already have their pods, and the copied DaemonSets."""
+        copied = (info.uid for info, pods in DaemonSetTracker(self.store).samples if pods)
+        self._restored = frozenset((*copied, *(n.uid for n in self.store.sorted(kinds.NODES))))
         super().start()
 
     async def _sync_node(
         self, owner: DaemonSet, node: Node, pods: list[Pod], template: JSON | None
     ) -> None:
-        if node.uid not in self._restored:
+        if self._restored.isdisjoint((node.uid, owner.uid)):
             await super()._sync_node(owner, node, pods, template)
+
+
+class PerNodePodController(SimController):
+    """Gives each new node copies of the restored per-node pods, with the size that they have."""
+
+    kinds: ClassVar[tuple[str, ...]] = ("Node", "Pod", "DaemonSet")
+
+    def __init__(self, ctx: ControllerContext, read: Callable[[Ref], JSON]) -> None:
+        """``read`` returns a full object synchronously."""
+        super().__init__(ctx)
+        self._read = read
+        self._bodies: dict[Key, JSON] = {}
+        self._running: set[str] = set()
+        self._created_count = 0
+
+    def start(self) -> None:
+        """Take the restored pods as the desired state."""
+        self._daemons = DaemonSetTracker(self.store)
+        self._running = {node.uid for node in self.store.sorted(kinds.NODES) if node.is_initialized}
+        for sample in (pod for _, pods in self._daemons.samples for pod in pods):
+            body = self._read(kinds.object_ref(sample))
+            restored, spec = self.store.all(kinds.PODS)[sample.key], body.get("spec", {})
+            spec = {key: value for key, value in spec.items() if key not in _NOT_COPIED}
+            spec |= _get_template_changes(restored, sample, spec)
+            meta = {key: value for key, value in body["metadata"].items() if key in _COPIED}
+            self._bodies[sample.key] = {"metadata": meta, "spec": spec}
+        super().start()
+
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        del old
+        if kind == "Node" and new is not None:
+            self.enqueue((new.name,))
+
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        del moment
+        node = self.store.node(key[0])
+        if node is None or node.is_deleting or node.uid in self._running:
+            return None
+        waiting = (pod for pod in self.store.pods_without_node() if pod.pinned_node == node.name)
+        present = (*self.store.pods_on(node.name), *waiting)
+        for sample in [*self._daemons.list_missing_pods(node, present)]:
+            self._created_count += 1
+            name = f"{sample.name[:MAX_NAME_PREFIX_CHARS]}-n{self._created_count}"
+            body = _bind_copy(self._bodies[sample.key], name, node)
+            await self.ctx.create(kinds.PODS.ref(name, sample.namespace), body)
+        return None
+
+
+def _bind_copy(body: JSON, name: str, node: Node) -> JSON:
+    """Return a per-node pod that is tied to another node, and owned by it if it is static."""
+    meta, spec = body["metadata"] | {"name": name}, body["spec"] | {"nodeName": node.name}
+    meta["ownerReferences"] = [
+        owner | {"name": node.name, "uid": node.uid} if owner["kind"] == "Node" else owner
+        for owner in meta.get("ownerReferences", ())
+    ]
+    if names.HOSTNAME in spec.get("nodeSelector", ()):
+        spec["nodeSelector"] = spec["nodeSelector"] | {names.HOSTNAME: node.name}
+    term = {"matchFields": [{"key": FIELD_NAME, "operator": "In", "values": [node.name]}]}
+    required = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}
+    return {"metadata": meta, "spec": spec | {"affinity": {"nodeAffinity": required}}}
 
 
 class StartingNodeController(SimController):

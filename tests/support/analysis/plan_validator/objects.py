@@ -124,7 +124,10 @@ class Pod:
         )
         self.owner = next(owners, "")
         is_static = "kubernetes.io/config.mirror" in self.annotations
-        self.is_fixed = is_static or self.owner in {"DaemonSet", "Node"}
+        is_declared = self.annotations.get("cluster-autoscaler.kubernetes.io/daemonset-pod")
+        moves = self.owner in {"ReplicaSet", "ReplicationController", "StatefulSet", "Job"}
+        is_daemon = self.owner == "DaemonSet" or (is_declared == "true" and not moves)
+        self.is_fixed = is_static or is_daemon or self.owner == "Node"
         self.is_terminating = bool(meta.get("deletionTimestamp"))
         self.node: Node | None = None
 
