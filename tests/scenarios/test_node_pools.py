@@ -308,3 +308,66 @@ async def test_takeover_keeps_instances_and_drifts_only_what_had_drifted(cluster
     assert cluster.drift_reasons() == [None] * 3
     assert cluster.env.server.has(ref(before[0]))
     assert len(cluster.bound_pods()) == 3
+
+
+async def start_forced_drift(cluster):
+    """Drift the only node, and return it and its pods once its drain has begun."""
+    (node,), pods = cluster.all(kinds.NODES), cluster.all(kinds.PODS)
+    template = {"metadata": {"labels": {"revision": "2"}}}
+    budgets = {"budgets": [{"nodes": "1"}]}
+    await cluster.api.patch(POOL, {"spec": {"template": template, "disruption": budgets}})
+    for _ in range(300):
+        if "deletionTimestamp" in cluster.get(ref(node))["metadata"]:
+            return node, pods
+        await cluster.advance(1)
+    raise AssertionError(cluster.all(kinds.EVENTS))
+
+
+def is_running(cluster, pod):
+    running = (p for p in cluster.all(kinds.PODS) if "deletionTimestamp" not in p["metadata"])
+    return pod["metadata"]["uid"] in {p["metadata"]["uid"] for p in running}
+
+
+async def expect_deletion_at_the_deadline(cluster):
+    node, pods = await start_forced_drift(cluster)
+    assert len(cluster.all(kinds.NODES)) == 2
+
+    await cluster.advance(585)
+    assert all(is_running(cluster, pod) for pod in pods)
+    await cluster.advance(9)  # The pods have their 10 seconds to stop.
+    assert not any(is_running(cluster, pod) for pod in pods)
+    await cluster.advance(60)
+    assert not cluster.env.server.has(ref(node))
+    assert [c["status"]["phase"] for c in cluster.all(kinds.DISRUPTIONS)] == ["Succeeded"]
+
+
+@scenario
+async def test_drift_deletes_a_pod_despite_its_pdb_when_the_grace_period_ends(cluster):
+    await cluster.create_pool(claim={"terminationGracePeriod": "10m"})
+    await cluster.api.create(*fixtures.pdb("web", "default", "web", maxUnavailable=0))
+    await cluster.deploy(1)
+
+    await expect_deletion_at_the_deadline(cluster)
+
+
+@scenario
+async def test_drift_keeps_a_protected_pod_until_the_grace_period_ends(cluster):
+    await cluster.create_pool(claim={"terminationGracePeriod": "10m"})
+    await cluster.deploy(1, annotations={names.DO_NOT_EVICT: "true"})
+
+    await expect_deletion_at_the_deadline(cluster)
+
+
+@scenario
+async def test_drift_keeps_a_node_for_its_protected_daemon_until_the_grace_period_ends(cluster):
+    await cluster.create_pool(claim={"terminationGracePeriod": "10m"})
+    daemon = fixtures.pod_template("agent", {names.DO_NOT_DISRUPT: "true"})
+    await cluster.api.create(*fixtures.workload(kinds.DAEMON_SETS, "agent", "default", daemon))
+    await cluster.deploy(1)
+
+    node, _ = await start_forced_drift(cluster)
+
+    await cluster.advance(560)
+    assert cluster.env.server.has(ref(node))
+    await cluster.advance(60)
+    assert not cluster.env.server.has(ref(node))

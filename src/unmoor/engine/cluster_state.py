@@ -73,6 +73,7 @@ class Exclusions(msgspec.Struct, frozen=True):
     ``avoided``: by NodePool, the offering names that it must not launch, and until when.
     ``unavailable``: offerings without capacity, and until when; used only in messages.
     ``holds``: by NodePool, why it launches nothing now.
+    ``shifted_zones``: zones in a zonal shift, in which nothing is launched.
     """
 
     overdue_taint_nodes: frozenset[str] = frozenset()
@@ -80,6 +81,7 @@ class Exclusions(msgspec.Struct, frozen=True):
     avoided: Mapping[str, Mapping[str, str]] = MappingProxyType({})
     unavailable: Mapping[str, str] = MappingProxyType({})
     holds: Mapping[str, NodePoolHold] = MappingProxyType({})
+    shifted_zones: frozenset[str] = frozenset()
 
 
 class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):

@@ -34,6 +34,10 @@ class Method(StrEnum):
     """The node has shut down, or lost power."""
 
 
+EVENTUAL_METHODS = frozenset({Method.EXPIRATION, Method.DRIFT})
+"""The methods that must remove a node in the end, whereas the others only save money."""
+
+
 class Reason(StrEnum):
     """Why an action is blocked, delayed or taken. Every value is used and tested.
 
@@ -43,6 +47,7 @@ class Reason(StrEnum):
     # The node is not a candidate.
     NOT_MANAGED = "not-ours"
     NOT_INITIALIZED = "not-initialized"
+    """The node is starting. If it never finishes, only expiration and drift remove it."""
     BEING_DELETED = "being-deleted"
     IN_DISRUPTION = "in-disruption"
     DO_NOT_DISRUPT = "do-not-disrupt"
@@ -54,6 +59,8 @@ class Reason(StrEnum):
     """The node is shutting down or may be rebooting. For a reboot, the message says until when it
     is skipped.
     """
+    ZONAL_SHIFT = "zonal-shift"
+    """The node has the taint of a zonal shift, so it stays until the shift ends."""
     NOMINATED = "nominated"
     MANUALLY_UNCORDONED = "taken-back"
     """A user uncordoned the node during a command. The message says until when it is skipped."""

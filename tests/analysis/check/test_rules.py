@@ -230,6 +230,13 @@ CASES: list[tuple[str, Any, Any, Any]] = [
         budgeted_node_pool(WINDOW, ALWAYS | {"reasons": ["Empty"]}),
         budgeted_node_pool(WINDOW | {"nodes": "1", "duration": "24h"}),
     ),
+    (
+        "node-budget-spent",
+        (*NODE_A, *node("b", is_ready=False)),
+        budgeted_node_pool({"nodes": "1"}),
+        budgeted_node_pool({"nodes": "2"}),
+    ),
+    ("node-not-initialized", (), node("a", labels={names.INITIALIZED: ""}), node("a")),
     ("expiry-too-short", two_replicas(), expiring_node_pool(400), expiring_node_pool(440)),
     ("expiry-too-short", (*two_replicas(), expiring_node_pool(3600)), SLOW_REPLACEMENT, ()),
     (

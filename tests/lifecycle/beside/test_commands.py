@@ -1,5 +1,7 @@
 """Commands beside Karpenter, from the decision to the end, in virtual time."""
 
+from datetime import datetime, timedelta
+
 import pytest
 
 from tests.support.app.kubectl_dumps import encode_list
@@ -11,10 +13,12 @@ from unmoor.app.snapshot.loader import from_files
 from unmoor.model import handover, kinds, names
 from unmoor.model.kinds import NODE_CLAIMS, NODES, PODS
 from unmoor.runtime.ports import DeleteOptions
+from unmoor.sim import fixtures
 from unmoor.sim.node.kubelet import STOP_SECONDS
 from unmoor.sim.virtual_time import run
 
 OLD = NODE_CLAIMS.ref("old")
+PERIOD = timedelta(minutes=10)
 
 
 def add_oversized(cluster, instance_type="large", **pool):
@@ -509,3 +513,103 @@ def test_a_report_explains_what_a_running_command_waits_for(tmp_path, phase, exp
     text = "\n".join(gate.message for gate in explanation.because)
     assert expected in text
     assert "uncordoned" not in text
+
+
+async def start_blocked_drain(cluster, blocker, *, is_drifted=True, **claim):
+    """Return the time at which the drain of a node with one blocked pod began."""
+    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]})
+    cluster.add_node("old", terminationGracePeriod="10m", **claim)
+    cluster.deploy(terminationGracePeriodSeconds=100)
+    await cluster.until(lambda: cluster.get_all(PODS))
+    if blocker == "pdb":
+        ref, pdb = fixtures.pdb("web", "default", "web", maxUnavailable=0)
+        pdb["spec"]["selector"] = {}
+        cluster.server.create(ref, pdb)
+    else:
+        pod = PODS.ref(cluster.get_names(PODS)[0], "default")
+        cluster.server.patch(pod, {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}})
+    if is_drifted:
+        cluster.set_conditions(OLD, "Drifted")
+    await cluster.start()
+    await cluster.until(lambda: cluster.phases() == ["Deleting"], timeout_s=3600)
+    return datetime.fromisoformat(cluster.now())
+
+
+def get_metadata(cluster):
+    return cluster.server.get(OLD)["metadata"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("blocker", ["pdb", "annotation"])
+@in_virtual_time
+async def test_a_blocked_pod_gets_the_grace_period_once(cluster, blocker):
+    started_at = await start_blocked_drain(cluster, blocker)
+    pods = cluster.get_names(PODS)
+    assert len(cluster.get_all(NODE_CLAIMS)) == 2
+
+    await cluster.run_for(250)
+    await cluster.start()  # The deadline survives a restart.
+    await cluster.run_for(240)
+    assert cluster.get_names(PODS) == pods
+    assert "deletionTimestamp" not in get_metadata(cluster)
+    assert names.KARPENTER_TERMINATION_TIME not in get_metadata(cluster).get("annotations", {})
+
+    cluster.terminates = False
+    await cluster.until(lambda: "deletionTimestamp" in get_metadata(cluster), timeout_s=30)
+    late = {names.KARPENTER_TERMINATION_TIME: "2999-01-01T00:00:00Z"}
+    cluster.server.patch(OLD, {"metadata": {"annotations": late}})
+    await cluster.run_for(2)
+    written = get_metadata(cluster)["annotations"][names.KARPENTER_TERMINATION_TIME]
+    assert abs(datetime.fromisoformat(written) - started_at - PERIOD) <= timedelta(seconds=2)
+
+    cluster.terminates = True
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"])
+    assert cluster.events("DeletedBeforeDrain") == ""
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_node_that_is_replaced_early_keeps_its_pod_until_it_expires(cluster):
+    await start_blocked_drain(cluster, "annotation", is_drifted=False, expireAfter="1h")
+    pods = cluster.get_names(PODS)
+
+    await cluster.run_for(PERIOD.total_seconds() + 60)
+
+    assert cluster.get_names(PODS) == pods
+    assert "deletionTimestamp" not in get_metadata(cluster)
+    assert (
+        "terminationGracePeriod"
+        in cluster.get_all(kinds.DISRUPTIONS)[0]["status"]["stalled"]["message"]
+    )
+
+
+@pytest.mark.parametrize("phase", ["Pending", "Launching", "Deleting"])
+@in_virtual_time
+async def test_a_zonal_shift_takes_the_node_out_of_a_running_command(cluster, phase):
+    add_oversized(cluster)
+    await reach(cluster, phase)
+
+    taints = cluster.server.get(NODES.ref("old"))["spec"]["taints"]
+    taints = [*taints, {"key": names.ZONAL_SHIFT, "effect": "NoSchedule"}]
+    cluster.server.patch(NODES.ref("old"), {"spec": {"taints": taints}})
+
+    await expect_cancelled(
+        cluster,
+        "DeprovisioningCancelled" if phase == "Deleting" else "DeprovisioningBlocked",
+        names.ZONAL_SHIFT,
+    )
+
+
+@in_virtual_time
+async def test_no_replacement_is_launched_into_a_zone_that_is_shifted_meanwhile(cluster):
+    add_oversized(cluster)
+    await reach(cluster, "Pending")
+
+    cluster.add_node("other", "small")
+    taint = {"key": names.ZONAL_SHIFT, "effect": "NoSchedule"}
+    cluster.server.patch(NODES.ref("other"), {"spec": {"taints": [taint]}})
+
+    await cluster.until(lambda: "zonal shift" in cluster.events("DeprovisioningCancelled"))
+    await cluster.run_for(120)
+    assert cluster.phases() == ["Cancelled"]
+    assert cluster.created == []

@@ -65,9 +65,9 @@ def test_budget_limits_empty_nodes_per_command(nodes: str, allowed: int) -> None
 def test_disrupted_or_unready_node_consumes_budget(state: dict[str, Any]) -> None:
     busy = node("z", SMALL, **state)
 
-    assert disrupted_nodes(consolidate(budgeted_pool({"nodes": "2"}), *empty_nodes(3), busy)) == [
-        "n0"
-    ]
+    removed = disrupted_nodes(consolidate(budgeted_pool({"nodes": "2"}), *empty_nodes(3), busy))
+
+    assert removed == (["n0", "z"] if "is_ready" in state else ["n0"])
 
 
 def test_w08_uninitialized_nodes_do_not_increase_percentage_budget() -> None:

@@ -79,7 +79,11 @@ def test_candidate_includes_counted_pods() -> None:
         ([node(deleted_at=at(0)), machine()], Reason.BEING_DELETED, ""),
         ([node(), machine(deleted_at=at(0))], Reason.BEING_DELETED, ""),
         ([node(disruption="x"), machine(), disruption("x")], Reason.IN_DISRUPTION, ""),
-        ([node(labels={names.INITIALIZED: ""}), machine()], Reason.NOT_INITIALIZED, ""),
+        (
+            [node(labels={names.INITIALIZED: ""}, created_at=at(0)), machine()],
+            Reason.NOT_INITIALIZED,
+            "",
+        ),
         ([node(labels={names.PROVISIONER_NAME: ""}), machine()], Reason.LABEL_MISSING, ""),
         (
             [node(labels={names.PROVISIONER_NAME: "gone"}), machine()],

@@ -59,6 +59,7 @@ class BesideCluster:
         self.server = self.env.server
         self.is_up = self.launches = True
         self.launch_labels = {}
+        self.terminates = True
         self.sold_out = set()
         """Capacity types. A claim that allows no other one is deleted, as Karpenter does."""
         self.broken_pools = set()
@@ -214,6 +215,8 @@ class BesideCluster:
         self.server.create(kinds.NODES.ref(name), node)
 
     def _terminate(self, name: str) -> None:
+        if not self.terminates:
+            return
         self.server.delete(kinds.NODES.ref(name), DeleteOptions())
         self.server.patch(kinds.NODE_CLAIMS.ref(name), {"metadata": {"finalizers": None}})
 

@@ -13,6 +13,7 @@ from copy import copy
 import msgspec
 
 from unmoor.analysis.apply.preconditions import PreconditionError
+from unmoor.analysis.plan.schema import PlanCommand, RiskKind
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.node import Node
@@ -72,6 +73,15 @@ def check_eviction_order(ctx: DisruptionContext, nodes: Sequence[Node]) -> None:
             f"the pods of {owner.kind} {owner.namespace}/{owner.name} must be evicted first, or "
             "other pods could take the only capacity that fits them; start unmoor, or evict them "
             "and plan again"
+        )
+
+
+def check_not_forced(command: PlanCommand) -> None:
+    """Raise PreconditionError if the drain needs a deadline, which only the controller enforces."""
+    for risk in (risk for risk in command.risks if risk.kind is RiskKind.FORCED):
+        raise PreconditionError(
+            f"pod {risk.pod} blocks the drain until terminationGracePeriod ends, which requires a "
+            "running controller; start unmoor, or unblock the pod and plan again"
         )
 
 

@@ -13,7 +13,7 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.analysis.plan.schema import PlanDocument, PlanReplacement
+from unmoor.analysis.plan.schema import PlanCommand, PlanDocument, PlanReplacement, RiskKind
 from unmoor.engine.results import SchedulingResult as Placement
 from unmoor.engine.scheduling.nodes import filter_available
 from unmoor.lifecycle.disruption import record
@@ -30,10 +30,11 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption import backoff, circuit_breakers, do_not_disrupt
+from unmoor.policy.disruption.candidates import OVERRIDES
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import Removal
 from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
-from unmoor.policy.disruption.types import Candidate, Command
+from unmoor.policy.disruption.types import Candidate, CandidateResult, Command
 from unmoor.policy.methods import rolling_replacement, static_replacement
 from unmoor.policy.methods.registry import (
     MethodSpec,
@@ -43,6 +44,7 @@ from unmoor.policy.methods.registry import (
 )
 from unmoor.policy.orchestration import validation
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Reason, Verdict
 
 GENERATE_NAME_CHARS = 58
@@ -177,6 +179,7 @@ def validate_command(
     draft = Disruption(spec=DisruptionSpec(method=planned.method))
     results = [revalidate_node(view, draft, node, moment) for node in nodes]
     _raise_if_blocked([verdict for r in results if r.candidate is None for verdict in r.verdicts])
+    _check_forced_drains(planned, results)
     candidates = tuple(result.candidate for result in results if result.candidate is not None)
     _raise_if_blocked(
         revalidate_budgets(view, draft, candidates, moment)
@@ -199,10 +202,21 @@ def validate_command(
         _raise_if_blocked([failure])
     removal = Removal(candidates, command.plan, None, None)
     rejection = backoff.check_validation_backoff(ctx, removal, spec.method)
-    request = Drain([ref.name for ref in command.nodes], command.plan, spec.is_cost_driven)
+    node_names = [ref.name for ref in command.nodes]
+    is_forced = forced_drain.are_all_forced(view, node_names, spec.method)
+    request = Drain(node_names, command.plan, spec.is_cost_driven, is_forced=is_forced)
     if rejection := rejection or predict_drain(ctx, request).rejection:
         raise PreconditionError(rejection.message)
     return command
+
+
+def _check_forced_drains(planned: PlanCommand, results: Sequence[CandidateResult]) -> None:
+    """Raise PreconditionError if a pod would be deleted by force, but not in the plan."""
+    if all(risk.kind is not RiskKind.FORCED for risk in planned.risks):
+        for result in results:
+            if cause := result.verdict.evidence.get(OVERRIDES):
+                message = f"node {result.verdict.subject.name}: {cause}"
+                raise PreconditionError(message, is_transient=True)
 
 
 def check_drain_aborted(node: Node, node_claim: NodeClaim, view: View, moment: Moment) -> str:

@@ -15,6 +15,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.savings import NodePricer
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.termination.forced_drain import get_grace_period_s
 
 
 class Severity(StrEnum):
@@ -67,6 +68,8 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     ),
     "limit-reached": (Severity.WARNING, "it launches no nodes for pending pods"),
     "node-budget-never-allows": (Severity.WARNING, "no node is ever removed for these reasons"),
+    "node-budget-spent": (Severity.ERROR, "none of its Ready nodes is removed for these reasons"),
+    "node-not-initialized": (Severity.WARNING, "it is paid for, but no pod is moved to it"),
     "node-budget-gap": (
         Severity.WARNING,
         "outside the windows, any number of its nodes may be disrupted at once",
@@ -115,6 +118,16 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     ),
 }
 """Each rule's severity, and the impact of leaving it unfixed."""
+_OVERRIDDEN_RULES = frozenset(
+    {
+        "pdb-never-allows",
+        "pdb-single-replica",
+        "pdb-overlap",
+        "pdb-topology-deadlock",
+        "do-not-evict-everywhere",
+    }
+)
+"""The rules about pods that only delay a forced drain."""
 
 
 class Finding(ReportStruct):
@@ -158,6 +171,13 @@ class CheckContext:
         severity, cost = RULES[rule]
         affected = list(filter(None, map(self.view.node, sorted(set(nodes)))))
         price = self._costs.get_total_price(affected) if affected else None
+        if rule in _OVERRIDDEN_RULES and (
+            periods := sum(get_grace_period_s(self.view, n) is not None for n in affected)
+        ):
+            cost += (
+                f", except that on {pluralize(periods, 'node')} expiration and drift delete the "
+                "pods within terminationGracePeriod"
+            )
         if affected:
             cost += f"; affects {pluralize(len(affected), 'node')}, {format_cost(price)}"
         node_names = tuple(node.name for node in affected)

@@ -18,11 +18,13 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import validate
-from unmoor.model.kinds import NODE_POOLS
+from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS
 from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
-from unmoor.policy.disruption import annotation_errors, budgets, cost, rollout
+from unmoor.policy.disruption import annotation_errors, budget_accounting, budgets, cost, rollout
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.ownership import is_managed_node_claim
+from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize
 
 ASSUMED_LAUNCH_S = 180.0
 """Time for a replacement and its pods to become ready, if the history has no measurement."""
@@ -91,6 +93,51 @@ def check_budget_gaps(cluster: CheckContext) -> Iterator[Finding]:
             fix = f'add a budget without a schedule to {pool.terms.budgets}, such as nodes: "10%"'
             nodes = (candidate.node.name for candidate in cluster.managed.get(pool.name, ()))
             yield cluster.make_finding("node-budget-gap", pool.display_ref, message, fix, nodes)
+
+
+def check_spent_budgets(cluster: CheckContext) -> Iterator[Finding]:
+    """Find budgets that NotReady nodes use up, so that waiting for a command does not free them."""
+    for name, members in cluster.managed.items():
+        pool, ready = members[0].node_pool, [c.node.name for c in members if c.node.is_ready]
+        if not 0 < len(ready) < len(members):
+            continue
+        not_ready = budget_accounting.list_not_ready(cluster.ctx, name)
+        size, _ = budget_accounting.get_budget_counts(cluster.ctx, name)
+        allowed = {
+            r: budgets.get_allowed(pool, r, size, cluster.moment.wall) for r in budgets.REASONS
+        }
+        if spent := [r for r, a in allowed.items() if 0 < (a.max_nodes or 0) <= len(not_ready)]:
+            message = (
+                f"NotReady nodes use up its {allowed[spent[0]].message} for: {join_limited(spent)}"
+            )
+            fix = (
+                f"{budget_accounting.describe_not_ready(not_ready)}; or raise {pool.terms.budgets}"
+            )
+            yield cluster.make_finding("node-budget-spent", pool.display_ref, message, fix, ready)
+
+
+def check_initialization(cluster: CheckContext) -> Iterator[Finding]:
+    """Find nodes that never finished starting, and NodeClaims that never got a node."""
+    view, moment, rule = cluster.view, cluster.moment, "node-not-initialized"
+    for node in (c.node for members in cluster.managed.values() for c in members):
+        if has_failed_to_initialize(view, node, moment):
+            age = format_duration(round(moment.since_s(node.metadata.creation_timestamp)))
+            taints = f"; its taints are {join_limited(t.key for t in node.spec.taints)}"
+            message = f"it has not initialized in {age}{taints if node.spec.taints else ''}"
+            fix = (
+                "make it Ready, with its resources reported and its startup taints removed, or run "
+                f"kubectl delete node {node.name}; otherwise it stays until it expires or drifts"
+            )
+            yield cluster.make_finding(rule, f"node/{node.name}", message, fix, [node.name])
+    for claim in view.sorted(NODE_CLAIMS):
+        age_s = moment.since_s(claim.metadata.creation_timestamp)
+        has_node = claim.is_registered or view.nodes_by_provider_id(claim.provider_id)
+        is_late = not has_node and age_s >= view.settings.timing.registration_timeout_s
+        if is_late and not claim.is_deleting and is_managed_node_claim(claim, view.identity):
+            ref = f"{claim.terms.claim_kind.lower()}/{claim.name}"
+            message = f"no node has registered for it in {format_duration(round(age_s))}"
+            fix = f"check that its controller runs, which deletes it, or run kubectl delete {ref}"
+            yield cluster.make_finding(rule, ref, message, fix)
 
 
 def _list_templates(cluster: CheckContext) -> Iterator[NodeClaimTemplate]:

@@ -22,6 +22,8 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     workloads.check_daemon_sets,
     node_pools.check_configuration,
     node_pools.check_budget_gaps,
+    node_pools.check_spent_budgets,
+    node_pools.check_initialization,
     node_pools.check_launchable,
     node_pools.check_overlap,
     node_pools.check_expiry,

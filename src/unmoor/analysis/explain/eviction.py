@@ -15,7 +15,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.orchestration import eviction_order
-from unmoor.policy.termination import drain, last_replica
+from unmoor.policy.termination import drain, forced_drain, last_replica
 from unmoor.policy.verdict import Reason
 
 
@@ -61,6 +61,8 @@ def _last_replica_gates(view: View, node: Node, waiting: Iterable[Pod]) -> Itera
 def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
     view = ctx.view
     deadline = drain.get_deadline(node, drain.get_default_deadline_s(view, node))
+    if deadline.at is None:
+        deadline = forced_drain.get_deadline(view, node)
     plan = drain.plan_drain(
         view.pods_on(node.name),
         ctx.moment,

@@ -7,8 +7,10 @@ to do.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from functools import cached_property
+
+from msgspec.structs import replace
 
 from unmoor.lifecycle.node_claim import disruption_conditions
 from unmoor.lifecycle.provisioning import exclusions
@@ -48,6 +50,11 @@ class FocusedContext(DisruptionContext):
         Uninitialized nodes are kept too, because the verdict for a selected node may name them.
         """
         cache = _CacheWithConditions(self.view, self.moment)
+        cache.named_only = {
+            n.name
+            for n in cache.nodes
+            if not n.is_initialized and self._names and n.name not in self._names
+        }
         cache.restrict(lambda node: node.name in self._names or not node.is_initialized)
         return cache
 
@@ -59,9 +66,14 @@ class FocusedContext(DisruptionContext):
 
 
 class _CacheWithConditions(CandidateCache):
+    named_only: Container[str] = ()
+    """The nodes that no method may choose, although they might have expired or drifted."""
+
     def get_node_claim(self, node: Node) -> NodeClaim | None:
         """Return the NodeClaim with the conditions that a running controller would have written."""
         node_claim = super().get_node_claim(node)
+        if node_claim is not None and node.name in self.named_only:
+            return replace(node_claim, status=replace(node_claim.status, conditions=()))
         node_pool = self.view.node_pool(node_claim.node_pool_name) if node_claim else None
         if node_claim is None or node_pool is None or self.get_errors(node_pool):
             return node_claim

@@ -54,6 +54,7 @@ PROTECTION = (
         (Reason.NODE_POOL_MISSING, Reason.NODE_POOL_INVALID),
     ),
     GateSpec("shutdown", "it is not shutting down", (Reason.SHUTTING_DOWN,)),
+    GateSpec("zonal shift", "its zone is not shifted", (Reason.ZONAL_SHIFT,)),
     GateSpec("nomination", "no pending pod is nominated to it", (Reason.NOMINATED,)),
     GateSpec(
         "cooldown",
@@ -106,7 +107,10 @@ PER_METHOD = (
 
 REMEDIES: Mapping[Reason, str] = {
     Reason.NO_NODE_CLAIM: "exactly one NodeClaim or Machine must have the node's providerID",
-    Reason.NOT_INITIALIZED: "it must be Ready, report its resources and lose its startup taints",
+    Reason.NOT_INITIALIZED: (
+        "it must be Ready, report its resources and lose its startup taints; if it cannot, use "
+        "kubectl delete node"
+    ),
     Reason.LABEL_MISSING: "add the label with kubectl label node",
     Reason.NODE_POOL_MISSING: (
         "recreate the {terms.noun}, or remove the node with kubectl delete node"
@@ -137,18 +141,19 @@ def get_node_terms(ctx: DisruptionContext, node: Node) -> PoolTerms:
 def _get_verdict_remedy(ctx: DisruptionContext, node: Node, verdict: Verdict) -> str:
     pool = ctx.view.node_pool(node.node_pool_name)
     if verdict.reason is Reason.BUDGET_EXHAUSTED and pool is not None:
-        return _get_budget_remedy(ctx, pool)
+        # A verdict with an event already names the NotReady nodes.
+        return _get_budget_remedy(ctx, pool, names_nodes=not verdict.event)
     if verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN:
         is_minimum = verdict.evidence.get("setting") == MIN_SAVINGS_SETTING
         return "" if is_minimum else "relax that setting"
     return get_remedy(verdict.reason, get_node_terms(ctx, node))
 
 
-def _get_budget_remedy(ctx: DisruptionContext, pool: NodePool) -> str:
+def _get_budget_remedy(ctx: DisruptionContext, pool: NodePool, *, names_nodes: bool = True) -> str:
     if budgets.parse_budgets(pool)[1]:
         return ""  # The message says how to correct the budget.
-    _, disrupting = budget_accounting.get_budget_counts(ctx, pool.name)
-    note = "; NotReady nodes also consume it" if disrupting else ""
+    not_ready = budget_accounting.list_not_ready(ctx, pool.name) if names_nodes else []
+    note = f"; {budget_accounting.describe_not_ready(not_ready)}" if not_ready else ""
     return f"raise the budget in {pool.terms.budgets}{note}"
 
 

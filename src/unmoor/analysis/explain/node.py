@@ -28,7 +28,7 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import candidates, causes
+from unmoor.policy.disruption import budget_accounting, candidates, causes
 from unmoor.policy.disruption.concurrency import CommandLocks
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.savings import NodePricer
@@ -40,7 +40,8 @@ from unmoor.policy.disruption.types import (
     accept_candidate,
 )
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.termination import forced_drain
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 MAX_DETAILED_PODS = 3
 """For this many unschedulable pods, the report lists the nodes on which they come closest to
@@ -71,7 +72,7 @@ def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
         sections=(cluster, common),
     )
     candidate = ctx.candidate_cache.candidates.get(node.name)
-    if candidate is None:
+    if candidate is None or not (node.is_initialized or _find_eventual_method(ctx, node)):
         return _explain_ineligible(ctx, node, explanation)
     # A running command only delays the node, so the methods are evaluated without its locks.
     ctx.locks = CommandLocks(ctx.view, (), ctx.moment)
@@ -97,7 +98,10 @@ def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
         outcome="waiting" if cluster.failures else "removable",
         answer=answer,
         because=cluster.failures
-        or tuple(gate for gate in passed if gate.name in {gates.TRIGGER, gates.PLACEMENT}),
+        or (
+            *(gate for gate in passed if gate.name in {gates.TRIGGER, gates.PLACEMENT}),
+            *(gate for gate in common.gates if gate.result is GateResult.INFO),
+        ),
         moves=placement.describe_moves(ctx.view, command.plan),
     )
 
@@ -113,8 +117,33 @@ def _always_disrupt(candidate: Candidate, _: Moment) -> Verdict:
     return accept_candidate(candidate, Method.LIFECYCLE, Reason.PLANNED, "selected for explain")
 
 
+def _find_eventual_method(ctx: DisruptionContext, node: Node) -> Method | None:
+    """Return expiration or drift, if one of them applies to a node that has been evaluated."""
+    candidate = ctx.candidate_cache.candidates.get(node.name)
+    for spec in methods_registry.select_methods(EVENTUAL_METHODS):
+        if candidate is not None and not spec.should_disrupt(candidate, ctx.moment).is_blocking:
+            return spec.method
+    return None
+
+
+def _mark_overridden(
+    ctx: DisruptionContext, node: Node, gate: GateCheck, method: Method
+) -> GateCheck:
+    """Turn a failure that does not stop this method into a note."""
+    if gate.reason == Reason.NOT_INITIALIZED:
+        message = f"it never initialized, which does not stop {method}"
+    else:
+        message = f"{gate.message}; {method} goes ahead: {forced_drain.describe(ctx.view, node)}"
+    return replace(gate, result=GateResult.INFO, message=message, remedy="")
+
+
 def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
     failures = _evaluate_node(ctx, node, Method.LIFECYCLE, _always_disrupt).verdicts
+    overridden = set[str]()
+    if method := _find_eventual_method(ctx, node):
+        binding = _evaluate_node(ctx, node, method, _always_disrupt).verdicts
+        overridden |= {v.reason for v in failures if v.is_blocking} - {v.reason for v in binding}
+        failures = (*(v for v in failures if v.reason in overridden), *binding)
     pdb_summary = eviction.describe_allowed_evictions(
         ctx.view, ctx.candidate_cache.get_counted_pods(node.name)
     )
@@ -130,12 +159,18 @@ def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
         ]
         for group in (gates.ELIGIBILITY, gates.PROTECTION)
     )
-    is_eligible = node.name in ctx.candidate_cache.candidates
+    is_eligible = node.name in ctx.candidate_cache.candidates and (
+        node.is_initialized or bool(method)
+    )
     eligibility = gates.evaluate_gates(ctx, node, eligibility_specs, failures, stop_on_failure=True)
     protections = gates.evaluate_gates(
         ctx, node, specs, failures, stop_on_failure=False, is_evaluated=is_eligible
     )
-    return GateSection("Node (all methods)", (*eligibility, *protections))
+    checks = (
+        _mark_overridden(ctx, node, gate, method) if method and gate.reason in overridden else gate
+        for gate in (*eligibility, *protections)
+    )
+    return GateSection("Node (all methods)", tuple(checks))
 
 
 def _explain_ineligible(ctx: DisruptionContext, node: Node, report: Explanation) -> Explanation:
@@ -186,7 +221,12 @@ def _method_gates(
         and _evaluate_node(ctx, node, spec.method, spec.should_disrupt).candidate is not None
     )
     budget = gates.build_budget_gate(ctx, candidate.node_pool, spec.budget_reason(candidate))
-    passes = {gates.NODE_BUDGET: budget.message} | _get_pass_messages(ctx.view, proposal.command)
+    note = "; removing this node takes nothing more from it" * budget_accounting.is_free_to_remove(
+        candidate
+    )
+    passes = {gates.NODE_BUDGET: budget.message + note} | _get_pass_messages(
+        ctx.view, proposal.command
+    )
     specs = [
         gate._replace(pass_message=passes.get(gate.name, gate.pass_message))
         for gate in gates.PER_METHOD

@@ -28,6 +28,7 @@ from unmoor.policy.disruption import candidates, causes, do_not_disrupt, job_fai
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.methods import static_replacement
 from unmoor.policy.provisioning import offerings, pending_pods
+from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Method, Reason
 
 _SUMMARIES = {
@@ -81,6 +82,10 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
     outcome = "movable" if drain_class.is_evicted else "ignored"
     if any(gate.result is GateResult.REFUSE for gate in checks):
         outcome = "blocking"
+    is_overridden = any(gate.reason in forced_drain.OVERRIDDEN_REASONS for gate in checks)
+    if is_overridden and forced_drain.get_grace_period_s(view, node) is not None:
+        message = f"expiration and drift go ahead: {forced_drain.describe(view, node)}"
+        checks.append(GateCheck("drain deadline", GateResult.INFO, message))
     explanation = _build_explanation(view, pod, outcome, checks, plan)
     return replace(explanation, facts=explanation.facts | {"node": node_summary})
 

@@ -14,7 +14,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY
 from unmoor.model.kinds import PDBS
 from unmoor.model.moment import add_seconds
 from unmoor.policy import pause
-from unmoor.policy.disruption import budget_accounting, budgets, cost, do_not_disrupt
+from unmoor.policy.disruption import budget_accounting, cost, do_not_disrupt
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods import registry as methods_registry
@@ -68,9 +68,8 @@ def get_end_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> dateti
             return _get_pause_end(ctx, candidate)
         case Reason.BUDGET_EXHAUSTED:
             spec = next(spec for spec in methods_registry.METHODS if spec.method is verdict.method)
-            nodes, disrupting = budget_accounting.get_budget_counts(ctx, node_pool.name)
-            return budgets.get_next_allowed_time(
-                node_pool, spec.budget_reason(candidate), nodes, disrupting, ctx.moment.wall
+            return budget_accounting.get_next_allowed_time(
+                ctx, candidate, spec.budget_reason(candidate)
             )
         case _:
             until = verdict.evidence.get("until")

@@ -43,6 +43,7 @@ from unmoor.policy.disruption import (
     removal,
     unsimulated,
 )
+from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.pool_limits import ALL_LIMITS
 from unmoor.policy.disruption.savings import sum_usd
 from unmoor.policy.disruption.types import Candidate
@@ -247,6 +248,8 @@ def _collect_causes(
     blocked: dict[_Cause, dict[str, None]] = {}
     edits: dict[_Cause, list[_Edit]] = {}
     timeouts = pods.get_stuck_timeouts(projection)
+    pools = projection.sorted(kinds.NODE_POOLS)
+    budget_remedies = {pool.name: _describe_budget_remedy(projection, pool) for pool in pools}
     for node in projection.sorted(kinds.NODES):
         node_claim = projection.node_claim_for_node(node)
         node_pool = projection.node_pool(node.node_pool_name)
@@ -257,7 +260,7 @@ def _collect_causes(
         reasons = {verdict.reason for verdict in by_node[node.name]}
         for cause, edit in (
             *_pod_causes(projection, candidate),
-            *_annotation_causes(projection, candidate),
+            *_annotation_causes(projection, candidate, budget_remedies[node_pool.name]),
             *_pool_limit_causes(projection, by_node[node.name]),
             *_setting_causes(node_pool, by_node[node.name]),
         ):
@@ -299,7 +302,9 @@ def _pod_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause
         yield cause, _remove_annotations(protected.pod, *do_not_disrupt.POD_ANNOTATIONS)
 
 
-def _annotation_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Edit]]:
+def _annotation_causes(
+    view: Projection, candidate: Candidate, budget_remedy: str
+) -> Iterator[tuple[_Cause, _Edit]]:
     node, pool, moment = candidate.node, candidate.node_pool, view.moment
     for obj, reason, key, is_set in (
         (
@@ -320,8 +325,7 @@ def _annotation_causes(view: Projection, candidate: Candidate) -> Iterator[tuple
                 _remove_annotations(obj, key),
             )
     if budgets.has_budgets(pool):
-        remedy = _describe_budget_remedy(view, pool)
-        cause = _Cause(pool.terms.kind, pool.name, Reason.BUDGET_EXHAUSTED, remedy)
+        cause = _Cause(pool.terms.kind, pool.name, Reason.BUDGET_EXHAUSTED, budget_remedy)
         yield cause, _edit_pool(pool, node_pool.without_budgets)
     if pool.origin is Origin.NODE_POOL and pool.consolidate_after_s:
         remedy = "shorten consolidateAfter, or wait"
@@ -339,6 +343,9 @@ def _describe_budget_remedy(view: Projection, pool: NodePool) -> str:
         if budgets.is_active(budget, view.moment.wall) and not budgets.get_node_limit(budget, 1)
     ]
     can_wait = closed and budgets.find_gap(closed, view.moment.wall)
+    ctx = DisruptionContext(view, view.moment)
+    if not closed and (not_ready := budget_accounting.list_not_ready(ctx, pool.name)):
+        return f"raise its budgets; {budget_accounting.describe_not_ready(not_ready)}"
     return "raise its budgets" + (", or wait for their schedule" if can_wait else "")
 
 

@@ -9,7 +9,7 @@ from math import ceil
 
 from msgspec import UNSET, UnsetType
 
-from unmoor.analysis.plan import schema
+from unmoor.analysis.plan import forced_drains, schema
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import BudgetUse, PlanMove, PlanRisk, RiskKind
 from unmoor.engine.pods.replacement import predict_replacement
@@ -61,7 +61,12 @@ def to_monthly(usd_per_h: float | None) -> float | None:
 
 
 def execute_and_describe(
-    projection: Projection, command: Command, start_s: float, *, is_estimate: bool
+    projection: Projection,
+    command: Command,
+    start_s: float,
+    *,
+    is_estimate: bool,
+    deadlocked_pdb: str = "",
 ) -> schema.PlanCommand:
     """Apply a command to the projection and describe it. ``start_s`` counts from the start of the
     plan.
@@ -84,16 +89,11 @@ def execute_and_describe(
         *_get_pdb_use(projection, evicted.values()),
     )
     evictions = [(node, pod) for node in nodes for pod in pods_by_node[node.name]]
-    by_owner = Counter(pod.metadata.controller for pod in evicted.values())
-    risks = tuple(
-        PlanRisk(kind, "/".join(pod.key), message)
-        for node, pod in evictions
-        for kind, message in _find_risks(
-            projection, command, node, pod, by_owner[pod.metadata.controller]
-        )
-    )
+    held = [*forced_drains.find_held_pods(projection, command, candidates, deadlocked_pdb)]
+    risks = (*(pod.risk for pod in held if pod.risk), *_list_risks(projection, command, evictions))
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
     grace_s = [_get_effective_grace_s(projection, node, pod) for node, pod in evictions]
+    grace_s += (pod.wait_s for pod in held)
     duration_s = _estimate_duration_s(projection, command, grace_s, budgets)
     duration_s += _estimate_replica_wait_s(projection, tuple(pods_by_node), evicted.values())
     worst_case_saving = compute_saving_usd_per_h(projection, command)
@@ -214,6 +214,7 @@ def describe_replacement(
 def _get_node_budget_use(
     projection: Projection, command: Command, candidates: Sequence[Candidate]
 ) -> Iterator[BudgetUse]:
+    candidates = [c for c in candidates if not budget_accounting.is_free_to_remove(c)]
     for spec in select_methods({command.method}):
         used = Counter(candidate.node_pool.name for candidate in candidates)
         remaining = budget_accounting.get_allowed_disruptions(
@@ -270,6 +271,17 @@ def _get_effective_grace_s(projection: Projection, node: Node, pod: Pod) -> floa
     """Return the pod's grace period, capped by the deadline of a drain that begins now."""
     deadline_s = drain.get_allowed_duration_s(projection, node, projection.moment)
     return pod.grace_s if deadline_s is None else min(pod.grace_s, max(deadline_s, 0))
+
+
+def _list_risks(
+    view: Projection, command: Command, evictions: Sequence[tuple[Node, Pod]]
+) -> Iterator[PlanRisk]:
+    by_owner = Counter(pod.metadata.controller for _, pod in evictions)
+    for node, pod in evictions:
+        for kind, message in _find_risks(
+            view, command, node, pod, by_owner[pod.metadata.controller]
+        ):
+            yield PlanRisk(kind, "/".join(pod.key), message)
 
 
 def _find_risks(

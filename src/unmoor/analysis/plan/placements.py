@@ -34,6 +34,7 @@ from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.orchestration import soft_taint
 from unmoor.policy.repack.eviction_batches import order_evictions
 from unmoor.policy.rescheduling.prediction import MAX_ORDER_SEARCH_NODES, Drain, predict_drain
+from unmoor.policy.termination.forced_drain import are_all_forced
 from unmoor.policy.verdict import Method
 
 
@@ -53,6 +54,8 @@ class PlacementPredictor:
         """Owners whose pods the last command evicts first."""
         self.deadlock: RemovalRejection | None = None
         """Why the last command would never finish, or would take a workload down."""
+        self.deadlocked_pdb = ""
+        """The PDB that would hold the last command's forced drain until its deadline."""
 
     def predict(self, command: Command, ctx: DisruptionContext) -> Command:
         """Return the command with its pods placed as the scheduler would place them.
@@ -61,11 +64,15 @@ class PlacementPredictor:
         than ``MAX_ORDER_SEARCH_NODES`` nodes, or if a pod is unschedulable in every attempt.
         """
         self.unschedulable, self.evict_first, self.deadlock = frozenset(), (), None
+        self.deadlocked_pdb = ""
         node_names = [ref.name for ref in command.nodes]
         if command.method is Method.TERMINATION:
             self.deadlock = predict_drain(ctx, Drain(node_names, command.plan)).deadlock
         elif not any(spec.is_cost_driven for spec in select_methods({command.method})):
-            self.deadlock = predict_drain(ctx, Drain(node_names, command.plan)).outage
+            rolling = predict_drain(ctx, Drain(node_names, command.plan))
+            self.deadlock = rolling.outage
+            if are_all_forced(ctx.view, node_names, command.method) and rolling.deadlock:
+                self.deadlocked_pdb = rolling.deadlock.evidence["budget"]
         if not self._is_enabled or len(self._projection.all(kinds.NODES)) > MAX_ORDER_SEARCH_NODES:
             return command
         projection = Projection(self._projection, self._projection.moment)

@@ -25,7 +25,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import rfc3339
-from unmoor.policy.disruption import budget_accounting, budgets, candidates, circuit_breakers
+from unmoor.policy.disruption import budget_accounting, candidates, circuit_breakers
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.cooldown import get_workload_cooldowns
 from unmoor.policy.disruption.types import Command
@@ -117,7 +117,11 @@ class Planner:
             start_s = projection.moment.mono - started.mono
             is_estimate = bool(index or self.scale_up.scale_ups)
             step = commands.execute_and_describe(
-                projection, command, start_s, is_estimate=is_estimate
+                projection,
+                command,
+                start_s,
+                is_estimate=is_estimate,
+                deadlocked_pdb=self._predictor.deadlocked_pdb,
             )
             risks = (*commands.find_pending_risks(step, self._predictor.unschedulable), *step.risks)
             if (deadlock := self._predictor.deadlock) is not None:
@@ -243,16 +247,15 @@ def _build_reservations(
 def _find_window_end(ctx: DisruptionContext, verdicts: tuple[Verdict, ...]) -> datetime | None:
     """Return when the first budget window ends that blocks a node, if another may then go."""
     specs = {spec.method: spec for spec in methods_registry.METHODS}
-    pools = {}
+    examples = {}
     for verdict in (v for v in verdicts if v.reason is Reason.BUDGET_EXHAUSTED):
         candidate = ctx.candidate_cache.candidates[verdict.subject.name]
         reason = specs[verdict.method].budget_reason(candidate)
-        pools[candidate.node_pool.name, reason] = candidate.node_pool
+        is_free = budget_accounting.is_free_to_remove(candidate)
+        examples[reason, candidate.node_pool.name, is_free] = candidate
     ends = (
-        budgets.get_next_allowed_time(
-            pool, reason, *budget_accounting.get_budget_counts(ctx, name), ctx.moment.wall
-        )
-        for (name, reason), pool in pools.items()
+        budget_accounting.get_next_allowed_time(ctx, candidate, reason)
+        for (reason, _, _), candidate in examples.items()
     )
     return min((end for end in ends if end and end > ctx.moment.wall), default=None)
 

@@ -97,6 +97,7 @@ class RiskKind(StrEnum):
     BARE_POD = "naked-pod"
     LONG_GRACE = "long-grace"
     CUT_OFF = "cut-off"
+    FORCED = "deleted-at-deadline"
     VOLUME_MOVES = "volume-moves"
     PREFERENCE_RELAXED = "preference-given-up"
     MAY_RETURN = "may-return"

@@ -81,6 +81,7 @@ RISK_PHRASES: dict[str, str] = {
     RiskKind.BARE_POD: "pod is not recreated",
     RiskKind.LONG_GRACE: "long grace period",
     RiskKind.CUT_OFF: "cut off by the drain deadline",
+    RiskKind.FORCED: "deleted despite its PDB or annotation",
     RiskKind.VOLUME_MOVES: "volume is reattached",
     RiskKind.PREFERENCE_RELAXED: "scheduling preference not met",
     RiskKind.MAY_RETURN: "pod may return to the node",

@@ -24,6 +24,7 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms
 from unmoor.model.karpenter.node_template import ID_FILTERS
 from unmoor.model.state.snapshot import View
+from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import Api, ApiError
@@ -120,8 +121,13 @@ class Restored(Environment):
         self.kubelets.mounts.is_enabled = False
         self.kubelets.label_aliases = survey.store.label_aliases
         self.ctx.options = ControllerManagerOptions(terminated_pod_gc_threshold=0)
+        self._agents = replay.NodeAgentController(self.ctx)
         for node in survey.store.sorted(kinds.NODES):
-            if node.is_initialized and not node.is_ready:
+            is_stuck = bool(node.node_pool_name) and has_failed_to_initialize(
+                survey.store, node, survey.moment
+            )
+            self._agents.stuck |= {node.name} if is_stuck else set()
+            if (node.is_initialized or is_stuck) and not node.is_ready:
                 self.kubelets.crash(node.name, FOREVER_S)
 
     def _restore(self, ref: Ref, body: JSON) -> None:
@@ -149,7 +155,7 @@ class Restored(Environment):
             replay.PerNodePodController(self.ctx, self.server.get),
             replay.ReplayPdbController(self.successors),
             replay.StartingNodeController(self.ctx),
-            replay.NodeAgentController(self.ctx),
+            self._agents,
             VolumeProvisioner(self.ctx),
         )
 

@@ -47,11 +47,17 @@ from unmoor.model.karpenter.node_pool import (
 )
 from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.label_aliases import add_aliases
-from unmoor.model.requirement import RequirementError, Requirements
+from unmoor.model.requirement import NOT_IN, Requirement, RequirementError, Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 
 _NO_POOL_LIMITS = VolumeLimits()
+
+_NO_RESERVATION = (
+    "it launches only reserved capacity, and no reservation is known to have room for one "
+    "more node; allow on-demand in its requirements, or enlarge a reservation and pass "
+    "--karpenter-metrics, which shows that it has room"
+)
 
 
 class _ExcludedOfferings(NamedTuple):
@@ -59,6 +65,7 @@ class _ExcludedOfferings(NamedTuple):
 
     avoided: Mapping[str, str]
     unavailable: Mapping[str, str]
+    shifted_zones: frozenset[str]
 
 
 class _LaunchOptions(msgspec.Struct, frozen=True):
@@ -229,7 +236,9 @@ class TemplateBuilder:
         for node_pool in node_pools:
             cached = before.get(node_pool.name)
             excluded = _ExcludedOfferings(
-                exclusions.avoided.get(node_pool.name, {}), exclusions.unavailable
+                exclusions.avoided.get(node_pool.name, {}),
+                exclusions.unavailable,
+                exclusions.shifted_zones,
             )
             pool = self._pools[node_pool.name]
             if cached is None or cached[:3] != (node_pool.definition, excluded, pool):
@@ -349,12 +358,10 @@ def _build_template(
     )
     available = filter_available(not_avoided, requirements)
     fault = cause = retry_at = ""
-    if not available and _is_reserved_only(requirements, types):
-        cause = (
-            "it launches only reserved capacity, and no reservation is known to have room for one "
-            "more node; allow on-demand in its requirements, or enlarge a reservation and pass "
-            "--karpenter-metrics, which shows that it has room"
-        )
+    if available and excluded.shifted_zones:
+        requirements, available, cause = _avoid_zones(requirements, available, excluded)
+    elif not available and _is_reserved_only(requirements, types):
+        cause = _NO_RESERVATION
     elif not available:
         fault = _explain_invalid_requirements(node_pool, requirements, types, compatible)
         cause, retry_at = (
@@ -380,6 +387,20 @@ def _build_template(
         is_config_valid=not fault,
         resolved=pool.by_name,
     )
+
+
+def _avoid_zones(
+    requirements: Requirements, types: tuple[InstanceType, ...], excluded: _ExcludedOfferings
+) -> tuple[Requirements, tuple[InstanceType, ...], str]:
+    """Return the requirements and types without the shifted zones, and the cause if none is left.
+
+    A requirement, unlike an unavailable offering, also binds whatever launches the NodeClaim.
+    """
+    zones = sorted(excluded.shifted_zones)
+    elsewhere = Requirements.all_of([*requirements, Requirement.parse(names.ZONE, NOT_IN, zones)])
+    available = filter_available(types, elsewhere)
+    cause = f"it can launch only in {format_names(zones)}; wait for the zonal shift to end"
+    return elsewhere, available, "" if available else cause
 
 
 def _is_reserved_only(requirements: Requirements, types: tuple[InstanceType, ...]) -> bool:

@@ -8,6 +8,7 @@ announces itself before the first eviction.
 
 from __future__ import annotations
 
+from unmoor.lifecycle.beside import deadline
 from unmoor.lifecycle.beside.objections import check_node
 from unmoor.lifecycle.disruption import events, replacements
 from unmoor.lifecycle.effects import Delete, MetricSample, Publish, announce_drain
@@ -35,7 +36,8 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     if node is None or command is None or not command.is_running:
         return Step()
     if ownership.is_being_removed(view, node):
-        return Step(effects=_report_early_deletion(view, command, node, moment))
+        early = _report_early_deletion(view, command, node, moment)
+        return deadline.pass_on(view, node) or Step(effects=early)
     claim = view.node_claim_for_node(node)
     is_listed = any(recorded.uid == node.uid for recorded in command.nodes)
     if claim is None or not is_listed or get_draining_command(view, node) is None:
@@ -44,11 +46,14 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     if announcement := announce_drain(node, cause=f"{command.name}: announcing the drain"):
         must_stop = _must_stop(view, command, node, moment)
         return Step(effects=() if must_stop else (announcement,), memory=memory, wake_at=poll_at)
-    progress = drain.reconcile(view, node, OPTIONS, memory, moment)
+    options = deadline.add_to_options(view, node, OPTIONS)
+    progress = drain.reconcile(view, node, options, memory, moment)
     progress = drain.confirm(view, node, OPTIONS.method, progress, moment)
     # The check visits the whole command, and most steps of a large one only wait.
     if (progress.step.effects or progress.is_drained) and _must_stop(view, command, node, moment):
         return Step(memory=memory, wake_at=poll_at)
+    if deadline.needs_deletion(progress):
+        return join(Step(memory=memory, wake_at=poll_at), _delete_claim(view, command, node, claim))
     if not progress.is_drained:
         return progress.step
     # A finished StatefulSet pod still counts as demand for Karpenter while its object exists.

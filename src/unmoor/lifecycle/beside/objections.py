@@ -16,9 +16,10 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pause, pods
 from unmoor.policy.beside import permission
-from unmoor.policy.disruption import do_not_disrupt
+from unmoor.policy.disruption import do_not_disrupt, zonal_shift
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods.registry import get_method
+from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Reason, Verdict
 
 
@@ -60,6 +61,9 @@ def _list_objections(view: View, command: Disruption, node: Node, moment: Moment
     yield pause.explain_pause(view, node, pool, moment)
     if do_not_disrupt.get_node_protection(node, claim):
         yield f'it has the annotation "{names.DO_NOT_DISRUPT}"'
+    yield zonal_shift.explain_shift(node)
+    if forced_drain.is_forced(view, node, command.spec.method):
+        return  # The drain waits for protected pods until its deadline.
     blocking = pods.filter_blocking(view.pods_on(node.name), moment, pods.get_stuck_timeouts(view))
     candidate = Candidate(node, claim, pool, blocking)
     for found in do_not_disrupt.find_protected_pods(view, candidate, blocking, moment):

@@ -43,7 +43,7 @@ from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.disruption.types import Candidate, CandidateResult
 from unmoor.policy.disruption.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.methods.registry import (
-    check_still_managed,
+    check_still_removable,
     get_method,
     get_method_spec,
     get_validation_delay_s,
@@ -407,7 +407,7 @@ def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Mom
         if len(remaining) == len(command.nodes):
             return NodesUncordoned(uncordoned)
         return ExcludingNodes(events.partial_cancel_verdicts(command, remaining, uncordoned))  # R65
-    verdicts = [check_still_managed(view, command, node) for node in remaining]
+    verdicts = [check_still_removable(view, command, node) for node in remaining]
     if blocked := tuple(verdict for verdict in verdicts if verdict is not None):
         return ExcludingNodes(blocked)
     undeleted = tuple(

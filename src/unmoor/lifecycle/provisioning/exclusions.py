@@ -1,7 +1,8 @@
 """Finds the nodes, offerings and NodePools that the scheduling simulation must not rely on.
 
 These are nodes that have long been NotReady or are drained by another controller, offerings with
-insufficient capacity or registration failures, and NodePools that cannot launch for now.
+insufficient capacity or registration failures, zones in a zonal shift, and NodePools that cannot
+launch for now.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import zonal_shift
 from unmoor.policy.modes import get_mode
 from unmoor.policy.provisioning import launch_failures, offerings, pending_pods
 from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes, get_node_pool_backoffs
@@ -39,6 +41,7 @@ def find_exclusions(
         avoided=offerings.get_avoided_offerings(view, moment),
         unavailable=unavailable,
         holds=holds,
+        shifted_zones=zonal_shift.find_shifted_zones(view),
     )
 
 

@@ -26,12 +26,13 @@ from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.formatting import MAX_LISTED_NAMES
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.do_not_disrupt import check_do_not_disrupt
+from unmoor.policy.disruption.do_not_disrupt import check_do_not_disrupt, get_pod_protection
 from unmoor.policy.orchestration import eviction_order
 from unmoor.policy.pods import StuckPodTimeouts
 from unmoor.policy.termination import drain, last_replica, reclaim
@@ -53,6 +54,10 @@ class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
     is_node_claim: bool = False
     """The node is terminated as in Karpenter v1: it gets the disrupted taint, and pods with
     ``karpenter.sh/do-not-disrupt`` stay until the deadline is near.
+    """
+    is_forced: bool = False
+    """A command took the node under its ``terminationGracePeriod``. Every protected pod stays until
+    the deadline is near, and then a pod that its PDB holds is deleted in time to stop gracefully.
     """
 
 
@@ -131,7 +136,7 @@ def determine_phase(
         returning=returning,
     )
     undecodable = view.unreadable_pods_on(node.name)
-    if plan.waiting or undecodable:
+    if plan.waiting or undecodable or _list_protected_daemons(view, node, options, moment):
         left_s = options.deadline.get_remaining_s(moment.wall)
         until = cordoned_at + view.settings.load_balancer_wait_s
         if (
@@ -273,17 +278,46 @@ def _to_progress(step: Step[Memory], observed: eviction.EvictionUpdate) -> Drain
     return DrainProgress(combined)
 
 
+def _list_protected_daemons(
+    view: View, node: Node, options: DrainOptions, moment: Moment
+) -> list[Pod]:
+    """Return the DaemonSet and static pods for which a forced drain keeps the node running."""
+    if not options.is_forced:
+        return []
+    left_s = options.deadline.get_remaining_s(moment.wall)
+    return [
+        pod
+        for pod in view.pods_on(node.name)
+        if pod.is_daemon_or_static
+        and not (pod.is_terminal or pod.is_deleting or drain.is_urgent(pod, left_s))
+        and check_do_not_disrupt(pod, moment)
+    ]
+
+
+def _bypass_pdbs(view: View, plan: DrainPlan, left_s: float | None) -> DrainPlan:
+    """Delete the pods that a PDB holds once their grace period needs all the time that is left."""
+    urgent = (pod for pod in plan.to_evict if drain.is_urgent(pod, left_s))
+    held = {p.uid: p for p in urgent if drain.is_blocked_by_pdbs(p, drain.get_pdbs(view, p))}
+    return msgspec.structs.replace(
+        plan,
+        to_evict=tuple(pod for pod in plan.to_evict if pod.uid not in held),
+        to_force_delete=(*plan.to_force_delete, *held.values()),
+    )
+
+
 def _keep_protected(
     view: View, node: Node, options: DrainOptions, plan: DrainPlan, moment: Moment
 ) -> tuple[DrainPlan, tuple[Verdict, ...]]:
     """Put off evicting pods with do-not-disrupt, unless the cloud is reclaiming the instance."""
-    if not options.is_node_claim or reclaim.get_remaining_s(view, node, moment) is not None:
+    keeps_pods = options.is_node_claim or options.is_forced
+    if not keeps_pods or reclaim.get_remaining_s(view, node, moment) is not None:
         return plan, ()
+    get_protection = get_pod_protection if options.is_forced else check_do_not_disrupt
     left_s = options.deadline.get_remaining_s(moment.wall)
     kept = {
         pod.uid: protection
-        for pod in plan.to_evict
-        if not drain.is_urgent(pod, left_s) and (protection := check_do_not_disrupt(pod, moment))
+        for pod in (*plan.to_evict, *_list_protected_daemons(view, node, options, moment))
+        if not drain.is_urgent(pod, left_s) and (protection := get_protection(pod, moment))
     }
     verdicts = tuple(
         Verdict(
@@ -313,6 +347,8 @@ def _evict(
     memory, left_s = observed.memory, options.deadline.get_remaining_s(moment.wall)
     plan, protected = _keep_protected(view, node, options, phase.plan, moment)
     plan = _select_evictions(view, node, plan, memory, left_s, moment)
+    if options.is_forced:
+        plan = _bypass_pdbs(view, plan, left_s)
     wait_step = Step(memory=memory)
     command = last_replica.get_draining_command(view, node)
     if (moved := options.moved if command is None else command.moved) is not None:

@@ -7,19 +7,24 @@ are filtered too, as are nodes with pods while their pool's rollout waits or is 
 A NodePool's budgets are based on its initialized nodes. Nodes that are deleted, in a command or
 NotReady consume them, whatever the cause. The concurrency limits in the settings count the same
 nodes, except those that are merely NotReady.
+
+Removing a node that serves no pods takes nothing more from its pool, so only a budget of zero keeps
+it. Otherwise one dead node would use up a small budget and then be refused its own removal.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from bisect import insort
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime
 
 import msgspec
 
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
-from unmoor.model.formatting import pluralize
+from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODES
 from unmoor.model.state.snapshot import View
@@ -27,7 +32,12 @@ from unmoor.policy import observe_mode
 from unmoor.policy.disruption import budgets
 from unmoor.policy.disruption.budgets import AllowedDisruptions
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate, CandidateScan, reject_candidate
+from unmoor.policy.disruption.types import (
+    Candidate,
+    CandidateScan,
+    build_blocked_verdict,
+    reject_candidate,
+)
 from unmoor.policy.ownership import is_managed_node
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -36,11 +46,17 @@ NODE_POOL_LIMIT_KEY = "unmoor.maxDisruptedNodesPerProvisioner"
 
 
 class _NodeCounts(msgspec.Struct):
-    """Per NodePool: initialized nodes, those that consume budgets, and those being removed."""
+    """Per NodePool: initialized nodes, those that consume budgets, and those being removed.
+
+    ``consumers`` names the nodes that consume budgets, and ``not_ready`` those among them that do
+    so only because they are NotReady.
+    """
 
     nodes: Counter[str]
     unavailable: Counter[str]
     disrupting: Counter[str]
+    consumers: defaultdict[str, list[str]]
+    not_ready: defaultdict[str, list[str]]
 
 
 def select_within_budgets(
@@ -130,6 +146,35 @@ def get_budget_counts(ctx: DisruptionContext, node_pool: str) -> tuple[int, int]
     return totals.nodes[node_pool], totals.unavailable[node_pool]
 
 
+def get_next_allowed_time(
+    ctx: DisruptionContext, candidate: Candidate, reason: str
+) -> datetime | None:
+    """Return when the budgets next allow removing the node if no other node changes, or None."""
+    nodes, in_use = get_budget_counts(ctx, candidate.node_pool.name)
+    in_use = 0 if is_free_to_remove(candidate) else in_use
+    return budgets.get_next_allowed_time(
+        candidate.node_pool, reason, nodes or 1, in_use, ctx.moment.wall
+    )
+
+
+def list_not_ready(ctx: DisruptionContext, node_pool: str) -> list[str]:
+    """Return the nodes that consume a NodePool's budgets although nothing is removing them."""
+    return _count_nodes(ctx).not_ready[node_pool]
+
+
+def describe_not_ready(node_names: Sequence[str]) -> str:
+    """Name the NotReady nodes that consume a budget, and the remedy."""
+    if len(node_names) == 1:
+        (name,) = node_names
+        return f"node {name} is NotReady: repair it, or run kubectl delete node {name}"
+    return f"nodes {format_names(node_names)} are NotReady: repair them, or use kubectl delete node"
+
+
+def is_free_to_remove(candidate: Candidate) -> bool:
+    """Return whether the node already counts as unavailable, or never provided any capacity."""
+    return not candidate.node.is_ready or not (candidate.node.is_initialized or candidate.pods)
+
+
 class _BudgetTracker:
     def __init__(
         self, ctx: DisruptionContext, selected: Iterable[Candidate] = (), *, running: str = ""
@@ -144,11 +189,9 @@ class _BudgetTracker:
         settings, name = self._ctx.view.settings, candidate.node_pool.name
         counts = self._counts
         allowed = self._get_allowed(candidate.node_pool, reason)
-        if allowed.max_nodes is not None and counts.unavailable[name] >= allowed.max_nodes:
-            in_use = f"; {counts.unavailable[name]} disrupted now" if allowed.max_nodes else ""
-            return reject_candidate(
-                candidate, method, Reason.BUDGET_EXHAUSTED, allowed.message + in_use
-            )
+        in_use = 0 if is_free_to_remove(candidate) else counts.unavailable[name]
+        if allowed.max_nodes is not None and in_use >= allowed.max_nodes:
+            return self._build_exhausted_verdict(candidate, method, allowed)
         limits = (
             (
                 settings.max_disrupted_nodes_per_provisioner,
@@ -173,13 +216,31 @@ class _BudgetTracker:
         return None if limit is None else limit - self._counts.unavailable[node_pool.name]
 
     def consume(self, candidate: Candidate) -> None:
-        self._counts.unavailable[candidate.node_pool.name] += 1
+        self._counts.unavailable[candidate.node_pool.name] += not is_free_to_remove(candidate)
         self._counts.disrupting[candidate.node_pool.name] += 1
+
+    def _build_exhausted_verdict(
+        self, candidate: Candidate, method: Method, allowed: AllowedDisruptions
+    ) -> Verdict:
+        """Name the nodes that use the budget. If waiting does not help, publish an event."""
+        name, reason = candidate.node_pool.name, Reason.BUDGET_EXHAUSTED
+        if not allowed.max_nodes:
+            return reject_candidate(candidate, method, reason, allowed.message)
+        message = f"{allowed.message}; {self._counts.unavailable[name]} disrupted now"
+        if len(not_ready := self._counts.not_ready[name]) >= allowed.max_nodes:
+            message += f"; {describe_not_ready(not_ready)}"
+            return build_blocked_verdict(
+                candidate.node, candidate.node_claim, method, reason, message
+            )
+        if consumers := self._counts.consumers[name]:
+            message += f", including {format_names(consumers)}"
+        return reject_candidate(candidate, method, reason, message)
 
     def _get_allowed(self, node_pool: NodePool, reason: str) -> AllowedDisruptions:
         key = (node_pool.name, reason)
         if key not in self._allowed_cache:
-            nodes, now = self._counts.nodes[node_pool.name], self._ctx.moment.wall
+            # A percentage must also allow a removal in a pool none of whose nodes is initialized.
+            nodes, now = self._counts.nodes[node_pool.name] or 1, self._ctx.moment.wall
             self._allowed_cache[key] = budgets.get_allowed(node_pool, reason, nodes, now)
         return self._allowed_cache[key]
 
@@ -239,21 +300,28 @@ def _check_mode(
 
 def _count_nodes(ctx: DisruptionContext, running: str = "") -> _NodeCounts:
     """Count nodes, ignoring disruptions by the command named ``running``."""
-    view, totals = ctx.view, _NodeCounts(Counter(), Counter(), Counter())
+    view, totals = (
+        ctx.view,
+        _NodeCounts(Counter(), Counter(), Counter(), defaultdict(list), defaultdict(list)),
+    )
     for node in _list_managed_nodes(view):
         node_pool = node.node_pool_name
-        totals.nodes[node_pool] += 1
+        totals.nodes[node_pool] += node.is_initialized
         node_claim = view.node_claim_for_node(node)
         is_disrupting = node.is_deleting or (node_claim is not None and node_claim.is_deleting)
         is_disrupting = is_disrupting or node.name in ctx.assumed_removed or bool(node.disruption)
         is_disrupting = is_disrupting or node.has_taint(names.KARPENTER_DISRUPTED)
-        is_in_command = bool(running) and node.disruption == running
-        if is_disrupting and not is_in_command:
-            totals.disrupting[node_pool] += 1
-        if (is_disrupting or not node.is_ready) and not is_in_command:
+        is_disrupting = is_disrupting and not (running and node.disruption == running)
+        totals.disrupting[node_pool] += is_disrupting
+        if is_disrupting or (node.is_initialized and not node.is_ready):
             totals.unavailable[node_pool] += 1
+            insort(totals.consumers[node_pool], node.name)
+            if not is_disrupting:
+                insort(totals.not_ready[node_pool], node.name)
     return totals
 
 
 def _list_managed_nodes(view: View) -> Iterable[Node]:
-    return (n for n in view.all(NODES).values() if n.is_initialized and is_managed_node(view, n))
+    """Yield the initialized nodes, and the others while a command removes them."""
+    counted = (node for node in view.all(NODES).values() if node.is_initialized or node.disruption)
+    return (node for node in counted if is_managed_node(view, node))

@@ -4,6 +4,9 @@ Ineligible nodes are filtered first; only ``explain`` shows those verdicts. Then
 ``should_disrupt`` runs. Everything that blocks a node which the method would disrupt is published
 as a ``DeprovisioningBlocked`` event on the Node and NodeClaim, so that no reason hides another.
 PDBs and the do-not-evict annotation are checked here so that no method can skip them.
+
+Expiration and drift must finish, so two things that stop the other methods do not stop them: a node
+that never initialized, and pods that a ``terminationGracePeriod`` lets the drain delete.
 """
 
 from __future__ import annotations
@@ -13,6 +16,8 @@ from datetime import datetime
 from functools import partial
 from itertools import islice
 from typing import TypeAlias
+
+from msgspec.structs import replace
 
 from unmoor.model import names
 from unmoor.model.core.meta import find_condition
@@ -24,7 +29,7 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pause, pods
-from unmoor.policy.disruption import backoff, do_not_disrupt, pdb_deadlock, unsimulated
+from unmoor.policy.disruption import backoff, do_not_disrupt, pdb_deadlock, unsimulated, zonal_shift
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.pool_breaker import is_recent_failure
@@ -36,9 +41,10 @@ from unmoor.policy.disruption.types import (
 )
 from unmoor.policy.modes import get_mode
 from unmoor.policy.provisioning import nomination
+from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize
 from unmoor.policy.shutdown import status
-from unmoor.policy.termination import drain
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.termination import drain, forced_drain
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 REQUIRED_LABELS = (names.CAPACITY_TYPE, names.ZONE)
 
@@ -46,6 +52,8 @@ ShouldDisrupt: TypeAlias = Callable[[Candidate, Moment], Verdict]
 """A method's eligibility test. It returns a non-blocking verdict if the node is eligible."""
 MAX_VERDICTS_PER_REASON = 3
 """The most pods that are reported as blocking one node for the same reason."""
+OVERRIDES = "overrides"
+"""The evidence key for the first blocker that a ``terminationGracePeriod`` overrides."""
 
 
 def scan_nodes(
@@ -97,7 +105,7 @@ def _evaluate(
     view, node_claim = cache.view, cache.get_node_claim(node)
     if node_claim is None:
         return CandidateResult(_explain_unmanaged(view, node, method))
-    ineligible = _check_eligibility(view, node, node_claim, method, running)
+    ineligible = _check_eligibility(cache, node, node_claim, method, running)
     if ineligible is not None:
         return CandidateResult(ineligible)
     node_pool = view.node_pool(node.node_pool_name)
@@ -117,7 +125,12 @@ def _evaluate_candidate(
 ) -> CandidateResult:
     node, node_claim = candidate.node, candidate.node_claim
     verdict = should_disrupt(candidate, cache.moment)
-    if verdict.is_blocking and not verdict.event:
+    is_unwanted = verdict.is_blocking and not verdict.event
+    if not node.is_initialized and (is_unwanted or method not in EVENTUAL_METHODS):
+        message = f"node {node.name} never initialized, and stays until it expires or drifts"
+        reason = Reason.NOT_INITIALIZED
+        return CandidateResult(_ineligible_verdict(node, node_claim, method, reason, message))
+    if is_unwanted:
         return CandidateResult(verdict)
     blocked = (
         *_check_node_metadata(node, node_claim, method),
@@ -125,6 +138,10 @@ def _evaluate_candidate(
         *cache.get_pod_verdicts(candidate, method, partial(_check_pods, cache, candidate, method)),
         *islice(check_lost_replicas(cache, candidate, method), MAX_VERDICTS_PER_REASON),
     )
+    overridden = [v for v in blocked if v.reason in forced_drain.OVERRIDDEN_REASONS]
+    if overridden and forced_drain.is_forced(cache.view, node, method):
+        blocked = tuple(v for v in blocked if v not in overridden)
+        verdict = replace(verdict, evidence={**verdict.evidence, OVERRIDES: overridden[0].cause})
     if verdict.is_blocking:
         return _blocked_result(verdict, *blocked)
     return _blocked_result(*blocked) if blocked else CandidateResult(verdict, candidate)
@@ -147,8 +164,9 @@ def _explain_unmanaged(view: View, node: Node, method: Method) -> Verdict:
 
 
 def _check_eligibility(
-    view: View, node: Node, node_claim: NodeClaim, method: Method, running: str
+    cache: CandidateCache, node: Node, node_claim: NodeClaim, method: Method, running: str
 ) -> Verdict | None:
+    view = cache.view
     if node.is_deleting or node_claim.is_deleting:
         message = f"node {node.name} is being deleted"
         return _ineligible_verdict(node, node_claim, method, Reason.BEING_DELETED, message)
@@ -158,13 +176,15 @@ def _check_eligibility(
     if (mode := get_mode(view.identity)).is_disrupted_by_another(view, node):
         message = f"Karpenter is disrupting node {node.name}"
         return _ineligible_verdict(node, node_claim, method, Reason.IN_DISRUPTION, message)
-    if not node.is_initialized:
+    node_pool = view.node_pool(node.node_pool_name)
+    if not (
+        node.is_initialized or (node_pool and has_failed_to_initialize(view, node, cache.moment))
+    ):
         message = f"node {node.name} is not initialized"
         return _ineligible_verdict(node, node_claim, method, Reason.NOT_INITIALIZED, message)
     if not node.node_pool_name:
         message = f'node {node.name} has no label "{node_claim.terms.name_label}"'
         return _ineligible_verdict(node, node_claim, method, Reason.LABEL_MISSING, message)
-    node_pool = view.node_pool(node.node_pool_name)
     if node_pool is not None and node_pool.is_deleting:
         # Cascading deletion removes its nodes, so no method selects them (T07).
         message = f"{node_pool.display_name} is being deleted, together with its nodes"
@@ -206,7 +226,10 @@ def _check_node_state(
     elif until := _get_reboot_deadline(view, node, moment):
         message = f"it may be rebooting; skipped until {until}"
         yield block(Reason.SHUTTING_DOWN, message, until=until)
-    nominated = nomination.find_nominated_pod(view, node, moment)
+    if cause := zonal_shift.explain_shift(node):
+        yield block(Reason.ZONAL_SHIFT, cause)
+    # Pending pods may be nominated to a node that never initializes for as long as it exists.
+    nominated = nomination.find_nominated_pod(view, node, moment) if node.is_initialized else None
     if nominated is not None:
         message = f"it is nominated for the pending pod {nominated.namespace}/{nominated.name}"
         yield block(Reason.NOMINATED, message)

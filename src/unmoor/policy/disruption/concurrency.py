@@ -79,7 +79,7 @@ def find_start_blockers(view: View, waiting: Disruption | None = None) -> dict[s
     for command in active:
         if command.name not in blockers and (cause := _explain_unknown_usage(view, command)):
             blockers[command.name] = f"disruption {command.name} {cause}"
-    return blockers | dict(_find_repeated_stalls(running))
+    return blockers | dict(_find_repeated_stalls(view, running))
 
 
 def _filter_serial(commands: Iterable[Disruption]) -> list[Disruption]:
@@ -100,8 +100,14 @@ def _explain_unknown_usage(view: View, command: Disruption) -> str:
     return ""
 
 
-def _find_repeated_stalls(running: Sequence[Disruption]) -> Iterator[tuple[str, str]]:
-    stalls = {command.name: command.stall for command in running if command.stall}
+def _find_repeated_stalls(view: View, running: Sequence[Disruption]) -> Iterator[tuple[str, str]]:
+    # A forced drain is expected to wait for a protected pod.
+    stalls = {
+        command.name: command.stall
+        for command in running
+        if command.stall
+        and not (command.stall.reason is StallReason.POD and stall.get_deadline(view, command))
+    }
     counts = Counter(stalled.reason for stalled in stalls.values())
     for name, stalled in stalls.items():
         count = counts[stalled.reason]

@@ -1,9 +1,10 @@
 """Scheduling simulations for the disruption methods.
 
 Pending pods, pods on deleted nodes and pods that running commands move are placed first, and their
-capacity is not available to others. Pods are never moved to nodes that are uninitialized, NotReady
-or cordoned, nor to in-flight NodeClaims. The virtual pods of CapacityBuffers are placed last.
-Every query keeps room for them, but no result moves them and ``state`` does not have them.
+capacity is not available to others. Pods are never moved to nodes that are uninitialized, NotReady,
+cordoned or in a zonal shift, nor to in-flight NodeClaims. The virtual pods of CapacityBuffers are
+placed last. Every query keeps room for them, but no result moves them and ``state`` does not have
+them.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from unmoor.model.disruption import EvictionPriority
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import CAPACITY_BUFFERS, DISRUPTIONS, NODE_OVERLAYS, NODE_POOLS
 from unmoor.model.moment import Moment
+from unmoor.model.names import ZONAL_SHIFT
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.policy import modes
@@ -585,9 +587,11 @@ def _close_nodes(state: ClusterState, names: Collection[str]) -> ClusterState:
 
 
 def _exclude_unready(state: ClusterState) -> ClusterState:
-    """Exclude nodes that cannot run a pod immediately, whatever the pod tolerates."""
+    """Exclude nodes that cannot serve a pod immediately, whatever the pod tolerates."""
     state_nodes = tuple(
-        n if n.is_up else msgspec.structs.replace(n, is_marked_for_deletion=True)
+        n
+        if n.is_up and not any(taint.key == ZONAL_SHIFT for taint in n.taints)
+        else msgspec.structs.replace(n, is_marked_for_deletion=True)
         for n in state.nodes
     )
     return msgspec.structs.replace(state, nodes=state_nodes, in_flight=(), nominations={})

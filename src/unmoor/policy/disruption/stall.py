@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import datetime
 
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, Stall, StallReason
-from unmoor.model.moment import Moment
+from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy import pods
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, forced_drain
 
 _Blocker = tuple[StallReason, str, str]
 """The reason, the name of the blocking object and a message."""
@@ -43,6 +44,12 @@ def list_awaited_pods(view: View, command: Disruption, moment: Moment) -> list[P
     return awaited
 
 
+def get_deadline(view: View, command: Disruption) -> datetime | None:
+    """Return when the command stops waiting for pods, if all its drains are forced."""
+    ends = [forced_drain.get_deadline(view, n).at for n in list_remaining_nodes(view, command)]
+    return None if None in ends else max(filter(None, ends), default=None)
+
+
 def diagnose(view: View, command: Disruption, moment: Moment) -> Stall:
     """Return the most specific blocker of a command that still has nodes."""
     awaited = list_awaited_pods(view, command, moment)
@@ -50,6 +57,8 @@ def diagnose(view: View, command: Disruption, moment: Moment) -> Stall:
     blockers += [b for n in list_remaining_nodes(view, command) for b in _explain_node(view, n)]
     order = list(StallReason)
     reason, name, message = min(blockers, key=lambda blocker: (order.index(blocker[0]), blocker[1]))
+    if reason in {StallReason.PDB, StallReason.POD} and (at := get_deadline(view, command)):
+        message += f"; blocking pods are deleted by {rfc3339(at)} (terminationGracePeriod)"
     remaining = count_remaining(view, command, moment)
     return Stall(reason=reason, blocker=name, message=message, remaining=remaining)
 

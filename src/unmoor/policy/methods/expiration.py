@@ -1,7 +1,7 @@
 """The expiration method: replaces nodes older than ``expireAfter`` (R6).
 
-It acts on the NodeClaim's ``Expired`` condition. Like the other methods, it respects PDBs,
-budgets and do-not-disrupt annotations.
+It acts on the NodeClaim's ``Expired`` condition. Like the other methods, it respects budgets.
+PDBs and do-not-disrupt pods block it unless the NodeClaim has a ``terminationGracePeriod``.
 """
 
 from __future__ import annotations

@@ -19,7 +19,14 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.disruption import budget_accounting, budgets, candidates, rollout, savings
+from unmoor.policy.disruption import (
+    budget_accounting,
+    budgets,
+    candidates,
+    rollout,
+    savings,
+    zonal_shift,
+)
 from unmoor.policy.disruption.candidates import ShouldDisrupt
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
@@ -207,7 +214,17 @@ def get_validation_delay_s(view: View, disruption: Disruption) -> float:
     return timing.cordon_propagation_delay_s if spec is None else spec.validation_delay_s(timing)
 
 
-def check_still_managed(view: View, disruption: Disruption, node: Node) -> Verdict | None:
+def check_still_removable(view: View, disruption: Disruption, node: Node) -> Verdict | None:
+    """Return why a validated command must keep a node whose removal can still be cancelled."""
+    if cause := zonal_shift.explain_shift(node):
+        return Verdict(
+            subject=object_ref(node),
+            method=get_method(disruption),
+            reason=Reason.ZONAL_SHIFT,
+            message=f"{disruption.name} keeps node {node.name}: {cause}",
+            evidence={"disruption": disruption.name},
+            event="DeprovisioningCancelled",
+        )
     if ownership.is_managed_node(view, node):
         return None
     return Verdict(

@@ -51,6 +51,7 @@ from unmoor.policy.disruption.types import (
 from unmoor.policy.methods import static_replacement
 from unmoor.policy.modes import get_mode
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
+from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 TRANSIENT_BLOCKERS = frozenset({Reason.PDB_BLOCKED, Reason.NOMINATED})
@@ -160,7 +161,7 @@ def propose(
     reasons: Mapping[str, str],
 ) -> Proposal:
     """Return the next command. ``reasons`` holds the command reason by node UID."""
-    ordered = _sort_candidates(ctx, spec, scan.candidates)
+    ordered = _sort_candidates(ctx, spec, scan)
     empties = [c for c in ordered if not (c.pods or c.node_pool.is_static)]
     needed = buffer_room.find_needed(ctx, empties)
     empties = [c for c in empties if c.node.uid not in needed]
@@ -199,9 +200,17 @@ def propose(
 
 
 def _sort_candidates(
-    ctx: DisruptionContext, spec: RollingMethod, unsorted: Sequence[Candidate]
+    ctx: DisruptionContext, spec: RollingMethod, scan: CandidateScan
 ) -> list[Candidate]:
-    """Put the nodes of a template that halted a rollout first, then those that waited longest."""
+    """Put the nodes of a template that halted a rollout first, then those that waited longest.
+
+    A node whose pods block its drain comes after the others, since it may hold the budget for its
+    whole ``terminationGracePeriod``.
+    """
+    unsorted = scan.candidates
+    held = {
+        r.verdict.subject.name for r in scan.results if candidates.OVERRIDES in r.verdict.evidence
+    }
     pools = {candidate.node_pool.name: candidate.node_pool for candidate in unsorted}
     bad_since = {name: rollout.get_bad_template_time(ctx.view, p) for name, p in pools.items()}
 
@@ -210,7 +219,14 @@ def _sort_candidates(
         created_at = candidate.node_claim.metadata.creation_timestamp
         return bool(since and created_at and created_at >= since)
 
-    return sorted(unsorted, key=lambda c: (not is_bad(c), get_sort_key(c.node, c.node_claim, spec)))
+    return sorted(
+        unsorted,
+        key=lambda c: (
+            not is_bad(c),
+            c.node.name in held,
+            get_sort_key(c.node, c.node_claim, spec),
+        ),
+    )
 
 
 def _choose_outcome(
@@ -221,7 +237,7 @@ def _choose_outcome(
 ) -> SchedulingOutcome | RemovalRejection:
     """Return the best outcome that nothing blocks, or why the default one is blocked.
 
-    Another outcome can only get around a deadlock.
+    Another outcome can only get around a deadlock. If none does, a forced drain accepts it.
     """
     assert ctx.simulation is not None, "instance types are known"
     default = ctx.simulation.simulate_removal([candidate.node.name])
@@ -234,7 +250,10 @@ def _choose_outcome(
     options = rank_outcomes(ctx, spec.method, should_disrupt, [candidate.node.name], default)
     others = (option for option in options if option is not default)
     allowed = (option for option in others if not _check_blocked(ctx, spec, [candidate], option))
-    return next(allowed, rejection or default)
+    chosen = next(allowed, rejection or default)
+    if chosen is rejection and forced_drain.is_forced(ctx.view, candidate.node, spec.method):
+        return _check_blocked(ctx, spec, [candidate], default, is_forced=True) or default
+    return chosen
 
 
 def list_static_outcomes(
@@ -256,10 +275,13 @@ def _choose_static_outcome(
 ) -> SchedulingOutcome | RemovalRejection:
     if rejection := static_replacement.check_size(ctx, candidate):
         return rejection
+    is_forced = forced_drain.is_forced(ctx.view, candidate.node, spec.method)
     for outcome in list_static_outcomes(ctx, spec.method, should_disrupt, candidate):
         if not outcome.is_feasible:
             rejection = reject_unschedulable(ctx.explain_unschedulable(outcome))
-        elif (rejection := _check_blocked(ctx, spec, [candidate], outcome)) is None:
+        elif (
+            rejection := _check_blocked(ctx, spec, [candidate], outcome, is_forced=is_forced)
+        ) is None:
             return outcome
     return rejection or static_replacement.explain_no_replacement(ctx, candidate)
 
@@ -292,7 +314,9 @@ def _select_batch(
     cause = get_cause(first)
     similar = (c for c in ordered if get_cause(c) == cause)
     removable = (c for c in similar if simulation.simulate_removal([c.node.name]).is_feasible)
-    batch = [*islice(removable, min(allowed.get(first.node_pool.name, 1), MAX_BATCH_NODES))]
+    # A node that is free to remove is allowed even if the budget is overspent.
+    size = min(max(allowed.get(first.node_pool.name, 1), 1), MAX_BATCH_NODES)
+    batch = [*islice(removable, size)]
     get_pdbs = ctx.candidate_cache.get_pdbs
     batch = pdb_deadlock.filter_safe_from_returning_pods(batch, get_pdbs)
     batch = pdb_deadlock.filter_deadlock_free(batch, get_pdbs)
@@ -335,11 +359,13 @@ def _check_blocked(
     spec: RollingMethod,
     batch: Sequence[Candidate],
     outcome: SchedulingOutcome,
+    *,
+    is_forced: bool = False,
 ) -> RemovalRejection | None:
     if violation := pool_limits.check_launch_limits(ctx, batch, outcome.node_claims):
         return violation.rejection
     removal = Removal(tuple(batch), outcome.plan, None, None)
-    request = Drain([candidate.node.name for candidate in batch], outcome.plan)
+    request = Drain([candidate.node.name for candidate in batch], outcome.plan, is_forced=is_forced)
     return check_backoff(ctx, removal, spec.method) or predict_drain(ctx, request).rejection
 
 

@@ -18,7 +18,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import object_ref
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import buffer_room, cooldown, pdb_deadlock
+from unmoor.policy.disruption import buffer_room, cooldown, pdb_deadlock, zonal_shift
 from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingOutcome
@@ -28,8 +28,8 @@ from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.provisioning import buffers, reservations
 from unmoor.policy.repack import validation as repack_validation
 from unmoor.policy.repack.eviction_batches import is_repack, order_evictions
-from unmoor.policy.rescheduling.prediction import Drain, predict_drain
-from unmoor.policy.termination import drain
+from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
+from unmoor.policy.termination import drain, forced_drain
 from unmoor.policy.verdict import Reason, Verdict
 
 _NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
@@ -71,6 +71,10 @@ def validate_command(
     """Return why a command is no longer valid, or None. Instance types must be known."""
     if can_skip_simulation(ctx.view, command, nodes):
         return None
+    if command.phase in _NOT_STARTED and (
+        message := zonal_shift.check_replacements(ctx.view, command)
+    ):
+        return _cancelled_verdict(command, message)
     if _is_repack(command) and command.phase in _NOT_STARTED:
         message = repack_validation.check_before_launch(ctx, command, nodes)
         return _cancelled_verdict(command, message) if message else None
@@ -107,12 +111,7 @@ def _validate_by_simulation(
         message = "" if recorded.is_feasible and not recorded.node_claims else message
     is_launch_due = command.phase in _NOT_STARTED and command.spec.replacements
     if not (message or is_launch_due):
-        first = order_evictions(
-            ctx, command.spec.method, len(command.spec.replacements), node_names
-        )
-        request = Drain(node_names, replace(outcome.plan, node_claims=()), evict_first=first)
-        deadlock = predict_drain(ctx, request).deadlock
-        message = deadlock.message if deadlock else ""
+        message = _check_deadlock(ctx, command, node_names, outcome)
     if message:
         return _cancelled_verdict(command, message)
     if spec is None:
@@ -124,6 +123,21 @@ def _validate_by_simulation(
     if spec.validate_savings is None or not _may_lose_savings(command):
         return None  # Replacements that are already launched are not re-evaluated.
     return spec.validate_savings(ctx, command, nodes)
+
+
+def _check_deadlock(
+    ctx: DisruptionContext,
+    command: Disruption,
+    node_names: Sequence[str],
+    outcome: SchedulingOutcome,
+) -> str:
+    method = command.spec.method
+    first = order_evictions(ctx, method, len(command.spec.replacements), node_names)
+    request = Drain(node_names, replace(outcome.plan, node_claims=()), evict_first=first)
+    if (deadlock := predict_drain(ctx, request).deadlock) is None:
+        return ""
+    is_forced = forced_drain.are_all_forced(ctx.view, [deadlock.evidence[HELD_NODE]], method)
+    return "" if is_forced else deadlock.message
 
 
 def find_nodes_to_exclude(
@@ -157,6 +171,7 @@ def find_deadlocked_nodes(
 ) -> tuple[Verdict, ...]:
     """Return verdicts for nodes whose drain would deadlock together with the others (R69)."""
     get_pdbs = partial(drain.get_pdbs, view)
+    nodes = [c for c in nodes if not forced_drain.is_forced(view, c.node, command.spec.method)]
     drainable = {c.node.uid: c.pods for c in pdb_deadlock.filter_deadlock_free(nodes, get_pdbs)}
     evicted = [pod for pods in drainable.values() for pod in pods]
     return tuple(

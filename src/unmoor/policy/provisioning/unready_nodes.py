@@ -40,6 +40,12 @@ def find_overdue_nodes(view: View, moment: Moment) -> frozenset[str]:
     )
 
 
+def has_failed_to_initialize(view: View, node: Node, moment: Moment) -> bool:
+    """Return whether the node has been starting for longer than ``timing.registrationTimeout``."""
+    age_s = 0.0 if node.is_initialized else moment.since_s(node.metadata.creation_timestamp)
+    return not node.is_initialized and age_s >= view.settings.timing.registration_timeout_s
+
+
 class NodePoolBackoff(msgspec.Struct, frozen=True):
     """A NodePool launches nothing for ``remaining_s``, since ``nodes`` were never ready."""
 

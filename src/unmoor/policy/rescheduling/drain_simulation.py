@@ -197,6 +197,8 @@ class Drain(msgspec.Struct, frozen=True):
     """A pod cache to use instead of the DisruptionContext's."""
     evict_first: tuple[EvictionPriority, ...] = ()
     """The owners that the command evicts first, unless another order is better."""
+    is_forced: bool = False
+    """The drain ends at a deadline, so a deadlock only delays it."""
 
 
 class DrainSimulation:

@@ -151,6 +151,8 @@ class DrainPrediction:
 
     @property
     def _held(self) -> RemovalRejection | None:
+        if self._request.is_forced:
+            return None
         return self.deadlock or (self.outage if self._request.is_cost_driven else None)
 
     @cached_property

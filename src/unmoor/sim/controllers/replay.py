@@ -259,6 +259,9 @@ class NodeAgentController(SimController):
 
     kinds: ClassVar[tuple[str, ...]] = ("Node", "Pod", "NodeClaim", "VolumeAttachment")
 
+    stuck: frozenset[str] = frozenset()
+    """The nodes that never initialized in the dump. They keep their startup taints."""
+
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Enqueue a node that is starting or has lost a pod with volumes."""
         if kind == "Node" and new is not None and not new.is_initialized:
@@ -269,7 +272,7 @@ class NodeAgentController(SimController):
     async def sync(self, key: Key, moment: Moment) -> float | None:
         del moment
         await self._detach(key[0])
-        node = self.store.node(key[0])
+        node = None if key[0] in self.stuck else self.store.node(key[0])
         if node and node.is_ready and (node_claim := self.store.node_claim_for_node(node)):
             startup = {taint.identity for taint in node_claim.spec.startup_taints}
             kept = [taint for taint in node.spec.taints if taint.identity not in startup]

@@ -11,14 +11,12 @@ from math import inf
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants.command_history import CommandHistory, command_phase, evicting_command
+from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
     controller_ref,
     deleted_at,
     get_annotations,
-    get_status,
     has_condition,
-    is_active,
     is_deleting,
     name_of,
     owner_uid,
@@ -48,8 +46,6 @@ class LastReplicaInvariant:
         """By ReplicaSet or StatefulSet UID: when it was last scaled, or lost a ready pod other than
         to a command.
         """
-        self._validated_by: dict[str, str] = {}
-        """By command UID: the process that validated it."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         if entry.old is None or not _loses_ready_pod(entry):
@@ -70,9 +66,7 @@ class LastReplicaInvariant:
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         obj, old = entry.obj, entry.old
-        if obj.get("kind") == "Disruption" and command_phase(obj) == "Deleting":
-            self._validated_by.setdefault(uid_of(obj), writer)
-        elif obj.get("kind") in CONTROLLER_KINDS:
+        if obj.get("kind") in CONTROLLER_KINDS:
             if old is None or old["spec"].get("replicas") != obj["spec"].get("replicas"):
                 self._disturbed_at[uid_of(obj)] = self._truth.time_s()
         elif old and _loses_ready_pod(entry) and not (writer and self._must_wait(old, writer)):
@@ -89,41 +83,28 @@ class LastReplicaInvariant:
     def _must_wait(self, pod: JSON, writer: str) -> bool:
         """Return whether a command drains the pod's node, and no exemption applies."""
         truth, tolerances = self._truth, self._history.tolerances
-        node = truth.get("Node", pod["spec"].get("nodeName", ""))
-        command = evicting_command(truth, pod)
-        if node is None or command is None or not is_active(command):
+        if (found := self._history.voluntary_drain(pod, writer)) is None:
             return False
-        if name_of(node) in (get_status(command).get("leftOut") or {}):
-            return False
-        if is_deleting(node) and uid_of(node) not in self._history.deleted_for:
-            return False
-        draining_s = truth.time_s() - self._history.validated_at.get(uid_of(command), -inf)
-        is_own = self._validated_by.get(uid_of(command)) == writer
-        is_known = is_own or draining_s > tolerances.staleness_s
-        node_claims = truth.node_claims_for(node["spec"].get("providerID", ""))
+        node, command = found
+        draining_s = truth.time_s() - self._history.validated_at[uid_of(command)]
         evictions = truth.eviction_counts[name_of(node), owner_uid(pod)]
         return (
-            is_known
-            and draining_s < tolerances.last_replica_wait_s
-            and all(
-                map(
-                    {names.RECLAIM_AT, names.INTERRUPTED}.isdisjoint,
-                    map(get_annotations, node_claims),
-                )
-            )
+            draining_s < tolerances.last_replica_wait_s
             and not (evictions > tolerances.returning_pods_threshold and _tolerates_cordon(pod))
-            and not self._is_deadline_near(node, pod)
+            and not is_deadline_near(self._history, node, pod)
         )
 
-    def _is_deadline_near(self, node: JSON, pod: JSON) -> bool:
-        tolerances = self._history.tolerances
-        if names.DRAIN_DEADLINE in get_annotations(node):
-            return True
-        if tolerances.deadline_s is None or not is_deleting(node):
-            return False
-        elapsed_s = (self._truth.now() - deleted_at(node)).total_seconds() + tolerances.skew_s
-        grace_s: float = pod["spec"].get("terminationGracePeriodSeconds", 30)
-        return elapsed_s + grace_s + DEADLINE_MARGIN_S >= tolerances.deadline_s
+
+def is_deadline_near(history: CommandHistory, node: JSON, pod: JSON) -> bool:
+    """Return whether the pod may need the rest of its node's drain to stop."""
+    if names.DRAIN_DEADLINE in get_annotations(node):
+        return True
+    if not is_deleting(node):
+        return False
+    elapsed_s = (history.truth.now() - deleted_at(node)).total_seconds() + history.tolerances.skew_s
+    grace_s: float = pod["spec"].get("terminationGracePeriodSeconds", 30)
+    deadline_s = min(history.drain_deadlines_s(node), default=inf)
+    return elapsed_s + grace_s + DEADLINE_MARGIN_S >= deadline_s
 
 
 def _is_serving(pod: JSON) -> bool:

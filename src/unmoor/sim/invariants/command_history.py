@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from math import inf
 
-from unmoor.model import names
+from unmoor.model import duration, names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.ground_truth import (
@@ -24,6 +25,7 @@ from unmoor.sim.invariants.ground_truth import (
     name_of,
     uid_of,
 )
+from unmoor.sim.invariants.methods import is_eventual
 
 
 class CommandHistory:
@@ -39,6 +41,10 @@ class CommandHistory:
         self.validated_at: dict[str, float] = {}
         self.deleted_for: dict[str, str] = {}
         self._deleted_nodes: dict[str, tuple[JSON, float]] = {}
+        self._grace_periods: dict[str, float] = {}
+        """By provider ID: the NodeClaim's ``terminationGracePeriod``, in seconds."""
+        self._validated_by: dict[str, str] = {}
+        """By command UID: the process that validated it."""
         self.coverage: Counter[str] = Counter()
         """Number of commands that reached each phase, keyed as ``METHOD/delete PHASE``."""
 
@@ -69,6 +75,43 @@ class CommandHistory:
         commands = self.truth.commands_since(self.tolerances.staleness_s)
         return [c for c in commands if uid_of(node) in command_node_uids(c)]
 
+    def grace_period_s(self, node: JSON) -> float | None:
+        return self._grace_periods.get(node["spec"].get("providerID", ""))
+
+    def is_forced(self, node: JSON, command: JSON) -> bool:
+        """Return whether the command may take the node despite its PDBs and protected pods."""
+        return is_eventual(command) and self.grace_period_s(node) is not None
+
+    def drain_deadlines_s(self, node: JSON) -> list[float]:
+        """Return each time after the node's deletion at which its drain may be cut off."""
+        annotation = get_annotations(node).get(names.DRAIN_DEADLINE, "")
+        is_valid = annotation.endswith("s") and annotation[:-1].isdigit()
+        annotated_s = float(annotation[:-1]) if is_valid else None
+        lengths = (self.tolerances.deadline_s, annotated_s, self.grace_period_s(node))
+        return [length_s for length_s in lengths if length_s is not None]
+
+    def voluntary_drain(self, pod: JSON, writer: str) -> tuple[JSON, JSON] | None:
+        """Return the pod's node and the command that drains it, if the writer must know of that.
+
+        A drain is not voluntary once a user has deleted the node or the cloud interrupts it.
+        """
+        truth = self.truth
+        node = truth.get("Node", pod["spec"].get("nodeName", ""))
+        command = evicting_command(truth, pod)
+        if node is None or command is None or not is_active(command):
+            return None
+        if name_of(node) in (get_status(command).get("leftOut") or {}):
+            return None
+        if is_deleting(node) and uid_of(node) not in self.deleted_for:
+            return None
+        draining_s = truth.time_s() - self.validated_at.get(uid_of(command), inf)
+        is_own = self._validated_by.get(uid_of(command)) == writer
+        claims = truth.node_claims_for(node["spec"].get("providerID", ""))
+        marks = {names.RECLAIM_AT, names.INTERRUPTED}
+        is_interrupted = any(marks & get_annotations(claim).keys() for claim in claims)
+        is_known = is_own or draining_s > self.tolerances.staleness_s
+        return (node, command) if is_known and not is_interrupted else None
+
     def recent_node(self, name: str) -> JSON | None:
         """Return the named node, or its last state if it was deleted too recently for unmoor to
         know.
@@ -98,10 +141,16 @@ class CommandHistory:
         obj = entry.obj
         if obj.get("kind") == "Disruption" and entry.type != "DELETED":
             self._record_phase(entry.old, obj)
+            if command_phase(obj) == "Deleting":
+                self._validated_by.setdefault(uid_of(obj), writer)
+        if obj.get("kind") == "NodeClaim" and (period := obj["spec"].get("terminationGracePeriod")):
+            self._grace_periods[get_status(obj).get("providerID", "-")] = duration.parse(period)
         if obj.get("kind") == "Node" and entry.type == "DELETED":
             self._deleted_nodes[name_of(obj)] = (obj, self.truth.time_s())
         for node, command in self.deletions_by_command(entry) if writer else ():
             self.deleted_for[uid_of(node)] = uid_of(command)
+            if self.is_forced(node, command):
+                self.coverage["commands with a grace period"] += 1
 
     def _record_phase(self, old: JSON | None, new: JSON) -> None:
         phase = command_phase(new)

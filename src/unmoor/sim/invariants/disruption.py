@@ -16,7 +16,7 @@ from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants import command_history, concurrency
-from unmoor.sim.invariants.availability import LastReplicaInvariant
+from unmoor.sim.invariants.availability import LastReplicaInvariant, is_deadline_near
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
     created_at,
@@ -102,6 +102,10 @@ class ProtectionInvariant:
     A pod is protected by ``karpenter.sh/do-not-evict``, by an exhausted PDB while it is ready, or
     by more than one PDB. A node is protected by ``do-not-disrupt``. Protection counts if it began
     before validation and still holds when the node is deleted.
+
+    Expiration and drift may take a node with protected pods if its NodeClaim has a
+    ``terminationGracePeriod``. An annotated pod then stays until it needs the rest of the drain to
+    stop, and ``a-pod-leaves-by-eviction`` holds PDBs until then. A protected node always stays.
     """
 
     name = "what-is-protected-stays"
@@ -119,13 +123,25 @@ class ProtectionInvariant:
         """By UID: since when a PDB has continuously allowed no disruptions."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        del writer
+        yield from self._check_forced_drain(entry, writer)
         for node, command in self._history.deletions_by_command(entry):
             cutoff_s = self._history.knowledge_cutoff_s(command)
             if self._annotated_at.get(uid_of(node), cutoff_s) < cutoff_s:
                 yield f'the node has the annotation "{names.DO_NOT_DISRUPT}"'
-            for pod in self._history.known_pods(node, command):
-                yield from self._check_pod(pod, cutoff_s)
+            if not self._history.is_forced(node, command):
+                for pod in self._history.known_pods(node, command):
+                    yield from self._check_pod(pod, cutoff_s)
+
+    def _check_forced_drain(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        pod, history = entry.old, self._history
+        if pod is None or pod.get("kind") != "Pod" or is_deleting(pod):
+            return
+        if (found := history.voluntary_drain(pod, writer)) is None or not history.is_forced(*found):
+            return
+        cutoff_s = self._truth.time_s() - history.tolerances.staleness_s
+        is_protected = self._annotated_at.get(uid_of(pod), cutoff_s) < cutoff_s
+        if is_protected and not is_deadline_near(history, found[0], pod):
+            yield f'the pod has the annotation "{names.DO_NOT_EVICT}", and the deadline is not near'
 
     def _check_pod(self, pod: JSON, cutoff_s: float) -> Iterator[str]:
         name = f"{pod['metadata']['namespace']}/{name_of(pod)}"
@@ -257,6 +273,9 @@ class BudgetInvariant:
 
     Checked against ``unmoor.dev/budgets`` when the Disruption is created. Only hourly schedules are
     supported; any other fails an assertion rather than passing unchecked.
+
+    A NotReady node counts against the budget whether or not a command removes it. So a command of
+    only such nodes exceeds no budget but one of zero.
     """
 
     name = "budgets-of-nodes-hold"
@@ -266,6 +285,8 @@ class BudgetInvariant:
         self._truth = history.truth
         self._disrupting_since: dict[str, float] = {}
         """By UID: since when a node has continuously counted against the budget."""
+        self._unready: dict[str, tuple[float, float]] = {}
+        """By UID: when a node last became NotReady, and when it was Ready again."""
         self._deleted_nodes: dict[str, tuple[str, float]] = {}
         """By UID: a deleted node's NodePool and deletion time."""
         self._budget_history: dict[str, list[tuple[float, str]]] = {}
@@ -277,12 +298,14 @@ class BudgetInvariant:
         if not is_new or command["spec"].get("observed"):
             return
         requested: dict[str, Counter[str]] = {}
+        cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
         for candidate in command["spec"].get("nodes") or ():
             node = self._truth.get("Node", candidate["name"])
             if node is None or uid_of(node) != candidate["uid"]:
                 continue
             if reason := self._reason(command, node):
-                requested.setdefault(_budget_node_pool(node), Counter())[reason] += 1
+                was_ready = self._unready.get(uid_of(node), (-inf, -inf))[1] < cutoff_s
+                requested.setdefault(_budget_node_pool(node), Counter())[reason] += was_ready
         for node_pool, counts in sorted(requested.items()):
             yield from self._check_node_pool(node_pool, counts, command, writer)
 
@@ -306,6 +329,9 @@ class BudgetInvariant:
     ) -> Iterator[str]:
         cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
         excluded = {node["uid"] for node in command["spec"]["nodes"]}
+        excluded -= {
+            uid for uid, (start, end) in self._unready.items() if start < cutoff_s and end == inf
+        }
         for other in self._truth.all("Disruption"):
             if self._truth.is_unseen_command(other, writer, self._history.tolerances.staleness_s):
                 excluded |= {node["uid"] for node in other["spec"].get("nodes") or ()}
@@ -323,7 +349,7 @@ class BudgetInvariant:
         )
         for reason, count in requested.items():
             allowed = self._max_allowed(node_pool, reason, len(owned) + len(recently_deleted))
-            if allowed is not None and count + disrupting > allowed:
+            if allowed is not None and (count + disrupting if count else 1) > allowed:
                 yield (
                     f"the command disrupts {count} nodes of {node_pool} for {reason} with "
                     f"{disrupting} already disrupting, but the budget allows {allowed}"
@@ -379,6 +405,7 @@ class BudgetInvariant:
                 self._disrupting_since.pop(uid_of(obj), None)
                 self._deleted_nodes[uid_of(obj)] = (_budget_node_pool(obj), now_s)
             case "Node":
+                self._record_readiness(obj)
                 self._record_disrupting(obj)
             case "Machine" if is_deleting(obj) or entry.type == "DELETED":
                 provider_id = get_status(obj).get("providerID", "")
@@ -391,6 +418,12 @@ class BudgetInvariant:
         versions = self._budget_history.setdefault(node_pool, [])
         if not versions or versions[-1][1] != text:
             versions.append((self._truth.time_s(), text))
+
+    def _record_readiness(self, node: JSON) -> None:
+        start_s, end_s = self._unready.get(uid_of(node), (-inf, -inf))
+        if has_condition(node, "Ready") == (end_s == inf):
+            now_s = self._truth.time_s()
+            self._unready[uid_of(node)] = (start_s, now_s) if end_s == inf else (now_s, inf)
 
     def _record_disrupting(self, node: JSON) -> None:
         node_claims = self._truth.node_claims_for(node["spec"].get("providerID", ""))

@@ -10,12 +10,14 @@ from collections.abc import Callable, Iterator
 
 from unmoor.model import names, quantity
 from unmoor.model.cluster import SIMULATED_SCHEME
+from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.sim.invariants import command_history, replacements
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
     USER,
     GroundTruth,
+    created_at,
     finalizers,
     get_annotations,
     get_status,
@@ -30,7 +32,7 @@ from unmoor.sim.invariants.ground_truth import (
     pool_name,
     uid_of,
 )
-from unmoor.sim.invariants.methods import METHODS
+from unmoor.sim.invariants.methods import EMPTY_REMOVAL_SLACK_S, METHODS
 
 
 def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]:
@@ -212,14 +214,16 @@ def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
         if node_pool is None or not truth.is_managed_node(node) or is_deleting(node):
             continue
         is_initialized = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
-        if not is_initialized or not truth.node_claims_for(node["spec"].get("providerID", "")):
+        age_s = (truth.now() - created_at(node)).total_seconds()
+        timeout_s = Timing().registration_timeout_s + EMPTY_REMOVAL_SLACK_S
+        is_starting = not is_initialized and age_s < timeout_s
+        if is_starting or not truth.node_claims_for(node["spec"].get("providerID", "")):
             continue
         if names.DO_NOT_DISRUPT in get_annotations(node):
             continue
         for method, spec in METHODS.items():
-            reason = (
-                spec.overdue_reason(truth, node, node_pool) if spec.is_enabled(node_pool) else ""
-            )
+            applies = spec.is_enabled(node_pool) and (is_initialized or spec.is_eventual)
+            reason = spec.overdue_reason(truth, node, node_pool) if applies else ""
             if reason:
                 yield (
                     f"node {name_of(node)} is overdue for removal by {method}: {reason}",

@@ -38,12 +38,16 @@ class MethodContract(msgspec.Struct, frozen=True, kw_only=True):
     overdue_reason: Callable[[GroundTruth, JSON, JSON], str]
     """Returns why a node should be gone by now, or "".
 
-    Not called for uninitialized, terminating or protected nodes.
+    Not called for starting, terminating or protected nodes.
     """
     budget_reason: str = ""
     """The budget reason; "" means Empty or Underutilized, depending on the node."""
     is_cost_driven: bool = False
     """Whether it must save money and honour the workload cooldown."""
+    is_eventual: bool = False
+    """Whether it takes a node that never initialized, and, if the NodeClaim has a
+    ``terminationGracePeriod``, a node with protected pods or exhausted PDBs.
+    """
 
 
 def command_method(command: JSON) -> str:
@@ -58,6 +62,11 @@ def may_evict_pods(command: JSON) -> bool:
 def is_cost_driven(command: JSON) -> bool:
     contract = METHODS.get(command_method(command))
     return contract is not None and contract.is_cost_driven
+
+
+def is_eventual(command: JSON) -> bool:
+    contract = METHODS.get(command_method(command))
+    return contract is not None and contract.is_eventual
 
 
 # Emptiness.
@@ -150,12 +159,14 @@ METHODS: dict[str, MethodContract] = {
         evicts_pods=True,
         overdue_reason=_expiration_overdue,
         budget_reason="Expired",
+        is_eventual=True,
     ),
     "drift": MethodContract(
         is_enabled=_may_drift,
         evicts_pods=True,
         overdue_reason=_never_overdue,
         budget_reason="Drifted",
+        is_eventual=True,
     ),
     "emptiness": MethodContract(
         is_enabled=_has_ttl,

@@ -190,22 +190,16 @@ class InvariantChecker:
 
     # Tolerances.
 
-    def is_past_deadline(self, node: JSON | None) -> bool:
-        """Return whether the node's drain deadline may have passed, allowing for skew."""
+    def is_past_deadline(self, node: JSON | None, ahead_s: float = 0.0) -> bool:
+        """Return whether the drain deadline may pass within ``ahead_s``, allowing for skew."""
         if node is None or not is_deleting(node):
             return False
         since = deleted_at(node)
-        deadlines = []
-        if self.tolerances.deadline_s is not None:
-            deadlines.append(self.tolerances.deadline_s)
-        annotation = get_annotations(node).get(names.DRAIN_DEADLINE, "")
-        if annotation.endswith("s") and annotation[:-1].isdigit():
-            deadlines.append(float(annotation[:-1]))
         min_s, skew_s = self.tolerances.min_deadline_s, self.tolerances.skew_s
-        elapsed_s = (self.truth.now() - since).total_seconds() + 1.0
+        elapsed_s = (self.truth.now() - since).total_seconds() + 1.0 + ahead_s
         return any(
             elapsed_s >= max(deadline_s - skew_s, min(deadline_s, min_s))
-            for deadline_s in deadlines
+            for deadline_s in self.history.drain_deadlines_s(node)
         )
 
     def is_stuck(self, pod: JSON, skew_s: float = 0.0) -> bool:
@@ -253,18 +247,29 @@ class InvariantChecker:
 def _pod_leaves_by_eviction(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A pod is removed only by eviction, or after a drain deadline."""
+    """A pod is removed only by eviction, or after a drain deadline.
+
+    A drain that a ``terminationGracePeriod`` forces may delete it earlier by its own grace period.
+    """
     pod = entry.old or entry.obj
     if write.call.subresource == "eviction":
         checker.truth.record_eviction(pod)
         return
     node = checker.history.recent_node(pod["spec"].get("nodeName", ""))
     has_deadline = checker.tolerances.deadline_s is not None or (
-        node is not None and names.DRAIN_DEADLINE in get_annotations(node)
+        node is not None
+        and (
+            names.DRAIN_DEADLINE in get_annotations(node)
+            or checker.history.grace_period_s(node) is not None
+        )
     )
     if is_deleting(pod) and has_deadline:
         return
-    if not checker.is_past_deadline(node):
+    is_forced = node is not None and any(
+        checker.history.is_forced(node, c) for c in checker.history.commands_for_node(node)
+    )
+    ahead_s = pod["spec"].get("terminationGracePeriodSeconds", 30) if is_forced else 0.0
+    if not checker.is_past_deadline(node, ahead_s):
         yield "the pod was deleted without an eviction, and no drain deadline has passed"
 
 

@@ -35,6 +35,7 @@ def expected_points(*, shutdowns: bool = False) -> list[str]:
         spread.COVERAGE_POINT,
         "commands concurrent",
         "commands repack",
+        "commands with a grace period",
         *FAULTS,
     ]
 

@@ -59,6 +59,7 @@ class UserClient:
         self.cordons: set[str] = set()
         """UIDs of the nodes that the user has cordoned and not uncordoned."""
         self._name_count = 0
+        self._grace_periods = versions.draw_grace_periods(scenario.seed, self.node_pools)
         self.allow_deadline(scenario.settings.get("unmoor.drainDeadline"))
 
     def next_name(self, prefix: str) -> str:
@@ -85,7 +86,7 @@ class UserClient:
         return kinds.served_as(resource.kind, self.scenario.karpenter_api) if is_known else resource
 
     def translate(self, manifest: Manifest) -> Manifest:
-        return versions.translate(manifest) if self.is_v1 else manifest
+        return versions.translate(manifest, self._grace_periods) if self.is_v1 else manifest
 
     # Reads.
 

@@ -7,6 +7,7 @@ them. unmoor's own conversion is not used, so that a bug in it cannot hide.
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable, Mapping
 from random import Random
 
 from unmoor.model import kinds, names
@@ -36,21 +37,28 @@ def draw_api(seed: int) -> KarpenterApi:
     return Random(f"swarm/api/{seed}").choice((KarpenterApi.V1, KarpenterApi.V1ALPHA5))
 
 
-def translate(manifest: Manifest) -> Manifest:
+def draw_grace_periods(seed: int, pools: Iterable[str]) -> dict[str, str]:
+    """Give a third of the pools a ``terminationGracePeriod``, which only v1 has."""
+    rng = Random(f"swarm/grace periods/{seed}")
+    drawn = {name: rng.choice(("2m", "10m", "", "", "", "")) for name in pools}
+    return {name: period for name, period in drawn.items() if period}
+
+
+def translate(manifest: Manifest, grace_periods: Mapping[str, str] = {}) -> Manifest:
     """Return the v1 form of a Provisioner or Machine, or of a workload that selects a pool."""
     ref, body = manifest
     body = json.loads(json.dumps(body).replace(names.PROVISIONER_NAME, names.NODE_POOL))
     meta = {key: value for key, value in body["metadata"].items() if key != "name"}
+    period = grace_periods.get(meta.get("labels", {}).get(names.NODE_POOL, ref.name))
+    common = {"nodeClassRef": CLASS_REF} | ({"terminationGracePeriod": period} if period else {})
     if ref.kind == kinds.MACHINES.kind:
         spec = {key: value for key, value in body["spec"].items() if key != "machineTemplateRef"}
-        spec |= {"nodeClassRef": CLASS_REF}
+        spec |= common
         return fixtures.manifest(kinds.NODE_CLAIMS, ref.name, spec, **meta)
     if ref.kind != kinds.PROVISIONERS.kind:
         return ref, body
     spec = translate_spec({"requirements": [], **body["spec"]})
-    spec["template"]["spec"] = {"nodeClassRef": CLASS_REF, "expireAfter": "Never"} | (
-        spec["template"]["spec"]
-    )
+    spec["template"]["spec"] = common | {"expireAfter": "Never"} | (spec["template"]["spec"])
     budgets = json.loads(meta.get("annotations", {}).pop(names.BUDGETS, '[{"nodes": "100%"}]'))
     defaults = {"consolidationPolicy": "WhenEmpty", "consolidateAfter": "Never", "budgets": budgets}
     spec["disruption"] = defaults | spec["disruption"]

@@ -56,7 +56,7 @@ def test_pods_that_block_a_node(annotation, patch, others, is_blocked, grace, co
 
     command = first_command(load_snapshot(*items, merge(pod("p", "a", annotations), patch)))
 
-    assert (command == "") == is_blocked
+    assert (command == "") == (is_blocked and not (grace and conditions))
 
 
 @pytest.mark.parametrize("conditions", [(), ("Drifted",)], ids=["consolidation", "drift"])

@@ -15,6 +15,7 @@ from cronsim import CronSim
 from tests.support.analysis.plan_validator.cluster import Cluster
 from tests.support.analysis.plan_validator.objects import (
     JSON,
+    ZONE,
     Node,
     Pod,
     dig,
@@ -26,6 +27,8 @@ Violations: TypeAlias = Iterator[tuple[str, str]]
 """The name of a rule, and what breaks it."""
 DO_NOT_DISRUPT = "karpenter.sh/do-not-disrupt"
 MANAGED_BY = "unmoor.dev/managed-by"
+INITIALIZED = "karpenter.sh/initialized"
+ZONAL_SHIFT = "eks-arc-zonal-shift/impaired-zone"
 AUTOSCALER = "cluster-autoscaler.kubernetes.io"
 _REASONS = {"expiration": "Expired", "drift": "Drifted", "emptiness": "Empty"}
 _MACROS = {
@@ -57,7 +60,33 @@ class DisruptionRules:
             if MANAGED_BY in dig(node_claim, "metadata.annotations")
         }
 
-    def check_protections(self, method: str, node: Node, now: datetime) -> Violations:
+    def _get_grace_period_s(self, method: str, node: Node | None) -> float | None:
+        """Return after how long this method may delete the node's pods, or None if it never may."""
+        if node is None or method not in {"expiration", "drift"}:
+            return None
+        claims = self._cluster.objects["NodeClaim"].values()
+        own = (c["spec"] for c in claims if dig(c, "status.nodeName") == node.name)
+        spec = next(own, dig(self._cluster.pools.get(node.pool, {}), "spec.template.spec"))
+        period = spec.get("terminationGracePeriod")
+        return parse_seconds(period) if period else None
+
+    def _is_forced(self, command: JSON, pod: Pod) -> bool:
+        """A pod may be deleted by force only after a grace period, and as a named risk."""
+        risks = {(risk["pod"], risk["kind"]) for risk in command["risks"]}
+        has_period = self._get_grace_period_s(command["method"], pod.node) is not None
+        return has_period and (pod.key, "deleted-at-deadline") in risks
+
+    def check_zonal_shift(self, command: JSON) -> Violations:
+        nodes = self._cluster.nodes.values()
+        shifted = {n.name: n for n in nodes if any(t["key"] == ZONAL_SHIFT for t in n.taints)}
+        used = {*command["nodes"], *(move["to"] for move in command["moves"])}
+        yield from (("zonal-shift", name) for name in sorted(used & shifted.keys()))
+        zones = {node.labels.get(ZONE) for node in shifted.values()}
+        launched = (new["name"] for new in command["replacements"] if new["zone"] in zones)
+        yield from (("zonal-shift", name) for name in launched)
+
+    def check_protections(self, command: JSON, node: Node, now: datetime) -> Violations:
+        method = command["method"]
         pools, annotations = self._cluster.pools, dig(node.raw, "metadata.annotations")
         pool = pools.get(node.pool, {})
         if node.raw and not (self._is_managed(node) if self._managed else pool or not pools):
@@ -70,8 +99,10 @@ class DisruptionRules:
         )
         if _is_paused(node.raw, now) or _is_paused(pool, now):
             yield "protected-node", f"{node.name} is paused"
-        for pod in node.pods.values():
-            if not pod.is_terminating and _is_protected(pod, pool, now):
+        # A forced drain waits out a protection that expires before its deadline.
+        until = now + timedelta(seconds=self._get_grace_period_s(method, node) or 0)
+        for pod in (pod for pod in node.pods.values() if not pod.is_terminating):
+            if _is_protected(pod, pool, until) and not self._is_forced(command, pod):
                 yield "protected-pod", f"{pod.key} on {node.name}"
 
     def _is_managed(self, node: Node) -> bool:
@@ -94,28 +125,41 @@ class DisruptionRules:
                 is_healthy = is_ready(pod.raw)
                 counts = is_healthy or spec.get("unhealthyPodEvictionPolicy") != "AlwaysAllow"
                 is_rejected = len(self._pdbs[pod]) > 1 or (counts and not self._allowed[key])
-                if is_rejected and command["method"] != "termination":
+                may_wait = command["method"] == "termination" or self._is_forced(command, pod)
+                if is_rejected and not may_wait:
                     yield "pdb", f"{key} refuses the eviction of {pod.key}"
                 if is_healthy and pod.key not in moved:
                     self._allowed[key] = max(self._allowed[key] - 1, 0)
 
     def check_node_budgets(self, method: str, removed: list[Node], now: datetime) -> Violations:
+        """A node that is NotReady, or empty and uninitialized, needs only a budget above zero."""
         for name in sorted({node.pool for node in removed} & self._cluster.pools.keys()):
             pool_nodes = [node for node in removed if node.pool == name]
             members = [
                 node
                 for node in self._cluster.nodes.values()
                 if node.pool == name
-                and (not node.raw or node.labels.get("karpenter.sh/initialized") == "true")
+                and _is_initialized(node)
                 and (not self._managed or self._is_managed(node))
             ]
-            down = len({*pool_nodes, *(node for node in members if not node.is_up)})
+            serving = [node for node in pool_nodes if _is_serving(node)]
+            down = len({*serving, *(node for node in members if not node.is_up)}) if serving else 1
             is_empty = all(pod.is_fixed for node in pool_nodes for pod in node.pods.values())
             reason = _REASONS.get(method, "Empty" if is_empty else "Underutilized")
+            size_of_pool = len(members) or 1
             for size in _active_budgets(self._cluster.pools[name], reason, now):
-                limit = ceil(int(size[:-1]) * len(members) / 100) if "%" in size else int(size)
+                limit = ceil(int(size[:-1]) * size_of_pool / 100) if "%" in size else int(size)
                 if down > limit:
                     yield "node-budget", f"{down} nodes of {name} are down, {limit} may be"
+
+
+def _is_initialized(node: Node) -> bool:
+    return not node.raw or node.labels.get(INITIALIZED) == "true"
+
+
+def _is_serving(node: Node) -> bool:
+    has_pods = not all(pod.is_fixed for pod in node.pods.values())
+    return (not node.raw or is_ready(node.raw)) and (_is_initialized(node) or has_pods)
 
 
 def _active_budgets(pool: JSON, reason: str, now: datetime) -> Iterator[str]:

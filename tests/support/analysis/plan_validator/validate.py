@@ -92,7 +92,8 @@ def _check_command(
         yield from (("not-deleted", name) for name in names if name not in cluster.deleted)
     else:
         for node in removed:
-            yield from rules.check_protections(method, node, now)
+            yield from rules.check_protections(command, node, now)
+        yield from rules.check_zonal_shift(command)
         yield from rules.check_node_budgets(method, removed, now)
     if method == "emptiness" and evicted:
         yield "not-empty", evicted[0].key

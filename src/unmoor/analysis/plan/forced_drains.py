@@ -1,0 +1,57 @@
+"""Predicts which pods a forced drain waits for, and which of them it deletes at its deadline."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from math import inf
+from typing import NamedTuple
+
+from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.plan.schema import PlanRisk, RiskKind
+from unmoor.model.duration import format_duration
+from unmoor.policy.disruption import do_not_disrupt, pdb_deadlock
+from unmoor.policy.disruption.types import Candidate, Command
+from unmoor.policy.termination import drain, forced_drain
+
+
+class HeldPod(NamedTuple):
+    """A pod that delays the drain by ``wait_s``. It has no risk if its protection expires first."""
+
+    wait_s: float
+    risk: PlanRisk | None
+
+
+def find_held_pods(
+    view: Projection, command: Command, candidates: Sequence[Candidate], deadlocked_pdb: str
+) -> Iterator[HeldPod]:
+    """``deadlocked_pdb`` names a PDB that a topology constraint keeps from recovering, if any."""
+    forced = [c for c in candidates if forced_drain.is_forced(view, c.node, command.method)]
+    get_pdbs = partial(drain.get_pdbs, view)
+    by_bare_pods = pdb_deadlock.find_deadlocked_pdbs([p for c in forced for p in c.pods], get_pdbs)
+    deadlocked = {deadlocked_pdb, *("/".join(pdb.key) for pdb in by_bare_pods)}
+    for candidate in forced:
+        limit_s = max(drain.get_allowed_duration_s(view, candidate.node, view.moment) or 0, 0)
+        # Pods that need all the time to stop cannot wait for each other.
+        urgent = (pod for pod in candidate.pods if drain.is_urgent(pod, limit_s))
+        deadlocked.update(map("/".join, pdb_deadlock.find_too_strict_pdbs(urgent, get_pdbs)))
+        causes = {}
+        for found in do_not_disrupt.find_protected_pods(
+            view, candidate, candidate.pods, view.moment
+        ):
+            left_s = (found.until - view.moment.wall).total_seconds() if found.until else inf
+            if left_s < limit_s - found.pod.grace_s:
+                yield HeldPod(left_s + found.pod.grace_s, None)
+            else:
+                causes[found.pod.key] = f"its annotation {found.annotation}"
+        for pod in candidate.pods:
+            pdbs = get_pdbs(pod)
+            pdb_names = ["/".join(pdb.key) for pdb in pdbs]
+            if drain.is_blocked_by_pdbs(pod, pdbs) or deadlocked.intersection(pdb_names):
+                causes[pod.key] = f"PDB {', '.join(pdb_names)}"
+        for key, cause in sorted(causes.items()):
+            message = (
+                f"the drain waits up to {format_duration(limit_s)} for it, and then deletes it "
+                f"despite {cause} (terminationGracePeriod)"
+            )
+            yield HeldPod(limit_s, PlanRisk(RiskKind.FORCED, "/".join(key), message))

@@ -1,0 +1,51 @@
+"""Hands the deadline of a forced drain over to Karpenter.
+
+Beside Karpenter, unmoor may evict pods but not delete them. When a pod must be deleted, the drain
+deletes the NodeClaim instead, and Karpenter deletes the pod. Karpenter would count
+``terminationGracePeriod`` again from that moment, so the claim then gets the drain's own deadline.
+
+The deadline is written only after the deletion. On a claim that a cancelled command keeps, it would
+cut off a later drain.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from unmoor.lifecycle.effects import Delete, patch_metadata
+from unmoor.lifecycle.step import Step
+from unmoor.lifecycle.termination.drain import DrainOptions, DrainProgress
+from unmoor.lifecycle.termination.eviction import Memory
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.moment import rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.termination import forced_drain
+
+
+def add_to_options(view: View, node: Node, options: DrainOptions) -> DrainOptions:
+    deadline = forced_drain.get_deadline(view, node)
+    return replace(options, deadline=deadline, is_forced=True) if deadline.at else options
+
+
+def needs_deletion(progress: DrainProgress) -> bool:
+    """Return whether the drain can keep its deadline only by deleting a pod."""
+    return any(isinstance(effect, Delete) for effect in progress.step.effects)
+
+
+def pass_on(view: View, node: Node) -> Step[Memory] | None:
+    """Set the deadline on the node's deleted claim. Return None if the drain has no deadline."""
+    at, claim = forced_drain.get_deadline(view, node).at, view.node_claim_for_node(node)
+    if at is None:
+        return None
+    if claim is None or not claim.is_deleting:
+        return Step()
+    key = names.KARPENTER_TERMINATION_TIME
+    with suppress(ValueError, TypeError):  # A missing or malformed time is replaced.
+        if datetime.fromisoformat(claim.metadata.annotations.get(key, "")) <= at:
+            return Step()
+    cause = "terminationGracePeriod counts from the start of the drain"
+    return Step(effects=(patch_metadata(claim, annotations={key: rfc3339(at)}, cause=cause),))

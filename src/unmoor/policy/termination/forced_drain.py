@@ -1,0 +1,64 @@
+"""Decides when a command may drain a node despite PDBs and protected pods, and until when it waits.
+
+A NodeClaim's ``terminationGracePeriod`` guarantees that its node is replaced. As in Karpenter,
+expiration and drift then take the node although its pods would block them. The drain still waits
+for those pods, but only until the period ends. ``unmoor.drainDeadline`` alone gives no such right.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+
+from unmoor.model.core.node import Node
+from unmoor.model.duration import format_duration
+from unmoor.model.karpenter.node_claim import parse_seconds
+from unmoor.model.moment import add_seconds
+from unmoor.model.state.snapshot import View
+from unmoor.policy.termination.drain import DrainDeadline
+from unmoor.policy.termination.last_replica import get_draining_command
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
+
+OVERRIDDEN_REASONS = frozenset({Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS, Reason.DO_NOT_EVICT})
+"""The blockers that only delay a forced drain."""
+
+
+def get_grace_period_s(view: View, node: Node) -> int | None:
+    """Return the ``terminationGracePeriod`` of the node's NodeClaim, or None without one."""
+    claim = view.node_claim_for_node(node)
+    text = "" if claim is None else claim.spec.termination_grace_period
+    return parse_seconds(text) if text else None
+
+
+def is_forced(view: View, node: Node, method: str) -> bool:
+    return method in EVENTUAL_METHODS and get_grace_period_s(view, node) is not None
+
+
+def are_all_forced(view: View, node_names: Iterable[str], method: str) -> bool:
+    return all(is_forced(view, node, method) for node in filter(None, map(view.node, node_names)))
+
+
+def get_deadline(view: View, node: Node) -> DrainDeadline:
+    """Return the deadline of the forced drain that a command runs on the node, if it runs one.
+
+    It counts from the start of the drain, which beside Karpenter is long before the deletion.
+    A node that is replaced ahead of its expiry keeps its pods for the period after that expiry.
+    """
+    command, length_s = get_draining_command(view, node), get_grace_period_s(view, node)
+    if command is None or length_s is None or command.spec.method not in EVENTUAL_METHODS:
+        return DrainDeadline()
+    since = command.status.phase_since
+    if since and command.spec.method == Method.EXPIRATION:
+        since = max(since, _get_expiry(view, node) or since)
+    return DrainDeadline(since and add_seconds(since, length_s), length_s=length_s)
+
+
+def _get_expiry(view: View, node: Node) -> datetime | None:
+    claim = view.node_claim_for_node(node)
+    ttl_s = None if claim is None else parse_seconds(claim.spec.expire_after)
+    return None if claim is None or ttl_s is None else add_seconds(claim.created_at, ttl_s)
+
+
+def describe(view: View, node: Node) -> str:
+    period = format_duration(get_grace_period_s(view, node) or 0)
+    return f"pods that block the drain are deleted within terminationGracePeriod ({period})"
