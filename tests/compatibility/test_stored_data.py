@@ -17,6 +17,7 @@ from unmoor.app.replay.world import Restored
 from unmoor.app.snapshot.loader import SnapshotOptions, from_files
 from unmoor.host.state_file import StateFile
 from unmoor.model import handover
+from unmoor.model.config.settings import Settings
 from unmoor.model.kinds import KINDS
 from unmoor.sim.virtual_time import run
 
@@ -109,7 +110,7 @@ def test_custom_resources_decode_whole(path):
         assert find_lost_paths(stored, loaded) == []
 
 
-@each_cluster("*-idle.json*", "*-halted.json*")
+@each_cluster("*-idle.json*")
 def test_an_upgrade_drifts_no_node_and_changes_no_record(path, tmp_path):
     stored = read_cluster(path)
 
@@ -136,6 +137,22 @@ def test_an_edit_after_the_upgrade_still_drifts_the_stored_nodes(path, tmp_path)
     _, _, drifted = upgrade(path, tmp_path, stored)
 
     assert drifted == by_name(stored["items"], *CLAIM_KINDS).keys()
+
+
+@each_cluster("*-halted.json.gz")
+def test_a_halted_rollout_starts_no_canary_before_its_retry_is_due(path, tmp_path):
+    stored = read_cluster(path)
+    [failed] = by_name(stored["items"], "Disruption").values()
+
+    after, _, drifted = upgrade(path, tmp_path, stored)
+
+    commands = by_name(after, "Disruption")
+    assert commands.pop(failed["metadata"]["name"])["status"] == failed["status"]
+    [canary] = commands.values()
+    started_at = datetime.fromisoformat(canary["metadata"]["creationTimestamp"])
+    delay = started_at - datetime.fromisoformat(failed["status"]["finishedAt"])
+    assert delay.total_seconds() >= Settings().timing.failed_offering_ttl_s
+    assert (len(canary["spec"]["nodes"]), drifted) == (1, list_drifted(stored["items"]))
 
 
 @each_cluster("beside-adopted-idle.json.gz")
