@@ -2,12 +2,15 @@
 
 import json
 
+import msgspec
 import pytest
 
 from tests.support.analysis.plan_validator.inputs import load_catalog
 from tests.support.analysis.plan_validator.validate import validate_plan
 from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj, pod, propose
 from tests.support.app.v1_dumps import member, node_pool, plan, read_report, run
+from unmoor.analysis.apply import direct_mode, preconditions
+from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.app.replay.run import ReplayScenario, replay
 from unmoor.model import names
 from unmoor.policy.verdict import Reason
@@ -262,3 +265,20 @@ def test_a_replay_removes_what_the_plan_removes():
     assert {violation.pod for violation in report.violations} == {"shop/p"}
     planned = {name for command in valid_plan(items) for name in command["nodes"]}
     assert set(report.removed_nodes) == planned == {"dead", "expired", "a"}
+
+
+def test_apply_forces_a_drain_only_through_the_controller_and_as_planned():
+    unblocked = [small_pool(), *due("a", "drift", terminationGracePeriod="1h"), pod("p", "a")]
+    blocked = [*unblocked, build_pdb()]
+    snapshot = load_snapshot(*blocked)
+    with_risk, without_risk = (msgspec.convert(plan(i), PlanDocument) for i in (blocked, unblocked))
+
+    def validate(document):
+        view, moment = snapshot.store.freeze(), snapshot.moment
+        return preconditions.validate_command(view, document, 0, [view.node("a")], moment)
+
+    assert validate(with_risk).action == "drift/replace"
+    with pytest.raises(preconditions.PreconditionError, match="blocked by PDB"):
+        validate(without_risk)
+    with pytest.raises(preconditions.PreconditionError, match="requires a running controller"):
+        direct_mode.check_not_forced(with_risk.commands[0])
