@@ -35,7 +35,7 @@ def find_tool(metadata: JSON) -> str:
 def is_annotation_applied(metadata: JSON, key: str) -> bool:
     """Return whether an applied manifest is known to have the annotation.
 
-    A tool that applies neither on the server nor as kubectl does leaves no such record.
+    Only server-side apply and ``kubectl apply`` leave such a record.
     """
     if f'"{key}"' in (metadata.get("annotations") or {}).get(LAST_APPLIED, ""):
         return True

@@ -14,7 +14,7 @@ from unmoor.model.moment import rfc3339
 LEASE_NAME = "karpenter-leader-election"
 DEFAULT_DURATION_S = 15
 RESTART_GRACE_S = 60.0
-"""How long after its Lease was released or expired Karpenter is taken to be restarting."""
+"""Karpenter counts as restarting for this long after its Lease was released or has expired."""
 
 
 class KarpenterStatus(msgspec.Struct, frozen=True):
@@ -29,7 +29,7 @@ class KarpenterStatus(msgspec.Struct, frozen=True):
     namespace: str = ""
     pod: str = ""
     is_restarting: bool = False
-    """The Lease is stale, but only since a moment ago."""
+    """Whether the Lease has been stale for less than ``RESTART_GRACE_S``."""
     leader_since: datetime | None = None
 
 

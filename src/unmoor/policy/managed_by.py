@@ -84,17 +84,15 @@ def explain_foreign_node(view: View, node: Node) -> str:
 
 def explain_unmanaged_node_claim(node_claim: NodeClaim, identity: OperatorIdentity) -> str:
     if not has_managed_by_annotation(node_claim.metadata.annotations, identity):
-        return _explain_missing_annotation(f"{node_claim.display_name}", identity)
+        return _explain_missing_annotation(node_claim.display_name, identity)
     if not identity.scheme:
         return (
             f"{node_claim.display_name} is annotated for this cluster, but no cloud is "
-            "configured to "
-            "manage it; start with --cloud NAME"
+            "configured to manage it; start with --cloud NAME"
         )
     return (
         f"{node_claim.display_name} has providerID {node_claim.provider_id}, but the "
-        "configured cloud is "
-        f'"{identity.scheme}", so its instance state is unknown'
+        f'configured cloud is "{identity.scheme}", so its instance state is unknown'
     )
 
 

@@ -211,7 +211,7 @@ def validate_command(
 
 
 def _check_forced_drains(planned: PlanCommand, results: Sequence[CandidateResult]) -> None:
-    """Raise PreconditionError if a pod would be deleted by force, but not in the plan."""
+    """Raise PreconditionError if a pod would be deleted by force, unlike in the plan."""
     if all(risk.kind is not RiskKind.FORCED for risk in planned.risks):
         for result in results:
             if cause := result.verdict.evidence.get(OVERRIDES):

@@ -106,7 +106,7 @@ def check_handovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Fin
 
 
 def _find_converted(view: View, name: str) -> NodePool | None:
-    """Return the pool in the view, where it has another name if a Provisioner has its own."""
+    """Return the pool in the view, which renames it if a Provisioner has the same name."""
     pools = (pool for pool in view.sorted(NODE_POOLS) if pool.origin is Origin.NODE_POOL)
     return next((p for p in pools if p.template_labels.get(names.NODE_POOL) == name), None)
 

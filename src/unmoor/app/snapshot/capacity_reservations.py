@@ -73,7 +73,7 @@ def _read_availability(book: PriceBook | None, types: Iterable[InstanceType]) ->
 
 
 def _with_sizes(instance_type: InstanceType, sizes: Mapping[str, int]) -> InstanceType:
-    # A price of 0 would count as unknown. This one also makes the smallest reservation go first.
+    # A price of 0 would count as unknown. This price also puts the smallest reservation first.
     price = MIN_PRICE * max(instance_type.capacity.get(CPU, 0) // 1000, 1)
     billed = (o for o in instance_type.offerings if o.capacity_type != names.RESERVED)
     reserved = (

@@ -117,7 +117,7 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def karpenter_pools(self) -> dict[str, NodePool]:
-        """Karpenter's NodePools as they were read, by name. Standalone unmoor leaves it none."""
+        """Karpenter's NodePools as they were read, by name; none if unmoor runs standalone."""
         pools = self.unconverted.sorted(kinds.NODE_POOLS) if self.unconverted else ()
         return {pool.name: pool for pool in pools}
 

@@ -87,7 +87,7 @@ class DaemonSetTracker:
 
     def __init__(self, view: View) -> None:
         self.all: tuple[DaemonSetInfo, ...]
-        """The DaemonSets that are not being deleted by namespace and name, then inferred ones."""
+        """The DaemonSets not being deleted, sorted by namespace and name, then inferred ones."""
         self._read_all(view)
 
     def _read_all(self, view: View) -> None:

@@ -101,7 +101,7 @@ def build_state_node(
     else:
         base = _without_pods(sources)
         matching = matching_daemon_sets(daemons, base.name, base.labels, base.taints)
-        if base.is_initialized:  # It shows which per-node pods it gets, so nothing is inferred.
+        if base.is_initialized:  # It already has its per-node pods, so none are inferred.
             matching = tuple(daemon for daemon in matching if not daemon.is_inferred)
     pods = tuple([pod for pod in sources.pods if not pod.is_terminal])
     reserved = missing_daemon_requests(matching, pods)

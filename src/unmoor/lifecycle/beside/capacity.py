@@ -48,7 +48,11 @@ def find_error(view: View, claim: NodeClaim) -> Problem | None:
 
 
 def _describe_deletion(view: View, claim: NodeClaim) -> str:
-    """Karpenter also deletes a claim if its node class, and so its pool, is not ready."""
+    """Describe the claim's deletion if it points to a lack of capacity, or return "".
+
+    It does so only if the pool is Ready, because Karpenter also deletes a claim whose node class
+    is not.
+    """
     current, pool = view.node_claim(claim.name), view.node_pool(claim.node_pool_name)
     ready = find_condition(pool.status.conditions, READY) if pool else None
     if (current is not None and not current.is_deleting) or ready is None or not ready.is_true:

@@ -1,6 +1,6 @@
 """Lowers a claim's resource requests to what Karpenter's provider expects of its instance types.
 
-The provider drops every type that is too small by its own figures. Those know nothing of what a
+The provider drops every type that is too small by its own figures. Those leave out what a
 node advertises later, such as time-sliced GPUs or the resources of another device plugin.
 """
 

@@ -57,7 +57,7 @@ from unmoor.policy.provisioning import offerings
 CAPACITY_TYPE_ORDER = (names.SPOT, names.ON_DEMAND)
 """Karpenter's own order of preference, when no reservation has room."""
 MAX_PRICE_MARKUP = 2.0
-"""A type that replaces a drifted or expired node may cost this much of the cheapest that fits."""
+"""A type that replaces a drifted or expired node may cost this multiple of the cheapest."""
 
 
 def create(
@@ -182,7 +182,7 @@ def _drop_expensive(
     if not prices:
         return offered
     types = {choice.type.name: choice.type for choice in offered}
-    # Spot is interrupted less often with many types, so all are kept that beat on-demand.
+    # Spot is interrupted less often with many types, so those cheaper than on-demand are kept.
     on_demand = (
         o.price_usd_per_h or inf
         for it in types.values()
@@ -205,7 +205,7 @@ def _get_min_values(pool: NodePool) -> MinValues:
 
 
 def _get_affordable_price(view: View, command: Disruption) -> float:
-    """Return the price of the most expensive old node. Consolidation has bounded its types."""
+    """Return the highest price of an old node, or infinity if consolidation has set a limit."""
     if _is_cost_driven(command):
         return inf
     pricer, nodes = NodePricer(view), (view.node(node.name) for node in command.nodes)

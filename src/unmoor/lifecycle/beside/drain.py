@@ -3,7 +3,8 @@
 Karpenter plans for the pods of a deleting claim by its own rules, and may launch nodes that the
 command does not need. So the deletion comes last, and until then the command can be cancelled.
 Karpenter tells load balancers and operators of a drain only at that deletion, so this drain
-announces itself before the first eviction.
+announces itself before the first eviction. Only a forced drain deletes the claim while pods remain;
+see ``deadline``.
 """
 
 from __future__ import annotations

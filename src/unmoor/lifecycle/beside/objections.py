@@ -1,4 +1,4 @@
-"""Finds out why a command beside Karpenter must leave a node that it has marked.
+"""Finds out why a command beside Karpenter must keep a node that it has marked.
 
 The orchestrator and the drain both check this, because the drain goes on while the orchestrator is
 busy with a search.
@@ -24,7 +24,7 @@ from unmoor.policy.verdict import Reason, Verdict
 
 
 def check_node(view: View, command: Disruption, node: Node, moment: Moment) -> Verdict | None:
-    """Return why the command must leave a node whose claim it has not deleted yet, or None."""
+    """Return why the command must keep a node whose claim it has not deleted yet, or None."""
     cause = next(filter(None, _list_objections(view, command, node, moment)), "")
     if not cause:
         return None

@@ -198,7 +198,7 @@ def determine_phase(view: View, command: Disruption, memory: Memory, moment: Mom
         if kept := tuple(filter(None, (check_node(view, command, n, moment) for n in nodes))):
             return ExcludingNodes(kept)
     phase = _determine_next(view, command, memory, moment)
-    # Whatever stops a command goes ahead during the pause; only its progress and timeouts wait.
+    # A paused command can still be cancelled, but it does not advance or time out.
     is_progress = isinstance(phase, Transitioning | CreatingReplacements | ReplacementsFailed)
     if is_progress or (isinstance(phase, DeletingNodes) and phase.pending):
         cause = get_mode(view.identity).check_provisioner(view, moment)

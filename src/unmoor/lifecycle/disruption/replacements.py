@@ -245,7 +245,7 @@ def describe_not_ready(view: View, node_claim: NodeClaim) -> str:
 
 
 def _list_missing(view: View, node_claim: NodeClaim, node: Node) -> Iterator[str]:
-    """Yield what the planned pods need from a node's agents, which initialization does not await.
+    """Yield what the planned pods need and an initialized node may still lack.
 
     These are the resources that the claim could not request in full, and a CSI driver's labels.
     """

@@ -69,7 +69,7 @@ class QueryKind(StrEnum):
     The controller records this itself, without a query.
     """
     LAUNCH_FAILURES = "launch-failures"
-    """As REGISTRATION_FAILURES -> how many of the NodePool's instances in a row ended early."""
+    """Keyed like REGISTRATION_FAILURES -> how many of the pool's instances in a row ended early."""
     NOMINATION = "nomination"
     """``str(Ref)`` of a node or NodeClaim -> the keys of the pods that unmoor nominated to it."""
     DESTINATION = "destination"

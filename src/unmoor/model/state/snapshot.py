@@ -175,7 +175,7 @@ class View:
     """
 
     _alias_sources = frozenset((NODES.kind, CSI_NODES.kind))
-    """The kinds whose changes make ``label_aliases`` be found again."""
+    """A change to one of these kinds invalidates ``label_aliases``."""
 
     def __init__(
         self, settings: Settings = Settings(), identity: OperatorIdentity = OperatorIdentity()

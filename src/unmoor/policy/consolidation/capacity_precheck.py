@@ -145,7 +145,7 @@ def _get_node_capacity(simulation: SchedulingSimulation, name: str) -> NodeCapac
 
 
 def _to_replacement_option(instance_type: InstanceType) -> ReplacementOption | None:
-    # A reservation may be full, and would hide every smaller type at its price.
+    # Reservations are left out: one may be full, and its price would hide every smaller type.
     prices = [o.price_usd_per_h for o in instance_type.offerings if o.is_available and not o.size]
     known_prices = [price for price in prices if price]
     if not known_prices:

@@ -1,4 +1,4 @@
-"""Finds the empty nodes that CapacityBuffers need, and words the verdicts about them."""
+"""Finds the empty nodes that CapacityBuffers need, and builds the verdicts about them."""
 
 from __future__ import annotations
 

@@ -45,7 +45,7 @@ def list_reserved_types(
 ) -> SchedulingResult:
     """Add to each claim the types that have a reservation, even one that seems to be full.
 
-    Only the cloud knows whether it is, and uses it if it is not.
+    Only the cloud knows whether a reservation has room, and it uses one that does.
     """
 
     def extend(planned: NewNodeClaim) -> NewNodeClaim:
@@ -88,7 +88,7 @@ def _list_unlaunched(ctx: DisruptionContext) -> Iterator[tuple[str, Sequence[str
         for spec in command.spec.replacements:
             claim = ctx.view.node_claim(spec.name)
             if claim is None or not claim.is_launched:
-                with suppress(RequirementError):  # The command fails for that.
+                with suppress(RequirementError):  # That command fails, and launches nothing.
                     requirements = Requirements.from_api(spec.requirements)
                     yield spec.node_pool, spec.instance_types, requirements
 

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from unmoor.engine.removal.unremovable import BlockingPod
 
 _KEPT_REASONS = frozenset({Reason.LOW_SAVINGS_OR_COOLDOWN, Reason.NODE_POOL_CONSTRAINT})
-"""Reasons with a remedy of their own, which a CapacityBuffer does not take the place of."""
+"""These reasons have their own remedy, so a CapacityBuffer is only added to their message."""
 
 
 def list_stranded_pods(plan: SchedulingResult) -> list[Key]:

@@ -84,7 +84,7 @@ def _list_failures(commands: Iterable[Disruption]) -> list[Disruption]:
 
 
 def find_open_breakers(view: View, moment: Moment) -> dict[str, PoolBreaker]:
-    """Return the open breakers by pool. One also closes if no command needs to try again."""
+    """Return the open breakers by pool. One also closes when its last failure is not recent."""
     max_failures, timing = view.settings.max_consecutive_failures, view.settings.timing
     breakers = {}
     for pool in view.sorted(NODE_POOLS) if max_failures else ():

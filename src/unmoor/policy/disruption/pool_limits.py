@@ -23,7 +23,7 @@ from unmoor.policy.modes import get_mode
 from unmoor.policy.verdict import Reason
 
 ALL_LIMITS = "limits"
-"""The bound of a pool that has no room for old and new nodes together."""
+"""The ``bound`` of a violation if a pool has no room for the old and new nodes together."""
 
 
 class PoolLimitViolation(NamedTuple):

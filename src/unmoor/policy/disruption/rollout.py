@@ -36,7 +36,7 @@ from unmoor.policy.verdict import Reason
 
 REVISION_CHARS = 16
 KEPT_FAILURES = 5
-"""Pruning keeps this many failures of a template, by which the default delay has its maximum."""
+"""Pruning keeps this many failures of a template, enough to reach the longest default delay."""
 
 
 class Stage(StrEnum):
@@ -154,7 +154,8 @@ def _get_retry_time(view: View, failures: list[Disruption], share: float = 1.0) 
 def _list_since_halt(view: View, current: list[Disruption], pool: NodePool) -> list[Disruption]:
     """Return the commands that started after the last halt, or all if there was none.
 
-    The middle of the delay separates them, since the API server's clock may differ from ours.
+    A command counts if it started after the middle of the delay, which allows for clock skew
+    between the API server and unmoor.
     """
     if not (failures := _list_failures(current, pool)):
         return current

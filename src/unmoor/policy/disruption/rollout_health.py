@@ -77,7 +77,7 @@ def judge(view: View, command: Disruption, pool: str, moment: Moment) -> Health 
 
 
 def get_end_time(command: Disruption) -> datetime | None:
-    """A stalled drain may never end, so the pods that it has moved so far must do."""
+    """Return when the command finished or stalled, since a stalled drain may never end."""
     return command.stall.since if command.stall else command.status.finished_at
 
 

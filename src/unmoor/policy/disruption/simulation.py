@@ -241,7 +241,7 @@ class SchedulingSimulation:
 
     @cached_property
     def without_pool_rules(self) -> SchedulingSimulation | None:
-        """A simulation in which pools have only resource limits; None if they have nothing else."""
+        """A simulation in which pools keep only their resource limits; None if it is the same."""
         other = self.with_templates(map(pool_rules.remove_from_template, self.state.templates))
         return None if other is self else other
 

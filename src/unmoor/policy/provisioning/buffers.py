@@ -169,7 +169,10 @@ def _find_workload(view: View, namespace: str, ref: ScalableRef) -> WorkloadSpec
 
 
 def _build_pod(buffer: CapacityBuffer, template: PodTemplate) -> Pod:
-    """Keep what decides a pod's room. Its claims do not exist, and would make it unschedulable."""
+    """Build a virtual pod from the fields that decide its size and placement.
+
+    Volumes and resource claims are left out. They do not exist, and would make it unschedulable.
+    """
     namespaces = (buffer.namespace, buffer.namespace + _NAMESPACE_SUFFIX)
     source, affinity = template.spec, template.spec.affinity
     if affinity is not None:

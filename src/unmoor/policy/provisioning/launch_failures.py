@@ -1,9 +1,9 @@
 """Backs off a NodePool whose instances end before their nodes register.
 
 A cloud may accept a launch and then terminate the instance, for example because it cannot use the
-key of an encrypted volume. One such instance may be chance. From the second in a row, the NodePool
-pauses for a growing time, then launches one NodeClaim at a time and prefers other offerings. That
-ends when one of its nodes registers, or when its static fields change.
+key of an encrypted volume. One such instance may be a coincidence. From the second in a row, the
+NodePool pauses for a growing time, then launches one NodeClaim at a time and prefers other
+offerings. That ends when one of its nodes registers, or when its static fields change.
 """
 
 from __future__ import annotations

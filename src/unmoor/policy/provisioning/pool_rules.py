@@ -55,7 +55,7 @@ def apply_to_template(
 
 
 def remove_from_template(template: NodeClaimTemplate) -> NodeClaimTemplate:
-    """Return the template with only its resource limits, which removed nodes make room in."""
+    """Return the template with only its resource limits, in which removed nodes do not count."""
     return replace(
         template,
         limits=_without_node_count(template.limits),

@@ -2,7 +2,7 @@
 
 A NodeClaim's ``terminationGracePeriod`` guarantees that its node is replaced. As in Karpenter,
 expiration and drift then take the node although its pods would block them. The drain still waits
-for those pods, but only until the period ends. ``unmoor.drainDeadline`` alone gives no such right.
+for those pods, but only until the period ends. ``unmoor.drainDeadline`` alone forces no drain.
 """
 
 from __future__ import annotations

@@ -249,7 +249,7 @@ def _pod_leaves_by_eviction(
 ) -> Iterator[str]:
     """A pod is removed only by eviction, or after a drain deadline.
 
-    A drain that a ``terminationGracePeriod`` forces may delete it earlier by its own grace period.
+    A forced drain may delete it as much as the pod's own grace period before the deadline.
     """
     pod = entry.old or entry.obj
     if write.call.subresource == "eviction":
