@@ -21,7 +21,7 @@ SHUTDOWN_SEEDS ?= 1-4
 SHUTDOWN_WIDE ?= 1-60
 SEED ?= 1
 # A stage with a + runs in the background, on the CPU time that the later ones leave unused.
-SOAK ?= install system-packages controlplane chart-tools +swarm-wide +swarm-fresh soak-e2e tutorial soak-slow thorough
+SOAK ?= install system-packages controlplane chart-tools +swarm-wide +swarm-fresh soak-e2e e2e-nodes tutorial soak-slow thorough
 
 # Write bytecode files; otherwise every worker and subprocess compiles its modules again.
 PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
@@ -172,6 +172,10 @@ e2e-aws: $(STAMP) controlplane chart-tools ## Run `unmoor run --cloud aws` on th
 .PHONY: e2e-karpenter
 e2e-karpenter: $(STAMP) controlplane chart-tools ## Run unmoor beside real Karpenter on that control plane
 	@$(PYTEST_E2E) -m ci_karpenter
+
+.PHONY: e2e-nodes
+e2e-nodes: $(STAMP) controlplane chart-tools ## Run the image, the chart and the agent on real kubelets (needs root)
+	@PYTHONDONTWRITEBYTECODE= hack/nodes/run.sh $(BIN)/pytest -v -m soak_nodes tests/e2e/nodes
 
 ##@ Stages of .ci/run and make soak
 

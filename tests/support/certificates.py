@@ -17,13 +17,15 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 AUTHORITY: Final = {NameOID.COMMON_NAME: "unmoor test authority"}
+SERVICE_ADDRESS: Final = "10.0.0.1"
+"""The address of the `kubernetes` Service, at which pods reach the API server."""
 
 
 def write(directory: Path) -> None:
     """Write the CA, the server and admin certificates, and the service account signing key."""
     admin = {NameOID.COMMON_NAME: "certificate-admin", NameOID.ORGANIZATION_NAME: "system:masters"}
-    loopback = x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
-    names = [loopback, x509.DNSName("localhost"), x509.DNSName("kubernetes.default.svc")]
+    addresses = (x509.IPAddress(ipaddress.ip_address(a)) for a in ("127.0.0.1", SERVICE_ADDRESS))
+    names = [*addresses, x509.DNSName("localhost"), x509.DNSName("kubernetes.default.svc")]
     ca = x509.BasicConstraints(ca=True, path_length=0)
     key_usage = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
 

@@ -3,7 +3,16 @@
 import tomllib
 from pathlib import Path
 
-STAGES = ("quick", "ci_slow", "ci_e2e", "ci_karpenter", "soak_slow", "soak_e2e", "bench")
+STAGES = (
+    "quick",
+    "ci_slow",
+    "ci_e2e",
+    "ci_karpenter",
+    "soak_slow",
+    "soak_e2e",
+    "soak_nodes",
+    "bench",
+)
 TABLE = tomllib.loads((Path(__file__).parents[1] / "tiers.toml").read_text())
 LISTED = {entry: stage for stage, entries in TABLE.items() for entry in entries}
 
@@ -14,7 +23,7 @@ def resolve_stage(module, function, markers):
         return "bench"
     entries = (f"{module}::{function}", str(module), *map(str, module.parents))
     listed = next((LISTED[entry] for entry in entries if entry in LISTED), None)
-    if listed in {"ci_karpenter", "soak_slow", "soak_e2e"}:
+    if listed in {"ci_karpenter", "soak_slow", "soak_e2e", "soak_nodes"}:
         return listed
     if "e2e" in markers:  # also the real-server cases of a module that is listed as ci_slow
         return "ci_e2e"
