@@ -18,16 +18,21 @@ hack/nodes/build.sh "$UNMOOR_NODES_CACHE"
 TMPDIR=$(mktemp -d -t unmoor-nodes.XXXXXX)
 export TMPDIR UNMOOR_NODES_CGROUP=${TMPDIR##*/}
 
+remove_cgroups() {
+  find /sys/fs/cgroup -ignore_readdir_race -depth -type d -path "*/$UNMOOR_NODES_CGROUP-*" -delete
+}
+
 clean_up() {
   trap '' INT TERM HUP
   # shellcheck disable=SC2046  # there is at most one job
   kill -KILL $(jobs -p) 2>/dev/null || true
   # A cgroup is busy until the kernel has ended its processes.
-  for _ in {1..60}; do
-    find /sys/fs/cgroup -depth -type d -path "*/$UNMOOR_NODES_CGROUP-*" -delete 2>/dev/null && break
+  for _ in {1..300}; do
+    remove_cgroups 2>/dev/null && break
     sleep 1
   done
   rm -rf --one-file-system "$TMPDIR"
+  remove_cgroups # fails the run if one is left, and names it
 }
 trap clean_up EXIT
 trap 'exit 130' INT TERM HUP

@@ -398,6 +398,8 @@ class ControlPlane:
     def _controller_manager_arguments(self) -> list[str]:
         return [
             f"--root-ca-file={self.ca_file}",
+            # Otherwise it creates the default directory below /usr/libexec.
+            f"--flex-volume-plugin-dir={self.directory}/volume-plugins",
             f"--service-account-private-key-file={self.directory}/accounts.key",
             f"--node-monitor-period={self._node_monitor.period_s}s",
             f"--node-monitor-grace-period={self._node_monitor.grace_s}s",

@@ -43,7 +43,7 @@ def installed(tmp_path_factory):
         for name in SYSTEM_NODES:
             cluster.start_node(name, "--node-labels=role=system", images="pod unmoor")
         crds = subprocess.check_output([UNMOOR, "crds", "--api=v1"], text=True)
-        plane.kubectl("create", "--filename=-", input=crds)
+        plane.kubectl("apply", "--filename=-", input=crds)
         plane.kubectl("wait", "crds", "--all", "--for=condition=Established")
         cluster.watch_instances()
         plane.kubectl("create", "namespace", "karpenter")

@@ -275,7 +275,7 @@ def real_cluster(directory):
     )
     args = (
         "--bind-address=0.0.0.0",
-        "--authorization-mode=Node,RBAC",
+        "--authorization-mode=Node",  # in addition to RBAC
         "--enable-admission-plugins=NodeRestriction",
         "--kubelet-preferred-address-types=InternalIP",
         f"--kubelet-client-certificate={directory}/admin.crt",
