@@ -106,6 +106,13 @@ def test_more_dead_nodes_than_the_budget_allows_all_go():
     assert summarize(valid_plan([small_pool(), *empty, *busy])) == ["drift c", "emptiness a b"]
 
 
+def test_a_node_whose_pods_may_still_serve_needs_the_budget():
+    node, claim = dead(due("a", "drift"))
+    node["status"]["conditions"][0]["lastTransitionTime"] = NOW
+
+    assert propose(load_snapshot(small_pool(), node, claim, pod("p", "a"))).command is None
+
+
 @pytest.mark.parametrize("state", [dead, uninitialized])
 def test_a_budget_of_zero_keeps_a_broken_node(state):
     assert valid_plan([small_pool("0"), *state(due("bad", "expiration"))]) == []

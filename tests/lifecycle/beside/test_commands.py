@@ -569,6 +569,24 @@ async def test_a_blocked_pod_gets_the_grace_period_once(cluster, blocker):
 
 @pytest.mark.slow
 @in_virtual_time
+async def test_a_pod_gets_time_to_stop_after_a_deadline_that_passed_while_unmoor_was_down(cluster):
+    await start_blocked_drain(cluster, "pdb")
+    await cluster.process.kill()
+    await cluster.run_for(2 * PERIOD.total_seconds())
+    cluster.terminates = False
+
+    await cluster.start()
+
+    key = names.KARPENTER_TERMINATION_TIME
+    await cluster.until(lambda: key in get_metadata(cluster).get("annotations", {}))
+    left = datetime.fromisoformat(
+        get_metadata(cluster)["annotations"][key]
+    ) - datetime.fromisoformat(get_metadata(cluster)["deletionTimestamp"])
+    assert left == timedelta(seconds=100)
+
+
+@pytest.mark.slow
+@in_virtual_time
 async def test_a_node_that_is_replaced_early_keeps_its_pod_until_it_expires(cluster):
     await start_blocked_drain(cluster, "annotation", is_drifted=False, expireAfter="1h")
     pods = cluster.get_names(PODS)

@@ -251,8 +251,8 @@ def _find_window_end(ctx: DisruptionContext, verdicts: tuple[Verdict, ...]) -> d
     for verdict in (v for v in verdicts if v.reason is Reason.BUDGET_EXHAUSTED):
         candidate = ctx.candidate_cache.candidates[verdict.subject.name]
         reason = specs[verdict.method].budget_reason(candidate)
-        is_free = budget_accounting.is_free_to_remove(candidate)
-        examples[reason, candidate.node_pool.name, is_free] = candidate
+        is_exempt = budget_accounting.is_exempt(candidate, ctx.moment)
+        examples[reason, candidate.node_pool.name, is_exempt] = candidate
     ends = (
         budget_accounting.get_next_allowed_time(ctx, candidate, reason)
         for (reason, _, _), candidate in examples.items()

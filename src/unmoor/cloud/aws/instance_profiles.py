@@ -82,7 +82,10 @@ class InstanceProfiles:
             name, roles = profile["InstanceProfileName"], [r["RoleName"] for r in profile["Roles"]]
             # A cluster of the same name in another region has the same path, but other names.
             is_own = all(name == build_name(self._client.region, cluster, role) for role in roles)
-            if not is_own or profile["Path"] != _path(cluster):
+            # Without a role, the name proves nothing: the other cluster may be creating it.
+            if not (is_own and (roles or name in self._deleted)) or profile["Path"] != _path(
+                cluster
+            ):
                 continue
             if await self._instances.uses_profile(profile["Arn"]):
                 continue

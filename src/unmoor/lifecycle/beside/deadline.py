@@ -21,7 +21,7 @@ from unmoor.lifecycle.termination.drain import DrainOptions, DrainProgress
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
 from unmoor.model.core.node import Node
-from unmoor.model.moment import rfc3339
+from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.termination import forced_drain
 
@@ -41,8 +41,11 @@ def pass_on(view: View, node: Node) -> Step[Memory] | None:
     at, claim = forced_drain.get_deadline(view, node).at, view.node_claim_for_node(node)
     if at is None:
         return None
-    if claim is None or not claim.is_deleting:
+    if claim is None or (deleted_at := claim.metadata.deletion_timestamp) is None:
         return Step()
+    # The deadline may have passed while unmoor was down. Pods still get their time to stop.
+    grace_s = max((pod.grace_s for pod in view.pods_on(node.name)), default=0)
+    at = max(at, add_seconds(deleted_at, grace_s))
     key = names.KARPENTER_TERMINATION_TIME
     with suppress(ValueError, TypeError):  # A missing or malformed time is replaced.
         if datetime.fromisoformat(claim.metadata.annotations.get(key, "")) <= at:

@@ -22,11 +22,13 @@ from datetime import datetime
 import msgspec
 
 from unmoor.model import names
+from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODES
+from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption import budgets
@@ -43,6 +45,10 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 CLUSTER_LIMIT_KEY = "unmoor.maxDisruptedNodes"
 NODE_POOL_LIMIT_KEY = "unmoor.maxDisruptedNodesPerProvisioner"
+RECOVERY_S = 300.0
+"""The pods of a NotReady node may still be serving. By default, Kubernetes evicts them after this
+long.
+"""
 
 
 class _NodeCounts(msgspec.Struct):
@@ -151,7 +157,7 @@ def get_next_allowed_time(
 ) -> datetime | None:
     """Return when the budgets next allow removing the node if no other node changes, or None."""
     nodes, in_use = get_budget_counts(ctx, candidate.node_pool.name)
-    in_use = 0 if is_free_to_remove(candidate) else in_use
+    in_use = 0 if is_exempt(candidate, ctx.moment) else in_use
     return budgets.get_next_allowed_time(
         candidate.node_pool, reason, nodes or 1, in_use, ctx.moment.wall
     )
@@ -175,6 +181,13 @@ def is_free_to_remove(candidate: Candidate) -> bool:
     return not candidate.node.is_ready or not (candidate.node.is_initialized or candidate.pods)
 
 
+def is_exempt(candidate: Candidate, moment: Moment) -> bool:
+    """Return whether the node may go although other nodes have used up the budget."""
+    ready = find_condition(candidate.node.status.conditions, "Ready")
+    may_recover = ready is not None and moment.is_recent(ready.last_transition_time, RECOVERY_S)
+    return is_free_to_remove(candidate) and not (candidate.pods and may_recover)
+
+
 class _BudgetTracker:
     def __init__(
         self, ctx: DisruptionContext, selected: Iterable[Candidate] = (), *, running: str = ""
@@ -189,7 +202,7 @@ class _BudgetTracker:
         settings, name = self._ctx.view.settings, candidate.node_pool.name
         counts = self._counts
         allowed = self._get_allowed(candidate.node_pool, reason)
-        in_use = 0 if is_free_to_remove(candidate) else counts.unavailable[name]
+        in_use = 0 if is_exempt(candidate, self._ctx.moment) else counts.unavailable[name]
         if allowed.max_nodes is not None and in_use >= allowed.max_nodes:
             return self._build_exhausted_verdict(candidate, method, allowed)
         limits = (
