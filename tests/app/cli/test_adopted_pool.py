@@ -9,7 +9,7 @@ from tests.support.app.kubectl_dumps import encode_list, node_with_claim, pool
 from tests.support.engine.states import make_state_node
 from unmoor.app.cli import main
 from unmoor.app.snapshot.loader import from_files
-from unmoor.model.core.taint import CORDON, DISRUPTED
+from unmoor.model.core.taint import CORDON, DISRUPTED, DRAIN_SIGNAL
 from unmoor.model.handover import ZERO_BUDGET, adopt_patch
 from unmoor.policy.rescheduling.drain_simulation import as_drained
 from unmoor.sim.apiserver.json_patch import merge
@@ -86,16 +86,18 @@ def test_a_zero_budget_does_not_stop_karpenter_from_expiring_nodes(is_adopted):
     assert ("Expired" in text, "Karpenter still deletes" in text) == (not is_adopted, is_adopted)
 
 
-@pytest.mark.parametrize(("node_pool", "mark"), [(pool(), CORDON), (adopted(pool()), DISRUPTED)])
+@pytest.mark.parametrize(
+    ("node_pool", "marks"), [(pool(), (CORDON,)), (adopted(pool()), (DISRUPTED, DRAIN_SIGNAL))]
+)
 def test_a_drain_is_simulated_with_the_mark_that_the_controller_would_set(
-    tmp_path, node_pool, mark
+    tmp_path, node_pool, marks
 ):
     path = tmp_path / "dump.json"
     path.write_bytes(dump(node_pool))
 
     drained = as_drained(from_files([path]).store, make_state_node("a"))
 
-    assert (drained.taints, drained.is_cordoned) == ((mark,), mark is CORDON)
+    assert (drained.taints, drained.is_cordoned) == (marks, CORDON in marks)
 
 
 @pytest.mark.parametrize("kind", ["nodeclaim", "machine", "nodeclaims.karpenter.sh"])

@@ -11,7 +11,7 @@ import json
 import signal
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 from tests.support import ports
 from tests.support.controlplane import BUILD, ControlPlane, binaries_or_skip, eventually
@@ -21,7 +21,6 @@ from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import names, resources
 from unmoor.model.crds.definitions import all_crds
 from unmoor.model.moment import rfc3339_micro
-from unmoor.runtime.clock import SystemClock
 from unmoor.sim.node.kubelet import HOLLOW_LABEL
 
 NAMESPACE = "kube-system"
@@ -165,7 +164,7 @@ class Karpenter:
     def shut_down(self, *, ago_s: float = 0.0) -> None:
         """Stop Karpenter and release its Lease, as the AWS provider does on SIGTERM."""
         self.stop()
-        released_at = rfc3339_micro(SystemClock().now().wall - timedelta(seconds=ago_s))
+        released_at = rfc3339_micro(datetime.now(UTC) - timedelta(seconds=ago_s))  # noqa: TID251
         spec = {"holderIdentity": "", "leaseDurationSeconds": 1, "renewTime": released_at}
         patch = ("--type=merge", f"--patch={json.dumps({'spec': spec})}")
         self.plane.kubectl("patch", "lease", LEASE, f"--namespace={NAMESPACE}", *patch)
