@@ -15,9 +15,11 @@ from tests.support.builders import machine, node, pod, provisioner
 from tests.support.engine.objects import daemon_set
 from tests.support.engine.random_states import ByteChooser, random_pods, random_state
 from unmoor.engine import solver
-from unmoor.engine.cluster_state import VIEW_KINDS
+from unmoor.engine.cluster_state import VIEW_KINDS, is_view_unchanged
 from unmoor.engine.scheduling import reference
 from unmoor.engine.snapshot.builder import STATE_KINDS, ClusterStateBuilder
+from unmoor.model import names
+from unmoor.model.core.meta import with_meta
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.state.snapshot import INDEXES, View
 
@@ -60,12 +62,24 @@ def test_simulation_reads_only_view_kinds() -> None:
     for seed in range(STATE_COUNT):
         rng = ByteChooser(Random(seed).randbytes(400))
         state, pods = random_state(rng), random_pods(rng)
+        _ = state.view.label_aliases  # The view keeps them, and the cache compares them.
         parts = record_reads(state.view)
         plans = (reference.solve(state, pods), solver.solve(state, pods))
         assert dict(plans[0].unschedulable) == dict(plans[1].unschedulable)
         seen |= kinds_seen(parts)
 
     assert seen == set(VIEW_KINDS)
+
+
+def test_a_new_label_alias_invalidates_cached_results() -> None:
+    labels = {names.ZONE: "a", "topology.disk.csi.azure.com/zone": "a"}
+    before, after = (
+        View.from_objects(node("a")),
+        View.from_objects(with_meta(node("a"), labels=labels)),
+    )
+
+    assert is_view_unchanged(View.from_objects(node("a")), before)
+    assert not is_view_unchanged(after, before)
 
 
 def test_builder_reads_only_state_kinds() -> None:

@@ -310,7 +310,7 @@ async def test_takeover_keeps_instances_and_drifts_only_what_had_drifted(cluster
     assert len(cluster.bound_pods()) == 3
 
 
-async def start_forced_drift(cluster):
+async def _start_forced_drift(cluster):
     """Drift the only node, and return it and its pods once its drain has begun."""
     (node,), pods = cluster.all(kinds.NODES), cluster.all(kinds.PODS)
     template = {"metadata": {"labels": {"revision": "2"}}}
@@ -328,8 +328,8 @@ def is_running(cluster, pod):
     return pod["metadata"]["uid"] in {p["metadata"]["uid"] for p in running}
 
 
-async def expect_deletion_at_the_deadline(cluster):
-    node, pods = await start_forced_drift(cluster)
+async def _expect_deletion_at_the_deadline(cluster):
+    node, pods = await _start_forced_drift(cluster)
     assert len(cluster.all(kinds.NODES)) == 2
 
     await cluster.advance(585)
@@ -347,7 +347,7 @@ async def test_drift_deletes_a_pod_despite_its_pdb_when_the_grace_period_ends(cl
     await cluster.api.create(*fixtures.pdb("web", "default", "web", maxUnavailable=0))
     await cluster.deploy(1)
 
-    await expect_deletion_at_the_deadline(cluster)
+    await _expect_deletion_at_the_deadline(cluster)
 
 
 @scenario
@@ -355,7 +355,7 @@ async def test_drift_keeps_a_protected_pod_until_the_grace_period_ends(cluster):
     await cluster.create_pool(claim={"terminationGracePeriod": "10m"})
     await cluster.deploy(1, annotations={names.DO_NOT_EVICT: "true"})
 
-    await expect_deletion_at_the_deadline(cluster)
+    await _expect_deletion_at_the_deadline(cluster)
 
 
 @scenario
@@ -365,7 +365,7 @@ async def test_drift_keeps_a_node_for_its_protected_daemon_until_the_grace_perio
     await cluster.api.create(*fixtures.workload(kinds.DAEMON_SETS, "agent", "default", daemon))
     await cluster.deploy(1)
 
-    node, _ = await start_forced_drift(cluster)
+    node, _ = await _start_forced_drift(cluster)
 
     await cluster.advance(560)
     assert cluster.env.server.has(ref(node))

@@ -33,7 +33,10 @@ from unmoor.model.state.versioned_table import TableSnapshot
 _WHOLE_KINDS = (NAMESPACES.kind, PVCS.kind, VOLUMES.kind, ATTACHMENTS.kind, STORAGE_CLASSES.kind)
 """The kinds of which any change can affect a simulation. Of an owner, only the template can."""
 VIEW_KINDS = (*_WHOLE_KINDS, *OWNER_KINDS)
-"""The kinds that a simulation reads from the view; all other input is in ``ClusterState``."""
+"""The kinds that a simulation reads from the view, besides its label aliases.
+
+All other input is in ``ClusterState``.
+"""
 
 
 _NODE_CLAIM_PREFIX = "machine/"
@@ -288,6 +291,7 @@ def is_view_unchanged(current: View, previous: View) -> bool:
     return current is previous or (
         all(_is_unchanged(current, previous, kind) for kind in _WHOLE_KINDS)
         and are_templates_unchanged(current, previous)
+        and current.label_aliases == previous.label_aliases
     )
 
 
