@@ -78,8 +78,8 @@ def test_a_new_label_alias_invalidates_cached_results() -> None:
         View.from_objects(with_meta(node("a"), labels=labels)),
     )
 
-    assert is_view_unchanged(View.from_objects(node("a")), before)
-    assert not is_view_unchanged(after, before)
+    assert is_view_unchanged(View.from_objects(node("a")), before.freeze())
+    assert not is_view_unchanged(after, before.freeze())
 
 
 def test_builder_reads_only_state_kinds() -> None:

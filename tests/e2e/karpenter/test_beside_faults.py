@@ -20,7 +20,9 @@ def pool(request, karpenter, beside):
     beside.cli("adopt", f"nodepool/{name}")
     karpenter.deploy(deployment(name, pool=name, terminationGracePeriodSeconds=600))
     beside.configure({"timing.replacementBackoff": "30m", "timing.karpenterLaunchTimeout": "20s"})
-    return name
+    yield name
+    # A later test's shorter backoff must not let this pool's failed rollout start again.
+    beside.patch("nodepool", name, {"spec": {"disruption": {"budgets": [{"nodes": "0"}]}}})
 
 
 def edit_template(beside, pool, **spec):
