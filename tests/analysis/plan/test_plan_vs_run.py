@@ -44,9 +44,9 @@ def test_command_order_is_independent_of_replacement_names(tmp_path: Path) -> No
 
 
 def test_ready_node_is_initialized_before_first_command(tmp_path: Path) -> None:
-    trial = PlanTrial(
-        load_snapshot(tmp_path, *random_dump(512)), binds_as_planned=False, is_warm=False
-    )
+    # This other node never initialized and has expired, so it would be the first to go.
+    items = [item for item in random_dump(512) if "i-1a32c0cda4a24272c" not in str(item)]
+    trial = PlanTrial(load_snapshot(tmp_path, *items), binds_as_planned=False, is_warm=False)
     comparison = trial.compare(PlanScope(steps=1))
     assert comparison.run == comparison.planned
     assert comparison.run[0].nodes == set(trial.scale_ups[0].started)

@@ -107,8 +107,8 @@ REFERENCE_MUTATIONS: dict[str, tuple[Mutation, ...]] = {
     LIMIT: (
         Mutation(
             "scheduling.reference",
-            "instance_type.capacity.get(name, 0) <= limit for",
-            "limit > 0 for",
+            "resources.exceeds(get_usage(instance_type.capacity), remaining))",
+            "min(remaining.values()) <= 0)",
         ),
     ),
     VOLUMES: (Mutation("scheduling.filters", "- limits[driver]\n", "- limits[driver] - 1\n"),),
