@@ -44,8 +44,10 @@ def test_command_order_is_independent_of_replacement_names(tmp_path: Path) -> No
 
 
 def test_ready_node_is_initialized_before_first_command(tmp_path: Path) -> None:
-    # This other node never initialized and has expired, so it would be the first to go.
-    items = [item for item in random_dump(512) if "i-1a32c0cda4a24272c" not in str(item)]
+    items = random_dump(512)
+    for node in (item for item in items if item["kind"] == "Node"):
+        if node["metadata"]["name"] == "i-1a32c0cda4a24272c":
+            del node["spec"]["taints"]  # Only its startup taint kept it from being initialized.
     trial = PlanTrial(load_snapshot(tmp_path, *items), binds_as_planned=False, is_warm=False)
     comparison = trial.compare(PlanScope(steps=1))
     assert comparison.run == comparison.planned
