@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, ClassVar
 
 from unmoor.model.core.meta import Ref
-from unmoor.model.kinds import KINDS, NAMESPACES, Resource
+from unmoor.model.kinds import KINDS, NAMESPACES, OPTIONAL_KINDS, Resource
 from unmoor.model.moment import Moment
 from unmoor.runtime.ports import ApiError, DeleteOptions, Query
 from unmoor.sim.controller import NOT_FOUND, ControllerContext, Key, SimController
@@ -22,7 +22,7 @@ KUBERNETES_FINALIZER = "kubernetes"
 
 def default_resources() -> Iterable[Resource[Any]]:
     """Return the resources to delete when the caller provides no discovery."""
-    return KINDS.values()
+    return [resource for kind, resource in KINDS.items() if kind not in OPTIONAL_KINDS]
 
 
 class NamespaceController(SimController):
