@@ -144,7 +144,9 @@ def test_drain_moves_both_replicas_and_the_leader_and_no_request_fails(cluster, 
     with send_requests(cluster.endpoints, "blog") as traffic:
         command = [UNMOOR, "drain", node, f"--kubeconfig={plane.kubeconfig}"]
         subprocess.run(command, check=True, timeout=TIMEOUT_S)
-        assert plane.get("pods", "-A", f"--field-selector=spec.nodeName={node}")["items"] == []
+        # A drain does not wait for the kubelet to remove the object of a pod that has exited.
+        left = f"--field-selector=spec.nodeName={node},status.phase!=Succeeded"
+        assert plane.get("pods", "-A", left)["items"] == []
         cluster.wait_for_pods("blog", 2)
 
     record_property("traffic", traffic)
