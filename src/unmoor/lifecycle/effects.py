@@ -234,7 +234,7 @@ def announce_drain(node: Node, *, cause: str = "") -> Patch | None:
 
 
 def uncordon(node: Node, *, was_uncordoned: bool = False, cause: str = "") -> Patch:
-    """Undo a command's :func:`cordon`, or its taints and label, but keep a user's cordon (R27).
+    """Undo a command's :func:`cordon`, or its taints and label, but keep a user's cordon.
 
     The cordon is ours if its owner annotation names the node's command. ``was_uncordoned`` means
     that a user removed our cordon, so any current one is theirs.

@@ -89,7 +89,7 @@ class Pod(Object):
 
     @property
     def is_daemon(self) -> bool:
-        """Whether a controller runs the pod for its node, so that it never moves to another (R1).
+        """Whether a controller runs the pod for its node, so that it never moves to another.
 
         A custom kind named DaemonSet counts if it ties the pod to its node, as the built-in one
         does. Other controllers declare it with cluster-autoscaler's annotation, which is ignored on
