@@ -53,10 +53,13 @@ def sort_key(case: str) -> tuple[bool, str]:
 
 
 @functools.cache
-def function_names(path: str) -> set[str]:
+def read_docstrings(path: str) -> dict[str, str]:
+    """Return the docstring of each function in a module, by the function's name."""
     module = ast.parse((ROOT / path).read_text())
     kinds = (ast.FunctionDef, ast.AsyncFunctionDef)
-    return {node.name for node in module.body if isinstance(node, kinds)}
+    return {
+        node.name: ast.get_docstring(node) or "" for node in module.body if isinstance(node, kinds)
+    }
 
 
 def test_every_referenced_test_exists() -> None:
@@ -67,18 +70,18 @@ def test_every_referenced_test_exists() -> None:
     missing = [
         test
         for test in referenced
-        if test.split("::")[1] not in function_names(test.split("::")[0])
+        if test.split("::")[1] not in read_docstrings(test.split("::")[0])
     ]
 
     assert missing == []
 
 
 def test_every_referenced_test_mentions_its_case() -> None:
-    """In the test's name, or in a comment beside its parameters."""
+    """In the test's docstring, or in a comment beside its parameters."""
     unmentioned = []
     for case in CASES:
         path, _, test = case["status"].removeprefix("test:").partition("::")
-        if test and not test.startswith(f"test_{case['id'].lower().replace('-', '_')}_"):
+        if test and not re.search(rf"\b{case['id']}\b", read_docstrings(path)[test]):
             unmentioned += [case["id"]] * (f"# {case['id']}\n" not in (ROOT / path).read_text())
 
     assert unmentioned == []

@@ -231,7 +231,8 @@ async def test_without_periods_no_lock_is_taken(machine: AgentHost) -> None:
     assert (await machine.rig.locks(), machine.rig.drop_ins.exists()) == ([], False)
 
 
-async def test_sto_3_a_corrupt_state_file_is_logged_and_sets_no_gauge(machine: AgentHost) -> None:
+async def test_a_corrupt_state_file_is_logged_and_sets_no_gauge(machine: AgentHost) -> None:
+    """Covers STO-3."""
     write_atomically(machine.rig.root / STATE, b'{"startTime":"2026-01-05T08:00:00Z","end')
     await machine.start()
 

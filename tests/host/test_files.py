@@ -21,7 +21,8 @@ ASSIGNMENT = b"[Login]\nInhibitDelayMaxSec="
 NOW = datetime(2026, 1, 5, 8, 0, 10, 250_000, UTC)
 
 
-def test_bus_5_the_drop_in_has_whole_seconds_and_is_readable_by_all(tmp_path: Path) -> None:
+def test_the_drop_in_has_whole_seconds_and_is_readable_by_all(tmp_path: Path) -> None:
+    """Covers BUS-5."""
     drop_ins, umask = DropIns(tmp_path), os.umask(0o077)
     try:
         drop_ins.write(90.4)
@@ -34,7 +35,8 @@ def test_bus_5_the_drop_in_has_whole_seconds_and_is_readable_by_all(tmp_path: Pa
     assert [drop_ins.remove(), drop_ins.remove()] == [True, False]
 
 
-async def test_reg_6_overriding_drop_in_is_reported_with_both_values(tmp_path: Path) -> None:
+async def test_overriding_drop_in_is_reported_with_both_values(tmp_path: Path) -> None:
+    """Covers REG-6."""
     drop_ins = DropIns(tmp_path)
     other = tmp_path / "usr/lib/systemd/logind.conf.d/unattended-upgrades-logind-maxdelay.conf"
     write_atomically(other, ASSIGNMENT + b"30")
@@ -91,9 +93,10 @@ def test_a_failed_write_leaves_no_temporary_file(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("end", "text"), [(NOW, "2026-01-05T08:00:10.25Z"), (None, "0001-01-01T00:00:00Z")]
 )
-async def test_sto_1_times_are_stored_in_the_kubelets_format(
+async def test_times_are_stored_in_the_kubelets_format(
     tmp_path: Path, end: datetime | None, text: str
 ) -> None:
+    """Covers STO-1."""
     file = StateFile(tmp_path / "new")
     await file.save(Record(NOW, end))
 
@@ -103,7 +106,8 @@ async def test_sto_1_times_are_stored_in_the_kubelets_format(
     assert await file.load() == Record(NOW)
 
 
-async def test_sto_2_no_file_is_an_empty_record(tmp_path: Path) -> None:
+async def test_no_file_is_an_empty_record(tmp_path: Path) -> None:
+    """Covers STO-2."""
     assert await StateFile(tmp_path).load() == Record()
 
 

@@ -52,7 +52,8 @@ def is_released(pipe: int) -> bool:
     return bool(select.select([pipe], [], [], 0)[0])
 
 
-async def test_bus_1_the_limit_is_a_uint64_of_microseconds(logind: ScriptedLogind) -> None:
+async def test_the_limit_is_a_uint64_of_microseconds(logind: ScriptedLogind) -> None:
+    """Covers BUS-1."""
     with pytest.raises(LogindError, match="InhibitDelayMaxUSec"):
         await logind.client.delay_limit_s()
     logind.reply = ("v", [Variant("x", 30_000_000)], [])
@@ -62,7 +63,8 @@ async def test_bus_1_the_limit_is_a_uint64_of_microseconds(logind: ScriptedLogin
     assert await logind.client.delay_limit_s() == 30
 
 
-async def test_bus_2_the_lock_is_the_descriptor_of_the_reply(logind: ScriptedLogind) -> None:
+async def test_the_lock_is_the_descriptor_of_the_reply(logind: ScriptedLogind) -> None:
+    """Covers BUS-2."""
     read_fd, write_fd = os.pipe()
     logind.reply = ("h", [0], [write_fd])
     lock = await logind.client.inhibit()
@@ -90,13 +92,15 @@ async def test_late_lock_is_closed_with_the_connection(logind: ScriptedLogind) -
     os.close(read_fd)
 
 
-async def test_bus_3_a_reload_is_a_sighup_through_systemd(logind: ScriptedLogind) -> None:
+async def test_a_reload_is_a_sighup_through_systemd(logind: ScriptedLogind) -> None:
+    """Covers BUS-3."""
     await logind.client.reload()
 
     assert logind.rig.reloads == [["systemd-logind.service", "all", 1]]
 
 
-async def test_bus_4_signals_are_delivered_until_logind_leaves(logind: ScriptedLogind) -> None:
+async def test_signals_are_delivered_until_logind_leaves(logind: ScriptedLogind) -> None:
+    """Covers BUS-4."""
     signals = await logind.client.subscribe()
     for value in (True, False):
         await logind.rig.emit(LOGIN, SIGNAL, "b", value)

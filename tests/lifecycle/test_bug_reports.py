@@ -34,7 +34,8 @@ CLOUD = Taint(
 )
 
 
-def test_c20_change_is_seen_in_the_next_pass_after_idle_passes() -> None:
+def test_change_is_seen_in_the_next_pass_after_idle_passes() -> None:
+    """Covers C20."""
     blocker = priced_cluster.pod("job-1", "b", "100m", annotations={names.DO_NOT_EVICT: "true"})
     env = small_nodes_env("ab", priced_cluster.pod("web-1", "a", "1850m"), blocker)
     env.run(*RECONCILERS, for_s=300, tick_s=10)
@@ -47,7 +48,8 @@ def test_c20_change_is_seen_in_the_next_pass_after_idle_passes() -> None:
 
 
 @pytest.mark.parametrize("is_late", [False, True], ids=["before validation", "after validation"])
-def test_c15_exhausted_pdb_cancels_before_validation_and_blocks_after(*, is_late: bool) -> None:
+def test_exhausted_pdb_cancels_before_validation_and_blocks_after(*, is_late: bool) -> None:
+    """Covers C15."""
     env = small_nodes_env(
         "ab",
         priced_cluster.pod("web-1", "a", "100m"),
@@ -69,7 +71,8 @@ def test_c15_exhausted_pdb_cancels_before_validation_and_blocks_after(*, is_late
 
 
 @pytest.mark.parametrize("grace_s", [1200, 40_000])
-def test_e22_long_grace_period_is_honoured(grace_s: int) -> None:
+def test_long_grace_period_is_honoured(grace_s: int) -> None:
+    """Covers E22."""
     env = deleted_node_env(pod(grace_s=grace_s))
     env.run(TERMINATION, for_s=grace_s - 60, tick_s=30)
     assert (env.names("Pod"), env.names("Node")) == (["web-1"], ["a"])
@@ -79,8 +82,8 @@ def test_e22_long_grace_period_is_honoured(grace_s: int) -> None:
     assert env.names("Node") == []
 
 
-def test_e16_recreated_claim_with_same_name_is_not_awaited() -> None:
-    """Its volume is attached to another node."""
+def test_recreated_claim_with_same_name_is_not_awaited() -> None:
+    """Its volume is attached to another node. Covers E16."""
     env = deleted_node_env(volume_attachment("v1"), volume_claim("v1"))
     env.run(TERMINATION, for_s=30)
     assert env.names("Node") == ["a"]
@@ -97,7 +100,8 @@ def test_e16_recreated_claim_with_same_name_is_not_awaited() -> None:
     assert env.names("Node") == []
 
 
-def test_n03_node_uninitialized_by_cloud_is_not_a_candidate() -> None:
+def test_node_uninitialized_by_cloud_is_not_a_candidate() -> None:
+    """Covers N03."""
     env = registered_env(node(taints=(CLOUD,), labels={names.INITIALIZED: ""}))
     assert not get_node_claim(env).is_initialized
     reasons = {verdict.reason for verdict in env.step(DISRUPTION, "all").verdicts}
@@ -112,7 +116,8 @@ def test_n03_node_uninitialized_by_cloud_is_not_a_candidate() -> None:
     }
 
 
-def test_n16_pods_of_deleting_node_may_use_an_uninitialized_node() -> None:
+def test_pods_of_deleting_node_may_use_an_uninitialized_node() -> None:
+    """Covers N16."""
     deleting = node("a", deleted_at=at(0))
     uninitialized = (node("b", labels={names.INITIALIZED: ""}), machine("m-b", node_name="b"))
 
@@ -123,7 +128,8 @@ def test_n16_pods_of_deleting_node_may_use_an_uninitialized_node() -> None:
     assert len(list_node_claims(both)) == 2  # Only m-a and m-b.
 
 
-def test_n21_pods_of_missing_node_do_not_count_for_topology_spread() -> None:
+def test_pods_of_missing_node_do_not_count_for_topology_spread() -> None:
+    """Covers N21."""
     spread = {
         "topologySpreadConstraints": [
             {

@@ -18,7 +18,8 @@ from unmoor.model.kinds import NODE_TEMPLATES, to_wire
 from unmoor.policy.verdict import Method
 
 
-def test_t421_only_old_unclaimed_instances_of_this_cluster_are_collected():
+def test_only_old_unclaimed_instances_of_this_cluster_are_collected():
+    """Covers T421."""
     orphans = [instance(f"orphan-{number}") for number in range(100)]
     kept = [
         *(instance(f"owned-{number}") for number in range(100)),
@@ -60,7 +61,8 @@ def edit_template(env, **spec):
         "amiFamily",
     ],
 )
-def test_t441_a_static_field_of_the_node_class_is_drift(field):
+def test_a_static_field_of_the_node_class_is_drift(field):
+    """Covers T441."""
     env = drift_condition.make_env()
     assert drift_condition.drift_condition(env) is None
 

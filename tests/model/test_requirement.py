@@ -43,9 +43,10 @@ TWELVE = (
 
 
 @pytest.mark.parametrize(("first", "second"), list(itertools.product(TWELVE, TWELVE)), ids=str)
-def test_t382_an_intersection_allows_exactly_what_both_allow(
+def test_an_intersection_allows_exactly_what_both_allow(
     first: Requirement, second: Requirement
 ) -> None:
+    """Covers T382."""
     both = first.intersection(second)
 
     assert allowed(both) == [v for v in PROBES if first.allows(v) and second.allows(v)]
@@ -207,9 +208,10 @@ ZONES = Requirements.all_of([req("In", "a", "b", key=names.ZONE), req("In", "x",
         ([req("NotIn", "amd64", key=names.ARCH)], True, True),
     ],
 )
-def test_t382_compatibility_with_undefined_labels(
+def test_compatibility_with_undefined_labels(
     required: list[Requirement], *, lenient: bool, strict: bool
 ) -> None:
+    """Covers T382."""
     requirements = Requirements.all_of(required)
 
     assert ZONES.is_compatible(requirements, undefined=names.WELL_KNOWN_LABELS) is lenient
@@ -275,7 +277,7 @@ def test_labels_are_requirements_and_single_values_are_labels() -> None:
         ("Lt", ["4"], {"k": "three"}, False),
     ],
 )
-def test_r11_labels_satisfy_requirements(
+def test_labels_satisfy_requirements(
     operator: str, values: list[str], labels: dict[str, str], *, is_satisfied: bool
 ) -> None:
     """R11: a missing label satisfies only NotIn and DoesNotExist."""

@@ -75,7 +75,7 @@ def test_shortfall(request_: dict[str, int], free: dict[str, int], short: dict[s
 
 
 @pytest.mark.parametrize("cpu", ["4611686018427387904m", "9223372036854775807", "1E", "1e30"])
-def test_n22_a_request_beyond_64_bits_fits_nowhere(cpu: str) -> None:
+def test_a_request_beyond_64_bits_fits_nowhere(cpu: str) -> None:
     """N22: two of them must not wrap around to a negative number, which would fit."""
     single = resources.parse_resources({"cpu": cpu})
     both = resources.add(single, single)

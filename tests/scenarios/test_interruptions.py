@@ -199,7 +199,8 @@ async def interruption_cluster(
     ],
 )
 @in_virtual_time
-async def test_t384_t385_a_notice_terminates_the_node_claim(body, event, message_type):
+async def test_a_notice_terminates_the_node_claim(body, event, message_type):
+    """Covers T384, T385."""
     async with interruption_cluster() as cluster:
         node, _ = await cluster.create_nodes("shop", "a", "b")
         cluster.queue.send(body(node, time=cluster.now))
@@ -228,7 +229,8 @@ async def test_t384_t385_a_notice_terminates_the_node_claim(body, event, message
 
 
 @in_virtual_time
-async def test_t386_t389_only_stopping_and_terminating_states_delete_node_claims():
+async def test_only_stopping_and_terminating_states_delete_node_claims():
+    """Covers T386, T389."""
     states = ("stopping", "stopped", "shutting-down", "terminated", "creating", "running")  # T389
     async with interruption_cluster() as cluster:
         nodes = await cluster.create_nodes("shop", *states)
@@ -244,7 +246,8 @@ async def test_t386_t389_only_stopping_and_terminating_states_delete_node_claims
 
 
 @in_virtual_time
-async def test_t387_a_hundred_warnings_delete_a_hundred_node_claims():
+async def test_a_hundred_warnings_delete_a_hundred_node_claims():
+    """Covers T387."""
     async with interruption_cluster(boot_s=600) as cluster:
         await cluster.apply(
             *(objects.machine(f"m{index}", node_pool="shop") for index in range(100))
@@ -325,7 +328,8 @@ async def test_a_rebalance_recommendation_only_publishes_an_event():
 
 
 @in_virtual_time
-async def test_t388_t393_foreign_and_unknown_messages_are_deleted_quietly():
+async def test_foreign_and_unknown_messages_are_deleted_quietly():
+    """Covers T388, T393."""
     async with interruption_cluster() as cluster:
         (node,) = await cluster.create_nodes("shop", "theirs")
         handed_over = {"metadata": {"annotations": {names.MANAGED_BY: "another-cluster"}}}
@@ -446,7 +450,8 @@ async def test_an_offering_whose_instances_die_at_launch_gives_way_to_another():
 
 
 @in_virtual_time
-async def test_i01_malformed_messages_are_logged_once_and_block_nothing():
+async def test_malformed_messages_are_logged_once_and_block_nothing():
+    """Covers I01."""
     async with interruption_cluster() as cluster:
         (node,) = await cluster.create_nodes("shop", "a")
         cluster.queue.send(
@@ -462,7 +467,9 @@ async def test_i01_malformed_messages_are_logged_once_and_block_nothing():
 
 
 @in_virtual_time
-async def test_i03_a_message_stays_until_its_own_node_claim_is_deleted():
+async def test_a_message_stays_until_its_own_node_claim_is_deleted():
+    """Covers I03."""
+
     async def refuse(call):
         if (call.verb, call.ref.name) == ("delete", "b"):
             raise ApiError(403, "Forbidden", "denied by a webhook")
@@ -485,7 +492,8 @@ async def test_i03_a_message_stays_until_its_own_node_claim_is_deleted():
 
 
 @in_virtual_time
-async def test_i05_a_node_claim_that_vanishes_before_the_delete_counts_as_handled():
+async def test_a_node_claim_that_vanishes_before_the_delete_counts_as_handled():
+    """Covers I05."""
     async with interruption_cluster() as cluster:
 
         async def remove_first(call):
@@ -581,7 +589,8 @@ async def test_a_stop_counts_only_if_the_cloud_confirms_it(stops_after_s, remain
 
 @pytest.mark.parametrize("call", ["receive", "acknowledge", "scheduled"])
 @in_virtual_time
-async def test_t391_t392_a_failing_call_is_logged_once_and_retried_slowly(call):
+async def test_a_failing_call_is_logged_once_and_retried_slowly(call):
+    """Covers T391, T392."""
     async with interruption_cluster() as cluster:
         cluster.queue.errors[call] = "AccessDenied; allow the action"
         (node,) = await cluster.create_nodes("shop", "a")
@@ -643,7 +652,8 @@ async def test_standby_and_observer_do_not_receive_messages():
 
 
 @in_virtual_time
-async def test_i08_polled_maintenance_is_an_ordinary_drain_without_a_deadline():
+async def test_polled_maintenance_is_an_ordinary_drain_without_a_deadline():
+    """Covers I08."""
     async with interruption_cluster(queue="", simulated=True) as cluster:
         node = await cluster.deploy_web()
         await cluster.apply(objects.pdb("web", namespace="shop", app="web", minAvailable=1))
@@ -667,9 +677,10 @@ async def test_i08_polled_maintenance_is_an_ordinary_drain_without_a_deadline():
     ids=["replacement in time", "replacement late", "grace period fills the notice"],
 )
 @in_virtual_time
-async def test_i09_pods_run_until_the_replacement_is_ready_or_time_is_up(
+async def test_pods_run_until_the_replacement_is_ready_or_time_is_up(
     boot_s, grace_s, earliest_s, latest_s
 ):
+    """Covers I09."""
     async with interruption_cluster(boot_s=boot_s, simulated=True, requirements=SPOT) as cluster:
         node = await cluster.deploy_web(grace_s=grace_s)
         await cluster.configure({"batchIdleDuration": "10s", "batchMaxDuration": "30s"})
@@ -761,7 +772,8 @@ async def test_the_load_balancer_wait_ends_in_time_for_the_grace_period():
 
 
 @in_virtual_time
-async def test_t390_the_replacement_avoids_the_interrupted_offering():
+async def test_the_replacement_avoids_the_interrupted_offering():
+    """Covers T390."""
     async with interruption_cluster(simulated=True, requirements=SPOT) as cluster:
         node = await cluster.deploy_web()
         (old,) = await cluster.list_objects(kinds.MACHINES)
@@ -775,7 +787,8 @@ async def test_t390_the_replacement_avoids_the_interrupted_offering():
 
 @pytest.mark.parametrize("how", ["spot", "stop", "terminate", "maintenance"])
 @in_virtual_time
-async def test_t447_node_is_deleted_and_its_pod_runs_elsewhere(how):
+async def test_node_is_deleted_and_its_pod_runs_elsewhere(how):
+    """Covers T447."""
     async with interruption_cluster(boot_s=40, simulated=True) as cluster:
         node = await cluster.deploy_web(grace_s=0)
         node_claims = cluster.env.machines
@@ -793,7 +806,8 @@ async def test_t447_node_is_deleted_and_its_pod_runs_elsewhere(how):
 
 
 @in_virtual_time
-async def test_r17_pauses_budgets_and_do_not_evict_do_not_block_an_interruption():
+async def test_pauses_budgets_and_do_not_evict_do_not_block_an_interruption():
+    """Covers R17."""
     blockers = {names.PAUSED: "true", names.BUDGETS: '[{"nodes": "0"}]'}
     async with interruption_cluster(simulated=True, annotations=blockers) as cluster:
         node = await cluster.deploy_web(annotations={names.DO_NOT_EVICT: "true"})
@@ -806,7 +820,8 @@ async def test_r17_pauses_budgets_and_do_not_evict_do_not_block_an_interruption(
 
 
 @in_virtual_time
-async def test_r17_pdb_blocks_until_the_cloud_reclaims_the_instance():
+async def test_pdb_blocks_until_the_cloud_reclaims_the_instance():
+    """Covers R17."""
     async with interruption_cluster(simulated=True) as cluster:
         node = await cluster.deploy_web(replicas=2)
         await cluster.apply(objects.pdb("web", namespace="shop", app="web", minAvailable=2))
@@ -849,7 +864,8 @@ async def _launching_command(cluster):
 
 
 @in_virtual_time
-async def test_r18_an_interrupted_replacement_cancels_its_command():
+async def test_an_interrupted_replacement_cancels_its_command():
+    """Covers R18."""
     async with interruption_cluster(boot_s=110, simulated=True) as cluster:
         node, replacement = await _launching_command(cluster)
         await cluster.env.machines.send_notice(instance_id(replacement.provider_id), SPOT_WARNING)
@@ -862,7 +878,8 @@ async def test_r18_an_interrupted_replacement_cancels_its_command():
 
 
 @in_virtual_time
-async def test_r18_an_interrupted_candidate_uses_the_replacement_of_its_command():
+async def test_an_interrupted_candidate_uses_the_replacement_of_its_command():
+    """Covers R18."""
     async with interruption_cluster(boot_s=110, simulated=True) as cluster:
         node, replacement = await _launching_command(cluster)
         await cluster.elapse(60)

@@ -118,9 +118,10 @@ async def test_partitioned_node_is_not_tainted_and_force_detach_gets_a_warning()
 @pytest.mark.parametrize("is_automatic", [True, False])
 @pytest.mark.parametrize("deleted", ["by garbage collection", "node", "machine"])
 @in_virtual_time
-async def test_r20_the_node_of_a_dead_node_claim_frees_its_volumes_first(
+async def test_the_node_of_a_dead_node_claim_frees_its_volumes_first(
     deleted: str, *, is_automatic: bool
 ) -> None:
+    """Covers R20."""
     async with database_setup(is_automatic=is_automatic) as (env, _, db, _):
         await env.machines.kill(db.node)
         (node_claim,) = [

@@ -87,7 +87,8 @@ async def expect_replaced_once_unprotected(cluster, pod, condition):
 
 
 @in_virtual_time
-async def test_t416_the_default_instance_profile_is_not_written_to_the_node_pool():
+async def test_the_default_instance_profile_is_not_written_to_the_node_pool():
+    """Covers T416."""
     async with virtual_cluster.scenario_cluster() as cluster:
         await configure(cluster, {"aws.defaultInstanceProfile": "default-profile"})
         await cluster.create_pool(POOL, **pool_spec())
@@ -99,7 +100,8 @@ async def test_t416_the_default_instance_profile_is_not_written_to_the_node_pool
 
 @pytest.mark.slow
 @in_virtual_time
-async def test_t434_consolidation_deletes_spot_nodes_after_a_scale_down():
+async def test_consolidation_deletes_spot_nodes_after_a_scale_down():
+    """Covers T434."""
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec("m5.2xlarge", capacity_types=["spot"]))
         pods = await deploy(cluster, 100, containers=requesting("1"))
@@ -119,7 +121,8 @@ async def test_t434_consolidation_deletes_spot_nodes_after_a_scale_down():
 
 @pytest.mark.slow
 @in_virtual_time
-async def test_t435_consolidation_replaces_large_nodes_when_the_large_pods_are_gone():
+async def test_consolidation_replaces_large_nodes_when_the_large_pods_are_gone():
+    """Covers T435."""
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec("m5.large", "m5.2xlarge"))
         await deploy(cluster, 3, app="big", containers=requesting("4"))
@@ -142,7 +145,8 @@ async def test_t435_consolidation_replaces_large_nodes_when_the_large_pods_are_g
 
 
 @in_virtual_time
-async def test_t436_consolidation_replaces_on_demand_nodes_with_spot():
+async def test_consolidation_replaces_on_demand_nodes_with_spot():
+    """Covers T436."""
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec())
         await deploy(cluster, 2, affinity=ONE_PER_NODE)
@@ -194,7 +198,8 @@ async def test_a_changed_selector_replaces_the_node_once_its_pod_may_be_evicted(
 
 
 @in_virtual_time
-async def test_t438_with_the_drift_gate_off_the_node_stays():
+async def test_with_the_drift_gate_off_the_node_stays():
+    """Covers T438."""
     async with virtual_cluster.scenario_cluster() as cluster:
         await configure(cluster, {"featureGates.driftEnabled": "false"})
         [pod] = await start_with_template(cluster)
@@ -218,7 +223,8 @@ async def test_t438_with_the_drift_gate_off_the_node_stays():
     ids=lambda spec: next(iter(spec)),
 )
 @in_virtual_time
-async def test_t440_an_edited_node_pool_drifts_its_node(spec):
+async def test_an_edited_node_pool_drifts_its_node(spec):
+    """Covers T440."""
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec())
         [node] = await cluster.create_nodes(POOL, "old")
@@ -230,7 +236,8 @@ async def test_t440_an_edited_node_pool_drifts_its_node(spec):
 
 
 @in_virtual_time
-async def test_t444_an_expired_node_is_replaced_once_its_pod_may_be_evicted():
+async def test_an_expired_node_is_replaced_once_its_pod_may_be_evicted():
+    """Covers T444."""
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec(), ttlSecondsUntilExpired=30)
         [pod] = await deploy(cluster, 1, annotations={names.DO_NOT_EVICT: "true"})
@@ -239,7 +246,8 @@ async def test_t444_an_expired_node_is_replaced_once_its_pod_may_be_evicted():
 
 
 @in_virtual_time
-async def test_t445_an_expired_node_with_a_pdb_is_replaced_by_one_node():
+async def test_an_expired_node_with_a_pdb_is_replaced_by_one_node():
+    """Covers T445."""
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec(), ttlSecondsUntilExpired=60)
         await cluster.deploy_with_pdb(POOL, 5, minAvailable=4)
@@ -256,7 +264,8 @@ async def test_t445_an_expired_node_with_a_pdb_is_replaced_by_one_node():
 
 
 @in_virtual_time
-async def test_t448_empty_node_is_deleted_when_its_ttl_is_set_to_zero():
+async def test_empty_node_is_deleted_when_its_ttl_is_set_to_zero():
+    """Covers T448."""
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, ttlSecondsAfterEmpty=10**6)
         [node] = await cluster.create_nodes(POOL, "empty")
@@ -268,7 +277,8 @@ async def test_t448_empty_node_is_deleted_when_its_ttl_is_set_to_zero():
 
 
 @in_virtual_time
-async def test_t450_hash_annotations_match_the_objects():
+async def test_hash_annotations_match_the_objects():
+    """Covers T450."""
     async with virtual_cluster.scenario_cluster() as cluster:
         await start_with_template(cluster)
         [node_pool] = await cluster.list_objects(kinds.PROVISIONERS)
@@ -281,7 +291,8 @@ async def test_t450_hash_annotations_match_the_objects():
 
 
 @in_virtual_time
-async def test_t451_a_node_lease_without_an_owner_is_deleted():
+async def test_a_node_lease_without_an_owner_is_deleted():
+    """Covers T451."""
     async with virtual_cluster.scenario_cluster() as cluster:
         ref = kinds.LEASES.ref("ownerless", names.NODE_LEASES)
         await cluster.apply((ref, {"metadata": {"name": ref.name}, "spec": {}}))
@@ -290,7 +301,8 @@ async def test_t451_a_node_lease_without_an_owner_is_deleted():
 
 
 @in_virtual_time
-async def test_t452_garbage_collection_works_in_both_directions():
+async def test_garbage_collection_works_in_both_directions():
+    """Covers T452."""
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL)
         [node] = await cluster.create_nodes(POOL, "terminated")
@@ -314,7 +326,8 @@ async def test_t452_garbage_collection_works_in_both_directions():
 
 @pytest.mark.parametrize("deleted", ["Machine", "Node"])
 @in_virtual_time
-async def test_t454_a_standalone_node_claim_gets_the_node_it_specifies(deleted):
+async def test_a_standalone_node_claim_gets_the_node_it_specifies(deleted):
+    """Covers T454."""
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL)
         [name] = await cluster.create_nodes(
@@ -345,7 +358,8 @@ async def test_t454_a_standalone_node_claim_gets_the_node_it_specifies(deleted):
     "spec", [{"consolidation": {"enabled": True}}, {"ttlSecondsAfterEmpty": 30}]
 )
 @in_virtual_time
-async def test_t455_tainting_every_new_node_causes_no_runaway(spec):
+async def test_tainting_every_new_node_causes_no_runaway(spec):
+    """Covers T455."""
     # The bound depends on the boot time, so nodes take about as long as on EC2.
     delays = SimDelays(kubelet=KubeletDelays(boot_s=(30.0, 45.0)))
     async with virtual_cluster.scenario_cluster(delays=delays) as cluster:
@@ -366,7 +380,8 @@ async def test_t455_tainting_every_new_node_causes_no_runaway(spec):
 
 @pytest.mark.slow
 @in_virtual_time
-async def test_t456_four_methods_work_at_once_on_ten_nodes_each():
+async def test_four_methods_work_at_once_on_ten_nodes_each():
+    """Covers T456."""
     async with virtual_cluster.scenario_cluster() as cluster:
         old = {}
         for pool in ("consolidation", "emptiness", "expiration", "drift"):

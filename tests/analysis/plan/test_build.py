@@ -78,7 +78,8 @@ def test_commands_continue_until_no_saving_remains() -> None:
 
 
 @pytest.mark.parametrize("slots", [0, 1, 2])
-def test_r01_r03_pods_move_only_into_available_capacity(slots: int) -> None:
+def test_pods_move_only_into_available_capacity(slots: int) -> None:
+    """Covers R01, R03."""
     full = [
         (*node(f"n{index}", SMALL), pod(f"app{index}-1", f"n{index}", "1500m"))
         for index in range(10)
@@ -195,7 +196,8 @@ def test_command_lists_budget_use() -> None:
     )
 
 
-def test_r17_deleted_node_is_drained_despite_protections() -> None:
+def test_deleted_node_is_drained_despite_protections() -> None:
+    """Covers R17."""
     huge = pod("huge-1", "a", "100", annotations=DO_NOT_EVICT)
     plan = make_plan(*OVERSIZED, huge, EXHAUSTED_PDB, scope=PlanScope(deleted=("a",)))
     [command] = plan.commands

@@ -24,9 +24,10 @@ def test_random_dump_plan_is_valid_with_and_without_what_if(tmp_path: Path, seed
 @pytest.mark.parametrize(
     ("nodes", "allowed", "removed"), [("bb", 1, 0), ("bb", 2, 1), ("bc", 1, 1), ("bc", 2, 2)]
 )
-def test_r69_bare_pod_evictions_stay_within_pdb(
+def test_bare_pod_evictions_stay_within_pdb(
     tmp_path: Path, nodes: str, allowed: int, removed: int
 ) -> None:
+    """Covers R69."""
     bare = (pod(f"web-{number}", on, owner="") for number, on in enumerate(nodes))
     items = [protected_node("a"), *map(node, sorted(set(nodes))), pdb("web", allowed), *bare]
     plan = run_plan(write_dump(tmp_path, *items))
@@ -37,9 +38,10 @@ def test_r69_bare_pod_evictions_stay_within_pdb(
 @pytest.mark.parametrize(
     ("nodes", "allowed", "first"), [("bb", 1, []), ("bb", 2, [1]), ("bc", 1, [1]), ("bc", 2, [2])]
 )
-def test_r1_consolidation_limits_tolerating_pods_to_what_pdb_allows_at_once(
+def test_consolidation_limits_tolerating_pods_to_what_pdb_allows_at_once(
     tmp_path: Path, nodes: str, allowed: int, first: list[int]
 ) -> None:
+    """Covers R1."""
     everything = [{"operator": "Exists"}]
     pods = (pod(f"web-{number}", on, tolerations=everything) for number, on in enumerate(nodes))
     items = [protected_node("a"), *map(node, sorted(set(nodes))), pdb("web", allowed), *pods]

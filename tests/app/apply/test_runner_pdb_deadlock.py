@@ -13,9 +13,11 @@ from unmoor.model.core.meta import JSON
 
 
 @pytest.mark.parametrize(("trigger", "remaining"), [("command 1", 3), ("is Pending", 2)])
-def test_r69_nodes_that_would_deadlock_on_pdb_are_not_all_removed(
+def test_nodes_that_would_deadlock_on_pdb_are_not_all_removed(
     tmp_path: Path, trigger: str, remaining: int
 ) -> None:
+    """Covers R69."""
+
     async def scenario(harness: ApplyHarness) -> None:
         harness.hooks = {trigger: lambda: harness.put(min_available_pdb(2))}
         assert "the drain would stall" in str((await harness.apply())[0].reasons)

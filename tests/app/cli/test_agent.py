@@ -43,7 +43,8 @@ def test_agent_is_inactive_by_default(tmp_path: Path) -> None:
     assert run_agent(tmp_path, "--check-config").stdout.startswith("The agent is inactive")
 
 
-def test_r23_equal_periods_are_valid_with_a_warning(tmp_path: Path) -> None:
+def test_equal_periods_are_valid_with_a_warning(tmp_path: Path) -> None:
+    """Covers R23."""
     flags = "--shutdown-grace-period=10s --shutdown-grace-period-critical-pods=10s"
     result = run_agent(tmp_path, f"--check-config {flags}")
     output = " ".join(result.stdout.split())

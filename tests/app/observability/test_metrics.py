@@ -304,7 +304,9 @@ def test_scheduling_duration_is_recorded_only_for_provisioning_passes(metrics: M
     assert scraped["karpenter_provisioner_scheduling_duration_seconds_count"] == 1
 
 
-def test_t377_object_gauges_are_replaced_and_deleted(metrics: Metrics) -> None:
+def test_object_gauges_are_replaced_and_deleted(metrics: Metrics) -> None:
+    """Covers T377."""
+
     def set_usage(resource: str, value: float | None, node_pool: str = "red") -> dict[str, float]:
         labels = {"provisioner": node_pool, "resource_type": resource}
         metrics.record_sample(MetricSample("provisioner_usage", labels, value))
@@ -323,7 +325,9 @@ def test_t377_object_gauges_are_replaced_and_deleted(metrics: Metrics) -> None:
     assert set_usage("cpu", 4) == {red_cpu: 4}
 
 
-def test_t378_node_pool_gauges_are_deleted_with_node_pool(metrics: Metrics) -> None:
+def test_node_pool_gauges_are_deleted_with_node_pool(metrics: Metrics) -> None:
+    """Covers T378."""
+
     def node_pool_series() -> dict[str, float]:
         return {name: v for name, v in samples(metrics).items() if '{provisioner="' in name}
 

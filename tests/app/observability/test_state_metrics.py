@@ -62,7 +62,8 @@ def value_for(samples: dict[str, float], metric: str, resource: str = "cpu") -> 
     return values[0] if values else None
 
 
-async def test_t378_node_gauges_exist_while_node_exists() -> None:
+async def test_node_gauges_exist_while_node_exists() -> None:
+    """Covers T378."""
     samples = await scrape(NODE)
 
     labels = (
@@ -110,7 +111,8 @@ async def test_terminal_pod_uses_no_resources() -> None:
     )
 
 
-async def test_t378_pod_state_tracks_phase_and_is_removed_with_pod() -> None:
+async def test_pod_state_tracks_phase_and_is_removed_with_pod() -> None:
+    """Covers T378."""
     pending = builders.pod("web-1", on="", is_ready=False)
     pending = msgspec.structs.replace(pending, status=PodStatus(phase="Pending"))
 

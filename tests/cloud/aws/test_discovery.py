@@ -115,7 +115,8 @@ def image_for(selection, labels):
     return None
 
 
-async def test_t423_subnets_are_ordered_by_free_addresses_across_pages(aws, discovery, add_subnet):
+async def test_subnets_are_ordered_by_free_addresses_across_pages(aws, discovery, add_subnet):
+    """Covers T423."""
     small, large = add_subnet("10.0.0.0/28"), add_subnet("10.0.1.0/24", "us-east-1b")
     medium = add_subnet("10.0.2.0/26")
     add_subnet("10.0.3.0/24", tags={"cluster": "other"})
@@ -304,7 +305,8 @@ async def test_only_a_launch_falls_back_to_the_last_good_result(aws, discovery, 
         await discovery.resolve_for_launch(network({"never": "resolved"}))
 
 
-async def test_t420_launches_count_against_a_subnet_until_the_refresh(discovery, clock, add_subnet):
+async def test_launches_count_against_a_subnet_until_the_refresh(discovery, clock, add_subnet):
+    """Covers T420."""
     large, small = add_subnet("10.0.0.0/24"), add_subnet("10.0.1.0/25")
     other_zone = add_subnet("10.0.2.0/28", "us-east-1b")
     selection = await discovery.resolve(network())

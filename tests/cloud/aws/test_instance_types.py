@@ -98,7 +98,8 @@ async def test_an_incomplete_description_is_skipped(aws, provider):
     assert [kind.name for kind in await provider.list()] == ["m5.large"]
 
 
-async def test_t432_prices_come_from_the_apis_and_fall_back_to_the_catalogue(aws, provider, clock):
+async def test_prices_come_from_the_apis_and_fall_back_to_the_catalogue(aws, provider, clock):
+    """Covers T432."""
     aws.on_demand_prices |= {"m5.large": 0.2, "m5.metal": 9.0}
     aws.spot_prices = {("m5.large", "us-east-1a"): 0.05, ("m5.large", "us-east-1b"): 0.06}
     aws.fail(GET_PRODUCTS, "AccessDeniedException")

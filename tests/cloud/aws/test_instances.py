@@ -34,7 +34,8 @@ async def gather(call, ids):
     return await asyncio.gather(*map(call, ids), return_exceptions=True)
 
 
-async def test_t433_concurrent_reads_share_a_call_and_an_unknown_id_fails_alone(aws, instances):
+async def test_concurrent_reads_share_a_call_and_an_unknown_id_fails_alone(aws, instances):
+    """Covers T433."""
     ids = run_instances(aws, 3)
 
     *existing, unknown = await gather(instances.get, [*ids, ids[0], provider_id(ZONE, "i-0")])

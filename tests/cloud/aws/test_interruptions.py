@@ -92,7 +92,8 @@ async def test_times_are_rounded_into_the_limits_of_sqs(aws, aws_client):
     assert len(aws.calls_to("sqs:GetQueueUrl")) == 1
 
 
-async def test_t391_a_missing_queue_names_the_setting_at_start_and_later(aws, aws_client):
+async def test_a_missing_queue_names_the_setting_at_start_and_later(aws, aws_client):
+    """Covers T391."""
     sqs, port = aws.boto("sqs"), AwsInterruptions(aws_client)
     remedy = r'queue "q" does not exist in us-east-1.*aws\.interruptionQueueName'
 
@@ -113,7 +114,8 @@ async def test_t391_a_missing_queue_names_the_setting_at_start_and_later(aws, aw
         ("sqs:ReceiveMessage", "ExpiredToken", "check the controller's AWS credentials"),
     ],
 )
-async def test_t392_denied_call_names_the_remedy(aws, aws_client, action, code, remedy):
+async def test_denied_call_names_the_remedy(aws, aws_client, action, code, remedy):
+    """Covers T392."""
     aws.boto("sqs").create_queue(QueueName="q")
     aws.fail(action, code, status=403)
 

@@ -55,7 +55,8 @@ async def test_an_instance_is_labelled_with_its_zone_id(aws, cloud):
     assert instance.labels[names.ZONE_ID] == ids[instance.zone]
 
 
-async def test_t418_every_node_class_field_reaches_the_launch(aws, account, cloud):
+async def test_every_node_class_field_reaches_the_launch(aws, account, cloud):
+    """Covers T418."""
     account.configure(tags={"cost-center": "1", "team": "all"})
     volume = BlockDevice(
         volume_size="100G", volume_type="io2", iops=3000, encrypted=True, kms_key_id="key"
@@ -280,7 +281,8 @@ async def test_user_managed_launch_template_is_used_as_it_is(aws, cloud):
     assert aws.calls_to("ec2:CreateLaunchTemplate") == []
 
 
-async def test_t429_spot_is_preferred_unless_it_costs_more_than_on_demand(aws, cloud):
+async def test_spot_is_preferred_unless_it_costs_more_than_on_demand(aws, cloud):
+    """Covers T429."""
     instance = await cloud.create(
         launch_request(types=["m5.large", "m5.4xlarge"], capacity_types=BOTH)
     )
@@ -302,7 +304,8 @@ async def test_metal_and_gpu_types_are_sent_only_when_nothing_else_fits(aws, clo
     assert sent == [{"m5.large"}, {"g4dn.xlarge"}]
 
 
-async def test_t430_only_the_60_cheapest_types_are_sent(aws, cloud):
+async def test_only_the_60_cheapest_types_are_sent(aws, cloud):
+    """Covers T430."""
     families = ("m5", "m5a", "m6i", "m6a", "c6i", "c6a", "r5", "r5a", "r6i", "r6a")
     sizes = ("large", "xlarge", "2xlarge", "4xlarge", "8xlarge", "12xlarge", "16xlarge")
     aws.instance_types = [f"{family}.{size}" for size in sizes for family in families]
@@ -325,7 +328,8 @@ async def test_unavailable_spot_offerings_are_not_tried_again(aws, account, clou
     assert len(aws.calls_to("ec2:CreateFleet")) == 1
 
 
-async def test_t428_successful_launch_reports_unavailable_offerings(aws, cloud):
+async def test_successful_launch_reports_unavailable_offerings(aws, cloud):
+    """Covers T428."""
     aws.fleets.exhaust_capacity("m5.large")
 
     instance = await cloud.create(launch_request(types=["m5.large", "m5.xlarge"]))
@@ -475,8 +479,11 @@ async def test_only_the_clusters_unused_templates_are_deleted(aws, cloud):
     assert len(remaining()) == 2
 
 
-async def test_t414_request_that_no_type_fits_is_invalid(aws, cloud):
-    """Karpenter reports insufficient capacity; here the Machine stays and shows the cause."""
+async def test_request_that_no_type_fits_is_invalid(aws, cloud):
+    """Karpenter reports insufficient capacity; here the Machine stays and shows the cause.
+
+    Covers T414.
+    """
     with pytest.raises(CloudError, match=r"no instance type .* fits cpu=1000") as raised:
         await cloud.create(launch_request(requests={"cpu": 10**6}))
 

@@ -62,11 +62,13 @@ def one_per_zone(**attrs: Any) -> list[Pod]:
 
 
 @pytest.mark.parametrize("affinity", [{"podAffinity": {}}, {"podAntiAffinity": {}}])
-def test_t348_empty_affinity_has_no_effect(affinity: Any) -> None:
+def test_empty_affinity_has_no_effect(affinity: Any) -> None:
+    """Covers T348."""
     assert placed(Rounds(template()).schedule(pod("p", affinity=affinity))) == {"p"}
 
 
-def test_t349_affinity_finds_target_among_other_pods() -> None:
+def test_affinity_finds_target_among_other_pods() -> None:
+    """Covers T349."""
     others = make_pods(
         10, "other", labels=OTHER, topologySpreadConstraints=[spread(HOST, labels=OTHER)]
     )
@@ -79,7 +81,8 @@ def test_t349_affinity_finds_target_among_other_pods() -> None:
     assert plan.placements[follower.key] == plan.placements[target.key]
 
 
-def test_t350_affinity_on_architecture() -> None:
+def test_affinity_on_architecture() -> None:
+    """Covers T350."""
     on_arm: dict[str, Any] = {"nodeSelector": {ARCH: "arm64"}}
     hosts = [spread(HOST)]
     target = pod("target", labels=WEB, topologySpreadConstraints=hosts, **LARGE, **on_arm)
@@ -94,7 +97,8 @@ def test_t350_affinity_on_architecture() -> None:
     assert sim.counts(HOST) == [1, 1]
 
 
-def test_t351_self_affinity_on_hostname_uses_one_node() -> None:
+def test_self_affinity_on_hostname_uses_one_node() -> None:
+    """Covers T351."""
     sim = Rounds(template())
 
     plan = sim.add(3, labels=WEB, affinity=affinity_to())
@@ -103,7 +107,8 @@ def test_t351_self_affinity_on_hostname_uses_one_node() -> None:
     assert sim.counts(HOST) == [3]
 
 
-def test_t351_self_affinity_overflow_is_unschedulable() -> None:
+def test_self_affinity_overflow_is_unschedulable() -> None:
+    """Covers T351."""
     sim = Rounds(template())
     first = sim.add(10, labels=WEB, affinity=affinity_to())
     second = sim.add(10, labels=WEB, affinity=affinity_to())
@@ -112,7 +117,8 @@ def test_t351_self_affinity_overflow_is_unschedulable() -> None:
     assert (len(second.placements), len(second.unschedulable)) == (0, 10)
 
 
-def test_t351_affinity_conflicting_with_zone_is_unschedulable() -> None:
+def test_affinity_conflicting_with_zone_is_unschedulable() -> None:
+    """Covers T351."""
     sim = Rounds(template())
     sim.schedule(pod("first", labels=WEB, nodeSelector={ZONE: ONE}))
 
@@ -142,7 +148,8 @@ def test_self_affinity_on_zone_uses_one_zone(extra: Any, expected: str | None) -
     assert (expected or zone, count) == (zone, 3)
 
 
-def test_t353_unsatisfiable_preferred_affinity_is_relaxed() -> None:
+def test_unsatisfiable_preferred_affinity_is_relaxed() -> None:
+    """Covers T353."""
     lonely = pod("lonely", affinity={"podAffinity": preferred(term(HOST, OTHER))})
 
     plan = Rounds(template()).schedule(pod("p", labels=WEB), lonely)
@@ -151,8 +158,8 @@ def test_t353_unsatisfiable_preferred_affinity_is_relaxed() -> None:
     assert list(plan.relaxed) == [lonely.key]
 
 
-def test_t353_unsatisfiable_preferred_anti_affinity_is_relaxed() -> None:
-    """On one label that all nodes share."""
+def test_unsatisfiable_preferred_anti_affinity_is_relaxed() -> None:
+    """On one label that all nodes share. Covers T353."""
     preference = {"podAntiAffinity": preferred(term(names.OS))}
     sim = Rounds(template())
 
@@ -162,7 +169,8 @@ def test_t353_unsatisfiable_preferred_anti_affinity_is_relaxed() -> None:
     assert len(plan.relaxed) == 3
 
 
-def test_t354_anti_affinity_on_hostname_separates_pods() -> None:
+def test_anti_affinity_on_hostname_separates_pods() -> None:
+    """Covers T354."""
     for _ in range(10):
         sim = Rounds(template())
         sim.add(2, labels=WEB, affinity=anti_affinity_to())
@@ -170,7 +178,8 @@ def test_t354_anti_affinity_on_hostname_separates_pods() -> None:
         assert sim.counts(HOST) == [1, 1]
 
 
-def test_t355_anti_affinity_fails_when_every_zone_has_a_match() -> None:
+def test_anti_affinity_fails_when_every_zone_has_a_match() -> None:
+    """Covers T355."""
     anti_affine = pod("averse", affinity=anti_affinity_to(ZONE), **SMALL)
 
     plan = Rounds(template()).schedule(*one_per_zone(labels=WEB, **LARGE), anti_affine)
@@ -178,7 +187,8 @@ def test_t355_anti_affinity_fails_when_every_zone_has_a_match() -> None:
     assert list(plan.unschedulable) == [anti_affine.key]
 
 
-def test_t355_anti_affinity_fails_when_match_may_be_in_any_zone() -> None:
+def test_anti_affinity_fails_when_match_may_be_in_any_zone() -> None:
+    """Covers T355."""
     anti_affine = pod("averse", affinity=anti_affinity_to(ZONE), **SMALL)
 
     plan = Rounds(template()).schedule(pod("somewhere", labels=WEB, **LARGE), anti_affine)
@@ -186,7 +196,8 @@ def test_t355_anti_affinity_fails_when_match_may_be_in_any_zone() -> None:
     assert list(plan.unschedulable) == [anti_affine.key]
 
 
-def test_t355_anti_affine_pod_with_open_zone_blocks_others_until_launched() -> None:
+def test_anti_affine_pod_with_open_zone_blocks_others_until_launched() -> None:
+    """Covers T355."""
     anti_affine, other = (
         pod("averse", affinity=anti_affinity_to(ZONE), **LARGE),
         pod("other", labels=WEB, **SMALL),
@@ -201,7 +212,8 @@ def test_t355_anti_affine_pod_with_open_zone_blocks_others_until_launched() -> N
     assert sim.counts(ZONE, {}) == [1, 1]
 
 
-def test_t355_anti_affine_pods_in_every_zone_block_others() -> None:
+def test_anti_affine_pods_in_every_zone_block_others() -> None:
+    """Covers T355."""
     other = pod("other", labels=WEB, **SMALL)
 
     plan = Rounds(template()).schedule(
@@ -211,7 +223,8 @@ def test_t355_anti_affine_pods_in_every_zone_block_others() -> None:
     assert list(plan.unschedulable) == [other.key]
 
 
-def test_t356_anti_affinity_on_architecture() -> None:
+def test_anti_affinity_on_architecture() -> None:
+    """Covers T356."""
     sim = Rounds(template())
     hosts: dict[str, Any] = {"labels": WEB, "topologySpreadConstraints": [spread(HOST)]}
 
@@ -234,9 +247,10 @@ PREFERRED_ANTI_AFFINITY = {"podAntiAffinity": preferred(term(ZONE))}
     ],
 )
 @pytest.mark.parametrize("rounds", [1, 2])
-def test_t357_only_required_anti_affinity_is_symmetric(
+def test_only_required_anti_affinity_is_symmetric(
     affinity: Any, rounds: int, *, is_blocked: bool
 ) -> None:
+    """Covers T357."""
     sim = Rounds(template())
     anti_affine, other = one_per_zone(affinity=affinity, **LARGE), pod("other", labels=WEB, **SMALL)
     if rounds == 2:
@@ -248,7 +262,8 @@ def test_t357_only_required_anti_affinity_is_symmetric(
     assert list(plan.unschedulable) == ([other.key] if is_blocked else [])
 
 
-def test_t358_spread_wins_over_preferred_affinity() -> None:
+def test_spread_wins_over_preferred_affinity() -> None:
+    """Covers T358."""
     preference = {"podAffinity": preferred(term(HOST))}
     sim = Rounds(template())
 
@@ -257,7 +272,8 @@ def test_t358_spread_wins_over_preferred_affinity() -> None:
     assert sim.counts(HOST) == [1, 1, 1]
 
 
-def test_t359_zonal_anti_affinity_fills_one_zone_per_round() -> None:
+def test_zonal_anti_affinity_fills_one_zone_per_round() -> None:
+    """Covers T359."""
     sim = Rounds(template())
     result = []
     for number in range(4):
@@ -267,13 +283,15 @@ def test_t359_zonal_anti_affinity_fills_one_zone_per_round() -> None:
     assert result == [[1], [1, 1], [1, 1, 1], [1, 1, 1]]
 
 
-def test_t360_affinity_without_target_is_unschedulable() -> None:
+def test_affinity_without_target_is_unschedulable() -> None:
+    """Covers T360."""
     plan = Rounds(template()).add(10, affinity=affinity_to(ZONE))
 
     assert len(plan.unschedulable) == 10
 
 
-def test_t361_affinity_waits_until_target_zone_is_known() -> None:
+def test_affinity_waits_until_target_zone_is_known() -> None:
+    """Covers T361."""
     target = pod("target", labels=WEB, **LARGE)
     followers = make_pods(10, "follower", affinity=affinity_to(ZONE))
     sim = Rounds(template())
@@ -286,7 +304,8 @@ def test_t361_affinity_waits_until_target_zone_is_known() -> None:
     assert sim.counts(ZONE, {}) == [11]
 
 
-def test_t361_affinity_to_pinned_target_is_placed_at_once() -> None:
+def test_affinity_to_pinned_target_is_placed_at_once() -> None:
+    """Covers T361."""
     target = pod("target", labels=WEB, nodeSelector={ZONE: ONE}, **LARGE)
     sim = Rounds(template())
 
@@ -311,7 +330,8 @@ def chain(*, links: list[tuple[str, str]], key: str = HOST) -> list[Pod]:
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_t362_affinity_chain_resolves_in_any_order(seed: int) -> None:
+def test_affinity_chain_resolves_in_any_order(seed: int) -> None:
+    """Covers T362."""
     pods = chain(links=CHAIN)
     random.Random(seed).shuffle(pods)
     named = [with_ordered_uid(member, index) for index, member in enumerate(pods)]
@@ -328,7 +348,8 @@ def with_ordered_uid(member: Pod, index: int) -> Pod:
     return msgspec.structs.replace(member, metadata=metadata)
 
 
-def test_t362_affinity_chain_without_root_is_unschedulable() -> None:
+def test_affinity_chain_without_root_is_unschedulable() -> None:
+    """Covers T362."""
     plan = Rounds(template()).schedule(*chain(links=[("db", "nonexistent"), *CHAIN[1:]]))
 
     assert len(plan.unschedulable) == 4
@@ -342,7 +363,8 @@ def test_t362_affinity_chain_without_root_is_unschedulable() -> None:
         pytest.param({"namespaceSelector": {}}, True, id="T363 all"),
     ],
 )
-def test_t363_namespaces(extra: dict[str, Any], *, is_found: bool) -> None:
+def test_affinity_namespaces(extra: dict[str, Any], *, is_found: bool) -> None:
+    """Covers T363."""
     namespaces = [
         as_object(Namespace, {"metadata": {"name": name}}) for name in ("default", "other")
     ]

@@ -25,11 +25,13 @@ PLAIN = HostPort(8080, "TCP", "10.0.0.1")
         pytest.param(HostPort(8081, "TCP", "::"), False, id="another port, every address"),
     ],
 )
-def test_t383_port_conflicts(other: HostPort, *, conflicts: bool) -> None:
+def test_port_conflicts(other: HostPort, *, conflicts: bool) -> None:
+    """Covers T383."""
     assert PLAIN.conflicts_with(other) == other.conflicts_with(PLAIN) == conflicts
 
 
-def test_t383_a_port_as_text() -> None:
+def test_a_port_as_text() -> None:
+    """Covers T383."""
     assert str(PLAIN) == "TCP 10.0.0.1:8080"
     assert str(HostPort(53, "UDP")) == "UDP 53"
 

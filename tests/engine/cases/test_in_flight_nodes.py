@@ -151,7 +151,8 @@ def test_node_with_overdue_not_ready_taint_is_not_reused(target: Node) -> None:
     assert only.taints == (NOT_READY,)
 
 
-def test_t312_in_flight_nodes_count_for_spread() -> None:
+def test_in_flight_nodes_count_for_spread() -> None:
+    """Covers T312."""
     sim = Rounds(template())
     result = []
     for key in (names.ZONE, names.HOSTNAME):
@@ -164,7 +165,8 @@ def test_t312_in_flight_nodes_count_for_spread() -> None:
     assert result == [[1, 1, 2], [3, 3, 3], [1] * 4, [1] * 9]
 
 
-def test_t315_in_flight_nodes_are_filled_before_launching_more() -> None:
+def test_in_flight_nodes_are_filled_before_launching_more() -> None:
+    """Covers T315."""
     sim = Rounds(template(types=[type_of("t", pods=110)]))
     for count in (2, 5, 1, 7, 4, 9):
         sim.add(count, cpu="1")
@@ -191,7 +193,8 @@ STAGES = {
 
 
 @pytest.mark.parametrize("objects", STAGES.values(), ids=STAGES.keys())
-def test_t316_pending_pod_gets_no_second_node_claim(objects: list[Any]) -> None:
+def test_pending_pod_gets_no_second_node_claim(objects: list[Any]) -> None:
+    """Covers T316."""
     plan = solve(build_state(*objects), [pending("p", cpu="1")])
 
     assert not plan.node_claims
@@ -199,7 +202,8 @@ def test_t316_pending_pod_gets_no_second_node_claim(objects: list[Any]) -> None:
 
 
 @pytest.mark.parametrize("objects", STAGES.values(), ids=STAGES.keys())
-def test_t321_second_pod_shares_in_flight_node_claim(objects: list[Any]) -> None:
+def test_second_pod_shares_in_flight_node_claim(objects: list[Any]) -> None:
+    """Covers T321."""
     both = solve(build_state(*objects), make_pods(2, cpu="1500m"))
     too_large = solve(build_state(*objects), make_pods(2, cpu="2500m"))
 
@@ -207,7 +211,8 @@ def test_t321_second_pod_shares_in_flight_node_claim(objects: list[Any]) -> None
 
 
 @pytest.mark.parametrize("objects", STAGES.values(), ids=STAGES.keys())
-def test_t323_self_affinity_needs_no_second_node(objects: list[Any]) -> None:
+def test_self_affinity_needs_no_second_node(objects: list[Any]) -> None:
+    """Covers T323."""
     self_affinity = {
         "podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term(names.ZONE)]}
     }
@@ -218,7 +223,8 @@ def test_t323_self_affinity_needs_no_second_node(objects: list[Any]) -> None:
     assert len(set(plan.placements.values())) == 1
 
 
-def test_t317_initialized_nodes_are_preferred() -> None:
+def test_initialized_nodes_are_preferred() -> None:
+    """Covers T317."""
     state = build_state(
         node("z-ready", provider_id="sim:///z-ready"),
         machine("m-a"),
@@ -232,7 +238,8 @@ def test_t317_initialized_nodes_are_preferred() -> None:
 
 
 @pytest.mark.parametrize("count", [1, 100])
-def test_t318_unmanaged_node_is_used(count: int) -> None:
+def test_unmanaged_node_is_used(count: int) -> None:
+    """Covers T318."""
     unmanaged = as_object(
         Node,
         {
@@ -247,7 +254,8 @@ def test_t318_unmanaged_node_is_used(count: int) -> None:
     assert set(plan.placements.values()) == {"mine"}
 
 
-def test_t319_pod_that_fits_no_node_waits_for_node_pool() -> None:
+def test_pod_that_fits_no_node_waits_for_node_pool() -> None:
+    """Covers T319."""
     sim = Rounds(make_state_node("a", ZONES[0], labels={names.ARCH: "amd64"}))
     selective = pending("picky", nodeSelector={names.ARCH: "arm64"})
 
@@ -262,7 +270,8 @@ def test_t319_pod_that_fits_no_node_waits_for_node_pool() -> None:
 @pytest.mark.parametrize(
     ("tier", "expected"), [("agents", NEW), ("others", REUSED)], ids=["matches", "does not"]
 )
-def test_t320_daemon_sets_count_on_nodes_that_they_match(tier: str, expected: str) -> None:
+def test_daemon_sets_count_on_nodes_that_they_match(tier: str, expected: str) -> None:
+    """Covers T320."""
     selective = daemon_set("picky", make_pod_spec({"cpu": "1"}, node_selector={"tier": "agents"}))
 
     # Most nodes lack the label, so it is not expected on a new one.
@@ -275,7 +284,8 @@ def test_t320_daemon_sets_count_on_nodes_that_they_match(tier: str, expected: st
     assert result == expected
 
 
-def test_t320_daemon_sets_do_not_count_on_nodes_that_lack_the_label() -> None:
+def test_daemon_sets_do_not_count_on_nodes_that_lack_the_label() -> None:
+    """Covers T320."""
     selective = daemon_set(
         "picky",
         make_pod_spec({"cpu": "1"}, affinity=affinity((make_requirement("tier", "Exists"),))),
@@ -291,10 +301,10 @@ def test_t320_daemon_sets_do_not_count_on_nodes_that_lack_the_label() -> None:
         pytest.param(names.CAPACITY_TYPE, (names.SPOT, names.ON_DEMAND), [2, 3], id="T339"),
     ],
 )
-def test_t334_spread_counts_only_running_matching_pods_in_namespace(
+def test_spread_counts_only_running_matching_pods_in_namespace(
     key: str, domains: tuple[str, ...], expected: list[int]
 ) -> None:
-    """One existing pod counts in each of the first two domains."""
+    """One existing pod counts in each of the first two domains. Covers T334."""
 
     def bound_pod(name: str, **overrides: Any) -> Pod:
         return builders.pod(name, **{"namespace": "default", "on": domains[0], **overrides})
@@ -325,7 +335,8 @@ def test_t334_spread_counts_only_running_matching_pods_in_namespace(
     assert sorted(counts.values()) == expected
 
 
-def test_t365_a_startup_taint_needs_no_toleration() -> None:
+def test_a_startup_taint_needs_no_toleration() -> None:
+    """Covers T365."""
     starting = with_spec(provisioner(), startup_taints=(STARTUP,))
 
     plan = solve(build_cluster_state(make_view(starting), (instance_type(),)), [pending("p")])

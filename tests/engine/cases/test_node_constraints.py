@@ -151,7 +151,9 @@ def test_one_pod_and_one_node_pool(
     assert bool(plan.unschedulable) != is_placed
 
 
-def test_t214_devices_as_limits() -> None:
+def test_devices_as_limits() -> None:
+    """Covers T214."""
+
     def with_devices(name: str, kind: str) -> Pod:
         limits = {"limits": {f"{kind}.com/gpu": "1"}}
         return pod(name, containers=[{"name": "main", "resources": limits}])
@@ -267,7 +269,8 @@ def test_node_claim_has_intersection_of_requirements(
         assert sim.state.nodes[0].labels[key] == value
 
 
-def test_t264_soft_taint_is_relaxed_after_all_affinities() -> None:
+def test_soft_taint_is_relaxed_after_all_affinities() -> None:
+    """Covers T264."""
     soft_taint = Taint(key="old", value="yes", effect="PreferNoSchedule")
     preferences = tuple(expressions((key, "In", "unknown")) for key in (ZONE, TYPE))
 
@@ -283,7 +286,8 @@ def test_t264_soft_taint_is_relaxed_after_all_affinities() -> None:
     ]
 
 
-def test_t267_node_pool_without_soft_taint_is_preferred() -> None:
+def test_node_pool_without_soft_taint_is_preferred() -> None:
+    """Covers T267."""
     soft_taint = Taint(key="old", effect="PreferNoSchedule")
     avoided = template("avoided", taints=(soft_taint,), weight=10)
 
@@ -293,7 +297,8 @@ def test_t267_node_pool_without_soft_taint_is_preferred() -> None:
 
 
 @pytest.mark.parametrize(("second", "nodes"), [(TWO, 1), (THREE, 2)])
-def test_t291_compatible_pods_share_a_node(second: str, nodes: int) -> None:
+def test_compatible_pods_share_a_node(second: str, nodes: int) -> None:
+    """Covers T291."""
     sim = Rounds(PLAIN)
 
     plan = sim.schedule(
@@ -305,7 +310,8 @@ def test_t291_compatible_pods_share_a_node(second: str, nodes: int) -> None:
     assert len(sim.nodes) == nodes
 
 
-def test_t364_zones_are_counted_across_node_pools() -> None:
+def test_zones_are_counted_across_node_pools() -> None:
+    """Covers T364."""
     cheap = [instance_type(f"only-{zone}", zones=(zone,)) for zone in ZONES]
     sim = Rounds(
         template("one", cheap, wants=[(ZONE, "In", ONE)]),
@@ -334,7 +340,8 @@ TOLERATIONS: list[tuple[str, dict[str, str], bool]] = [
     ("toleration", "is_placed"),
     [pytest.param(item, expected, id=name) for name, item, expected in TOLERATIONS],
 )
-def test_t365_node_pool_taints(toleration: dict[str, str], *, is_placed: bool) -> None:
+def test_node_pool_taints(toleration: dict[str, str], *, is_placed: bool) -> None:
+    """Covers T365."""
     sim = Rounds(template(taints=(DEDICATED,)))
 
     plan = sim.schedule(pod("p", tolerations=[toleration]), pod("intolerant"))
@@ -343,7 +350,8 @@ def test_t365_node_pool_taints(toleration: dict[str, str], *, is_placed: bool) -
     assert all(state_node.taints == (DEDICATED,) for state_node in sim.state.nodes)
 
 
-def test_t365_toleration_adds_no_taint() -> None:
+def test_toleration_adds_no_taint() -> None:
+    """Covers T365."""
     sim = Rounds(PLAIN)
 
     sim.schedule(*make_pods(2, tolerations=[{"operator": "Exists"}]))

@@ -49,7 +49,8 @@ def remaining_types(pool: NodeClaimTemplate, *pods: Pod) -> set[str]:
     return {name for node_claim in plan.node_claims for name in node_claim.instance_types}
 
 
-def test_t215_single_pod_type_needs_one_node_per_pod() -> None:
+def test_single_pod_type_needs_one_node_per_pod() -> None:
+    """Covers T215."""
     sim = Rounds(template(types=[instance_type("single", pods=1)]))
 
     sim.add(3)
@@ -187,7 +188,8 @@ def test_smallest_fitting_type(pod_spec: dict[str, Any], expected: str) -> None:
     assert sim.nodes == ([expected] if expected else [])
 
 
-def test_t301_five_small_pods_share_the_smallest_node() -> None:
+def test_five_small_pods_share_the_smallest_node() -> None:
+    """Covers T301."""
     sim = Rounds(template(types=SIZES))
 
     sim.add(5, cpu="10m", memory="10M")
@@ -195,7 +197,8 @@ def test_t301_five_small_pods_share_the_smallest_node() -> None:
     assert sim.nodes == ["size-1"]
 
 
-def test_t302_forty_pods_of_half_a_node_take_twenty() -> None:
+def test_forty_pods_of_half_a_node_take_twenty() -> None:
+    """Covers T302."""
     sim = Rounds(template())
 
     sim.add(40, memory="1.8Gi", nodeSelector={ARCH: "amd64"})
@@ -203,8 +206,8 @@ def test_t302_forty_pods_of_half_a_node_take_twenty() -> None:
     assert sim.nodes == ["default-instance-type"] * 20
 
 
-def test_t303_small_pods_fill_space_left_by_large_ones() -> None:
-    """A large pod takes over half of a node, and two small ones take the rest."""
+def test_small_pods_fill_space_left_by_large_ones() -> None:
+    """A large pod takes over half of a node, and two small ones take the rest. Covers T303."""
     sim = Rounds(template())
 
     sim.schedule(
@@ -215,7 +218,8 @@ def test_t303_small_pods_fill_space_left_by_large_ones() -> None:
     assert sim.nodes == ["default-instance-type"] * 20
 
 
-def test_t304_each_node_is_as_large_as_its_pod_needs() -> None:
+def test_each_node_is_as_large_as_its_pod_needs() -> None:
+    """Covers T304."""
     sim = Rounds(template(types=SIZES))
 
     sim.schedule(pod("large", cpu="4500m"), pod("small", cpu="1"))
@@ -223,7 +227,8 @@ def test_t304_each_node_is_as_large_as_its_pod_needs() -> None:
     assert sim.nodes == ["size-2", "size-5"]
 
 
-def test_t307_max_pods_is_respected() -> None:
+def test_max_pods_is_respected() -> None:
+    """Covers T307."""
     sim = Rounds(template())
 
     sim.add(25, cpu="1m", nodeSelector={ARCH: "amd64", OS: "linux"})
@@ -231,8 +236,8 @@ def test_t307_max_pods_is_respected() -> None:
     assert sim.counts(names.HOSTNAME, {}) == [5, 5, 5, 5, 5]
 
 
-def test_t309_all_fitting_types_are_kept_regardless_of_price() -> None:
-    """The cloud chooses among them at launch."""
+def test_all_fitting_types_are_kept_regardless_of_price() -> None:
+    """The cloud chooses among them at launch. Covers T309."""
     types = [
         instance_type("small", cpu=1, memory_gib=1, price=1.0),
         instance_type("medium", cpu=2, memory_gib=2, price=0.5),

@@ -249,7 +249,8 @@ def test_counts_by_domain(
     assert counts == [entry.expected for entry in rounds]
 
 
-def test_t325_unknown_topology_key_affects_only_its_pod() -> None:
+def test_unknown_topology_key_affects_only_its_pod() -> None:
+    """Covers T325."""
     sim = Rounds(template())
 
     plan = sim.schedule(
@@ -261,8 +262,8 @@ def test_t325_unknown_topology_key_affects_only_its_pod() -> None:
 
 
 @pytest.mark.parametrize("key", [ZONE, HOST, KIND])
-def test_t336_pods_outside_the_selector_are_not_spread(key: str) -> None:
-    """T339 has the same for capacity types."""
+def test_pods_outside_the_selector_are_not_spread(key: str) -> None:
+    """T339 has the same for capacity types. Covers T336."""
     sim = Rounds(template())
 
     sim.add(5, **with_selector(OTHERS, key))
@@ -275,7 +276,8 @@ def test_t336_pods_outside_the_selector_are_not_spread(key: str) -> None:
     [(("amd64", "amd64"), 2), (("amd64", "arm64"), 4)],
     ids=["two deployments share nodes", "different architectures cannot share nodes"],
 )
-def test_t338_two_deployments(arches: tuple[str, str], expected: int) -> None:
+def test_two_deployments(arches: tuple[str, str], expected: int) -> None:
+    """Covers T338."""
     sim = Rounds(template())
     pods = []
     for app, arch in zip(("a", "b"), arches, strict=True):
@@ -293,7 +295,8 @@ def test_t338_two_deployments(arches: tuple[str, str], expected: int) -> None:
     assert len(sim.nodes) == expected
 
 
-def test_t340_hosts_and_zones_together() -> None:
+def test_hosts_and_zones_together() -> None:
+    """Covers T340."""
     both = [spread(ZONE), spread(HOST, 3)]
     sim = Rounds(template())
     counts, max_per_host = [], []
@@ -306,7 +309,8 @@ def test_t340_hosts_and_zones_together() -> None:
     assert max(max_per_host) <= 3
 
 
-def test_t341_over_a_label_that_node_pools_define() -> None:
+def test_over_a_label_that_node_pools_define() -> None:
+    """Covers T341."""
     key = "share"
     spot = template("spot", wants=[(KIND, "In", SPOT), (key, "In", "2", "3", "4", "5")])
     on_demand = template("on-demand", wants=[(KIND, "In", ON_DEMAND), (key, "In", "1")])
@@ -318,7 +322,8 @@ def test_t341_over_a_label_that_node_pools_define() -> None:
     assert sim.counts(KIND) == [4, 16]
 
 
-def test_t342_zone_of_node_pool_at_its_limit_stays_empty() -> None:
+def test_zone_of_node_pool_at_its_limit_stays_empty() -> None:
+    """Covers T342."""
     exhausted = template("poor", wants=[(ZONE, "In", THREE)], remaining={"cpu": 0})
     available = template("rich", wants=[(ZONE, "In", ONE, TWO)])
     both = [spread(ZONE), spread(HOST, whenUnsatisfiable="ScheduleAnyway")]
@@ -330,7 +335,8 @@ def test_t342_zone_of_node_pool_at_its_limit_stays_empty() -> None:
     assert len(plan.unschedulable) == 8
 
 
-def test_t343_hosts_and_capacity_types_together() -> None:
+def test_hosts_and_capacity_types_together() -> None:
+    """Covers T343."""
     both = [spread(KIND), spread(HOST, 3)]
     sim = Rounds(template())
     counts, max_per_host = [], []
@@ -343,7 +349,8 @@ def test_t343_hosts_and_capacity_types_together() -> None:
     assert max(max_per_host) <= 3
 
 
-def test_t344_zones_and_capacity_types_together() -> None:
+def test_zones_and_capacity_types_together() -> None:
+    """Covers T344."""
     both = [spread(KIND), spread(ZONE)]
     sim = Rounds(template())
     maxima = []
@@ -365,7 +372,8 @@ EVERYWHERE = [
 
 
 @pytest.mark.parametrize(("zones_skew", "kinds_skew"), [(1, 2), (2, 1)])
-def test_t345_all_three_together_for_1_to_14_pods(zones_skew: int, kinds_skew: int) -> None:
+def test_all_three_together_for_1_to_14_pods(zones_skew: int, kinds_skew: int) -> None:
+    """Covers T345."""
     every = [spread(KIND, kinds_skew), spread(ZONE, zones_skew), spread(HOST, 3)]
     sim = Rounds(template(types=EVERYWHERE))
     for count in range(1, 15):

@@ -87,7 +87,8 @@ def ephemeral_pod(name: str, **extra: Any) -> Pod:
     return pod(name, volumes=[{"name": "data", "ephemeral": own}], **extra)
 
 
-def test_t249_missing_claim_makes_pod_unschedulable() -> None:
+def test_missing_claim_makes_pod_unschedulable() -> None:
+    """Covers T249."""
     plan = Rounds(template()).schedule(using("p", "none"))
 
     assert reasons(plan) == {Constraint.VOLUME}
@@ -166,7 +167,8 @@ def test_volume_topology_restricts_zone(
         [expressions("unknown"), {"matchExpressions": [{"key": names.ARCH, "operator": "Exists"}]}],
     ],
 )
-def test_t259_volume_zone_applies_to_every_affinity_term(terms: list[Any]) -> None:
+def test_volume_zone_applies_to_every_affinity_term(terms: list[Any]) -> None:
+    """Covers T259."""
     objects = [claim("data", volumeName="there"), volume("there", TWO)]
     sim = Rounds(template(), objects=objects)
 
@@ -300,7 +302,8 @@ def test_attach_limit_of_two(objects: list[Any], pods: list[Pod], node_claims: i
     assert len(plan.node_claims) == node_claims
 
 
-def test_t324_an_unknown_class_launches_nothing() -> None:
+def test_an_unknown_class_launches_nothing() -> None:
+    """Covers T324."""
     objects = ephemeral_claims(3, storageClassName="unknown")
 
     plan = Rounds(template(), objects=objects).schedule(*ephemeral_pods(3))

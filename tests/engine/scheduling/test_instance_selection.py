@@ -235,9 +235,10 @@ CHOICES = {
 @pytest.mark.parametrize("kind", CHOICES[names.CAPACITY_TYPE])
 @pytest.mark.parametrize("os", CHOICES[names.OS])
 @pytest.mark.parametrize("arch", CHOICES[names.ARCH])
-def test_t366_the_cheapest_under_every_combination(
+def test_the_cheapest_under_every_combination(
     arch: str | None, os: str | None, zone: str | None, kind: str | None
 ) -> None:
+    """Covers T366."""
     chosen = dict(zip(CHOICES, (arch, os, zone, kind), strict=True))
     expressions = [(key, "In", value) for key, value in chosen.items() if value]
     (first, *_) = cheapest_first(ASSORTED, make_requirements(*expressions))
@@ -259,8 +260,8 @@ def test_t366_the_cheapest_under_every_combination(
 ONLY_ON_DEMAND = (names.CAPACITY_TYPE, "In", ON_DEMAND)
 
 
-def test_t368_cheapest_fitting_type() -> None:
-    """Sweeps requests over the real types; exotic ones are excluded."""
+def test_cheapest_fitting_type() -> None:
+    """Sweeps requests over the real types; exotic ones are excluded. Covers T368."""
     ordinary = [
         candidate for candidate in ec2_types() if not instance_selection.is_exotic(candidate)
     ]
@@ -278,7 +279,8 @@ def test_t368_cheapest_fitting_type() -> None:
         assert first.offering.price_usd_per_h == min(prices)
 
 
-def test_t369_spot_price_is_ignored_for_on_demand() -> None:
+def test_spot_price_is_ignored_for_on_demand() -> None:
+    """Covers T369."""
     low_spot = make_type("low_spot", "a on-demand 0.9", "a spot 0.001")
     fair = make_type("fair", "a on-demand 0.5", "a spot 0.4")
 

@@ -39,7 +39,8 @@ def exceeded(remaining: RemainingLimits, capacity: Quantities = MACHINE) -> list
         pytest.param("17", [("cpu", 1000)], id="far above"),
     ],
 )
-def test_t371_limit_may_be_reached_but_not_exceeded(used: str, expected: Any) -> None:
+def test_limit_may_be_reached_but_not_exceeded(used: str, expected: Any) -> None:
+    """Covers T371."""
     assert exceeded(remaining_after({"resources": {"cpu": "20"}}, cpu=used)) == expected
 
 

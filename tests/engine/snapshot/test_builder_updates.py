@@ -102,22 +102,26 @@ def test_updated_pod_is_not_counted_twice(user: Pod) -> None:
     assert [bound.spec for bound in state.nodes()["a"].pods] == [user.spec]
 
 
-def test_t177_unbound_pod_is_on_no_node() -> None:
+def test_unbound_pod_is_on_no_node() -> None:
+    """Covers T177."""
     assert StoreFixture(node("a"), pod("new", on="")).pods_on("a") == []
 
 
-def test_t178_bound_pod_is_on_its_node() -> None:
+def test_bound_pod_is_on_its_node() -> None:
+    """Covers T178."""
     state = StoreFixture(node("a"), pod("new", on=""))
     state.put(pod("new", on="a"))
 
     assert state.pods_on("a") == ["new"]
 
 
-def test_t179_pods_bound_before_startup_are_included() -> None:
+def test_pods_bound_before_startup_are_included() -> None:
+    """Covers T179."""
     assert StoreFixture(pod("one"), pod("two"), node("a")).pods_on("a") == ["one", "two"]
 
 
-def test_t180_deleted_pod_frees_resources() -> None:
+def test_deleted_pod_frees_resources() -> None:
+    """Covers T180."""
     first, second = with_requests(pod("one"), cpu="1"), with_requests(pod("two"), cpu="2")
     state = StoreFixture(node("a"), first, second)
     assert state.used_on("a") == {"cpu": 3000, "pods": 2}
@@ -127,14 +131,16 @@ def test_t180_deleted_pod_frees_resources() -> None:
 
 
 @pytest.mark.parametrize("phase", ["Succeeded", "Failed"])
-def test_t181_terminal_pod_frees_resources(phase: str) -> None:
+def test_terminal_pod_frees_resources(phase: str) -> None:
+    """Covers T181."""
     state = StoreFixture(node("a"), with_requests(pod("one"), cpu="1"))
     state.put(with_requests(pod("one", phase=phase), cpu="1"))
 
     assert state.used_on("a") == {}
 
 
-def test_t182_deleted_node_is_dropped() -> None:
+def test_deleted_node_is_dropped() -> None:
+    """Covers T182."""
     state = StoreFixture(node("a"), node("b"))
     state.delete(node("a"))
 
@@ -142,8 +148,8 @@ def test_t182_deleted_node_is_dropped() -> None:
     assert state.builder.cached_node_count == 1
 
 
-def test_t183_pod_recreated_on_other_node_moves_its_usage() -> None:
-    """The deletion in between was missed."""
+def test_pod_recreated_on_other_node_moves_its_usage() -> None:
+    """The deletion in between was missed. Covers T183."""
     state = StoreFixture(node("a"), node("b"), with_requests(pod("db-0", uid="first"), cpu="1"))
     state.put(with_requests(pod("db-0", uid="second", on="b"), cpu="1"))
 
@@ -151,7 +157,8 @@ def test_t183_pod_recreated_on_other_node_moves_its_usage() -> None:
     assert state.used_on("b") == {"cpu": 1000, "pods": 1}
 
 
-def test_t184_usage_is_correct_after_a_thousand_changes() -> None:
+def test_usage_is_correct_after_a_thousand_changes() -> None:
+    """Covers T184."""
     rng = random.Random(184)
     state = StoreFixture(node("a"), node("b"))
     existing: dict[str, Pod] = {}
@@ -177,7 +184,8 @@ def assert_sums(state: StoreFixture, existing: dict[str, Pod]) -> None:
         assert state.used_on(name) == desired
 
 
-def test_t193_out_of_order_events_converge() -> None:
+def test_out_of_order_events_converge() -> None:
+    """Covers T193."""
     first, claimed = with_requests(pod("one"), cpu="1"), machine("m-a")
     state = StoreFixture(first)
     assert state.nodes() == {}
@@ -226,13 +234,15 @@ def failed_constraints(state: StoreFixture, newcomer: Pod) -> list[Constraint]:
     return [failure.constraint for failure in plan.unschedulable.get(newcomer.key, ())]
 
 
-def test_t190_required_anti_affinity_blocks_other_pods() -> None:
+def test_required_anti_affinity_blocks_other_pods() -> None:
+    """Covers T190."""
     state = StoreFixture(node("a"), ANTI_AFFINE)
 
     assert failed_constraints(state, web("new")) == [Constraint.POD_ANTI_AFFINITY]
 
 
-def test_t191_preferred_anti_affinity_does_not_block_other_pods() -> None:
+def test_preferred_anti_affinity_does_not_block_other_pods() -> None:
+    """Covers T191."""
     terms = (WeightedPodAffinityTerm(weight=1, pod_affinity_term=TERM),)
     state = StoreFixture(
         node("a"), replace_fields(web("shy", preferred=terms), spec__node_name="a")
@@ -241,7 +251,8 @@ def test_t191_preferred_anti_affinity_does_not_block_other_pods() -> None:
     assert failed_constraints(state, web("new")) == []
 
 
-def test_t192_deleted_pod_anti_affinity_stops_applying() -> None:
+def test_deleted_pod_anti_affinity_stops_applying() -> None:
+    """Covers T192."""
     state = StoreFixture(node("a"), ANTI_AFFINE)
     state.delete(ANTI_AFFINE)
 

@@ -191,7 +191,8 @@ def test_views_of_different_stores_cannot_be_diffed() -> None:
     assert tracker.sources == before
 
 
-def test_t175_node_of_deleting_node_claim_is_omitted() -> None:
+def test_node_of_deleting_node_claim_is_omitted() -> None:
+    """Covers T175."""
     state, builder = (
         StoreFixture(machine("m-a", deleted_at=builders.NOW), machine("m-b")),
         ClusterStateBuilder(),

@@ -62,24 +62,28 @@ def future_overhead(owner: Any, *requirements: Any, taints: tuple[Taint, ...] = 
 # Requests of one DaemonSet
 
 
-def test_t204_requests_come_from_template_without_pods() -> None:
+def test_requests_come_from_template_without_pods() -> None:
+    """Covers T204."""
     assert daemon_requests(daemon_set()) == [ONE_CORE]
 
 
-def test_t205_requests_come_from_existing_pod() -> None:
+def test_requests_come_from_existing_pod() -> None:
+    """Covers T205."""
     assert daemon_requests(daemon_set(), daemon_pod("agent-1", cpu="2")) == [
         {"cpu": 2000, "pods": 1}
     ]
 
 
-def test_t206_requests_come_from_newest_pod() -> None:
+def test_requests_come_from_newest_pod() -> None:
+    """Covers T206."""
     old = daemon_pod("agent-2", cpu="2")
     new = replace_fields(daemon_pod("agent-1", cpu="3"), metadata__creation_timestamp=builders.NOW)
 
     assert daemon_requests(daemon_set(), old, new) == [{"cpu": 3000, "pods": 1}]
 
 
-def test_t207_deleted_daemon_set_has_no_overhead() -> None:
+def test_deleted_daemon_set_has_no_overhead() -> None:
+    """Covers T207."""
     deleting = replace_fields(daemon_set(), metadata__deletion_timestamp=builders.NOW)
 
     assert daemon_requests(daemon_pod("agent-1")) == []
@@ -114,7 +118,7 @@ def test_invalid_daemon_set_is_ignored() -> None:
     ) == [ONE_CORE]
 
 
-def test_n07_node_claim_is_sized_by_daemon_pod_requests() -> None:
+def test_node_claim_is_sized_by_daemon_pod_requests() -> None:
     """N07: a LimitRange may have added to the template."""
     types = (instance_type("half", cpu=16), instance_type("whole", cpu=32))
     agent = daemon_set("agent", make_pod_spec({"cpu": "630m"}))
@@ -132,7 +136,8 @@ def test_n07_node_claim_is_sized_by_daemon_pod_requests() -> None:
 # Existing nodes
 
 
-def test_t185_daemon_overhead_is_reserved_separately_from_pods() -> None:
+def test_daemon_overhead_is_reserved_separately_from_pods() -> None:
+    """Covers T185."""
     web = with_requests(builders.pod("web"), cpu="3")
     (state_node,) = build_cluster_state(make_view(node("a"), daemon_set(), web), ()).nodes
 

@@ -59,14 +59,16 @@ def node_names(*objects: Any, **extra: Any) -> list[str]:
 # Which nodes exist
 
 
-def test_t165_unlaunched_node_claim_is_in_flight() -> None:
+def test_unlaunched_node_claim_is_in_flight() -> None:
+    """Covers T165."""
     state = build_state(machine("m-a", is_new=True))
 
     assert state.nodes == ()
     assert [entry.name for entry in state.in_flight] == ["m-a"]
 
 
-def test_t166_launched_node_claim_is_a_state_node_before_its_node_joins() -> None:
+def test_launched_node_claim_is_a_state_node_before_its_node_joins() -> None:
+    """Covers T166."""
     state_node = only_node(in_flight("m-a"))
 
     assert (state_node.name, state_node.is_node, state_node.is_initialized) == ("m-a", False, False)
@@ -132,7 +134,8 @@ def test_in_flight_node_claim_can_be_excluded() -> None:
     assert build_state(machine("m-a", is_new=True), without=["m-a"]).in_flight == ()
 
 
-def test_t176_node_and_node_claim_with_same_name_are_distinct() -> None:
+def test_node_and_node_claim_with_same_name_are_distinct() -> None:
+    """Covers T176."""
     other = in_flight("a", provider_id="sim:///other")
 
     assert node_names(node("a"), other) == ["a", "machine/a"]
@@ -141,7 +144,8 @@ def test_t176_node_and_node_claim_with_same_name_are_distinct() -> None:
     assert node_names() == []
 
 
-def test_t189_node_with_late_provider_id_is_never_counted_twice() -> None:
+def test_node_with_late_provider_id_is_never_counted_twice() -> None:
+    """Covers T189."""
     early = unregistered("a", provider_id="", taints=(EPHEMERAL[2],))
     labelled = node("a", provider_id="")
 
@@ -195,14 +199,15 @@ def test_cordon_and_readiness_are_recorded() -> None:
 # Resources
 
 
-def test_t162_launched_node_claim_has_allocatable_of_its_type() -> None:
-    """The machine's status holds the type's resources as of the launch."""
+def test_launched_node_claim_has_allocatable_of_its_type() -> None:
+    """The machine's status holds the type's resources as of the launch. Covers T162."""
     state_node = only_node(in_flight("m-a"))
 
     assert state_node.allocatable == {"cpu": 4000, "memory": 8 * 2**30, "pods": 110}
 
 
-def test_t163_launched_node_claim_allocatable_ignores_type_changes() -> None:
+def test_launched_node_claim_allocatable_ignores_type_changes() -> None:
+    """Covers T163."""
     view = make_view(in_flight("m-a"))
     before = build_cluster_state(view, (instance_type(cpu=4),))
     after = build_cluster_state(view, (instance_type(cpu=64),))
@@ -210,20 +215,23 @@ def test_t163_launched_node_claim_allocatable_ignores_type_changes() -> None:
     assert before.nodes == after.nodes
 
 
-def test_t164_unreported_resources_come_from_node_claim() -> None:
+def test_unreported_resources_come_from_node_claim() -> None:
+    """Covers T164."""
     partly = uninitialized("a", allocatable={"cpu": "3"})
     state_node = only_node(partly, machine("m-a"))
 
     assert state_node.allocatable == {"cpu": 3000, "memory": 8 * 2**30, "pods": 110}
 
 
-def test_t167_launched_node_claim_uses_status_allocatable() -> None:
+def test_launched_node_claim_uses_status_allocatable() -> None:
+    """Covers T167."""
     odd = replace_fields(in_flight("m-a"), status__allocatable={"cpu": "1500m", GPU: 2})
 
     assert only_node(odd).allocatable == {"cpu": 1500, GPU: 2}
 
 
-def test_t168_node_claim_fills_in_resources_until_initialized() -> None:
+def test_node_claim_fills_in_resources_until_initialized() -> None:
+    """Covers T168."""
     launched = replace_fields(machine("m-a"), status__allocatable={"cpu": "4", GPU: 2})
     reported: dict[str, str | int | float] = {"cpu": "3"}
 
@@ -235,7 +243,8 @@ def test_t168_node_claim_fills_in_resources_until_initialized() -> None:
     assert offered(node("a", allocatable=reported)) == {"cpu": 3000}
 
 
-def test_t173_zero_device_count_comes_from_node_claim() -> None:
+def test_zero_device_count_comes_from_node_claim() -> None:
+    """Covers T173."""
     launched = replace_fields(machine("m-a"), status__allocatable={"cpu": "4", GPU: 2})
     zero: dict[str, str | int | float] = {"cpu": "4", GPU: "0"}
 
@@ -311,19 +320,22 @@ def test_missing_hostname_label_is_not_added() -> None:
     assert only_node(bare).labels == {}
 
 
-def test_t169_startup_taint_is_ignored_until_initialized() -> None:
+def test_startup_taint_is_ignored_until_initialized() -> None:
+    """Covers T169."""
     up = uninitialized("a", taints=(STARTUP, CUSTOM))
 
     assert only_node(up, machine("m-a", startup_taints=(STARTUP,))).taints == (CUSTOM,)
 
 
-def test_t170_startup_taint_counts_after_initialization() -> None:
+def test_startup_taint_counts_after_initialization() -> None:
+    """Covers T170."""
     up = node("a", taints=(STARTUP, CUSTOM))
 
     assert only_node(up, machine("m-a", startup_taints=(STARTUP,))).taints == (STARTUP, CUSTOM)
 
 
-def test_t171_startup_taints_come_from_node_claim_not_node_pool() -> None:
+def test_startup_taints_come_from_node_claim_not_node_pool() -> None:
+    """Covers T171."""
     node_pool = replace_fields(builders.provisioner(), spec__startup_taints=(OTHER,))
     up = uninitialized("a", taints=(STARTUP, OTHER))
 
@@ -333,7 +345,8 @@ def test_t171_startup_taints_come_from_node_claim_not_node_pool() -> None:
 
 
 @pytest.mark.parametrize("make", [node, uninitialized, unregistered])
-def test_t172_ephemeral_taints_are_ignored(make: Any) -> None:
+def test_ephemeral_taints_are_ignored(make: Any) -> None:
+    """Covers T172."""
     marked = tuple(replace_fields(taint, value="true") for taint in EPHEMERAL)
     state_node = only_node(make("a", taints=(*marked, CUSTOM)), machine("m-a", taints=(CUSTOM,)))
 

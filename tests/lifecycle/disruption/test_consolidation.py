@@ -38,8 +38,8 @@ def command_for_nodes(env: FakeEnvironment, node_names: list[str]) -> Disruption
     return match
 
 
-def test_t029_do_not_evict_pod_during_validation_cancels_command() -> None:
-    """C15."""
+def test_do_not_evict_pod_during_validation_cancels_command() -> None:
+    """C15. Covers T029."""
     env = small_nodes_env("ab", pod("web-1", "a", "100m"), pod("api-1", "b", "100m"))
     env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
     assert candidate_names(env) == ["a"]
@@ -71,7 +71,8 @@ def test_node_is_deleted_after_validation(pods: tuple[Object, ...]) -> None:
     assert [item.node_name for item in env.view.pods_on("a")] == ["a", "a"]
 
 
-def test_t032_empty_node_that_gets_do_not_evict_pod_is_kept() -> None:
+def test_empty_node_that_gets_do_not_evict_pod_is_kept() -> None:
+    """Covers T032."""
     env = small_nodes_env("ab", pod("web-1", "a", "1850m"))
     env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
     assert candidate_names(env) == ["b"]
@@ -83,7 +84,8 @@ def test_t032_empty_node_that_gets_do_not_evict_pod_is_kept() -> None:
     assert is_uncordoned(env, "b")
 
 
-def test_t039_two_expensive_nodes_are_replaced_by_one_after_validation() -> None:
+def test_two_expensive_nodes_are_replaced_by_one_after_validation() -> None:
+    """Covers T039."""
     expensive = [node(name, LARGE) for name in "ab"]
     env = make_env(*expensive, pod("web-1", "a"), pod("api-1", "b"), nodes="ab")
 
@@ -98,7 +100,8 @@ def test_t039_two_expensive_nodes_are_replaced_by_one_after_validation() -> None
     assert deleted_nodes(env)[:2] == ["a", "b"]
 
 
-def test_t040_empty_nodes_that_get_pods_are_merged_instead() -> None:
+def test_empty_nodes_that_get_pods_are_merged_instead() -> None:
+    """Covers T040."""
     env = make_env(*(node(name, LARGE) for name in "abc"), nodes="abc")
     env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
     assert candidate_names(env) == ["a", "b", "c"]
@@ -114,7 +117,8 @@ def test_t040_empty_nodes_that_get_pods_are_merged_instead() -> None:
     assert [len(disruption.spec.replacements) for disruption in last] == [1]
 
 
-def test_t041_single_node_is_deleted_when_multi_node_validation_fails() -> None:
+def test_single_node_is_deleted_when_multi_node_validation_fails() -> None:
+    """Covers T041."""
     env = make_env(
         *(node(name, SMALL) for name in "abc"),
         *(pod(f"web{name}-1", name, "300m") for name in "abc"),
@@ -178,7 +182,8 @@ def test_reduced_budget_shrinks_the_command(
     assert sorted(first.status.excluded) == ([] if settings is None else ["b", "c"])
 
 
-def test_t015_node_claim_with_foreign_finalizer_is_awaited() -> None:
+def test_node_claim_with_foreign_finalizer_is_awaited() -> None:
+    """Covers T015."""
     pair = node("a", LARGE)
     node_claim = builders.replace_fields(
         pair[1],

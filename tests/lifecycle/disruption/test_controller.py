@@ -77,7 +77,8 @@ def test_eligible_metric_is_emitted_only_between_commands() -> None:
     }
 
 
-def test_r2_cordon_and_annotation_are_one_patch() -> None:
+def test_cordon_and_annotation_are_one_patch() -> None:
+    """Covers R2."""
     env = empty_nodes_env("a")
     env.settle(DISRUPTION)
     marked = env.view.node("a")
@@ -98,7 +99,8 @@ def test_nodes_are_deleted_only_after_phase_is_persisted() -> None:
     assert [e for e in env.effects_by_type(Delete) if e.ref.kind == "Node"] == []
 
 
-def test_c17_node_that_gets_a_pod_is_excluded_and_others_are_deleted() -> None:
+def test_node_that_gets_a_pod_is_excluded_and_others_are_deleted() -> None:
+    """Covers C17."""
     env = empty_nodes_env("ab")
     env.settle(DISRUPTION)
     env.put(pod(on="a"))
@@ -112,7 +114,8 @@ def test_c17_node_that_gets_a_pod_is_excluded_and_others_are_deleted() -> None:
     assert only_command(env).phase is DisruptionPhase.SUCCEEDED
 
 
-def test_r30_exclusion_is_persisted_before_annotation_is_removed() -> None:
+def test_exclusion_is_persisted_before_annotation_is_removed() -> None:
+    """Covers R30."""
     env = empty_nodes_env("ab")
     env.settle(DISRUPTION)
     env.put(pod(on="a"))
@@ -134,7 +137,8 @@ def test_command_is_cancelled_when_all_nodes_are_excluded() -> None:
     assert not env.view.node("a").is_cordoned  # type: ignore[union-attr]
 
 
-def test_c15_nominated_node_is_excluded() -> None:
+def test_nominated_node_is_excluded() -> None:
+    """Covers C15."""
     env = empty_nodes_env("a")
     env.settle(DISRUPTION)
     env.put(pod("coming", on="", nominated_to="a", phase="Pending"))
@@ -144,7 +148,8 @@ def test_c15_nominated_node_is_excluded() -> None:
     assert only_command(env).phase is DisruptionPhase.CANCELLED
 
 
-def test_r27_user_cordon_is_never_removed() -> None:
+def test_user_cordon_is_never_removed() -> None:
+    """Covers R27."""
     env = empty_nodes_env("a")
     env.change(env.view.node("a"), spec__unschedulable=True)
     env.settle(DISRUPTION)
@@ -214,7 +219,8 @@ def test_annotation_of_finished_command_is_rolled_back() -> None:
     assert not env.view.node("a").is_cordoned  # type: ignore[union-attr]
 
 
-def test_e20_restart_resumes_command() -> None:
+def test_restart_resumes_command() -> None:
+    """Covers E20."""
     env = empty_nodes_env("ab")
     for _ in range(200):
         env.step(DISRUPTION, "all")

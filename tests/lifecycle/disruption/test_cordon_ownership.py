@@ -19,7 +19,8 @@ from unmoor.model.disruption import DisruptionPhase
 from unmoor.policy.verdict import Reason
 
 
-def test_r27_user_cordon_set_after_uncordon_is_kept() -> None:
+def test_user_cordon_set_after_uncordon_is_kept() -> None:
+    """Covers R27."""
     env = empty_nodes_env("ab")
     env.settle(DISRUPTION)
     env.change(env.view.node("a"), spec__unschedulable=False)
@@ -34,7 +35,8 @@ def test_r27_user_cordon_set_after_uncordon_is_kept() -> None:
     assert names.CORDONED not in kept.metadata.annotations
 
 
-def test_r30_excluded_node_is_uncordoned_while_others_are_deleted() -> None:
+def test_excluded_node_is_uncordoned_while_others_are_deleted() -> None:
+    """Covers R30."""
     env = empty_nodes_env("ab")
     env.settle(DISRUPTION)
     env.put(pod(on="a"))
@@ -60,7 +62,8 @@ def test_r30_excluded_node_is_uncordoned_while_others_are_deleted() -> None:
         ("", {"is_cordoned": True}, False),
     ],
 )
-def test_r27_cordon_ownership(claim: str, overrides: Any, *, is_ours: bool) -> None:
+def test_cordon_ownership(claim: str, overrides: Any, *, is_ours: bool) -> None:
+    """Covers R27."""
     annotations = {names.CORDONED: claim} if claim else {}
 
     assert node(**overrides, annotations=annotations).has_managed_cordon is is_ours

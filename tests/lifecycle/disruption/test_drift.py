@@ -67,8 +67,8 @@ def test_drifted_node_is_uncordoned_when_replacement_times_out() -> None:
     assert is_uncordoned(env, "a")
 
 
-def test_d09_replacement_drifted_at_launch_cancels_command() -> None:
-    """Otherwise the rollout would never end."""
+def test_replacement_drifted_at_launch_cancels_command() -> None:
+    """Otherwise the rollout would never end. Covers D09."""
     env = FakeEnvironment(
         provisioner("default"),
         *due_node("a", Method.DRIFT),
@@ -90,8 +90,8 @@ def test_d09_replacement_drifted_at_launch_cancels_command() -> None:
     assert env.view.node_claim(launched.name) is None
 
 
-def test_r59_unbootable_image_does_not_starve_other_node_pools() -> None:
-    """Trying each drifted node for ten minutes would block other commands for hours."""
+def test_unbootable_image_does_not_starve_other_node_pools() -> None:
+    """Trying each drifted node for ten minutes would block other commands for hours. Covers R59."""
     bad_selector = {"nodeSelector": {names.PROVISIONER_NAME: "bad"}}
     drifted = [
         obj

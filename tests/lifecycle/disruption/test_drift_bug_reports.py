@@ -50,7 +50,8 @@ def requirement(key: str, *values: str) -> dict[str, Any]:
     return {"key": key, "operator": "In", "values": list(values)}
 
 
-def test_d01_hash_version_change_is_not_drift_but_later_edit_is() -> None:
+def test_hash_version_change_is_not_drift_but_later_edit_is() -> None:
+    """Covers D01."""
     older = {names.PROVISIONER_HASH: "v0-4711"}
     env = make_env(
         annotations=older, now=replace_fields(hashed_node_pool(), metadata__annotations=older)
@@ -69,7 +70,8 @@ def test_d01_hash_version_change_is_not_drift_but_later_edit_is() -> None:
     ("types", "is_drift"),
     [(("m.large",), False), (("m.large", "m.huge"), False), (("m.huge",), True)],
 )
-def test_d03_widened_requirement_is_not_drift(types: tuple[str, ...], *, is_drift: bool) -> None:
+def test_widened_requirement_is_not_drift(types: tuple[str, ...], *, is_drift: bool) -> None:
+    """Covers D03."""
     labels: dict[str, Any] = {names.INSTANCE_TYPE: "m.large"}
     before = hashed_node_pool(requirements=[requirement(names.INSTANCE_TYPE, "m.large")])
     now = hashed_node_pool(requirements=[requirement(names.INSTANCE_TYPE, *types)], weight=7)
@@ -83,10 +85,10 @@ def test_d03_widened_requirement_is_not_drift(types: tuple[str, ...], *, is_drif
 @pytest.mark.parametrize(
     ("kinds", "is_drift"), [(("reserved", "on-demand"), False), (("reserved",), True)]
 )
-def test_d07_current_capacity_type_is_compared_with_requirements(
+def test_current_capacity_type_is_compared_with_requirements(
     kinds: tuple[str, ...], *, is_drift: bool
 ) -> None:
-    """The labels hold the current capacity type, which differs from that at launch."""
+    """The labels hold the current capacity type, which differs from that at launch. Covers D07."""
     env = make_env(
         before=hashed_node_pool(requirements=[requirement(names.CAPACITY_TYPE, "reserved")]),
         now=hashed_node_pool(requirements=[requirement(names.CAPACITY_TYPE, *kinds)]),
@@ -151,9 +153,10 @@ def test_single_node_evaluation_sees_replacement_drifted_at_launch() -> None:
         ("SubnetDrift: subnet x -> one of y", 0.0, ["b", "a"]),
     ],
 )
-def test_d09_replacement_with_same_drift_stops_the_rollout(
+def test_replacement_with_same_drift_stops_the_rollout(
     reason: str, after_s: float, expected: list[str]
 ) -> None:
+    """Covers D09."""
     proposal = propose_after_replacement(reason, after_s)
 
     assert disrupted_nodes(proposal) == expected
@@ -167,7 +170,8 @@ def test_d09_replacement_with_same_drift_stops_the_rollout(
             assert "machine m-a, which replaced old in drift-1" in verdict.message
 
 
-def test_d09_rollout_stops_at_first_replacement_that_drifts_alike() -> None:
+def test_rollout_stops_at_first_replacement_that_drifts_alike() -> None:
+    """Covers D09."""
     objects: list[Object] = [consolidating_pool(consolidation=None)]
     for name, since_s in (("a", -3600.0), ("c", -60.0)):
         objects += [
@@ -197,7 +201,8 @@ def test_d09_rollout_stops_at_first_replacement_that_drifts_alike() -> None:
     assert len(env.names("Disruption")) > 1
 
 
-def test_d09_drift_comparison_ignores_node_names() -> None:
+def test_drift_comparison_ignores_node_names() -> None:
+    """Covers D09."""
     labels = "RequirementsDrifted: kubernetes.io/arch In [amd64], and node {} has none"
 
     def anonymize(name: str) -> str:
@@ -208,7 +213,8 @@ def test_d09_drift_comparison_ignores_node_names() -> None:
     assert strip_names("node ab-1", ("ab",)) == "node ab-1"
 
 
-def test_d11_failing_replacement_does_not_starve_other_node_pools() -> None:
+def test_failing_replacement_does_not_starve_other_node_pools() -> None:
+    """Covers D11."""
     env = two_node_pool_env(Method.DRIFT)
 
     def is_for_the_first(effect: AnyEffect) -> bool:
@@ -223,7 +229,8 @@ def test_d11_failing_replacement_does_not_starve_other_node_pools() -> None:
     assert tried == {"a": DisruptionPhase.CANCELLED, "c": DisruptionPhase.LAUNCHING}
 
 
-def test_d13_empty_drifted_node_is_deleted_first_without_consolidation() -> None:
+def test_empty_drifted_node_is_deleted_first_without_consolidation() -> None:
+    """Covers D13."""
     off = consolidating_pool(consolidation={"enabled": False})
     filled = (*rolling_replacement.due_node("a", Method.DRIFT, -3600), pod("web-1", "a"))
     proposal = rolling_replacement.PROPOSE[Method.DRIFT](
@@ -235,8 +242,8 @@ def test_d13_empty_drifted_node_is_deleted_first_without_consolidation() -> None
     assert proposal.command.replacements == ()
 
 
-def test_d15_affinity_to_daemon_pod_blocks_drift_and_is_reported() -> None:
-    """R53."""
+def test_affinity_to_daemon_pod_blocks_drift_and_is_reported() -> None:
+    """R53. Covers D15."""
     affinity = {
         "podAffinity": {
             "requiredDuringSchedulingIgnoredDuringExecution": [
@@ -263,7 +270,8 @@ def test_d15_affinity_to_daemon_pod_blocks_drift_and_is_reported() -> None:
     assert "no matching pod in machine#0" in verdict.message
 
 
-def test_e07_bare_pod_does_not_block_expiration() -> None:
+def test_bare_pod_does_not_block_expiration() -> None:
+    """Covers E07."""
     bare = pod("web-1", "a", owners=[], status={"conditions": []})
 
     assert disrupted_nodes(
@@ -273,7 +281,8 @@ def test_e07_bare_pod_does_not_block_expiration() -> None:
     ) == ["a"]
 
 
-def test_w13_simultaneously_expired_nodes_are_replaced_one_at_a_time() -> None:
+def test_simultaneously_expired_nodes_are_replaced_one_at_a_time() -> None:
+    """Covers W13."""
     objects: list[Object] = [consolidating_pool(consolidation=None, ttlSecondsUntilExpired=30)]
     for name in "abc":
         objects += rolling_replacement.due_node(name, Method.EXPIRATION, -60)

@@ -36,7 +36,8 @@ from unmoor.policy.provisioning.pending_pods import PendingPods
 from unmoor.policy.verdict import Reason
 
 
-def test_t064_insufficient_capacity_keeps_node_and_backs_off_one_minute() -> None:
+def test_insufficient_capacity_keeps_node_and_backs_off_one_minute() -> None:
+    """Covers T064."""
     env = underutilized_env()
     env.launch_problems = [Problem(ProblemKind.INSUFFICIENT_CAPACITY, "none left")]
     env.run(*RECONCILERS, for_s=VALIDATION_S + 5)
@@ -200,7 +201,8 @@ def test_malformed_price_is_unknown(price: str) -> None:
     assert "price unknown" in create.cause
 
 
-def test_r41_a_replacement_counts_against_limits_before_it_is_created() -> None:
+def test_a_replacement_counts_against_limits_before_it_is_created() -> None:
+    """Covers R41."""
     env = underutilized_env()
     env.change(env.view.node_pool("default"), spec__limits=Limits(resources={"cpu": "40"}))
     env.fails = is_node_claim_create

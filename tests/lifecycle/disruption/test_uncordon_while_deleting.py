@@ -29,8 +29,8 @@ def half_deleted() -> FakeEnvironment:
     return env
 
 
-def test_r65_uncordon_keeps_the_nodes_not_yet_deleted() -> None:
-    """Started deletions continue and are awaited."""
+def test_uncordon_keeps_the_nodes_not_yet_deleted() -> None:
+    """Started deletions continue and are awaited. Covers R65."""
     env = half_deleted()
     env.change(env.view.node("b"), spec__unschedulable=False)
     env.fails = lambda _: False
@@ -53,7 +53,8 @@ def test_r65_uncordon_keeps_the_nodes_not_yet_deleted() -> None:
     assert Reason.MANUALLY_UNCORDONED in verdict_reasons(env)
 
 
-def test_r65_recovery_wait_continues_for_deleted_nodes() -> None:
+def test_recovery_wait_continues_for_deleted_nodes() -> None:
+    """Covers R65."""
     env = half_deleted()
     owner = MovedOwner(
         kind="ReplicaSet", namespace="shop", name="web", uid="uid-ReplicaSet-web", ready=2

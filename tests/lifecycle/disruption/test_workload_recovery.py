@@ -42,7 +42,8 @@ def committed_env(*others: Any) -> FakeEnvironment:
     return env
 
 
-def test_r3_affected_workloads_are_recorded_with_the_command() -> None:
+def test_affected_workloads_are_recorded_with_the_command() -> None:
+    """Covers R3."""
     env = committed_env(web(2), node("b", is_ours=False), pod("web-1"), pod("web-2", on="b"))
     [moved] = only_command(env).spec.moved
     assert (moved.kind, moved.namespace, moved.name, moved.ready) == (
@@ -63,8 +64,8 @@ def test_r3_affected_workloads_are_recorded_with_the_command() -> None:
     assert only_command(env).phase is DisruptionPhase.SUCCEEDED
 
 
-def test_r3_pods_bound_after_commit_are_awaited_too() -> None:
-    """Their workload gets the move cooldown as well."""
+def test_pods_bound_after_commit_are_awaited_too() -> None:
+    """Their workload gets the move cooldown as well. Covers R3."""
     env = FakeEnvironment(
         provisioner(), node(), machine(), web(1), pod("web-1"), instances=[instance()]
     )
@@ -82,8 +83,8 @@ def test_r3_pods_bound_after_commit_are_awaited_too() -> None:
     assert workload_recovery.find_new_owners(env.view, late, env.moment) == ()
 
 
-def test_r3_validation_records_late_workloads() -> None:
-    """A pod is bound to the node after the decision."""
+def test_validation_records_late_workloads() -> None:
+    """A pod is bound to the node after the decision. Covers R3."""
     env = replacements.underutilized_env()
     env.run(DISRUPTION, for_s=1)
     assert replacements.last_command(env).phase is DisruptionPhase.PENDING
@@ -99,7 +100,8 @@ def test_r3_validation_records_late_workloads() -> None:
     assert replacements.deleted_nodes(env)[0] == "a"
 
 
-def test_r3_command_without_evictions_ends_with_its_nodes() -> None:
+def test_command_without_evictions_ends_with_its_nodes() -> None:
+    """Covers R3."""
     env = committed_env(pod("agent", owners=(builders.DAEMON_SET,)))
     assert only_command(env).spec.moved == ()
 
@@ -108,7 +110,8 @@ def test_r3_command_without_evictions_ends_with_its_nodes() -> None:
     assert only_command(env).phase is DisruptionPhase.SUCCEEDED
 
 
-def test_r3_the_next_command_waits_for_the_moved_pods() -> None:
+def test_the_next_command_waits_for_the_moved_pods() -> None:
+    """Covers R3."""
     env = recovering_env(2, pod("web-1"), pod("web-2", is_ready=False))
     env.run(DISRUPTION, for_s=30)
     assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
@@ -119,7 +122,8 @@ def test_r3_the_next_command_waits_for_the_moved_pods() -> None:
     assert only_command(env).phase is DisruptionPhase.SUCCEEDED
 
 
-def test_r3_recovery_wait_times_out_after_ten_minutes() -> None:
+def test_recovery_wait_times_out_after_ten_minutes() -> None:
+    """Covers R3."""
     env = recovering_env(2, pod("web-1"))
     env.run(DISRUPTION, for_s=599, tick_s=1)
     assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
@@ -130,7 +134,8 @@ def test_r3_recovery_wait_times_out_after_ten_minutes() -> None:
     assert env.events("DeprovisioningUnsettled")[0].is_warning
 
 
-def test_r3_unschedulable_pod_ends_the_wait_after_scheduler_retry() -> None:
+def test_unschedulable_pod_ends_the_wait_after_scheduler_retry() -> None:
+    """Covers R3."""
     unschedulable = (condition("PodScheduled", "False", reason="Unschedulable"),)
     replacement_pod = pod(
         "web-2", on="", phase="Pending", conditions=unschedulable, created_at=at(0)
@@ -148,7 +153,8 @@ def test_r3_unschedulable_pod_ends_the_wait_after_scheduler_retry() -> None:
     }
 
 
-def test_r3_a_pod_that_was_pending_before_the_command_does_not_end_the_wait() -> None:
+def test_a_pod_that_was_pending_before_the_command_does_not_end_the_wait() -> None:
+    """Covers R3."""
     unschedulable = (condition("PodScheduled", "False", reason="Unschedulable"),)
     env = recovering_env(
         2, pod("web-1"), pod("web-2", on="", phase="Pending", conditions=unschedulable)

@@ -194,7 +194,8 @@ def test_empty_list_is_never_drift(field):
     assert env.events("NothingSelected")
 
 
-def test_t396_node_pool_without_node_class_has_no_cloud_drift():
+def test_node_pool_without_node_class_has_no_cloud_drift():
+    """Covers T396."""
     bare = provisioner("default")
 
     assert (
@@ -203,7 +204,8 @@ def test_t396_node_pool_without_node_class_has_no_cloud_drift():
     )
 
 
-def test_t406_a_launch_template_leaves_only_the_subnet_to_compare():
+def test_a_launch_template_leaves_only_the_subnet_to_compare():
+    """Covers T406."""
     env = make_env(selection=selection_with_image("ami-3", security_groups=TWO_GROUPS))
     spec = type(get_template(env).spec)(subnet_selector={"a": "b"}, launch_template="mine")
     env.change(get_template(env), spec=spec)
@@ -215,7 +217,8 @@ def test_t406_a_launch_template_leaves_only_the_subnet_to_compare():
     assert [refresh(env, CHANGES["SubnetDrift"]) for _ in range(2)] == ["", "SubnetDrift"]
 
 
-def test_t408_a_claim_without_an_instance_type_label_keeps_an_image_that_needs_one():
+def test_a_claim_without_an_instance_type_label_keeps_an_image_that_needs_one():
+    """Covers T408."""
     images = (ami("ami-2", (names.INSTANCE_TYPE, "In", "5")), ami("ami-1"))
     env = make_env(selection=replace(SELECTION, images=images))
     labels = dict(get_node_claim(env).metadata.labels)
@@ -246,7 +249,8 @@ def template_hash(env):
 
 # T424
 @pytest.mark.parametrize("field", STATIC_EDITS)
-def test_t411_a_static_field_changes_the_hash_annotation_and_is_drift(field):
+def test_a_static_field_changes_the_hash_annotation_and_is_drift(field):
+    """Covers T411."""
     env = make_env()
     drift_condition(env)
     before = template_hash(env)
@@ -258,7 +262,8 @@ def test_t411_a_static_field_changes_the_hash_annotation_and_is_drift(field):
 
 
 @pytest.mark.parametrize("field", ["ami_selector", "subnet_selector", "security_group_selector"])
-def test_t412_equivalent_selector_is_not_drift(field):
+def test_equivalent_selector_is_not_drift(field):
+    """Covers T412."""
     env = make_env()
     drift_condition(env)
     before = template_hash(env)
@@ -268,7 +273,8 @@ def test_t412_equivalent_selector_is_not_drift(field):
     assert template_hash(env) == before
 
 
-def test_t413_a_node_claim_without_the_template_hash_has_not_drifted():
+def test_a_node_claim_without_the_template_hash_has_not_drifted():
+    """Covers T413."""
     env = make_env()
     annotations = dict(get_node_claim(env).metadata.annotations)
     del annotations[names.NODE_TEMPLATE_HASH]

@@ -30,7 +30,8 @@ STARTUP = Taint(key="example.org/agent", effect="NoExecute")
 # Launch
 
 
-def test_t123_a_new_node_claim_is_launched_once() -> None:
+def test_a_new_node_claim_is_launched_once() -> None:
+    """Covers T123."""
     env = new_node_claim_env()
     env.run(MACHINE, for_s=10)
 
@@ -38,7 +39,8 @@ def test_t123_a_new_node_claim_is_launched_once() -> None:
     assert get_node_claim(env).provider_id == "sim:///i-0"
 
 
-def test_t124_launch_sets_condition_labels_and_capacity() -> None:
+def test_launch_sets_condition_labels_and_capacity() -> None:
+    """Covers T124."""
     env = new_node_claim_env()
     env.settle(MACHINE)
     current = get_node_claim(env)
@@ -65,7 +67,8 @@ def test_price_and_price_book_are_annotated() -> None:
     assert (annotations[names.PRICE], annotations[names.PRICE_BOOK]) == ("0.04576", "mine.json")
 
 
-def test_t125_a_linked_node_claim_is_not_launched() -> None:
+def test_a_linked_node_claim_is_not_launched() -> None:
+    """Covers T125."""
     env = FakeEnvironment(
         machine(is_new=True, annotations={names.LINKED: "sim:///old"}), instances=[instance("old")]
     )
@@ -80,7 +83,8 @@ def test_t125_a_linked_node_claim_is_not_launched() -> None:
     assert (current.status.capacity["cpu"], current.status.allocatable["cpu"]) == ("4", "3900m")
 
 
-def test_t125_linked_node_claim_without_instance_is_deleted() -> None:
+def test_linked_node_claim_without_instance_is_deleted() -> None:
+    """Covers T125."""
     env = new_node_claim_env(annotations={names.LINKED: "sim:///old"})
     env.settle(MACHINE)
 
@@ -90,7 +94,8 @@ def test_t125_linked_node_claim_without_instance_is_deleted() -> None:
     ]
 
 
-def test_t126_insufficient_capacity_deletes_node_claim() -> None:
+def test_insufficient_capacity_deletes_node_claim() -> None:
+    """Covers T126."""
     env = new_node_claim_env()
     env.launch_problems = [Problem(ProblemKind.INSUFFICIENT_CAPACITY, "none " * 100)]
     env.settle(MACHINE)
@@ -184,7 +189,8 @@ def test_invalid_node_claim_is_reported_and_not_launched(bad: dict[str, Any]) ->
     assert "machine/m-a: spec." in env.events("Invalid")[0].message
 
 
-def test_r4_the_node_pool_owns_its_node_claims() -> None:
+def test_the_node_pool_owns_its_node_claims() -> None:
+    """Covers R4."""
     env = FakeEnvironment(machine(is_new=True), provisioner())
     env.settle(MACHINE)
     owners = get_node_claim(env).metadata.owner_references
@@ -205,7 +211,8 @@ def test_unmanaged_node_claims_are_ignored() -> None:
 # Liveness
 
 
-def test_t127_registered_node_claim_is_kept() -> None:
+def test_registered_node_claim_is_kept() -> None:
+    """Covers T127."""
     env = launched_env(node(is_joined=False))
     env.settle(MACHINE)
     assert get_node_claim(env).is_registered
@@ -216,7 +223,8 @@ def test_t127_registered_node_claim_is_kept() -> None:
     assert env.names("Node") == ["a"]
 
 
-def test_t128_node_claim_without_node_is_deleted() -> None:
+def test_node_claim_without_node_is_deleted() -> None:
+    """Covers T128."""
     env = new_node_claim_env(created_at=builders.NOW)
     env.run(MACHINE, for_s=890, tick_s=10)
     assert get_node_claim(env).is_launched
@@ -228,7 +236,8 @@ def test_t128_node_claim_without_node_is_deleted() -> None:
     ]
 
 
-def test_t129_node_claim_whose_launch_keeps_failing_is_deleted() -> None:
+def test_node_claim_whose_launch_keeps_failing_is_deleted() -> None:
+    """Covers T129."""
     env = new_node_claim_env(created_at=builders.NOW)
     env.launch_problems = [Problem(ProblemKind.FAILED, "no")] * 1000
     env.run(MACHINE, for_s=890, tick_s=10)
@@ -263,7 +272,8 @@ def deleted_node_claim_env(
     )
 
 
-def test_t081_node_is_deleted_before_instance() -> None:
+def test_node_is_deleted_before_instance() -> None:
+    """Covers T081."""
     env = deleted_node_claim_env(node())
     env.settle(MACHINE)
     assert get_node(env).is_deleting
@@ -276,7 +286,8 @@ def test_t081_node_is_deleted_before_instance() -> None:
     assert env.names("Machine") == []
 
 
-def test_t081_node_is_drained_and_instance_terminated_once() -> None:
+def test_node_is_drained_and_instance_terminated_once() -> None:
+    """Covers T081."""
     env = deleted_node_claim_env(node(), pod())
     env.run(MACHINE, TERMINATION, for_s=29)
     assert env.effects_by_type(Terminate) == []
@@ -286,7 +297,8 @@ def test_t081_node_is_drained_and_instance_terminated_once() -> None:
     assert [effect.provider_id for effect in env.effects_by_type(Terminate)] == ["sim:///a"]
 
 
-def test_t082_all_nodes_of_the_node_claim_are_deleted() -> None:
+def test_all_nodes_of_the_node_claim_are_deleted() -> None:
+    """Covers T082."""
     env = deleted_node_claim_env(*(node(name, provider_id="sim:///a") for name in "abc"))
     env.settle(MACHINE)
 
@@ -298,7 +310,8 @@ def test_t082_all_nodes_of_the_node_claim_are_deleted() -> None:
     ]
 
 
-def test_t083_linked_node_claim_terminates_linked_instance() -> None:
+def test_linked_node_claim_terminates_linked_instance() -> None:
+    """Covers T083."""
     env = deleted_node_claim_env(
         annotations={names.LINKED: "sim:///old"}, provider_id="", instances=("old",), conditions=()
     )
@@ -308,7 +321,8 @@ def test_t083_linked_node_claim_terminates_linked_instance() -> None:
     assert env.names("Machine") == []
 
 
-def test_t084_node_claim_is_kept_while_its_node_exists() -> None:
+def test_node_claim_is_kept_while_its_node_exists() -> None:
+    """Covers T084."""
     env = deleted_node_claim_env(node(), pod(), builders.pdb())
     env.run(MACHINE, TERMINATION, for_s=60)
 
@@ -316,7 +330,8 @@ def test_t084_node_claim_is_kept_while_its_node_exists() -> None:
     assert env.effects_by_type(Terminate) == []
 
 
-def test_t085_unlaunched_node_claim_is_removed_without_termination() -> None:
+def test_unlaunched_node_claim_is_removed_without_termination() -> None:
+    """Covers T085."""
     env = deleted_node_claim_env(provider_id="", conditions=())
     env.settle(MACHINE)
 
@@ -324,7 +339,8 @@ def test_t085_unlaunched_node_claim_is_removed_without_termination() -> None:
     assert env.names("Machine") == []
 
 
-def test_t086_nodes_without_provider_id_are_not_deleted() -> None:
+def test_nodes_without_provider_id_are_not_deleted() -> None:
+    """Covers T086."""
     nodes = [node(name, provider_id="") for name in "abcdefghij"]
     env = deleted_node_claim_env(*nodes, provider_id="", conditions=())
     env.run(MACHINE, for_s=5)

@@ -36,7 +36,8 @@ from unmoor.model.karpenter.node_claim import (
 DISRUPTION_CONDITIONS = {CLAIM_DRIFTED, CLAIM_EMPTY, CLAIM_EXPIRED}
 
 
-def test_t108_empty_node_gets_condition() -> None:
+def test_empty_node_gets_condition() -> None:
+    """Covers T108."""
     env = make_env(node(), conditions=(condition(CLAIM_INITIALIZED),))
     current = empty_condition(env)
 
@@ -47,29 +48,35 @@ def test_t108_empty_node_gets_condition() -> None:
     ]
 
 
-def test_t109_condition_is_removed_without_ttl() -> None:
+def test_condition_is_removed_without_ttl() -> None:
+    """Covers T109."""
     assert empty_condition(make_env(node(), ttl_s=None)) is None
 
 
-def test_t110_condition_is_removed_when_not_initialized() -> None:
+def test_condition_is_removed_when_not_initialized() -> None:
+    """Covers T110."""
     conditions = (condition(CLAIM_INITIALIZED, "False"), EMPTY)
 
     assert empty_condition(make_env(node(), conditions=conditions)) is None
 
 
-def test_t111_condition_is_removed_without_initialized_condition() -> None:
+def test_condition_is_removed_without_initialized_condition() -> None:
+    """Covers T111."""
     assert empty_condition(make_env(node(), conditions=(condition(CLAIM_LAUNCHED), EMPTY))) is None
 
 
-def test_t112_condition_is_removed_without_node() -> None:
+def test_condition_is_removed_without_node() -> None:
+    """Covers T112."""
     assert empty_condition(make_env()) is None
 
 
-def test_t113_condition_is_removed_with_a_pod() -> None:
+def test_condition_is_removed_with_a_pod() -> None:
+    """Covers T113."""
     assert empty_condition(make_env(node(), pod())) is None
 
 
-def test_t114_condition_is_removed_while_nominated_and_rechecked_in_30s() -> None:
+def test_condition_is_removed_while_nominated_and_rechecked_in_30s() -> None:
+    """Covers T114."""
     env = make_env(node(), pod("coming", on="", nominated_to="a", phase="Pending"))
     step = env.step(CONDITIONS, "m-a")
 
@@ -123,7 +130,8 @@ def test_conditions_are_removed_in_one_patch() -> None:
     ],
     ids=["terminating", "stuck", "finished", "daemon", "static"],
 )
-def test_c25_which_pods_keep_a_node_non_empty(bound_pod: Any, is_empty: bool) -> None:  # noqa: FBT001 - a table
+def test_which_pods_keep_a_node_non_empty(bound_pod: Any, is_empty: bool) -> None:  # noqa: FBT001 - a table
+    """Covers C25."""
     current = empty_condition(
         make_env(node(), bound_pod, conditions=(condition(CLAIM_INITIALIZED),))
     )
@@ -138,7 +146,8 @@ def test_requeues_when_terminating_pod_becomes_stuck() -> None:
     assert step.wake_at == env.moment.mono + 80.1
 
 
-def test_r5_transition_time_changes_only_with_status() -> None:
+def test_transition_time_changes_only_with_status() -> None:
+    """Covers R5."""
     env = make_env(node())
     env.run(CONDITIONS, for_s=5)
     env.restart()
@@ -148,7 +157,8 @@ def test_r5_transition_time_changes_only_with_status() -> None:
     assert current.last_transition_time == builders.LONG_AGO
 
 
-def test_r6_ttl_with_consolidation_leaves_condition_unchanged() -> None:
+def test_ttl_with_consolidation_leaves_condition_unchanged() -> None:
+    """Covers R6."""
     env = FakeEnvironment(
         machine(conditions=(condition(CLAIM_INITIALIZED), EMPTY)),
         provisioner(ttl_after_empty_s=30, is_consolidated=True),

@@ -47,7 +47,8 @@ def test_up_to_date_node_claim_has_not_drifted() -> None:
 # Cloud provider drift (T087)
 
 
-def test_t087_a_newer_image_is_drift() -> None:
+def test_a_newer_image_is_drift() -> None:
+    """Covers T087."""
     env = make_env(selection=selection_with_image("ami-3"))
 
     assert drift_reason(env) == ("AMIDrift", "image ami-2 -> ami-3")
@@ -87,9 +88,10 @@ def test_image_for_another_architecture_is_not_drift() -> None:
         ({"image": "", "subnet": "", "security_groups": ()}, ("", "")),
     ],
 )
-def test_r11_current_instance_state_is_compared(
+def test_current_instance_state_is_compared(
     cloud: dict[str, Any], expected: tuple[str, str]
 ) -> None:
+    """Covers R11."""
     reason, message = drift_reason(make_env(cloud=msgspec.structs.replace(AS_LAUNCHED, **cloud)))
 
     assert reason == expected[0]
@@ -131,10 +133,10 @@ REVERTED_CASES = [
 
 
 @pytest.mark.parametrize(("reason", "is_kept"), REVERTED_CASES)
-def test_r60_reverted_edit_clears_drift_while_cloud_is_unavailable(
+def test_reverted_edit_clears_drift_while_cloud_is_unavailable(
     reason: str, *, is_kept: bool
 ) -> None:
-    """Otherwise nodes would be replaced for an edit that was reverted."""
+    """Otherwise nodes would be replaced for an edit that was reverted. Covers R60."""
     env = make_env(
         selection=None, conditions=(*INITIALIZED, condition(CLAIM_DRIFTED, reason=reason))
     )
@@ -143,14 +145,16 @@ def test_r60_reverted_edit_clears_drift_while_cloud_is_unavailable(
 
 
 @pytest.mark.parametrize(("reason", "is_kept"), [*REVERTED_CASES[:2], *REVERTED_CASES[3:]])
-def test_r60_missing_template_keeps_cloud_drift(reason: str, *, is_kept: bool) -> None:
+def test_missing_template_keeps_cloud_drift(reason: str, *, is_kept: bool) -> None:
+    """Covers R60."""
     env = make_env(conditions=(*INITIALIZED, condition(CLAIM_DRIFTED, reason=reason)))
     env.drop(template())
 
     assert (drift_condition(env) is not None) is is_kept
 
 
-def test_r60_recreated_template_keeps_drift() -> None:
+def test_recreated_template_keeps_drift() -> None:
+    """Covers R60."""
     env = make_env(selection=selection_with_image("ami-3"))
     before = drift_condition(env)
     env.drop(template())
@@ -197,7 +201,8 @@ def test_the_instance_is_polled_at_multiples_of_two_minutes(start_s: int) -> Non
 # Static fields.
 
 
-def test_t088_static_drift_precedes_cloud_drift() -> None:
+def test_static_drift_precedes_cloud_drift() -> None:
+    """Covers T088."""
     env = make_env(now=hashed_node_pool(labels={"a": "b"}), selection=selection_with_image("ami-3"))
     reason, message = drift_reason(env)
 
@@ -216,7 +221,8 @@ def test_t088_static_drift_precedes_cloud_drift() -> None:
     ],
     ids=lambda spec: next(iter(spec)),
 )
-def test_t105_static_fields(spec: dict[str, Any]) -> None:
+def test_static_fields(spec: dict[str, Any]) -> None:
+    """Covers T105."""
     reason, message = drift_reason(make_env(now=hashed_node_pool(**spec)))
 
     assert reason == "ProvisionerDrifted"
@@ -238,7 +244,9 @@ def test_behavioural_fields_are_no_drift(spec: dict[str, Any]) -> None:
     assert drift_reason(make_env(now=hashed_node_pool(**spec))) == ("", "")
 
 
-def test_r12_kube_reserved_is_compared_by_quantity() -> None:
+def test_kube_reserved_is_compared_by_quantity() -> None:
+    """Covers R12."""
+
     def reserved(memory: str) -> NodePool:
         return hashed_node_pool(kubeletConfiguration={"kubeReserved": {"memory": memory}})
 
@@ -249,7 +257,8 @@ def test_r12_kube_reserved_is_compared_by_quantity() -> None:
     )
 
 
-def test_t095_reverting_edit_clears_drift() -> None:
+def test_reverting_edit_clears_drift() -> None:
+    """Covers T095."""
     env = make_env(now=hashed_node_pool(labels={"a": "b"}))
     assert drift_condition(env) is not None
     assert node_annotation(env) == "drifted"
@@ -259,13 +268,15 @@ def test_t095_reverting_edit_clears_drift() -> None:
     assert node_annotation(env) is None
 
 
-def test_t106_no_drift_without_node_pool_hash() -> None:
+def test_no_drift_without_node_pool_hash() -> None:
+    """Covers T106."""
     bare = provisioner("default", providerRef={"name": "default"}, labels={"a": "b"})
 
     assert drift_reason(make_env(now=bare)) == ("", "")
 
 
-def test_t107_missing_node_claim_hash_is_added() -> None:
+def test_missing_node_claim_hash_is_added() -> None:
+    """Covers T107."""
     env = make_env(now=hashed_node_pool(labels={"a": "b"}))
     env.change(
         get_node_claim(env),
@@ -294,13 +305,14 @@ def test_t107_missing_node_claim_hash_is_added() -> None:
     ],
 )
 @pytest.mark.parametrize("existing", [INITIALIZED, (*INITIALIZED, DRIFTED)], ids=["T090", "T091"])
-def test_t090_t091_feature_gate(
+def test_feature_gate(
     existing: tuple[Condition, ...],
     annotations: dict[str, str],
     *,
     gate: bool | None,
     is_drifted: bool,
 ) -> None:
+    """Covers T090, T091."""
     env = make_env(
         selection=selection_with_image("ami-3"),
         gate=gate,
@@ -317,16 +329,18 @@ def test_t090_t091_feature_gate(
 @pytest.mark.parametrize(
     "launched", [(), (condition(CLAIM_LAUNCHED, "False"),)], ids=["T093", "T092"]
 )
-def test_t092_t093_unlaunched_node_claim_has_not_drifted(
+def test_unlaunched_node_claim_has_not_drifted(
     launched: tuple[Condition, ...],
 ) -> None:
+    """Covers T092, T093."""
     env = make_env(conditions=(*launched, DRIFTED), now=hashed_node_pool(labels={"a": "b"}))
 
     env.settle(CONDITIONS)
     assert get_node_claim(env).condition(CLAIM_DRIFTED) is None
 
 
-def test_t094_no_effects_without_node_pool() -> None:
+def test_no_effects_without_node_pool() -> None:
+    """Covers T094."""
     env = make_env(conditions=(*INITIALIZED, DRIFTED))
     env.drop(env.view.node_pool("default"))
     env.settle(CONDITIONS)
@@ -334,7 +348,8 @@ def test_t094_no_effects_without_node_pool() -> None:
     assert env.effects == []
 
 
-def test_r5_new_reason_keeps_transition_time() -> None:
+def test_new_reason_keeps_transition_time() -> None:
+    """Covers R5."""
     env = make_env(selection=selection_with_image("ami-3"))
     first = drift_condition(env)
     assert first is not None

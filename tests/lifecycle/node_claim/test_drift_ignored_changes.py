@@ -75,8 +75,8 @@ def test_foreign_instance_edits_are_not_drift(edit: dict[str, Any]) -> None:
 # Node template edits
 
 
-def test_r43_switching_node_class_drifts_only_if_fields_differ() -> None:
-    """A machine drifts by the fields of a template, never by its name."""
+def test_switching_node_class_drifts_only_if_fields_differ() -> None:
+    """A machine drifts by the fields of a template, never by its name. Covers R43."""
 
     def other(**spec: Any) -> AWSNodeTemplate:
         base = template(**spec)

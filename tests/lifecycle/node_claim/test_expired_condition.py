@@ -42,9 +42,10 @@ def is_expired_now(env: FakeEnvironment) -> bool:
         pytest.param(0, 0, 0, True, id="always"),
     ],
 )
-def test_t115_to_t119_a_lifetime(
+def test_expired_condition_follows_the_lifetime(
     ttl_s: int | None, node_claim_s: int, node_s: int, *, is_expired: bool
 ) -> None:
+    """Covers T115 to T119."""
     spec = {} if ttl_s is None else {"ttlSecondsUntilExpired": ttl_s}
     env = FakeEnvironment(
         machine(created_at=at(node_claim_s), conditions=(*INITIALIZED, condition(CLAIM_EXPIRED))),
@@ -56,7 +57,8 @@ def test_t115_to_t119_a_lifetime(
     assert (node_annotation(env) == "expired") is is_expired
 
 
-def test_t120_requeues_at_expiry() -> None:
+def test_requeues_at_expiry() -> None:
+    """Covers T120."""
     env = FakeEnvironment(
         machine(created_at=at(-100)),
         node(created_at=at(-100)),
@@ -85,7 +87,8 @@ def test_expired_condition_is_not_rewritten() -> None:
 
 
 # T122
-def test_t121_t122_all_conditions_are_set_and_removed_together() -> None:
+def test_all_conditions_are_set_and_removed_together() -> None:
+    """Covers T121, T122."""
     short = {"ttlSecondsUntilExpired": 0, "ttlSecondsAfterEmpty": 0}
     env = make_env(now=hashed_node_pool(labels={"a": "b"}, **short))
     drift_condition(env)

@@ -36,7 +36,8 @@ def ago(seconds: float) -> Any:
 
 
 @pytest.mark.parametrize(("age_s", "states"), [(20, [InstanceState.TERMINATED]), (300, [])])
-def test_t149_node_claim_without_instance_is_deleted(age_s, states) -> None:
+def test_node_claim_without_instance_is_deleted(age_s, states) -> None:
+    """Covers T149."""
     env = FakeEnvironment(
         machine(conditions=(condition(CLAIM_LAUNCHED, since=ago(age_s)),)),
         instances=[instance(state=state) for state in states],
@@ -62,7 +63,8 @@ def test_a_thousand_launches_that_fail_together_count_as_one_failure() -> None:
     assert {mark.count for mark in env.effects_by_type(MarkUnavailable)} == {1}
 
 
-def test_t150_hundred_node_claims_are_collected_with_one_list() -> None:
+def test_hundred_node_claims_are_collected_with_one_list() -> None:
+    """Covers T150."""
     env = FakeEnvironment(*(machine(f"m-{number}", conditions=LAUNCHED) for number in range(100)))
     env.settle(GARBAGE_COLLECTION, MACHINE)
 
@@ -71,7 +73,8 @@ def test_t150_hundred_node_claims_are_collected_with_one_list() -> None:
     assert len(env.effects_by_type(Delete)) == 100
 
 
-def test_t151_node_claim_with_instance_is_kept() -> None:
+def test_node_claim_with_instance_is_kept() -> None:
+    """Covers T151."""
     env = FakeEnvironment(machine(conditions=LAUNCHED), instances=[instance()])
     env.run(GARBAGE_COLLECTION, for_s=300, tick_s=10)
 
@@ -132,7 +135,8 @@ def test_instances_exempt_from_collection(spared: dict[str, Any]) -> None:
     assert env.effects_by_type(Terminate) == []
 
 
-def test_t03_abandoned_launch_is_terminated_without_node_pool() -> None:
+def test_abandoned_launch_is_terminated_without_node_pool() -> None:
+    """Covers T03."""
     abandoned = instance(token="uid-of-a-machine-that-is-gone-1", labels=UNKNOWN)
     env = FakeEnvironment(instances=[abandoned])
     env.run(GARBAGE_COLLECTION, for_s=60)
@@ -149,7 +153,8 @@ def test_node_of_the_other_api_version_is_kept_although_a_pool_has_the_same_name
     assert env.effects_by_type(Terminate) == env.effects_by_type(Delete) == []
 
 
-def test_t03_instance_with_registered_node_survives_deletion_of_all_crds() -> None:
+def test_instance_with_registered_node_survives_deletion_of_all_crds() -> None:
+    """Covers T03."""
     kept = instance(token="uid-of-a-machine-that-is-gone-1", labels=UNKNOWN)
     env = FakeEnvironment(node(), pod(), instances=[kept])
     env.run(*ALL, for_s=300)
@@ -288,28 +293,32 @@ def lease(namespace: str = "kube-node-lease", *, is_owned: bool = False) -> Leas
     )
 
 
-def test_t154_a_deleted_lease_is_counted() -> None:
+def test_a_deleted_lease_is_counted() -> None:
+    """Covers T154."""
     env = FakeEnvironment(lease())
     env.settle(LEASE)
 
     assert env.metric_total("nodes_leases_deleted") == 1
 
 
-def test_t155_a_lease_with_an_owner_stays() -> None:
+def test_a_lease_with_an_owner_stays() -> None:
+    """Covers T155."""
     env = FakeEnvironment(lease(is_owned=True))
     env.settle(LEASE)
 
     assert env.names("Lease") == ["a"]
 
 
-def test_t156_lease_without_owner_is_deleted() -> None:
+def test_lease_without_owner_is_deleted() -> None:
+    """Covers T156."""
     env = FakeEnvironment(lease())
     env.settle(LEASE)
 
     assert env.names("Lease") == []
 
 
-def test_t157_leases_in_other_namespaces_are_ignored() -> None:
+def test_leases_in_other_namespaces_are_ignored() -> None:
+    """Covers T157."""
     env = FakeEnvironment(lease("elsewhere"))
     env.settle(LEASE)
 
@@ -326,7 +335,8 @@ def test_lease_with_existing_node_is_kept() -> None:
 # Consistency
 
 
-def test_t152_pdb_blocking_termination_is_reported() -> None:
+def test_pdb_blocking_termination_is_reported() -> None:
+    """Covers T152."""
     env = FakeEnvironment(machine(deleted_at=builders.NOW), node(), pod(), pdb(max_unavailable=0))
     env.settle(CONSISTENCY)
     event = env.events("FailedConsistencyCheck")[0]
@@ -336,7 +346,8 @@ def test_t152_pdb_blocking_termination_is_reported() -> None:
     assert [f.labels for f in env.metrics] == [{"check": "Termination"}]
 
 
-def test_t153_a_node_that_is_too_small_is_reported() -> None:
+def test_a_node_that_is_too_small_is_reported() -> None:
+    """Covers T153."""
     env = FakeEnvironment(machine(capacity={"memory": "128Gi"}), node(capacity={"memory": "64Gi"}))
     env.settle(CONSISTENCY)
 

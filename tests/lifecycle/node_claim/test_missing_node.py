@@ -205,9 +205,10 @@ def test_node_claim_with_terminated_instance_is_collected_at_once() -> None:
 
 
 @pytest.mark.parametrize("minutes", [14, 16])
-def test_t128_node_claim_that_never_had_a_node_is_deleted_after_15_minutes(
+def test_node_claim_that_never_had_a_node_is_deleted_after_15_minutes(
     minutes: int,
 ) -> None:
+    """Covers T128."""
     waiting = (
         builders.condition("Launched"),
         builders.condition(CLAIM_REGISTERED, "False", since=at(0)),

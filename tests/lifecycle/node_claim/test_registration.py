@@ -36,7 +36,8 @@ EPHEMERAL = (
 # Registration
 
 
-def test_t130_node_is_registered() -> None:
+def test_node_is_registered() -> None:
+    """Covers T130."""
     env = launched_env(node(is_joined=False))
     env.settle(MACHINE)
 
@@ -45,7 +46,8 @@ def test_t130_node_is_registered() -> None:
     assert env.metric_total("machines_registered") == env.metric_total("nodes_created") == 1
 
 
-def test_t131_the_node_claim_owns_its_node() -> None:
+def test_the_node_claim_owns_its_node() -> None:
+    """Covers T131."""
     old = OwnerReference(kind="Provisioner", name="default", uid="uid-provisioner-default")
     env = launched_env(node(is_joined=False, owners=(old,)))
     env.settle(MACHINE)
@@ -57,14 +59,16 @@ def test_t131_the_node_claim_owns_its_node() -> None:
     assert get_node(env).metadata.finalizers == (names.TERMINATION_FINALIZER,)
 
 
-def test_t132_node_gets_registered_label() -> None:
+def test_node_gets_registered_label() -> None:
+    """Covers T132."""
     env = launched_env(node(is_joined=False))
     env.settle(MACHINE)
 
     assert get_node(env).metadata.labels["karpenter.sh/registered"] == "true"
 
 
-def test_t133_removed_registered_label_is_restored() -> None:
+def test_removed_registered_label_is_restored() -> None:
+    """Covers T133."""
     env = registered_env(node())
     kept = {k: v for k, v in get_node(env).metadata.labels.items() if k != names.REGISTERED}
     env.change(get_node(env), metadata__labels=kept)
@@ -73,14 +77,16 @@ def test_t133_removed_registered_label_is_restored() -> None:
     assert get_node(env).metadata.labels == kept | {"karpenter.sh/registered": "true"}
 
 
-def test_t134_labels_are_copied() -> None:
+def test_labels_are_copied() -> None:
+    """Covers T134."""
     env = launched_env(node(is_joined=False), labels={"team": "shop"})
     env.settle(MACHINE)
 
     assert get_node(env).metadata.labels["team"] == "shop"
 
 
-def test_t135_annotations_are_copied() -> None:
+def test_annotations_are_copied() -> None:
+    """Covers T135."""
     env = launched_env(node(is_joined=False), annotations={"note": "1", names.LAUNCH_ATTEMPT: "1"})
     env.settle(MACHINE)
     annotations = get_node(env).metadata.annotations
@@ -88,7 +94,8 @@ def test_t135_annotations_are_copied() -> None:
     assert annotations == {"note": "1", names.MANAGED_BY: builders.CLUSTER}
 
 
-def test_t136_taints_are_merged() -> None:
+def test_taints_are_merged() -> None:
+    """Covers T136."""
     existing = Taint(key=CUSTOM_TAINT.key, value="other", effect=CUSTOM_TAINT.effect)
     other = Taint(key="example.org/two", effect="NoSchedule")
     env = launched_env(node(is_joined=False, taints=(existing,)), taints=(CUSTOM_TAINT, other))
@@ -107,14 +114,16 @@ def test_v1_taints_at_registration(label: str, *, is_synced: bool) -> None:
     assert get_node(env).spec.taints == (CUSTOM_TAINT, STARTUP) * is_synced
 
 
-def test_t137_startup_taints_are_merged() -> None:
+def test_startup_taints_are_merged() -> None:
+    """Covers T137."""
     env = launched_env(node(is_joined=False), startup_taints=(STARTUP,))
     env.settle(MACHINE)
 
     assert get_node(env).spec.taints == (STARTUP,)
 
 
-def test_t138_a_removed_startup_taint_does_not_come_back() -> None:
+def test_a_removed_startup_taint_does_not_come_back() -> None:
+    """Covers T138."""
     env = launched_env(node(is_joined=False), startup_taints=(STARTUP,))
     env.settle(MACHINE)
     env.change(get_node(env), spec__taints=())
@@ -139,7 +148,8 @@ def test_multiple_nodes_block_registration() -> None:
     assert get_node(env).metadata.finalizers == ()
 
 
-def test_n15_an_empty_provider_id_matches_nothing() -> None:
+def test_an_empty_provider_id_matches_nothing() -> None:
+    """Covers N15."""
     env = new_node_claim_env()
     env.put(node(is_joined=False, provider_id=""))
     env.launch_problems = [Problem(ProblemKind.FAILED, "no")] * 100
@@ -151,7 +161,8 @@ def test_n15_an_empty_provider_id_matches_nothing() -> None:
 # Initialization
 
 
-def test_t139_a_ready_node_is_initialized() -> None:
+def test_a_ready_node_is_initialized() -> None:
+    """Covers T139."""
     env = launched_env(node(is_joined=False), requests={"cpu": "1"})
     env.settle(MACHINE)
     current = get_node_claim(env)
@@ -163,7 +174,8 @@ def test_t139_a_ready_node_is_initialized() -> None:
     assert env.metric_total("machines_initialized") == 1
 
 
-def test_t140_node_gets_initialized_label() -> None:
+def test_node_gets_initialized_label() -> None:
+    """Covers T140."""
     env = launched_env(node(is_joined=False))
     env.settle(MACHINE)
 
@@ -178,7 +190,8 @@ def not_initialized_reason(env: FakeEnvironment) -> str:
     return current.reason
 
 
-def test_t141_a_node_that_is_not_ready_is_not_initialized() -> None:
+def test_a_node_that_is_not_ready_is_not_initialized() -> None:
+    """Covers T141."""
     env = registered_env(node(is_ready=False, labels={names.INITIALIZED: ""}))
 
     assert not_initialized_reason(env) == "NodeNotReady"
@@ -186,13 +199,15 @@ def test_t141_a_node_that_is_not_ready_is_not_initialized() -> None:
 
 
 @pytest.mark.parametrize("reported", [{}, {"example.org/gpu": "0"}], ids=["absent", "zero"])
-def test_t142_missing_resource_blocks_initialization(reported: dict[str, Any]) -> None:
+def test_missing_resource_blocks_initialization(reported: dict[str, Any]) -> None:
+    """Covers T142."""
     env = registered_env(node(allocatable=reported), requests={"example.org/gpu": "1"})
 
     assert not_initialized_reason(env) == "ResourceNotRegistered"
 
 
-def test_t143_initialized_once_resource_is_reported() -> None:
+def test_initialized_once_resource_is_reported() -> None:
+    """Covers T143."""
     env = registered_env(node(allocatable={}), requests={"example.org/gpu": "1"})
     assert not_initialized_reason(env) == "ResourceNotRegistered"
 
@@ -202,13 +217,15 @@ def test_t143_initialized_once_resource_is_reported() -> None:
     assert get_node_claim(env).is_initialized
 
 
-def test_t144_startup_taint_blocks_initialization() -> None:
+def test_startup_taint_blocks_initialization() -> None:
+    """Covers T144."""
     env = registered_env(node(taints=(STARTUP,)), startup_taints=(STARTUP,))
 
     assert not_initialized_reason(env) == "StartupTaintsExist"
 
 
-def test_t145_initialized_once_startup_taint_is_removed() -> None:
+def test_initialized_once_startup_taint_is_removed() -> None:
+    """Covers T145."""
     env = registered_env(node(taints=(STARTUP,)), startup_taints=(STARTUP,))
     assert not_initialized_reason(env) == "StartupTaintsExist"
 
@@ -219,14 +236,16 @@ def test_t145_initialized_once_startup_taint_is_removed() -> None:
 
 
 @pytest.mark.parametrize("key", EPHEMERAL)
-def test_t146_ephemeral_taint_blocks_initialization(key: str) -> None:
+def test_ephemeral_taint_blocks_initialization(key: str) -> None:
+    """Covers T146."""
     env = registered_env(node(taints=(Taint(key=key, value="true", effect="NoSchedule"),)))
 
     assert not_initialized_reason(env) == "KnownEphemeralTaintsExist"
 
 
 @pytest.mark.parametrize("key", EPHEMERAL)
-def test_t147_initialized_once_ephemeral_taint_is_removed(key: str) -> None:
+def test_initialized_once_ephemeral_taint_is_removed(key: str) -> None:
+    """Covers T147."""
     env = registered_env(node(taints=(Taint(key=key, value="true", effect="NoSchedule"),)))
     assert not_initialized_reason(env) == "KnownEphemeralTaintsExist"
 
@@ -236,7 +255,8 @@ def test_t147_initialized_once_ephemeral_taint_is_removed(key: str) -> None:
     assert get_node_claim(env).is_initialized
 
 
-def test_t148_the_finalizer_comes_first() -> None:
+def test_the_finalizer_comes_first() -> None:
+    """Covers T148."""
     env = new_node_claim_env()
     step = env.step(MACHINE, "m-a")
 

@@ -50,13 +50,15 @@ REQUIREMENTS: dict[str, tuple[dict[str, Any], bool]] = {
 # T102
 # T103
 @pytest.mark.parametrize(("term", "is_drift"), REQUIREMENTS.values(), ids=list(REQUIREMENTS))
-def test_t096_to_t103_requirements(term: dict[str, Any], *, is_drift: bool) -> None:
+def test_changed_requirements_decide_drift(term: dict[str, Any], *, is_drift: bool) -> None:
+    """Covers T096 to T103."""
     reason, _ = drift_reason(make_env(now=hashed_node_pool(requirements=[term])))
 
     assert reason == ("RequirementsDrifted" if is_drift else "")
 
 
-def test_t089_requirements_drift_precedes_cloud_drift() -> None:
+def test_requirements_drift_precedes_cloud_drift() -> None:
+    """Covers T089."""
     requirements = [requirement(names.OS, "In", "windows")]
 
     assert drift_reason(
@@ -67,7 +69,8 @@ def test_t089_requirements_drift_precedes_cloud_drift() -> None:
     )[0] == ("RequirementsDrifted")
 
 
-def test_t104_only_the_incompatible_node_claim_drifts() -> None:
+def test_only_the_incompatible_node_claim_drifts() -> None:
+    """Covers T104."""
     other = machine(
         "m-b",
         node_name="b",

@@ -37,7 +37,8 @@ from unmoor.policy.verdict import Reason
 # Batching
 
 
-def test_t210_a_pending_pod_gets_a_node_claim() -> None:
+def test_a_pending_pod_gets_a_node_claim() -> None:
+    """Covers T210."""
     env = provisioned_env(pending_pod())
 
     assert len(list_node_claims(env)) == 1
@@ -208,7 +209,8 @@ def test_pod_that_fits_a_node_needs_no_node_claim() -> None:
     ]
 
 
-def test_t216_pods_of_deleting_node_and_pending_pods_share_a_node_claim() -> None:
+def test_pods_of_deleting_node_and_pending_pods_share_a_node_claim() -> None:
+    """Covers T216."""
     deleting = node("a", deleted_at=builders.NOW)
     running = [pending_pod(f"old-{number}", on="a", cpu="500m") for number in range(3)]
     env = provisioned_env(
@@ -233,7 +235,8 @@ def test_bare_pods_get_no_node_claim() -> None:
     assert env.effects_by_type(Create) == []
 
 
-def test_t215_one_pod_for_each_node() -> None:
+def test_one_pod_for_each_node() -> None:
+    """Covers T215."""
     env = provisioned_env(*(pending_pod(f"web-{number}") for number in range(3)), types=(SINGLE,))
 
     assert len(list_node_claims(env)) == 3
@@ -242,7 +245,8 @@ def test_t215_one_pod_for_each_node() -> None:
 # Provisioners
 
 
-def test_t211_node_pool_without_types_does_not_block_others() -> None:
+def test_node_pool_without_types_does_not_block_others() -> None:
+    """Covers T211."""
     unsatisfiable = provisioner(
         "barren",
         weight=100,
@@ -259,35 +263,40 @@ def test_t211_node_pool_without_types_does_not_block_others() -> None:
     assert only_node_claim(env).node_pool_name == "default"
 
 
-def test_t212_a_node_pool_that_is_being_deleted_gets_nothing() -> None:
+def test_a_node_pool_that_is_being_deleted_gets_nothing() -> None:
+    """Covers T212."""
     env = provisioned_env(pending_pod(), provisioner(deleted=True))
 
     assert list_node_claims(env) == []
     assert unschedulable_pods(env) == ["web-1"]
 
 
-def test_t265_node_pool_is_selected_by_name() -> None:
+def test_node_pool_is_selected_by_name() -> None:
+    """Covers T265."""
     named = pending_pod(spec={"nodeSelector": {names.PROVISIONER_NAME: "other"}})
     env = provisioned_env(named, provisioner(), provisioner("other"))
 
     assert only_node_claim(env).node_pool_name == "other"
 
 
-def test_t266_a_node_pool_is_chosen_by_its_labels() -> None:
+def test_a_node_pool_is_chosen_by_its_labels() -> None:
+    """Covers T266."""
     chosen = pending_pod(spec={"nodeSelector": {"team": "shop"}})
     env = provisioned_env(chosen, provisioner(), provisioner("other", labels={"team": "shop"}))
 
     assert only_node_claim(env).node_pool_name == "other"
 
 
-def test_t267_node_pool_with_prefer_no_schedule_taint_is_avoided() -> None:
+def test_node_pool_with_prefer_no_schedule_taint_is_avoided() -> None:
+    """Covers T267."""
     soft = {"key": "example.org/slow", "effect": "PreferNoSchedule"}
     env = provisioned_env(pending_pod(), provisioner("a", taints=[soft]), provisioner("b"))
 
     assert only_node_claim(env).node_pool_name == "b"
 
 
-def test_t268_highest_weight_node_pool_is_used() -> None:
+def test_highest_weight_node_pool_is_used() -> None:
+    """Covers T268."""
     env = provisioned_env(
         pending_pod(), provisioner("a"), provisioner("b", weight=20), provisioner("c")
     )
@@ -295,7 +304,8 @@ def test_t268_highest_weight_node_pool_is_used() -> None:
     assert only_node_claim(env).node_pool_name == "b"
 
 
-def test_t269_node_pool_selector_overrides_weight() -> None:
+def test_node_pool_selector_overrides_weight() -> None:
+    """Covers T269."""
     named = pending_pod(spec={"nodeSelector": {names.PROVISIONER_NAME: "light"}})
     env = provisioned_env(named, provisioner("heavy", weight=100), provisioner("light"))
 
@@ -318,7 +328,8 @@ def test_t269_node_pool_selector_overrides_weight() -> None:
         ({"team": "unknown"}, False),
     ],
 )
-def test_t213_selectors(selector: dict[str, str], *, is_placed: bool) -> None:
+def test_node_selectors_decide_the_launch(selector: dict[str, str], *, is_placed: bool) -> None:
+    """Covers T213."""
     env = provisioned_env(pending_pod(spec={"nodeSelector": selector}))
 
     assert len(list_node_claims(env)) == is_placed
@@ -326,7 +337,8 @@ def test_t213_selectors(selector: dict[str, str], *, is_placed: bool) -> None:
 
 
 @pytest.mark.parametrize("kind", ["vendor-a.com/gpu", "vendor-b.com/gpu"])
-def test_t214_accelerators_as_limits(kind: str) -> None:
+def test_accelerators_as_limits(kind: str) -> None:
+    """Covers T214."""
     limits = {"name": "main", "resources": {"limits": {kind: "1"}}}
     env = provisioned_env(pending_pod(spec={"containers": [limits]}))
 
@@ -342,7 +354,8 @@ def limited(**amounts: str) -> dict[str, dict[str, str]]:
     return {"resources": amounts}
 
 
-def test_t217_exceeded_limit_blocks_provisioning() -> None:
+def test_exceeded_limit_blocks_provisioning() -> None:
+    """Covers T217."""
     env = provisioned_env(pending_pod(), provisioner(limits=limited(cpu="20"), used={"cpu": "100"}))
 
     assert list_node_claims(env) == []
@@ -364,7 +377,8 @@ def test_a_limit_of_two_cores(cpu: str, *, is_placed: bool) -> None:
     assert unschedulable_pods(env) == ([] if is_placed else ["web-1"])
 
 
-def test_t219_limit_allows_one_of_two_node_claims() -> None:
+def test_limit_allows_one_of_two_node_claims() -> None:
+    """Covers T219."""
     pods = [
         pending_pod(f"web-{number}", cpu="1.5", spec={"affinity": ANTI_AFFINITY})
         for number in range(2)
@@ -375,7 +389,8 @@ def test_t219_limit_allows_one_of_two_node_claims() -> None:
     assert unschedulable_pods(env) == ["web-1"]
 
 
-def test_t221_a_limit_on_pods() -> None:
+def test_a_limit_on_pods() -> None:
+    """Covers T221."""
     gpu = {"name": "main", "resources": {"limits": {"vendor-a.com/gpu": "1"}}}
     env = provisioned_env(
         pending_pod(spec={"containers": [gpu]}), provisioner(limits=limited(pods="1"))
@@ -384,7 +399,8 @@ def test_t221_a_limit_on_pods() -> None:
     assert list_node_claims(env) == []
 
 
-def test_t222_created_node_claims_count_against_the_limit() -> None:
+def test_created_node_claims_count_against_the_limit() -> None:
+    """Covers T222."""
     env = provisioned_env(pending_pod(cpu="1.75"), provisioner(limits=limited(cpu="2")))
     env.put(pending_pod("web-2", cpu="1.75"))
     env.run(PROVISIONING, for_s=15)

@@ -44,7 +44,8 @@ def node_affinity_spec(*expressions: tuple[str, ...]) -> dict[str, Any]:
     return {"affinity": affinity}
 
 
-def test_t235_annotations_of_the_node_pool() -> None:
+def test_annotations_of_the_node_pool() -> None:
+    """Covers T235."""
     actual = provisioned_node_claim(annotations={"team": "shop"}).metadata.annotations
 
     assert actual["team"] == "shop"
@@ -54,19 +55,22 @@ def test_t235_annotations_of_the_node_pool() -> None:
     )
 
 
-def test_t236_labels_of_the_node_pool() -> None:
+def test_labels_of_the_node_pool() -> None:
+    """Covers T236."""
     labels = provisioned_node_claim(labels={"team": "shop"}).metadata.labels
 
     assert labels == {"team": "shop", names.PROVISIONER_NAME: "default"}
 
 
-def test_t237_labels_in_excepted_domains() -> None:
+def test_labels_in_excepted_domains() -> None:
+    """Covers T237."""
     labels = {"node-restriction.kubernetes.io/team": "shop", "kops.k8s.io/instancegroup": "one"}
 
     assert labels.items() <= provisioned_node_claim(labels=labels).metadata.labels.items()
 
 
-def test_t238_taints_and_startup_taints() -> None:
+def test_taints_and_startup_taints() -> None:
+    """Covers T238."""
     taint = {"key": "example.org/gpu", "effect": "NoSchedule"}
     startup = {"key": "example.org/agent", "effect": "NoExecute"}
     tolerant = pending_pod(spec={"tolerations": [{"operator": "Exists"}]})
@@ -78,7 +82,8 @@ def test_t238_taints_and_startup_taints() -> None:
     assert env.names("Machine") == []
 
 
-def test_t239_instance_type_and_node_pool_requirements() -> None:
+def test_instance_type_and_node_pool_requirements() -> None:
+    """Covers T239."""
     requirements = requirements_by_key(provisioned_node_claim())
 
     assert requirements[names.PROVISIONER_NAME].values == ("default",)
@@ -117,7 +122,8 @@ def test_create_cause_names_the_price_book(price: float | None, expected: str) -
     assert effect.cause.endswith(f", in any zone, {expected}")
 
 
-def test_t240_custom_requirements() -> None:
+def test_custom_requirements() -> None:
+    """Covers T240."""
     requirements = [{"key": "example.org/rack", "operator": "In", "values": ["b", "a"]}]
     actual = provisioned_node_claim(requirements=requirements)
 
@@ -149,13 +155,15 @@ def test_requirements_narrow_the_types(key: str, value: str, types: set[str]) ->
     assert actual == types
 
 
-def test_t243_requests_narrow_the_types() -> None:
+def test_requests_narrow_the_types() -> None:
+    """Covers T243."""
     assert requirements_by_key(provisioned_node_claim(pending_pod(cpu="14")))[
         names.INSTANCE_TYPE
     ].values == ("arm-instance-type",)
 
 
-def test_t244_node_claim_is_owned_by_its_node_pool() -> None:
+def test_node_claim_is_owned_by_its_node_pool() -> None:
+    """Covers T244."""
     [owner] = provisioned_node_claim().metadata.owner_references
 
     assert (owner.kind, owner.name, owner.uid) == (
@@ -171,7 +179,8 @@ def test_node_claim_is_created_with_finalizer() -> None:
     assert provisioned_node_claim().metadata.finalizers == (names.TERMINATION_FINALIZER,)
 
 
-def test_t245_the_node_class() -> None:
+def test_the_node_class() -> None:
+    """Covers T245."""
     ref = provisioned_node_claim(
         providerRef={"name": "gpu", "kind": "T", "apiVersion": "x/v1"}
     ).spec
@@ -181,7 +190,8 @@ def test_t245_the_node_class() -> None:
     assert (actual.name, actual.kind, actual.api_version) == ("gpu", "T", "x/v1")
 
 
-def test_t246_an_inline_provider_gets_a_node_claim_with_valid_annotations() -> None:
+def test_an_inline_provider_gets_a_node_claim_with_valid_annotations() -> None:
+    """Covers T246."""
     inline = {"subnetSelector": {"b": "2", "a": "1"}, "securityGroupSelector": {"a": "1"}}
     any_type = [
         {"key": key, "operator": "DoesNotExist"}
@@ -199,7 +209,8 @@ def test_t246_an_inline_provider_gets_a_node_claim_with_valid_annotations() -> N
     assert actual.spec.node_class_ref is None
 
 
-def test_t247_requests_cover_the_pods() -> None:
+def test_requests_cover_the_pods() -> None:
+    """Covers T247."""
     containers = [
         {"name": "a", "resources": {"requests": {"cpu": "250m", "memory": "1Gi"}}},
         {"name": "b", "resources": {"limits": {"cpu": "500m"}}},
@@ -211,7 +222,8 @@ def test_t247_requests_cover_the_pods() -> None:
     assert actual == {"cpu": "750m", "memory": "1Gi", "pods": "1"}
 
 
-def test_t248_requests_include_daemon_pods() -> None:
+def test_requests_include_daemon_pods() -> None:
+    """Covers T248."""
     agent = {
         "metadata": {"name": "agent", "namespace": "kube-system", "uid": "uid-agent"},
         "spec": {

@@ -53,7 +53,8 @@ def test_event_names_node_and_taint_after_two_minutes_and_repeats() -> None:
     assert taint_events(env) == [event, event]
 
 
-def test_n03_cloud_taint_event_names_the_responsible_controller() -> None:
+def test_cloud_taint_event_names_the_responsible_controller() -> None:
+    """Covers N03."""
     [event] = taint_events(tainted_node_env(CLOUD, for_s=600))
 
     assert event.message == (

@@ -177,7 +177,8 @@ def test_paused_or_observing_only_reports(obj: Object, overrides: dict[str, Any]
 
 
 @pytest.mark.parametrize("settings", [ON, Settings(), replace_fields(ON, paused="true")])
-def test_f05_own_taint_is_removed_when_node_is_ready_and_clean(settings: Settings) -> None:
+def test_own_taint_is_removed_when_node_is_ready_and_clean(settings: Settings) -> None:
+    """Covers F05."""
     other = Taint(key="team", effect="NoSchedule")
     stale = builders.pod(tolerations=(Toleration(operator="Exists"),))
     env = tainted_env(lost_node.node(taints=(other,)), stale, lost_node.db(), *lost_node.VOLUME)
@@ -285,9 +286,10 @@ def test_taint_removed_by_user_returns_only_in_next_outage() -> None:
         (None, ON, lost_node.VOLUME, False),
     ],
 )
-def test_r20_a_node_outlives_its_node_claim_for_a_bounded_time_to_free_volumes(
+def test_a_node_outlives_its_node_claim_for_a_bounded_time_to_free_volumes(
     state: str | None, settings: Settings, volume: tuple[Object, ...], *, is_held: bool
 ) -> None:
+    """Covers R20."""
     env = lost_node.make_env(
         lost_node.node(deleted_at=NOW), *volume, state=state, settings=settings
     )
@@ -301,7 +303,8 @@ def test_r20_a_node_outlives_its_node_claim_for_a_bounded_time_to_free_volumes(
 
 
 @pytest.mark.parametrize("state", ["stopped", "terminated", None])
-def test_r20_user_taint_frees_volumes_before_node_is_removed(state: str | None) -> None:
+def test_user_taint_frees_volumes_before_node_is_removed(state: str | None) -> None:
+    """Covers R20."""
     node = lost_node.node(deleted_at=NOW, taints=(TAINT,))
     env = lost_node.make_env(node, *lost_node.VOLUME, state=state, settings=Settings())
     env.run(TERMINATION, for_s=30)
@@ -322,7 +325,8 @@ def test_stopped_instance_is_not_awaited_to_unmount(state: str) -> None:
     assert bool(env.names("Node")) == (state == "running")
 
 
-def test_r26_a_forced_detach_is_warned_of_before_and_after() -> None:
+def test_a_forced_detach_is_warned_of_before_and_after() -> None:
+    """Covers R26."""
     env = lost_node.make_env(*lost_node.VOLUME, settings=Settings())
     env.step(FORCED, "a")
     env.wait(30)

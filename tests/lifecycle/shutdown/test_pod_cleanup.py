@@ -39,7 +39,8 @@ def deleted_names(*objects: Object, **settings: Any) -> str:
 @pytest.mark.parametrize(
     ("keep", "expected"), [(None, ""), (0, "cba"), (1, "cb"), (3, ""), (4, "")]
 )
-def test_s08_only_pods_ended_by_shutdown_are_deleted(keep: int | None, expected: str) -> None:
+def test_only_pods_ended_by_shutdown_are_deleted(keep: int | None, expected: str) -> None:
+    """Covers S08."""
     pods = (
         terminated_pod("a", 1),
         terminated_pod("b", 2, REJECTED_STATUS_MESSAGE),

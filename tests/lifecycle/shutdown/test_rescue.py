@@ -143,9 +143,8 @@ def test_no_execute_can_follow_no_schedule() -> None:
         (NO_SCHEDULE, lost_node.db(gone_by=NOW), "force deleted", "as soon as"),
     ],
 )
-def test_r25_outlook_for_pods_and_volumes(
-    taint: Taint, pod: Pod, of_pod: str, of_volume: str
-) -> None:
+def test_outlook_for_pods_and_volumes(taint: Taint, pod: Pod, of_pod: str, of_volume: str) -> None:
+    """Covers R25."""
     env = lost_node.make_env(lost_node.node(taints=(taint,)), pod, *lost_node.VOLUME)
 
     first, second = describe_next_steps(

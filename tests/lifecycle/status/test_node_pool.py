@@ -71,8 +71,8 @@ def test_error_has_field_value_and_remedy() -> None:
     assert event.regarding.name == "default"
 
 
-def test_w01_malformed_budget_is_reported_on_its_node_pool() -> None:
-    """It blocks disruption, but not provisioning."""
+def test_malformed_budget_is_reported_on_its_node_pool() -> None:
+    """It blocks disruption, but not provisioning. Covers W01."""
     bad = '[{"nodes": "10%", "schedule": "0 0 * * sat-sun", "duration": "24h"}]'
     env = make_env(provisioner(annotations={names.BUDGETS: bad}))
 
@@ -219,7 +219,8 @@ def test_last_scale_time_is_newest_node_claim_creation() -> None:
 # Hash
 
 
-def test_t373_hash_follows_static_fields() -> None:
+def test_hash_follows_static_fields() -> None:
+    """Covers T373."""
     env = make_env(provisioner(annotations={"mine": "stays"}))
     before = get_node_pool(env).metadata.annotations
     assert before == {"mine": "stays", HASH: node_pool_hash(get_node_pool(env))}
@@ -232,7 +233,8 @@ def test_t373_hash_follows_static_fields() -> None:
     assert after != before
 
 
-def test_t373_hash_ignores_behavioural_fields() -> None:
+def test_hash_ignores_behavioural_fields() -> None:
+    """Covers T373."""
     env = make_env(provisioner())
     before = get_node_pool(env).metadata.annotations
     take_patches(env)
@@ -243,7 +245,8 @@ def test_t373_hash_ignores_behavioural_fields() -> None:
     assert take_patches(env) == []
 
 
-def test_t373_the_hash_of_another_program_or_version_is_replaced() -> None:
+def test_the_hash_of_another_program_or_version_is_replaced() -> None:
+    """Covers T373."""
     env = make_env(provisioner(annotations={HASH: FOREIGN}), machine())
 
     assert get_node_pool(env).metadata.annotations[HASH] == node_pool_hash(get_node_pool(env))

@@ -56,7 +56,8 @@ def test_stale_series_are_deleted() -> None:
     }
 
 
-def test_t378_gauges_are_deleted_with_the_node_pool() -> None:
+def test_gauges_are_deleted_with_the_node_pool() -> None:
+    """Covers T378."""
     env = make_env(limited(cpu="16"), machine())
     env.drop(get_node_pool(env))
     step = env.step(PROVISIONER, "default")

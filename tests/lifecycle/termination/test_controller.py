@@ -22,7 +22,8 @@ from unmoor.policy.verdict import Reason
 FINALIZER = names.TERMINATION_FINALIZER
 
 
-def test_t066_empty_node_is_terminated() -> None:
+def test_empty_node_is_terminated() -> None:
+    """Covers T066."""
     env = deleted_node_env()
     env.run(TERMINATION, for_s=4)
     assert env.names("Node") == ["a"]  # a scheduler that has not seen the cordon may still bind
@@ -34,7 +35,8 @@ def test_t066_empty_node_is_terminated() -> None:
     assert env.cloud["sim:///a"].state is InstanceState.SHUTTING_DOWN
 
 
-def test_t067_node_claim_is_deleted_with_its_node() -> None:
+def test_node_claim_is_deleted_with_its_node() -> None:
+    """Covers T067."""
     env = FakeEnvironment(
         node(deleted_at=builders.NOW, finalizers=("example.org/mine", FINALIZER)),
         machine(),
@@ -53,7 +55,8 @@ def test_t067_node_claim_is_deleted_with_its_node() -> None:
     assert env.names("Node") == env.names("Machine") == []
 
 
-def test_t068_ten_nodes_at_once() -> None:
+def test_ten_nodes_at_once() -> None:
+    """Covers T068."""
     letters = "abcdefghij"
     env = FakeEnvironment(
         *(node(name, deleted_at=builders.NOW) for name in letters),
@@ -68,7 +71,8 @@ def test_t068_ten_nodes_at_once() -> None:
     ]
 
 
-def test_t069_draining_node_is_excluded_from_load_balancers() -> None:
+def test_draining_node_is_excluded_from_load_balancers() -> None:
+    """Covers T069."""
     env = deleted_node_env(pod(annotations={names.DO_NOT_EVICT: "true"}), pdb())
     env.settle(TERMINATION)
     drained = env.view.node("a")
@@ -89,7 +93,8 @@ def test_existing_load_balancer_label_is_kept() -> None:
     assert env.view.node("a").metadata.labels[names.EXCLUDE_FROM_LOAD_BALANCERS] == "mine"  # type: ignore[union-attr]
 
 
-def test_t071_bare_pod_is_evicted() -> None:
+def test_bare_pod_is_evicted() -> None:
+    """Covers T071."""
     env = deleted_node_env(pod(owners=()))
     env.settle(TERMINATION)
     assert evicted(env) == ["web-1"]
@@ -102,7 +107,8 @@ def test_t071_bare_pod_is_evicted() -> None:
     assert env.names("Pod") == env.names("Node") == []
 
 
-def test_t072_finished_pods_do_not_block() -> None:
+def test_finished_pods_do_not_block() -> None:
+    """Covers T072."""
     env = deleted_node_env(pod("done", phase="Succeeded"), pod("failed", phase="Failed"))
     env.run(TERMINATION, for_s=6)
 
@@ -110,7 +116,8 @@ def test_t072_finished_pods_do_not_block() -> None:
     assert evicted(env) == []
 
 
-def test_t073_pdb_blocks_the_drain() -> None:
+def test_pdb_blocks_the_drain() -> None:
+    """Covers T073."""
     env = deleted_node_env(pod(), pdb())
     env.run(TERMINATION, for_s=60)
 
@@ -125,7 +132,8 @@ def test_t073_pdb_blocks_the_drain() -> None:
     assert env.names("Node") == []
 
 
-def test_t074_critical_pods_are_evicted_last() -> None:
+def test_critical_pods_are_evicted_last() -> None:
+    """Covers T074."""
     env = deleted_node_env(
         pod("node-critical", priority_class=names.SYSTEM_NODE_CRITICAL),
         pod("cluster-critical", priority_class=names.SYSTEM_CLUSTER_CRITICAL),
@@ -143,7 +151,8 @@ def test_t074_critical_pods_are_evicted_last() -> None:
     assert env.names("Node") == []
 
 
-def test_t075_static_pod_is_never_evicted() -> None:
+def test_static_pod_is_never_evicted() -> None:
+    """Covers T075."""
     env = deleted_node_env(mirror_pod(), daemon_pod(), pod())
     env.run(TERMINATION, for_s=29)
     assert env.names("Node") == ["a"]
@@ -154,7 +163,8 @@ def test_t075_static_pod_is_never_evicted() -> None:
     assert env.names("Node") == []
 
 
-def test_t076_the_node_stays_until_both_pods_are_gone() -> None:
+def test_the_node_stays_until_both_pods_are_gone() -> None:
+    """Covers T076."""
     env = deleted_node_env(pod("web-1", grace_s=10), pod("web-2", grace_s=50))
     env.run(TERMINATION, for_s=49)
     assert env.names("Pod") == ["web-2"]
@@ -165,7 +175,8 @@ def test_t076_the_node_stays_until_both_pods_are_gone() -> None:
     assert env.names("Node") == []
 
 
-def test_t077_finalizer_is_removed_when_instance_is_gone() -> None:
+def test_finalizer_is_removed_when_instance_is_gone() -> None:
+    """Covers T077."""
     env = deleted_node_env(pod("web-1", grace_s=10), pod("web-2", grace_s=600))
     env.run(TERMINATION, for_s=15)
     assert env.names("Pod") == ["web-2"]
@@ -178,7 +189,8 @@ def test_t077_finalizer_is_removed_when_instance_is_gone() -> None:
     assert env.effects_by_type(Terminate) == []
 
 
-def test_t077_missing_instance_deletes_node_and_node_claim() -> None:
+def test_missing_instance_deletes_node_and_node_claim() -> None:
+    """Covers T077."""
     env = FakeEnvironment(node(deleted_at=builders.NOW), machine(), pod())
     missing: Observation[Any] = Observation(env.moment, None, Problem(ProblemKind.NOT_FOUND))
     env.view._observations[QueryKind.INSTANCE]["sim:///a"] = missing
@@ -191,7 +203,8 @@ def test_t077_missing_instance_deletes_node_and_node_claim() -> None:
     assert evicted(env) == []
 
 
-def test_t077_terminated_instance_counts_as_gone() -> None:
+def test_terminated_instance_counts_as_gone() -> None:
+    """Covers T077."""
     env = deleted_node_env(pod(grace_s=600))
     env.run(TERMINATION, for_s=2)
     env.cloud["sim:///a"] = instance(state=InstanceState.SHUTTING_DOWN)
@@ -204,7 +217,8 @@ def test_t077_terminated_instance_counts_as_gone() -> None:
     assert env.effects_by_type(Terminate) == []
 
 
-def test_t078_stuck_pod_times_out() -> None:
+def test_stuck_pod_times_out() -> None:
+    """Covers T078."""
     env = deleted_node_env(pod(grace_s=30))
     env.stuck_pods.add("web-1")
     env.run(TERMINATION, for_s=90)
@@ -217,7 +231,8 @@ def test_t078_stuck_pod_times_out() -> None:
     assert terminate.cause == "node a is drained, except for 1 skipped pod: shop/web-1"
 
 
-def test_t079_termination_time_is_recorded_once() -> None:
+def test_termination_time_is_recorded_once() -> None:
+    """Covers T079."""
     env = deleted_node_env()
     env.run(TERMINATION, for_s=6)
 
@@ -226,14 +241,15 @@ def test_t079_termination_time_is_recorded_once() -> None:
     assert times[0].value == pytest.approx(5, abs=1)
 
 
-def test_t080_the_node_is_counted_once() -> None:
+def test_the_node_is_counted_once() -> None:
+    """Covers T080."""
     env = deleted_node_env()
     env.run(TERMINATION, for_s=20)
 
     assert env.metric_total("nodes_terminated") == 1
 
 
-def test_r1_a_tolerating_pod_is_evicted_and_waited_for() -> None:
+def test_a_tolerating_pod_is_evicted_and_waited_for() -> None:
     """R1 overrides T070."""
     env = deleted_node_env(pod(tolerations=(builders.TOLERATES_CORDON,)))
     env.settle(TERMINATION)
@@ -242,7 +258,8 @@ def test_r1_a_tolerating_pod_is_evicted_and_waited_for() -> None:
     assert env.names("Node") == ["a"]
 
 
-def test_r1_returning_pods_are_reported_and_skipped_after_three_rounds() -> None:
+def test_returning_pods_are_reported_and_skipped_after_three_rounds() -> None:
+    """Covers R1."""
     env = deleted_node_env(pod("web-0", grace_s=5))
     number = 0
     seen: set[Reason] = set()
@@ -262,7 +279,8 @@ def test_r1_returning_pods_are_reported_and_skipped_after_three_rounds() -> None
     )
 
 
-def test_r1_pdb_still_protects_returning_pods() -> None:
+def test_pdb_still_protects_returning_pods() -> None:
+    """Covers R1."""
     env = deleted_node_env(pod("web-0", grace_s=5))
     number = 0
     while number < 3:
@@ -279,7 +297,8 @@ def test_r1_pdb_still_protects_returning_pods() -> None:
     assert {Reason.RETURNING_PODS, Reason.PDB_BLOCKED} <= verdict_reasons(env)
 
 
-def test_t078_stuck_pod_is_reported() -> None:
+def test_stuck_pod_is_reported() -> None:
+    """Covers T078."""
     env = deleted_node_env(pod(grace_s=1), pod("web-2", grace_s=600))
     env.stuck_pods.add("web-1")
     env.run(TERMINATION, for_s=70)

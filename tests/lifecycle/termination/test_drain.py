@@ -169,7 +169,8 @@ def daemon_pod_with_volume(volume: str) -> Any:
     )
 
 
-def test_t05_only_volumes_of_evicted_pods_are_waited_for() -> None:
+def test_only_volumes_of_evicted_pods_are_waited_for() -> None:
+    """Covers T05."""
     env = deleted_node_env(
         *(volume_attachment(volume) for volume in ("v1", "v2", "v3", "v4")),
         *(volume_claim("v1"), volume_claim("v2"), volume_claim("v3", "ReadWriteMany")),
@@ -200,7 +201,8 @@ class NoClaimScanView(View):
         ("ReadWriteMany", "ReadWriteMany"),
     ],
 )
-def test_t05_any_single_node_claim_blocks_termination(modes: tuple[str, ...]) -> None:
+def test_any_single_node_claim_blocks_termination(modes: tuple[str, ...]) -> None:
+    """Covers T05."""
     claims = [
         builders.replace_fields(volume_claim("v1", mode), metadata__name=f"claim-{number}")
         for number, mode in enumerate(modes)
@@ -212,7 +214,8 @@ def test_t05_any_single_node_claim_blocks_termination(modes: tuple[str, ...]) ->
     )
 
 
-def test_t05_the_wait_for_volumes_is_bounded() -> None:
+def test_the_wait_for_volumes_is_bounded() -> None:
+    """Covers T05."""
     env = deleted_node_env(volume_attachment("v1"), volume_claim("v1"))
     env.run(TERMINATION, for_s=360)
     assert env.names("Node") == ["a"]
@@ -221,7 +224,8 @@ def test_t05_the_wait_for_volumes_is_bounded() -> None:
     assert env.names("Node") == []
 
 
-def test_t05_volume_wait_is_configurable() -> None:
+def test_volume_wait_is_configurable() -> None:
+    """Covers T05."""
     settings = Settings(timing=Timing(volume_detach_timeout_s=20))
     env = deleted_node_env(volume_attachment("v1"), volume_claim("v1"), settings=settings)
     env.run(TERMINATION, for_s=20)
@@ -231,7 +235,8 @@ def test_t05_volume_wait_is_configurable() -> None:
     assert env.names("Node") == []
 
 
-def test_t05_deadline_ends_volume_wait() -> None:
+def test_deadline_ends_volume_wait() -> None:
+    """Covers T05."""
     env = deleted_node_env(
         volume_attachment("v1"), volume_claim("v1"), settings=Settings(drain_deadline_s=30)
     )
@@ -297,8 +302,8 @@ def test_losing_in_memory_state_only_costs_time(lost: str) -> None:
     assert env.names("Pod") == []
 
 
-def test_r1_pods_bound_just_before_cordon_are_one_round() -> None:
-    """Four evictions are one round here, not four."""
+def test_pods_bound_just_before_cordon_are_one_round() -> None:
+    """Four evictions are one round here, not four. Covers R1."""
     reconciler = manual_drain()
     env = FakeEnvironment(node(), pod("web-0", grace_s=600))
     env.step(reconciler, "a")
@@ -312,7 +317,8 @@ def test_r1_pods_bound_just_before_cordon_are_one_round() -> None:
     assert not {Reason.RETURNING_PODS, Reason.DRAINED} & verdict_reasons(env, reconciler)
 
 
-def test_r1_returning_pods_are_not_evicted_while_others_remain() -> None:
+def test_returning_pods_are_not_evicted_while_others_remain() -> None:
+    """Covers R1."""
     reconciler = manual_drain()
     env = FakeEnvironment(node(), pod("slow", owners=(), grace_s=600))
     for number in range(3):
@@ -342,7 +348,8 @@ def returning_pair_env(reconciler: FakeReconciler) -> FakeEnvironment:
     return env
 
 
-def test_r1_returning_pods_under_restrictive_pdb_are_evicted_rarely() -> None:
+def test_returning_pods_under_restrictive_pdb_are_evicted_rarely() -> None:
+    """Covers R1."""
     reconciler = manual_drain()
     env = returning_pair_env(reconciler)
     env.run(reconciler, for_s=300)
@@ -353,7 +360,8 @@ def test_r1_returning_pods_under_restrictive_pdb_are_evicted_rarely() -> None:
     assert [effect.ref.name for effect in env.effects_by_type(Evict)].count("a-3") == 1
 
 
-def test_r1_returning_pods_are_evicted_once_pdb_allows_all() -> None:
+def test_returning_pods_are_evicted_once_pdb_allows_all() -> None:
+    """Covers R1."""
     reconciler = manual_drain()
     env = returning_pair_env(reconciler)
     env.run(reconciler, for_s=60)

@@ -14,7 +14,8 @@ from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.policy.verdict import Reason
 
 
-def test_e10_grace_period_is_shortened_to_deadline() -> None:
+def test_grace_period_is_shortened_to_deadline() -> None:
+    """Covers E10."""
     env = deleted_node_env(
         pod("slow", gone_by=at(3600), grace_s=3600),
         pod("long", grace_s=600),
@@ -46,7 +47,8 @@ def test_terminating_pod_keeps_the_time_until_the_deadline() -> None:
     assert any("from 3600s to 85s" in e.message and "in 40s" in e.message for e in env.events())
 
 
-def test_e12_pods_are_deleted_despite_pdb_at_deadline() -> None:
+def test_pods_are_deleted_despite_pdb_at_deadline() -> None:
+    """Covers E12."""
     env = deleted_node_env(pod(), pdb(), annotations={names.DRAIN_DEADLINE: "10m"})
     env.run(TERMINATION, for_s=599)
     assert env.names("Pod") == ["web-1"]
@@ -57,7 +59,8 @@ def test_e12_pods_are_deleted_despite_pdb_at_deadline() -> None:
     assert any("regardless of its PDB" in event.message for event in env.events())
 
 
-def test_e12_pdb_blocks_indefinitely_without_deadline() -> None:
+def test_pdb_blocks_indefinitely_without_deadline() -> None:
+    """Covers E12."""
     env = deleted_node_env(pod(), pdb())
     env.run(TERMINATION, for_s=4 * 3600, tick_s=30)
 
@@ -65,7 +68,8 @@ def test_e12_pdb_blocks_indefinitely_without_deadline() -> None:
     assert any("shop/web" in event.message for event in env.events("FailedDraining"))
 
 
-def test_e01_multiple_pdbs_are_all_named() -> None:
+def test_multiple_pdbs_are_all_named() -> None:
+    """Covers E01."""
     env = deleted_node_env(pod(), pdb("one", allowed=1), pdb("two", allowed=1))
     env.run(TERMINATION, for_s=5)
 
@@ -73,14 +77,16 @@ def test_e01_multiple_pdbs_are_all_named() -> None:
     assert any("shop/one, shop/two" in event.message for event in env.events("FailedDraining"))
 
 
-def test_e15_backoff_grows_and_is_bounded() -> None:
+def test_backoff_grows_and_is_bounded() -> None:
+    """Covers E15."""
     env = deleted_node_env(pod(), pdb())
     env.run(TERMINATION, for_s=600, tick_s=0.1)
 
     assert 60 <= len(evicted(env)) <= 75
 
 
-def test_e15_eviction_is_retried_at_once_when_pdb_allows() -> None:
+def test_eviction_is_retried_at_once_when_pdb_allows() -> None:
+    """Covers E15."""
     env = deleted_node_env(pod(), pdb())
     env.run(TERMINATION, for_s=60)
     before = len(evicted(env))

@@ -48,7 +48,8 @@ def not_found_env(*objects: Object, **fields: Any) -> FakeEnvironment:
     return env
 
 
-def test_v230_node_is_drained_but_finalizer_is_kept() -> None:
+def test_node_is_drained_but_finalizer_is_kept() -> None:
+    """Covers V230."""
     env = not_found_env(pod(grace_s=60), LIVE_LEASE)
     env.run(TERMINATION, MACHINE, for_s=30)
     assert len(env.effects_by_type(Evict)) == 1
@@ -88,7 +89,8 @@ def test_instance_is_terminated_once_found() -> None:
 
 
 @pytest.mark.parametrize("silence", ["not-ready", "lease-old", "lease-gone"])
-def test_t077_finalizer_is_removed_once_heartbeat_stops(silence: str) -> None:
+def test_finalizer_is_removed_once_heartbeat_stops(silence: str) -> None:
+    """Covers T077."""
     env = not_found_env(pod(grace_s=600), LIVE_LEASE)
     env.run(TERMINATION, for_s=30)
     if silence == "not-ready":
@@ -105,7 +107,8 @@ def test_t077_finalizer_is_removed_once_heartbeat_stops(silence: str) -> None:
     assert env.names("Node") == []
 
 
-def test_r20_terminated_state_overrides_heartbeat() -> None:
+def test_terminated_state_overrides_heartbeat() -> None:
+    """Covers R20."""
     env = not_found_env(pod(grace_s=600), LIVE_LEASE)
     env.cloud["sim:///a"] = instance(state=InstanceState.TERMINATED)
     env.run(TERMINATION, for_s=6)
@@ -142,7 +145,8 @@ def test_not_found_after_accepted_termination_releases_node() -> None:
 # Garbage collection
 
 
-def test_v315_node_claim_of_live_node_is_kept_with_warning() -> None:
+def test_node_claim_of_live_node_is_kept_with_warning() -> None:
+    """Covers V315."""
     env = FakeEnvironment(machine(), node(), LIVE_LEASE)
     env.run(GARBAGE_COLLECTION, MACHINE, TERMINATION, for_s=600, tick_s=10)
     events = env.events("MachineDisputed")
@@ -153,7 +157,8 @@ def test_v315_node_claim_of_live_node_is_kept_with_warning() -> None:
     assert "the kubelet of node a is renewing its Lease" in events[0].message
 
 
-def test_v314_node_claim_is_collected_once_node_is_not_ready() -> None:
+def test_node_claim_is_collected_once_node_is_not_ready() -> None:
+    """Covers V314."""
     env = FakeEnvironment(machine(), node(is_ready=False))
     env.run(GARBAGE_COLLECTION, MACHINE, TERMINATION, for_s=30)
 

@@ -53,7 +53,8 @@ def test_recreated_pod_on_another_node_is_not_evicted() -> None:
     assert {effect.ref.uid for effect in env.effects_by_type(Evict)} == {"uid-pod-shop-web-1"}
 
 
-def test_e12_missed_deadline_still_gives_pods_time_to_stop() -> None:
+def test_missed_deadline_still_gives_pods_time_to_stop() -> None:
+    """Covers E12."""
     since = builders.NOW - timedelta(seconds=700)
     env = deleted_node_env(
         pod(), pdb(), deleted_at=since, annotations={names.DRAIN_DEADLINE: "10m"}

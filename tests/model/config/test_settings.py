@@ -15,7 +15,8 @@ def read(data: Mapping[str, str]) -> Settings:
     return parsed
 
 
-def test_t374_an_empty_config_map_means_the_defaults() -> None:
+def test_an_empty_config_map_means_the_defaults() -> None:
+    """Covers T374."""
     assert read({}) == DEFAULTS
     assert (DEFAULTS.batch_max_duration_s, DEFAULTS.batch_idle_duration_s) == (10, 1)
     assert DEFAULTS.drain_deadline_s is None
@@ -57,7 +58,8 @@ CUSTOM = {
 }
 
 
-def test_t374_t425_custom_values_are_read() -> None:
+def test_custom_values_are_read() -> None:
+    """Covers T374, T425."""
     parsed = read(CUSTOM)
 
     assert parsed.batch_max_duration_s == 30
@@ -121,9 +123,8 @@ BAD = [
 
 # T425
 @pytest.mark.parametrize(("key", "value"), BAD)
-def test_t374_t425_invalid_value_keeps_the_last_valid_one_and_is_reported(
-    key: str, value: str
-) -> None:
+def test_invalid_value_keeps_the_last_valid_one_and_is_reported(key: str, value: str) -> None:
+    """Covers T374, T425."""
     last_good = read(CUSTOM)
 
     parsed, (error,) = settings.read({**CUSTOM, key: value}, last_good)
@@ -150,13 +151,15 @@ def test_invalid_value_falls_back_to_default_at_start() -> None:
     )
 
 
-def test_t375_a_key_that_is_removed_returns_to_its_default() -> None:
+def test_a_key_that_is_removed_returns_to_its_default() -> None:
+    """Covers T375."""
     parsed, errors = settings.read({}, read(CUSTOM))
 
     assert (parsed, errors) == (DEFAULTS, ())
 
 
-def test_t425_unknown_keys_are_reported_only_under_own_prefixes() -> None:
+def test_unknown_keys_are_reported_only_under_own_prefixes() -> None:
+    """Covers T425."""
     data = {
         "aws.nodeNameConvention": "ip-name",
         "_example": "x",
@@ -203,7 +206,8 @@ def test_a_limit_can_be_switched_off_by_name() -> None:
         ({"featureGates.driftEnabled": "false"}, False),
     ],
 )
-def test_r15_drift_enabled_is_tri_state(data: dict[str, str], *, expected: bool | None) -> None:
+def test_drift_enabled_is_tri_state(data: dict[str, str], *, expected: bool | None) -> None:
+    """Covers R15."""
     assert read(data).drift_enabled is expected
 
 

@@ -118,25 +118,30 @@ def hashed(name: str = "default", **spec: Any) -> str:
 
 
 @pytest.mark.parametrize("changed", STATIC.values(), ids=STATIC)
-def test_t372_static_field_changes_the_hash(changed: dict[str, Any]) -> None:
+def test_static_field_changes_the_hash(changed: dict[str, Any]) -> None:
+    """Covers T372."""
     assert hashed(**{**FULL, **changed}) != hashed(**FULL)
 
 
-def test_t372_static_changes_have_distinct_hashes() -> None:
+def test_static_changes_have_distinct_hashes() -> None:
+    """Covers T372."""
     assert len({hashed(**{**FULL, **changed}) for changed in STATIC.values()}) == len(STATIC)
 
 
 @pytest.mark.parametrize("changed", BEHAVIOUR.values(), ids=BEHAVIOUR)
-def test_t372_behavioural_fields_and_requirements_keep_the_hash(changed: dict[str, Any]) -> None:
+def test_behavioural_fields_and_requirements_keep_the_hash(changed: dict[str, Any]) -> None:
+    """Covers T372."""
     assert hashed(**{**FULL, **changed}) == hashed(**FULL)
 
 
 @pytest.mark.parametrize("changed", EQUIVALENT.values(), ids=EQUIVALENT)
-def test_t372_equivalent_spec_keeps_the_hash(changed: dict[str, Any]) -> None:
+def test_equivalent_spec_keeps_the_hash(changed: dict[str, Any]) -> None:
+    """Covers T372."""
     assert hashed(**{**FULL, **changed}) == hashed(**FULL)
 
 
-def test_t372_equal_specifications_have_equal_hashes() -> None:
+def test_equal_specifications_have_equal_hashes() -> None:
+    """Covers T372."""
     assert hashed("one", **FULL) == hashed("other", **FULL)
 
 

@@ -21,12 +21,14 @@ def errors_by_field(**fields: Any) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("fields", KUBELET_ACCEPTED.values(), ids=KUBELET_ACCEPTED)
-def test_t370_accepted(fields: dict[str, Any]) -> None:
+def test_valid_fields_are_accepted(fields: dict[str, Any]) -> None:
+    """Covers T370."""
     assert errors_by_field(**fields) == {}
 
 
 @pytest.mark.parametrize(("fields", "field"), KUBELET_REJECTED.values(), ids=KUBELET_REJECTED)
-def test_t370_rejected(fields: dict[str, Any], field: str) -> None:
+def test_invalid_fields_are_rejected(fields: dict[str, Any], field: str) -> None:
+    """Covers T370."""
     errors = errors_by_field(**fields)
 
     assert field in errors

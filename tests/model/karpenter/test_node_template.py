@@ -149,12 +149,14 @@ REJECTED: dict[str, tuple[dict[str, Any], str]] = {
 
 
 @pytest.mark.parametrize("spec", ACCEPTED.values(), ids=ACCEPTED)
-def test_t426_accepted(spec: dict[str, Any]) -> None:
+def test_valid_fields_are_accepted(spec: dict[str, Any]) -> None:
+    """Covers T426."""
     assert errors_by_field(**spec) == {}
 
 
 @pytest.mark.parametrize(("spec", "field"), REJECTED.values(), ids=REJECTED)
-def test_t426_rejected(spec: dict[str, Any], field: str) -> None:
+def test_invalid_fields_are_rejected(spec: dict[str, Any], field: str) -> None:
+    """Covers T426."""
     errors = errors_by_field(**spec)
 
     assert field in errors

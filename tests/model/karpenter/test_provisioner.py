@@ -29,12 +29,14 @@ def errors_by_field(**spec: Any) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("spec", ACCEPTED.values(), ids=ACCEPTED)
-def test_t370_accepted(spec: dict[str, Any]) -> None:
+def test_valid_fields_are_accepted(spec: dict[str, Any]) -> None:
+    """Covers T370."""
     assert errors_by_field(**spec) == {}
 
 
 @pytest.mark.parametrize(("spec", "field"), REJECTED.values(), ids=REJECTED)
-def test_t370_rejected(spec: dict[str, Any], field: str) -> None:
+def test_invalid_fields_are_rejected(spec: dict[str, Any], field: str) -> None:
+    """Covers T370."""
     errors = errors_by_field(**spec)
 
     assert field in errors
@@ -97,7 +99,8 @@ def requirement_strings(**spec: Any) -> list[str]:
     return [str(req) for req in make(**spec).requirements]
 
 
-def test_t417_unconstrained_labels_get_aws_defaults() -> None:
+def test_unconstrained_labels_get_aws_defaults() -> None:
+    """Covers T417."""
     assert requirement_strings() == [
         "kubernetes.io/os In [linux]",
         "kubernetes.io/arch In [amd64]",
@@ -117,7 +120,8 @@ def test_t417_unconstrained_labels_get_aws_defaults() -> None:
         "beta.kubernetes.io/instance-type",
     ],
 )
-def test_t417_instance_type_constraint_disables_type_defaults(key: str) -> None:
+def test_instance_type_constraint_disables_type_defaults(key: str) -> None:
+    """Covers T417."""
     assert requirement_strings(requirements=[require(key, "Exists")])[1:] == [
         "kubernetes.io/os In [linux]",
         "kubernetes.io/arch In [amd64]",
@@ -125,15 +129,16 @@ def test_t417_instance_type_constraint_disables_type_defaults(key: str) -> None:
     ]
 
 
-def test_t417_a_label_is_a_requirement_too() -> None:
+def test_a_label_is_a_requirement_too() -> None:
+    """Covers T417."""
     assert "kubernetes.io/os In [linux]" not in requirement_strings(labels={names.OS: "windows"})
     assert "kubernetes.io/arch In [amd64]" not in requirement_strings(
         requirements=[require("beta.kubernetes.io/arch", "In", "arm64")]
     )
 
 
-def test_r28_defaults_are_never_written_into_the_object() -> None:
-    """T416 for requirements: defaults are computed, and the spec stays as written."""
+def test_defaults_are_never_written_into_the_object() -> None:
+    """T416 for requirements: defaults are computed, and the spec stays as written. Covers R28."""
     assert make().spec.template.spec.requirements == ()
     assert b"requirements" not in msgspec.json.encode(make())
 

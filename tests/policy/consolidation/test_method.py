@@ -35,7 +35,8 @@ from unmoor.policy.verdict import Method, Reason
 # Replacement.
 
 
-def test_t007_expensive_node_is_replaced_by_cheaper_one() -> None:
+def test_expensive_node_is_replaced_by_cheaper_one() -> None:
+    """Covers T007."""
     proposal = consolidate(node("a"), pod("web-1", "a"))
 
     assert disrupted_nodes(proposal) == ["a"]
@@ -45,7 +46,8 @@ def test_t007_expensive_node_is_replaced_by_cheaper_one() -> None:
     assert proposal.command.saving_usd_per_h == pytest.approx(1.5)
 
 
-def test_t008_node_pool_without_types_does_not_block_replacement() -> None:
+def test_node_pool_without_types_does_not_block_replacement() -> None:
+    """Covers T008."""
     other = consolidating_pool("other", requirements=[{"key": "x.y/z", "operator": "Exists"}])
 
     assert disrupted_nodes(
@@ -53,7 +55,8 @@ def test_t008_node_pool_without_types_does_not_block_replacement() -> None:
     ) == ["a"]
 
 
-def test_t009_exhausted_pdb_blocks_node() -> None:
+def test_exhausted_pdb_blocks_node() -> None:
+    """Covers T009."""
     proposal = consolidate(node("a"), *(pod(f"web-{i}", "a") for i in range(3)), EXHAUSTED_PDB)
 
     assert disrupted_nodes(proposal) == []
@@ -63,13 +66,15 @@ def test_t009_exhausted_pdb_blocks_node() -> None:
     assert [ref.kind for ref in verdict.also_publish_on] == ["Machine"]
 
 
-def test_t011_pdb_in_other_namespace_does_not_block() -> None:
+def test_pdb_in_other_namespace_does_not_block() -> None:
+    """Covers T011."""
     elsewhere = pdb("held", namespace="other", allowed=0, selector={"app": "web"})
 
     assert disrupted_nodes(consolidate(node("a"), pod("web-1", "a"), elsewhere)) == ["a"]
 
 
-def test_t012_do_not_consolidate_node_receives_pods() -> None:
+def test_do_not_consolidate_node_receives_pods() -> None:
+    """Covers T012."""
     protected = node("b", annotations={names.DO_NOT_CONSOLIDATE: "true"})
 
     proposal = consolidate(node("a"), protected, pod("web-1", "a"), pod("api-1", "b"))
@@ -95,7 +100,8 @@ def spot_by_zone(name: str, *prices: float, on_demand: float | None = None) -> A
     return builders.replace_fields(base, offerings=offerings)
 
 
-def test_t013_most_expensive_spot_offering_sets_price() -> None:
+def test_most_expensive_spot_offering_sets_price() -> None:
+    """Covers T013."""
     current = builders.replace_fields(spot_by_zone("current", on_demand=0.5))
     other = spot_by_zone("other", 1.0, 0.2, 0.4)
 
@@ -109,7 +115,8 @@ def test_t013_most_expensive_spot_offering_sets_price() -> None:
     )
 
 
-def test_t014_disallowed_offering_is_not_cheaper() -> None:
+def test_disallowed_offering_is_not_cheaper() -> None:
+    """Covers T014."""
     current = spot_by_zone("current", on_demand=0.5)
     other = spot_by_zone("other", 0.2, on_demand=0.6)
     on_demand_only = [{"key": names.CAPACITY_TYPE, "operator": "In", "values": ["on-demand"]}]
@@ -127,7 +134,8 @@ def test_t014_disallowed_offering_is_not_cheaper() -> None:
 # Deletion. The nodes are of the cheapest type, so none is replaced.
 
 
-def test_t016_node_with_fewest_pods_is_deleted() -> None:
+def test_node_with_fewest_pods_is_deleted() -> None:
+    """Covers T016."""
     proposal = consolidate_two_nodes()
 
     assert disrupted_nodes(proposal) == ["node2"]
@@ -136,7 +144,8 @@ def test_t016_node_with_fewest_pods_is_deleted() -> None:
     assert proposal.command.saving_usd_per_h == pytest.approx(0.1)
 
 
-def test_t018_pods_can_move_to_unmanaged_node() -> None:
+def test_pods_can_move_to_unmanaged_node() -> None:
+    """Covers T018."""
     unmanaged = builders.node("other", labels={names.PROVISIONER_NAME: ""}, is_ours=False)
 
     proposal = consolidate(
@@ -146,7 +155,8 @@ def test_t018_pods_can_move_to_unmanaged_node() -> None:
     assert disrupted_nodes(proposal) == ["a"]
 
 
-def test_t019_node_not_blocked_by_pdb_is_deleted() -> None:
+def test_node_not_blocked_by_pdb_is_deleted() -> None:
+    """Covers T019."""
     held = pdb("held", namespace="shop", allowed=0, selector={"app": "api"})
 
     assert disrupted_nodes(consolidate_two_nodes(held, of_last={"labels": {"app": "api"}})) == [
@@ -154,13 +164,15 @@ def test_t019_node_not_blocked_by_pdb_is_deleted() -> None:
     ]
 
 
-def test_t020_do_not_evict_pod_blocks_its_node() -> None:
+def test_do_not_evict_pod_blocks_its_node() -> None:
+    """Covers T020."""
     protected = {"annotations": {names.DO_NOT_EVICT: "true"}}
 
     assert disrupted_nodes(consolidate_two_nodes(of_last=protected)) == ["node1"]
 
 
-def test_t022_pods_do_not_move_to_uninitialized_node() -> None:
+def test_pods_do_not_move_to_uninitialized_node() -> None:
+    """Covers T022."""
     uninitialized = node("node1", SMALL, labels={names.INITIALIZED: ""})
 
     proposal = consolidate_two_nodes(first=uninitialized)
@@ -177,12 +189,13 @@ def test_t022_pods_do_not_move_to_uninitialized_node() -> None:
     assert get_verdict(full, "node2").message == f"{cause}, insufficient cpu)"
 
 
-def test_t024_unschedulable_pending_pod_does_not_block() -> None:
-    """C18."""
+def test_unschedulable_pending_pod_does_not_block() -> None:
+    """C18. Covers T024."""
     assert disrupted_nodes(consolidate_two_nodes(pending_pod("huge", cpu="1000"))) == ["node2"]
 
 
-def test_t025_pods_pinned_by_selector_block_their_nodes() -> None:
+def test_pods_pinned_by_selector_block_their_nodes() -> None:
+    """Covers T025."""
     proposal = consolidate(
         node("a", SMALL, labels={"example.com/foo": "1"}),
         node("b", SMALL, labels={"example.com/foo": "2"}),
@@ -194,7 +207,8 @@ def test_t025_pods_pinned_by_selector_block_their_nodes() -> None:
     assert "pod shop/web-1" in get_verdict(proposal, "a").message
 
 
-def test_t026_least_cost_order_prefers_node_expiring_soon() -> None:
+def test_least_cost_order_prefers_node_expiring_soon() -> None:
+    """Covers T026."""
     old = node("node1", SMALL, created_at=at(-2.5))
     new = node("node2", SMALL, created_at=at(-0.5))
     expiring = consolidating_pool(ttlSecondsUntilExpired=3)
@@ -209,7 +223,8 @@ def test_t026_least_cost_order_prefers_node_expiring_soon() -> None:
     ]  # R8
 
 
-def test_t028_anti_affinity_blocks_consolidation() -> None:
+def test_anti_affinity_blocks_consolidation() -> None:
+    """Covers T028."""
     nodes = [node(name, SMALL) for name in "abc"]
     pods = [pod(f"web-{name}", name, "100m", spec={"affinity": ANTI_AFFINITY}) for name in "abc"]
 
@@ -232,14 +247,16 @@ def test_no_command_or_event_before_instance_types_are_known() -> None:
 # Multi-node.
 
 
-def test_t037_three_expensive_nodes_become_one_cheaper() -> None:
+def test_three_expensive_nodes_become_one_cheaper() -> None:
+    """Covers T037."""
     proposal = consolidate(*(node(n) for n in "abc"), *(pod(f"web{n}-1", n) for n in "abc"))
 
     assert disrupted_nodes(proposal) == ["a", "b", "c"]
     assert replacement_types(proposal) == [("medium",)]
 
 
-def test_t038_two_cheapest_nodes_are_not_replaced_by_same_type() -> None:
+def test_two_cheapest_nodes_are_not_replaced_by_same_type() -> None:
+    """Covers T038."""
     proposal = consolidate_two_nodes()
 
     assert disrupted_nodes(proposal) == ["node2"]
@@ -262,7 +279,8 @@ def test_subset_is_found_when_no_prefix_is_removable() -> None:
 # Extensions beyond Karpenter (R6, R9, R16, minimum savings).
 
 
-def test_r6_disabled_consolidation_does_nothing() -> None:
+def test_disabled_consolidation_does_nothing() -> None:
+    """Covers R6."""
     proposal = consolidate(consolidating_pool(consolidation={"enabled": False}), node("a"))
 
     assert disrupted_nodes(proposal) == []
@@ -280,14 +298,16 @@ def test_empty_nodes_are_deleted_together_and_first() -> None:
     assert proposal.command.saving_usd_per_h == pytest.approx(3.2)
 
 
-def test_r9_spot_node_is_not_replaced() -> None:
+def test_spot_node_is_not_replaced() -> None:
+    """Covers R9."""
     proposal = consolidate(node("a", kind="spot"), pod("web-1", "a"))
 
     assert disrupted_nodes(proposal) == []
     assert get_verdict(proposal, "a").reason is Reason.SPOT_TO_SPOT
 
 
-def test_r9_spot_node_is_deleted_when_pods_fit_elsewhere() -> None:
+def test_spot_node_is_deleted_when_pods_fit_elsewhere() -> None:
+    """Covers R9."""
     proposal = consolidate(
         node("a", kind="spot"), node("b"), pod("web-1", "a"), pod("api-1", "b", "8")
     )
@@ -296,7 +316,8 @@ def test_r9_spot_node_is_deleted_when_pods_fit_elsewhere() -> None:
 
 
 @pytest.mark.parametrize(("cheaper", "is_disrupted"), [(15, True), (14, False)])
-def test_c06_spot_to_spot_needs_fifteen_cheaper_types(cheaper: int, *, is_disrupted: bool) -> None:
+def test_spot_to_spot_needs_fifteen_cheaper_types(cheaper: int, *, is_disrupted: bool) -> None:
+    """Covers C06."""
     many = [
         instance_type(f"t{i:02}", cpu=2, memory_gib=8, pods=100, price=0.1) for i in range(cheaper)
     ]

@@ -21,7 +21,8 @@ from tests.support.policy.priced_cluster import (
 from unmoor.model import names
 
 
-def test_t010_always_allow_pdb_permits_evicting_unready_pods() -> None:
+def test_always_allow_pdb_permits_evicting_unready_pods() -> None:
+    """Covers T010."""
     unmet = builders.replace_fields(EXHAUSTED_PDB, status__current_healthy=0)
     always = builders.replace_fields(unmet, spec__unhealthy_pod_eviction_policy="AlwaysAllow")
     unready: dict[str, Any] = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
@@ -30,20 +31,23 @@ def test_t010_always_allow_pdb_permits_evicting_unready_pods() -> None:
     assert disrupted_nodes(consolidate(node("a"), pod("web-1", "a", **unready), unmet)) == []
 
 
-def test_t017_node_pool_without_types_does_not_block_deletion() -> None:
+def test_node_pool_without_types_does_not_block_deletion() -> None:
+    """Covers T017."""
     other = consolidating_pool("other", requirements=[{"key": "x.y/z", "operator": "Exists"}])
 
     assert disrupted_nodes(consolidate_two_nodes(consolidating_pool(), other)) == ["node2"]
 
 
-def test_t021_bare_pods_do_not_block_consolidation() -> None:
+def test_bare_pods_do_not_block_consolidation() -> None:
+    """Covers T021."""
     nodes = (node("node1", SMALL), node("node2", SMALL))
     bare = [pod(f"web-{number}", "node1", "100m", owners=[]) for number in range(2)]
 
     assert disrupted_nodes(consolidate(*nodes, *bare, pod("api-1", "node2", "100m"))) == ["node2"]
 
 
-def test_t023_pod_moves_to_the_only_initialized_node() -> None:
+def test_pod_moves_to_the_only_initialized_node() -> None:
+    """Covers T023."""
     uninitialized: dict[str, Any] = {"labels": {names.INITIALIZED: ""}}
     initialized: dict[str, Any] = {"annotations": {names.DO_NOT_CONSOLIDATE: "true"}}
     states = [initialized if number == 37 else uninitialized for number in range(99)]
@@ -58,7 +62,8 @@ def test_t023_pod_moves_to_the_only_initialized_node() -> None:
     assert proposal.command.plan.placements == {("shop", "api-1"): "n37"}
 
 
-def test_t027_replacement_preserves_topology_spread() -> None:
+def test_replacement_preserves_topology_spread() -> None:
+    """Covers T027."""
     spread = {
         "topologySpreadConstraints": [
             {
@@ -84,7 +89,8 @@ def test_t027_replacement_preserves_topology_spread() -> None:
     assert node_claim.requirements.get(names.ZONE).values == {"test-zone-2"}
 
 
-def test_t036_node_needed_by_pods_of_deleted_node_is_kept() -> None:
+def test_node_needed_by_pods_of_deleted_node_is_kept() -> None:
+    """Covers T036."""
     deleted = node("a", SMALL, deleted_at=builders.at(0))
     needed = (deleted, node("c", SMALL), pod("web-1", "a", "1500m"))
 
@@ -92,7 +98,8 @@ def test_t036_node_needed_by_pods_of_deleted_node_is_kept() -> None:
     assert disrupted_nodes(consolidate(*needed, node("d", SMALL))) == ["c"]  # either would do
 
 
-def test_t056_node_needed_by_pending_pod_is_not_downsized() -> None:
+def test_node_needed_by_pending_pod_is_not_downsized() -> None:
+    """Covers T056."""
     assert disrupted_nodes(consolidate(node("a"), pod("web-1", "a"))) == ["a"]
     assert (
         disrupted_nodes(consolidate(node("a"), pod("web-1", "a"), pending_pod("large-1", cpu="30")))

@@ -48,7 +48,8 @@ PREFERRED_ANTI_AFFINITY = {
     "price",
     [0.6984, 0.6984 + 1e-13, 0.6984 - 1e-13, 0.7],
 )
-def test_c03_two_nodes_are_not_replaced_at_equal_price(price: float) -> None:
+def test_two_nodes_are_not_replaced_at_equal_price(price: float) -> None:
+    """Covers C03."""
     half = instance_type("c6a.2xlarge", cpu=8, memory_gib=16, pods=58, price=0.3492)
     whole = instance_type("c6a.4xlarge", cpu=16, memory_gib=32, pods=234, price=price)
     pods = [pod(f"{app}{on}-1", on, "3500m") for on in "ab" for app in ("web", "api")]
@@ -58,7 +59,8 @@ def test_c03_two_nodes_are_not_replaced_at_equal_price(price: float) -> None:
     assert disrupted_nodes(proposal) == []
 
 
-def test_c08_node_is_not_replaced_by_same_type() -> None:
+def test_node_is_not_replaced_by_same_type() -> None:
+    """Covers C08."""
     pods = [pod(f"web{number}-1", "a", "7") for number in range(4)]
 
     proposal = consolidate(node("a", LARGE), *pods)
@@ -67,7 +69,8 @@ def test_c08_node_is_not_replaced_by_same_type() -> None:
     assert get_verdict(proposal, "a").reason is Reason.NOT_CHEAPER
 
 
-def test_c08_one_of_two_equal_nodes_is_deleted_without_replacement() -> None:
+def test_one_of_two_equal_nodes_is_deleted_without_replacement() -> None:
+    """Covers C08."""
     pods = [pod("web-1", "a", "100m"), pod("web-2", "a", "100m"), pod("api-1", "b", "100m")]
 
     proposal = consolidate(node("a", SMALL), node("b", SMALL), *pods)
@@ -76,9 +79,10 @@ def test_c08_one_of_two_equal_nodes_is_deleted_without_replacement() -> None:
 
 
 @pytest.mark.parametrize(("node_type", "is_disrupted"), [(SMALL, False), (LARGE, True)])
-def test_c09_anti_affine_pods_only_move_to_cheaper_node_claim(
+def test_anti_affine_pods_only_move_to_cheaper_node_claim(
     node_type: Any, *, is_disrupted: bool
 ) -> None:
+    """Covers C09."""
     nodes = [node(name, node_type) for name in "abc"]
     pods = [pod(f"web-{name}", name, "100m", spec={"affinity": ANTI_AFFINITY}) for name in "abc"]
 
@@ -89,8 +93,11 @@ def test_c09_anti_affine_pods_only_move_to_cheaper_node_claim(
         assert replacement_types(proposal) == [("small", "medium")]
 
 
-def test_c10_preferences_are_respected_and_reported() -> None:
-    """Nine pods with preferred anti-affinity share a node; two other nodes could hold them."""
+def test_preferences_are_respected_and_reported() -> None:
+    """Nine pods with preferred anti-affinity share a node; two other nodes could hold them.
+
+    Covers C10.
+    """
     protected: dict[str, Any] = {"annotations": {names.DO_NOT_CONSOLIDATE: "true"}}
     nodes = [node("a"), node("b", **protected), node("c", **protected)]
     anti_affine: dict[str, Any] = {
@@ -118,10 +125,10 @@ def test_c10_preferences_are_respected_and_reported() -> None:
         ({"whenUnsatisfiable": "ScheduleAnyway"}, False),
     ],
 )
-def test_c13_hostname_spread_blocks_consolidation(
+def test_hostname_spread_blocks_consolidation(
     overrides: dict[str, Any], *, is_disrupted: bool
 ) -> None:
-    """R50."""
+    """R50. Covers C13."""
     over_hosts = {
         "topologyKey": names.HOSTNAME,
         "maxSkew": 1,
@@ -137,8 +144,11 @@ def test_c13_hostname_spread_blocks_consolidation(
     )
 
 
-def test_c27_daemon_set_and_static_pods_do_not_count_as_load() -> None:
-    """Node agents use seven eighths of the node and do not move; the rest fits elsewhere."""
+def test_daemon_set_and_static_pods_do_not_count_as_load() -> None:
+    """Node agents use seven eighths of the node and do not move; the rest fits elsewhere.
+
+    Covers C27.
+    """
     agent = [msgspec.to_builtins(builders.DAEMON_SET)]
     agents = [pod(f"agent-{on}", on, "1500m", owners=agent) for on in "ab"]
     mirror = [msgspec.to_builtins(builders.owner("Node", "a"))]
@@ -155,8 +165,8 @@ def test_c27_daemon_set_and_static_pods_do_not_count_as_load() -> None:
     assert (disrupted_nodes(proposal), replacement_types(proposal)) == (["a"], [])
 
 
-def test_c23_node_with_fewer_pods_is_ordered_first() -> None:
-    """The default order ignores how full a node is (R8)."""
+def test_node_with_fewer_pods_is_ordered_first() -> None:
+    """The default order ignores how full a node is (R8). Covers C23."""
     full = pod("big-1", "x", "1700m")
     small_pods = [pod(f"web{i}-1", "y", "10m") for i in range(10)]
     spare = node("z", LARGE, annotations={names.DO_NOT_CONSOLIDATE: "true"})
@@ -180,7 +190,8 @@ def _sorted_candidates(*objects: Any) -> list[Candidate]:
     return cost.sort_candidates(scan.candidates, FEWEST_PODS, ctx.moment)
 
 
-def test_e23_single_replica_with_min_available_blocks_node() -> None:
+def test_single_replica_with_min_available_blocks_node() -> None:
+    """Covers E23."""
     only = builders.pdb("web", selector={"app": "web"}, healthy=1, needed=1)
 
     verdict = get_verdict(consolidate(node("a"), node("b"), pod("web-1", "a"), only), "a")

@@ -29,9 +29,8 @@ def twenty_nodes() -> DisruptionContext:
 
 
 @pytest.mark.parametrize(("placements", "removed"), [(10, 0), (11, 11), (27, 16), (1000, 19)])
-def test_t033_binary_search_returns_best_result_within_budget(
-    placements: int, removed: int
-) -> None:
+def test_binary_search_returns_best_result_within_budget(placements: int, removed: int) -> None:
+    """Covers T033."""
     ctx = twenty_nodes()
     candidates = sorted_candidates(ctx)
     assert ctx.simulation is not None
@@ -63,7 +62,8 @@ def test_subset_search_returns_best_result_within_budget() -> None:
     assert sizes[1] >= 2
 
 
-def test_t034_every_node_gets_verdict_when_none_is_removable() -> None:
+def test_every_node_gets_verdict_when_none_is_removable() -> None:
+    """Covers T034."""
     names = [f"n{number:02}" for number in range(25)]
     pods = [pod(f"web{name}-1", name, "20") for name in names]
     proposal = consolidate(*(node(name, LARGE) for name in names), *pods)

@@ -182,9 +182,10 @@ def propose_replacement(*history: Disruption, after_s: float) -> Proposal:
         ),  # expired
     ],
 )
-def test_r59_node_pool_backs_off_after_failed_replacements(
+def test_node_pool_backs_off_after_failed_replacements(
     history: list[Disruption], after_s: float, *, is_disrupted: bool
 ) -> None:
+    """Covers R59."""
     proposal = propose_replacement(*history, after_s=after_s)
 
     assert disrupted_nodes(proposal) == (["a"] if is_disrupted else [])
@@ -194,13 +195,15 @@ def test_r59_node_pool_backs_off_after_failed_replacements(
         assert "provisioner default failed" in verdict.message
 
 
-def test_r59_launch_backoff_does_not_block_deletion() -> None:
+def test_launch_backoff_does_not_block_deletion() -> None:
+    """Covers R59."""
     assert disrupted_nodes(
         propose_deletion(failed_command("1", 0), failed_command("2", 1), after_s=2)
     ) == ["a"]
 
 
-def test_r59_launch_backoff_is_per_node_pool() -> None:
+def test_launch_backoff_is_per_node_pool() -> None:
+    """Covers R59."""
     other = consolidating_pool("other")
     history = (failed_command("1", 0, by="other"), failed_command("2", 1, by="other"))
     objects = (consolidating_pool(), other, node("a", LARGE), pod("web-1", "a"))

@@ -36,9 +36,10 @@ POOL = BalanceWeight(58.08, 90.0)
         (1, 1, BalanceWeight(0.0, 10.0), 0),  # V202
     ],
 )
-def test_v199_to_v206_balance_score(
+def test_balance_score(
     saving: float, disruption: float, total: BalanceWeight, expected: float
 ) -> None:
+    """Covers V199 to V206."""
     assert compute_balance_score(saving, disruption, total) == pytest.approx(expected, abs=0.01)
 
 
@@ -59,10 +60,8 @@ def consolidate_shop(**overrides: Any) -> Any:
     ("factor", "expected"),
     [(None, ["a"]), (1.0, []), (2.0, []), (3.58, ["a"]), (4.0, ["a"])],
 )
-def test_v203_node_with_many_pods_needs_a_high_factor(
-    factor: float | None, expected: list[str]
-) -> None:
-    """The node is 10% of the cost and 10 of 28 pods, for a score of 0.28."""
+def test_node_with_many_pods_needs_a_high_factor(factor: float | None, expected: list[str]) -> None:
+    """The node is 10% of the cost and 10 of 28 pods, for a score of 0.28. Covers V203."""
     proposal = consolidate_shop(settings=Settings(balanced_factor=factor))
 
     assert disrupted_nodes(proposal) == expected
@@ -75,15 +74,16 @@ def test_v203_node_with_many_pods_needs_a_high_factor(
         )
 
 
-def test_v202_empty_nodes_always_pass() -> None:
+def test_empty_nodes_always_pass() -> None:
+    """Covers V202."""
     assert disrupted_nodes(consolidate(node("a", SMALL), node("b", SMALL), settings=ON)) == [
         "a",
         "b",
     ]
 
 
-def test_v205_score_is_per_node_pool() -> None:
-    """``a`` is its provisioner's only node, so it scores 1."""
+def test_score_is_per_node_pool() -> None:
+    """``a`` is its provisioner's only node, so it scores 1. Covers V205."""
     nodes = [node("a", SMALL, node_pool="other"), node("b", SMALL)]
     pods = [pod(f"web-{number}", "a", "10m") for number in range(3)]
     pods += [pod(f"api-{number}", "b", "10m") for number in range(4)]

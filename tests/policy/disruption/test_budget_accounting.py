@@ -70,7 +70,8 @@ def test_disrupted_or_unready_node_consumes_budget(state: dict[str, Any]) -> Non
     assert removed == (["n0", "z"] if "is_ready" in state else ["n0"])
 
 
-def test_w08_uninitialized_nodes_do_not_increase_percentage_budget() -> None:
+def test_uninitialized_nodes_do_not_increase_percentage_budget() -> None:
+    """Covers W08."""
     uninitialized = [node(f"y{i}", SMALL, labels={names.INITIALIZED: ""}) for i in range(10)]
 
     assert (
@@ -83,7 +84,8 @@ def test_w08_uninitialized_nodes_do_not_increase_percentage_budget() -> None:
     )
 
 
-def test_w10_deleted_node_claim_is_counted_once() -> None:
+def test_deleted_node_claim_is_counted_once() -> None:
+    """Covers W10."""
     busy = node("z", SMALL)
     deleted = builders.replace_fields(busy[1], metadata__deletion_timestamp=at(0))
 

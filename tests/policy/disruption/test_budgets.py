@@ -47,14 +47,16 @@ def test_no_budget_is_unlimited() -> None:
         ([], EMPTY, None),
     ],
 )
-def test_v405_most_restrictive_applicable_budget_wins(
+def test_most_restrictive_applicable_budget_wins(
     entries: list[dict[str, Any]], reason: str, expected: int | None
 ) -> None:
+    """Covers V405."""
     assert allowed_nodes(*entries, reason=reason) == expected
 
 
 @pytest.mark.parametrize(("nodes", "expected"), [(0, 0), (1, 1), (9, 1), (10, 1), (11, 2)])
-def test_v405_percentage_is_rounded_up(nodes: int, expected: int) -> None:
+def test_percentage_is_rounded_up(nodes: int, expected: int) -> None:
+    """Covers V405."""
     assert allowed_nodes({"nodes": "10%"}, nodes=nodes) == expected
 
 
@@ -79,11 +81,12 @@ def test_v405_percentage_is_rounded_up(nodes: int, expected: int) -> None:
         ("@daily", "2500000h", True),  # 285 years
     ],
 )
-def test_v405_scheduled_window(schedule: str, duration: str, *, is_open: bool) -> None:
+def test_scheduled_window(schedule: str, duration: str, *, is_open: bool) -> None:
+    """Covers V405."""
     assert allowed_nodes(window(schedule, duration)) == (5 if is_open else None)
 
 
-def test_w03_window_is_in_utc() -> None:
+def test_window_is_in_utc() -> None:
     """The caller's time zone is irrelevant (W03)."""
     elsewhere = MONDAY.astimezone(timezone(timedelta(hours=5)))
     budget = budgets.Budget(nodes="5", schedule="0 12 * * *", duration="1m")
@@ -113,7 +116,8 @@ def test_w03_window_is_in_utc() -> None:
         ({"nodes": "1", "reasons": ["Ugly"]}, "reasons"),
     ],
 )
-def test_v407_invalid_budget_allows_zero_disruptions(broken: dict[str, Any], field: str) -> None:
+def test_invalid_budget_allows_zero_disruptions(broken: dict[str, Any], field: str) -> None:
+    """Covers V407."""
     text = msgspec.json.encode([{"nodes": "50%"}, broken]).decode()
     pool = provisioner(annotations={names.BUDGETS: text})
 
@@ -143,7 +147,8 @@ def test_more_than_50_budgets_block_all_disruption() -> None:
 
 
 @pytest.mark.parametrize("duration", ["1h", "90m", "1h30m", "1h30m0s"])
-def test_v407_duration_accepts_hours_and_minutes(duration: str) -> None:
+def test_duration_accepts_hours_and_minutes(duration: str) -> None:
+    """Covers V407."""
     assert allowed_nodes(window("0 12 * * *", duration)) == 5
 
 
@@ -165,7 +170,7 @@ def test_window_start_before_year_one_does_not_overflow() -> None:
         ("0 0 * * 8", "1h", "five cron fields"),
     ],
 )
-def test_w01_invalid_schedule_is_reported_with_remedy(schedule: str, length: str, fix: str) -> None:
+def test_invalid_schedule_is_reported_with_remedy(schedule: str, length: str, fix: str) -> None:
     """It also blocks all disruption, for this provisioner only (W01)."""
     text = msgspec.json.encode([{"nodes": "10%"}, window(schedule, length)]).decode()
     pool = provisioner(annotations={names.BUDGETS: text})
@@ -180,7 +185,8 @@ def test_w01_invalid_schedule_is_reported_with_remedy(schedule: str, length: str
     assert budgets.get_allowed(pool, EMPTY, 100, MONDAY).max_nodes == 0
 
 
-def test_w01_sunday_can_be_written_as_seven() -> None:
+def test_sunday_can_be_written_as_seven() -> None:
+    """Covers W01."""
     assert allowed_nodes(window("30 10 * * 1-7", "22h")) == 5
     assert allowed_nodes(window("0 12 * * 1-7", "1m")) == 5
 
@@ -195,7 +201,8 @@ def test_w01_sunday_can_be_written_as_seven() -> None:
         ("fri", "96h", "mon"),
     ],
 )
-def test_w05_window_extends_past_end_of_week(days: str, length: str, opens: str) -> None:
+def test_window_extends_past_end_of_week(days: str, length: str, opens: str) -> None:
+    """Covers W05."""
     week = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
     noon = MONDAY + timedelta(days=week.index(opens))
     budget = budgets.Budget(nodes="5", schedule=f"0 6 * * {days}", duration=length)
@@ -206,7 +213,8 @@ def test_w05_window_extends_past_end_of_week(days: str, length: str, opens: str)
 
 
 @pytest.mark.parametrize("length", ["0s", "0m", "0h", "0h0m", "0h0m0s"])
-def test_w06_zero_duration_window_is_rejected(length: str) -> None:
+def test_zero_duration_window_is_rejected(length: str) -> None:
+    """Covers W06."""
     text = msgspec.json.encode([window("0 3 * * sat,sun", length)]).decode()
     pool = provisioner(annotations={names.BUDGETS: text})
 
@@ -219,7 +227,8 @@ def test_w06_zero_duration_window_is_rejected(length: str) -> None:
 
 
 @pytest.mark.parametrize("length", ["30s", "1h30m5s", "1hr", "-1s", "Never", "FooNever", ""])
-def test_w12_duration_must_be_whole_hours_and_minutes(length: str) -> None:
+def test_duration_must_be_whole_hours_and_minutes(length: str) -> None:
+    """Covers W12."""
     text = msgspec.json.encode([window("0 3 * * *", length)]).decode()
 
     _, [error] = budgets.parse_budgets(provisioner(annotations={names.BUDGETS: text}))

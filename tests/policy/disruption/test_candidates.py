@@ -172,7 +172,8 @@ def test_invalid_node_pool_blocks_only_its_nodes() -> None:
     assert "spec.weight is '1000'" in scan.results[1].verdict.message
 
 
-def test_t07_nodes_of_deleted_node_pool_are_not_candidates() -> None:
+def test_nodes_of_deleted_node_pool_are_not_candidates() -> None:
+    """Covers T07."""
     assert blocking_verdict(node(), machine(), deleted_at=at(0)).reason is Reason.BEING_DELETED
 
 
@@ -225,9 +226,8 @@ def test_pods_that_do_not_block(objects: list[Object]) -> None:
         *("AlwaysAllow and ready", "AlwaysAllow and unready", "two"),
     ],
 )
-def test_v412_pdbs_that_block_node(
-    pdbs: list[Object], reason: Reason | None, *, is_ready: bool
-) -> None:
+def test_pdbs_that_block_node(pdbs: list[Object], reason: Reason | None, *, is_ready: bool) -> None:
+    """Covers V412."""
     result = evaluate(node(), machine(), pod(is_ready=is_ready), *pdbs)
 
     assert (result.candidate is None) == (reason is not None)

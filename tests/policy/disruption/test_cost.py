@@ -28,7 +28,8 @@ def _pod(priority: int | None = None, on: str = "a", **overrides: Any) -> Pod:
     return replace_fields(base, spec=replace_fields(base.spec, priority=priority))
 
 
-def test_t001_ordinary_pod_costs_one() -> None:
+def test_ordinary_pod_costs_one() -> None:
+    """Covers T001."""
     assert pod_cost() == 1.0
 
 
@@ -48,7 +49,8 @@ def test_deletion_cost_and_priority_shift_cost(
     assert pod_cost(*inputs) != 1.0
 
 
-def test_t004_higher_deletion_cost_costs_more() -> None:
+def test_higher_deletion_cost_costs_more() -> None:
+    """Covers T004."""
     costs = [pod_cost(value) for value in ("101", "100", "99")]
 
     assert costs == sorted(set(costs), reverse=True)

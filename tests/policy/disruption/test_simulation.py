@@ -72,7 +72,8 @@ def test_pods_do_not_move_to_unavailable_nodes(state: dict[str, Any]) -> None:
     assert len(outcome.node_claims) == 1
 
 
-def test_r7_bare_pods_are_not_rescheduled() -> None:
+def test_bare_pods_are_not_rescheduled() -> None:
+    """Covers R7."""
     full = (pod("api-1", "b", "1800m"),)
     bare = pod("web-1", "a", owners=[])
 

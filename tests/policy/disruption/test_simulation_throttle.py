@@ -54,15 +54,17 @@ def disrupted_after_search(placements: int, *extra: Any, **overrides: Any) -> li
         (10**6, 300, True),
     ],
 )
-def test_t209_throttle_is_proportional_to_work(
+def test_throttle_is_proportional_to_work(
     placements: int, after_s: int, *, is_searched: bool
 ) -> None:
+    """Covers T209."""
     assert disrupted_after_search(placements, after_s=after_s) == (
         ["a", "b"] if is_searched else []
     )
 
 
-def test_t194_settings_or_node_pool_change_ends_throttle() -> None:
+def test_settings_or_node_pool_change_ends_throttle() -> None:
+    """Covers T194."""
     assert disrupted_after_search(8_000, settings=Settings(min_savings_ratio=0.01)) == ["a", "b"]
     assert disrupted_after_search(8_000, consolidating_pool(weight=3)) == ["a", "b"]
 

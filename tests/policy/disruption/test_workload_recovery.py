@@ -17,7 +17,8 @@ NOW = builders.moment()
 OTHERS = builders.owner("StatefulSet", "db")
 
 
-def test_r3_baseline_records_ready_pods_of_moved_owners() -> None:
+def test_baseline_records_ready_pods_of_moved_owners() -> None:
+    """Covers R3."""
     view = View.from_objects(
         pod("web-1"),
         pod("web-2", on="b"),
@@ -41,7 +42,8 @@ def test_unready_pods_on_lost_node_are_recorded_but_not_awaited(*, is_ready: boo
     assert workload_recovery.find_unrecovered(view, moved) == ()
 
 
-def test_r3_owners_without_evicted_pods_are_not_recorded() -> None:
+def test_owners_without_evicted_pods_are_not_recorded() -> None:
+    """Covers R3."""
     cache = builders.owner("ReplicaSet", "cache")
     view = View.from_objects(
         pod("agent", owners=(builders.DAEMON_SET,)),
@@ -54,7 +56,8 @@ def test_r3_owners_without_evicted_pods_are_not_recorded() -> None:
     assert workload_recovery.record_baseline(view, ON_A, NOW) == ()
 
 
-def test_r3_deleted_owner_is_not_awaited() -> None:
+def test_deleted_owner_is_not_awaited() -> None:
+    """Covers R3."""
     view = View.from_objects(pod())
     moved = workload_recovery.record_baseline(view, ON_A, NOW)
 
@@ -62,8 +65,8 @@ def test_r3_deleted_owner_is_not_awaited() -> None:
 
 
 @pytest.mark.parametrize("kind", ["Job", "Rollout"])
-def test_r3_finished_job_and_unknown_owner_kind_are_not_awaited(kind: str) -> None:
-    """A finished Job needs no pods. For an unknown kind, the existing pods count."""
+def test_finished_job_and_unknown_owner_kind_are_not_awaited(kind: str) -> None:
+    """A finished Job needs no pods. For an unknown kind, the existing pods count. Covers R3."""
     owner = builders.owner(kind, "one")
     done = Job(
         metadata=ObjectMeta(name="one", namespace="shop", uid=owner.uid),

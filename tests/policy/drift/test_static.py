@@ -90,7 +90,8 @@ def test_unreadable_record_falls_back_to_hashes(record: str) -> None:
     assert change.startswith(f"karpenter.sh/provisioner-hash: {VERSION}")
 
 
-def test_t106_t107_missing_hash_on_either_side_is_not_drift() -> None:
+def test_missing_hash_on_either_side_is_not_drift() -> None:
+    """Covers T106, T107."""
     subject = annotated_node_claim(hashed_node_pool(labels={"a": "b"}))
     bare = provisioner("default", **REF)
 
@@ -99,7 +100,8 @@ def test_t106_t107_missing_hash_on_either_side_is_not_drift() -> None:
 
 
 @pytest.mark.parametrize("recorded", [None, "11223344", "unmoor-0-1122"])
-def test_r15_missing_hash_is_backfilled(recorded: str | None) -> None:
+def test_missing_hash_is_backfilled(recorded: str | None) -> None:
+    """Covers R15."""
     annotations = {} if recorded is None else {names.PROVISIONER_HASH: recorded}
     bare, pool = machine(annotations=annotations), hashed_node_pool()
     missing = get_missing_annotations(make_view(pool, TEMPLATE), bare, pool)
@@ -123,9 +125,10 @@ OLD = "unmoor-0-1122"
         ("AMIDrift", OLD, False, False),  # the image can be rechecked
     ],
 )
-def test_r45_drift_by_older_hash_version_is_preserved(
+def test_drift_by_older_hash_version_is_preserved(
     reason: str, recorded: str, *, is_changed: bool, is_template_changed: bool
 ) -> None:
+    """Covers R45."""
     pool = hashed_node_pool()
     hashes = dict.fromkeys((names.PROVISIONER_HASH, names.NODE_TEMPLATE_HASH), recorded)
     drifted = condition(CLAIM_DRIFTED, reason=reason)
@@ -147,9 +150,10 @@ def test_r45_drift_by_older_hash_version_is_preserved(
         (False, {names.LAUNCH_ATTEMPT: "1"}, False),
     ],
 )
-def test_r15_drift_feature_gate(
+def test_drift_feature_gate(
     *, gate: bool | None, annotations: dict[str, str], is_enabled: bool
 ) -> None:
+    """Covers R15."""
     settings = Settings(drift_enabled=gate)
 
     assert is_drift_enabled(settings, machine(annotations=annotations)) is is_enabled

@@ -53,7 +53,8 @@ def test_future_empty_time_delays_by_at_most_one_ttl(ahead_s: float, *, is_disru
     assert (propose(node(), empty_node_claim(ahead_s)).command is not None) is is_disrupted
 
 
-def test_t051_node_is_deleted_after_ttl() -> None:
+def test_node_is_deleted_after_ttl() -> None:
+    """Covers T051."""
     proposal = propose(node(), empty_node_claim())
 
     assert proposal.command is not None
@@ -99,7 +100,8 @@ def test_blockers_are_reported_only_after_ttl() -> None:
 
 
 @pytest.mark.parametrize("is_consolidated", [None, True])
-def test_r6_unset_ttl_never_deletes(*, is_consolidated: bool | None) -> None:
+def test_unset_ttl_never_deletes(*, is_consolidated: bool | None) -> None:
+    """Covers R6."""
     verdict = first_verdict(
         node(), empty_node_claim(-9e6), ttl_s=None, is_consolidated=is_consolidated
     )

@@ -36,7 +36,8 @@ THREE_CPU = instance_type("three", cpu=3, memory_gib=8, pods=100, price=0.1)
 
 # T060
 @EACH_METHOD
-def test_t046_t060_empty_node_is_deleted(method: Method) -> None:
+def test_empty_node_is_deleted(method: Method) -> None:
+    """Covers T046, T060."""
     proposal = propose(method, due_node("a", method))
 
     assert disrupted_nodes(proposal) == ["a"]
@@ -47,7 +48,8 @@ def test_t046_t060_empty_node_is_deleted(method: Method) -> None:
 
 # T061
 @EACH_METHOD
-def test_t047_t061_hundred_empty_nodes_are_deleted_together(method: Method) -> None:
+def test_hundred_empty_nodes_are_deleted_together(method: Method) -> None:
+    """Covers T047, T061."""
     proposal = propose(method, *(due_node(f"n{i:03}", method) for i in range(100)))
 
     assert len(disrupted_nodes(proposal)) == 100 <= MAX_COMMAND_NODES
@@ -67,7 +69,8 @@ def test_empty_nodes_go_before_older_non_empty_node(method: Method) -> None:
 # T057
 # T059
 @EACH_METHOD
-def test_t044_t045_t057_t059_node_without_condition_is_not_disrupted(method: Method) -> None:
+def test_node_without_condition_is_not_disrupted(method: Method) -> None:
+    """Covers T044, T045, T057, T059."""
     for objects in (node("a"), due_node("a", method, status="False")):
         proposal = propose(method, objects)
         assert proposal.command is None
@@ -76,7 +79,8 @@ def test_t044_t045_t057_t059_node_without_condition_is_not_disrupted(method: Met
 
 # T063
 @EACH_METHOD
-def test_t048_t063_node_with_pod_is_replaced(method: Method) -> None:
+def test_node_with_pod_is_replaced(method: Method) -> None:
+    """Covers T048, T063."""
     proposal = propose(method, due_node("a", method), pod("web-1", "a"))
 
     assert disrupted_nodes(proposal) == ["a"]
@@ -89,7 +93,8 @@ def test_t048_t063_node_with_pod_is_replaced(method: Method) -> None:
 
 # T065
 @EACH_METHOD
-def test_t049_t065_multiple_replacements_are_launched_if_needed(method: Method) -> None:
+def test_multiple_replacements_are_launched_if_needed(method: Method) -> None:
+    """Covers T049, T065."""
     pods = [pod(f"web-{i}", "a", cpu="2") for i in range(3)]
     proposal = propose(method, due_node("a", method), *pods, types=(THREE_CPU,))
 
@@ -107,7 +112,8 @@ def test_no_replacement_if_pods_fit_elsewhere(method: Method) -> None:
 
 # T058
 @EACH_METHOD
-def test_t043_t058_node_with_unschedulable_pod_is_skipped(method: Method) -> None:
+def test_node_with_unschedulable_pod_is_skipped(method: Method) -> None:
+    """Covers T043, T058."""
     objects = (
         due_node("a", method, -120),
         pod("web-1", "a", cpu="150"),
@@ -125,7 +131,8 @@ def test_t043_t058_node_with_unschedulable_pod_is_skipped(method: Method) -> Non
 
 # T062
 @EACH_METHOD
-def test_t050_t062_oldest_condition_goes_first(method: Method) -> None:
+def test_oldest_condition_goes_first(method: Method) -> None:
+    """Covers T050, T062."""
     objects = (due_node("a", method), pod("web-1", "a", cpu="30"), due_node("b", method, -3660))
     proposal = propose(method, *objects, pod("web-2", "b", cpu="30"))
 
@@ -164,14 +171,16 @@ def test_pdb_and_do_not_evict_block_node(method: Method) -> None:
 
 
 @EACH_METHOD
-def test_r16_do_not_consolidate_is_ignored(method: Method) -> None:
+def test_do_not_consolidate_is_ignored(method: Method) -> None:
+    """Covers R16."""
     annotated = due_node("a", method, annotations={names.DO_NOT_CONSOLIDATE: "true"})
 
     assert disrupted_nodes(propose(method, annotated)) == ["a"]
 
 
 @EACH_METHOD
-def test_r14_node_annotated_by_other_controller_is_skipped(method: Method) -> None:
+def test_node_annotated_by_other_controller_is_skipped(method: Method) -> None:
+    """Covers R14."""
     foreign = due_node("a", method, annotations={names.VOLUNTARY_DISRUPTION: "rebooting"})
     proposal = propose(method, foreign)
 
@@ -223,7 +232,8 @@ def test_unconfigured_expiration_does_nothing() -> None:
     assert get_verdict(proposal, "a").reason is Reason.NOT_CONFIGURED  # R6
 
 
-def test_t042_disabled_feature_gate_stops_drift() -> None:
+def test_disabled_feature_gate_stops_drift() -> None:
+    """Covers T042."""
     disabled = Settings(drift_enabled=False)
     proposal = propose(Method.DRIFT, due_node("a", Method.DRIFT), settings=disabled)
 
@@ -285,7 +295,8 @@ def test_node_in_validation_backoff_does_not_block_others(method: Method) -> Non
     assert disrupted_nodes(propose(method, *both, before, after_s=60)) == ["a"]
 
 
-def test_r54_command_reason_keeps_the_stored_format() -> None:
+def test_command_reason_keeps_the_stored_format() -> None:
+    """Covers R54."""
     reason = format_reason("AMIDrift: ami-1 -> ami-2", "evicting 1 pod")
 
     assert reason == "AMIDrift: ami-1 -> ami-2; evicting 1 pod"

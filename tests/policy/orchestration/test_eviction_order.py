@@ -337,7 +337,8 @@ def test_stateful_set_replacement_is_awaited_only_if_desired(
 @pytest.mark.parametrize(
     "disruption", [small_first_command(), command()], ids=["precedence", "size"]
 )
-def test_r19_critical_pod_waits_for_workloads_on_other_nodes(disruption: Disruption) -> None:
+def test_critical_pod_waits_for_workloads_on_other_nodes(disruption: Disruption) -> None:
+    """Covers R19."""
     critical = pod("big-1", "b", cpu="4", spec={"priorityClassName": "system-cluster-critical"})
     assert evicted_now(OWNER, PRIORITY_POD, critical, disruption=disruption) == []
     assert evicted_now(OWNER, pod("small-2", "c"), critical, disruption=disruption) == ["big-1"]

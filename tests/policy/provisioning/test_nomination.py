@@ -69,14 +69,16 @@ def test_provisioning_nomination_lasts_while_pod_needs_node(
     assert nominee == (subject if is_nominated else None)
 
 
-def test_t174_node_claim_nomination_carries_over_to_node() -> None:
+def test_node_claim_nomination_carries_over_to_node() -> None:
+    """Covers T174."""
     waiting = pod(on="", phase="Pending")
 
     assert nominee_after(waiting, machine(), onto="machine/m-a") == waiting
     assert nominee_after(waiting, machine(), onto="machine/m-b") is None
 
 
-def test_t188_nomination_expires_without_renewal() -> None:
+def test_nomination_expires_without_renewal() -> None:
+    """Covers T188."""
     waiting = pod(on="", phase="Pending")
 
     assert nominee_after(waiting, after_s=19.9) == waiting

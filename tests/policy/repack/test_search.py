@@ -164,7 +164,8 @@ def test_command_saves_the_minimum_even_at_its_dearest_types():
 @pytest.mark.parametrize(
     ("spot_to_spot", "count", "listed"), [(False, 20, 0), (True, 14, 0), (True, 20, 15)]
 )
-def test_r9_spot_nodes_need_the_setting_and_15_types(spot_to_spot, count, listed):
+def test_spot_nodes_need_the_setting_and_15_types(spot_to_spot, count, listed):
+    """Covers R9."""
     old = instance_type("old", cpu=8, memory_gib=16, pods=100, price=1.0)
     spot = [offered(f"new{i:02}", 4, 0.3 + i / 1000, names.SPOT) for i in range(count)]
     settings = replace(ON, spot_to_spot=spot_to_spot)

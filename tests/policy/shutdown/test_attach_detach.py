@@ -54,7 +54,8 @@ def test_attachment_state_transitions(steps: str, expected: tuple[bool, float | 
     assert (attachment.is_mounted, attachment.detach_requested_at) == expected
 
 
-def test_ad_15_timeout_needs_more_than_six_minutes() -> None:
+def test_timeout_needs_more_than_six_minutes() -> None:
+    """Covers AD-15."""
     attachment, options = AttachmentState(VOLUME).mark_undesired(0), ControllerManagerOptions()
 
     assert [decide_detach(attachment, None, at, options) for at in (360, 360.001)] == [

@@ -76,7 +76,8 @@ def test_feature_needs_gate_and_period(document: object, *, is_active: bool) -> 
     assert parse(document).config.is_active is is_active
 
 
-def test_cfg_10_priority_table_without_main_gate_is_valid_but_inactive() -> None:
+def test_priority_table_without_main_gate_is_valid_but_inactive() -> None:
+    """Covers CFG-10."""
     parsed = parse(priority_table((0, 60)) | OFF)
 
     assert (parsed.errors, parsed.config.is_active) == ((), False)

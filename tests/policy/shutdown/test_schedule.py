@@ -48,8 +48,8 @@ def test_pod_joins_highest_bucket_not_above_its_priority(
     ] == phases
 
 
-def test_grp_3_dense_priority_table() -> None:
-    """S01."""
+def test_dense_priority_table() -> None:
+    """S01. Covers GRP-3."""
     expected: dict[int | None, int] = {CRITICAL + 1000: 10, 150000: 10, 100000: 10, 99999: 180}
     expected |= {10000: 180, 9999: 120, 1000: 120, 999: 60, 0: 60, -5: 60, None: 60}
 
@@ -64,7 +64,8 @@ def test_grp_3_dense_priority_table() -> None:
     assert result.requested_s == result.total_s == 370
 
 
-def test_grp_4_sparse_priority_table() -> None:
+def test_sparse_priority_table() -> None:
+    """Covers GRP-4."""
     expected = {100000: 300, 10000: 120, 1000: 120, 0: 60}
 
     result = build_schedule(SPARSE, [pod(str(entry), entry) for entry in expected])
@@ -79,7 +80,8 @@ def test_phase_with_only_finished_pods_takes_no_time() -> None:
     assert (result.requested_s, result.total_s, result.phases[1].starts_by_s) == (480, 120, 0)
 
 
-def test_s03_pod_keeps_shorter_grace_period() -> None:
+def test_pod_keeps_shorter_grace_period() -> None:
+    """Covers S03."""
     result = build_schedule(table({0: 60}), [pod("a", 0, 30), pod("b", 0, 300)])
 
     assert [(entry.grace_s, entry.is_shortened) for entry in result.pods] == [
@@ -88,7 +90,8 @@ def test_s03_pod_keeps_shorter_grace_period() -> None:
     ]
 
 
-def test_s05_static_pod_with_critical_class_name_goes_last() -> None:
+def test_static_pod_with_critical_class_name_goes_last() -> None:
+    """Covers S05."""
     static = builders.pod("etcd", priority_class="system-node-critical", owners=())
 
     result = build_schedule(periods(30, 10), [static, pod("csi", CRITICAL)])
@@ -97,7 +100,8 @@ def test_s05_static_pod_with_critical_class_name_goes_last() -> None:
 
 
 @pytest.mark.parametrize(("limit_s", "cut"), [(None, ""), (45, ""), (30, "c"), (5, "bc")])
-def test_s06_logind_limit_cuts_off_pods(limit_s: int | None, cut: str) -> None:
+def test_logind_limit_cuts_off_pods(limit_s: int | None, cut: str) -> None:
+    """Covers S06."""
     result = build_schedule(
         periods(45, 15), [pod("a", 0, 5), pod("b"), pod("c", CRITICAL)], limit_s
     )
@@ -124,12 +128,14 @@ def test_effective_grace_period(
     assert get_effective_grace_s(deleted, override_s) == expected_s
 
 
-def test_eff_6_kill_timeout() -> None:
+def test_kill_timeout() -> None:
+    """Covers EFF-6."""
     assert [get_kill_timeout_s(entry) for entry in (20, 2, 0, 7, 21)] == [30, 10, 10, 10, 31]
 
 
 @pytest.mark.parametrize("phase", ["Pending", "Running", "Unknown", "Failed", "Succeeded"])
-def test_mgr_1_terminated_pod_is_failed_unless_succeeded(phase: str) -> None:
+def test_terminated_pod_is_failed_unless_succeeded(phase: str) -> None:
+    """Covers MGR-1."""
     message = "Pod was terminated in response to imminent node shutdown."
 
     result = status.terminated(pod("a", phase=phase), EPOCH)["status"]

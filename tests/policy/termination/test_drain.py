@@ -57,31 +57,35 @@ NODE_CRITICAL = pod("cni", priority_class=names.SYSTEM_NODE_CRITICAL)
     ],
     ids=["workloads", "terminating", "stuck", "node-critical", "ignored", "no pods"],
 )
-def test_r19_pods_are_evicted_in_tiers(node_pods: list[Pod], expected: list[str]) -> None:
-    """E08."""
+def test_pods_are_evicted_in_tiers(node_pods: list[Pod], expected: list[str]) -> None:
+    """E08. Covers R19."""
     assert pod_names(make_plan(*node_pods).to_evict) == expected
 
 
-def test_r1_abandoned_pods_are_not_waited_for() -> None:
+def test_abandoned_pods_are_not_waited_for() -> None:
+    """Covers R1."""
     plan = make_plan(WEB, NODE_CRITICAL, abandoned=frozenset({WEB.uid}))
 
     assert pod_names(plan.waiting) == ["cni"]
     assert pod_names(plan.to_evict) == ["cni"]
 
 
-def test_r19_longest_grace_is_evicted_first_with_deadline() -> None:
+def test_longest_grace_is_evicted_first_with_deadline() -> None:
+    """Covers R19."""
     plan = make_plan(pod("c", grace_s=10), pod("b", grace_s=60), pod("a", grace_s=10), left_s=300)
 
     assert pod_names(plan.to_evict) == ["b", "a", "c"]
 
 
-def test_e10_pod_whose_grace_exceeds_deadline_is_evicted_early() -> None:
+def test_pod_whose_grace_exceeds_deadline_is_evicted_early() -> None:
+    """Covers E10."""
     slow = pod("slow", grace_s=600, priority_class=names.SYSTEM_NODE_CRITICAL)
 
     assert pod_names(make_plan(WEB, slow, left_s=300).to_evict) == ["slow", "web"]
 
 
-def test_e10_grace_beyond_deadline_is_shortened() -> None:
+def test_grace_beyond_deadline_is_shortened() -> None:
+    """Covers E10."""
     plan = make_plan(
         pod("late", gone_by=at(400), grace_s=400), pod("fits", gone_by=at(302)), left_s=300
     )
@@ -113,7 +117,8 @@ def test_pod_that_outlives_the_deadline_is_shortened_again(
     assert pod_names(make_plan(shortened, left_s=left_s).to_shorten) == expected
 
 
-def test_e12_all_pods_are_force_deleted_at_deadline() -> None:
+def test_all_pods_are_force_deleted_at_deadline() -> None:
+    """Covers E12."""
     plan = make_plan(WEB, NODE_CRITICAL, pod("going", gone_by=at(1)), left_s=0)
 
     assert pod_names(plan.to_force_delete) == ["web", "cni"]
@@ -173,7 +178,8 @@ def test_clock_skew_does_not_expire_deadline_early(
     assert bounded.get_remaining_s(now.wall) == left_s
 
 
-def test_r1_returning_pods_do_not_delay_later_tiers() -> None:
+def test_returning_pods_do_not_delay_later_tiers() -> None:
+    """Covers R1."""
     critical = pod("dns", priority_class=names.SYSTEM_CLUSTER_CRITICAL)
     returning = pod("stubborn")
     blocked = drain.plan_drain([critical, returning], moment(), timeouts=StuckPodTimeouts(60.0))
@@ -279,7 +285,8 @@ def test_pdb_index_applies_full_selector() -> None:
         (pdb(healthy=0), False, True),
     ],
 )
-def test_c01_pdb_exhaustion(pdb: Any, *, is_ready: bool, is_exhausted: bool) -> None:
+def test_pdb_exhaustion(pdb: Any, *, is_ready: bool, is_exhausted: bool) -> None:
+    """Covers C01."""
     assert drain.is_pdb_exhausted(pdb, pod(is_ready=is_ready)) == is_exhausted
 
 

@@ -70,7 +70,9 @@ def test_synced_state_has_every_node_and_node_claim(before: Setup, expected: lis
     run_informer(scenario, resources=(NODES, MACHINES), before=before)
 
 
-def test_t197_it_stays_synced_while_nodes_get_their_provider_ids() -> None:
+def test_it_stays_synced_while_nodes_get_their_provider_ids() -> None:
+    """Covers T197."""
+
     async def scenario(env: InformerHarness) -> None:
         await env.informer.wait_synced()
         node("a", "sim:///a")(env)

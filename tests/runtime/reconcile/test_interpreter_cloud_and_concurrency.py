@@ -142,7 +142,8 @@ def test_event_dedupe_interval_follows_the_settings() -> None:
     assert env.recorder.repeats == [120, 7]
 
 
-def test_r10_unconsolidatable_event_repeats_after_15_minutes() -> None:
+def test_unconsolidatable_event_repeats_after_15_minutes() -> None:
+    """Covers R10."""
     env = InterpreterHarness()
 
     env.execute(Publish(regarding=env.node, reason="Unconsolidatable", message="it is full"))

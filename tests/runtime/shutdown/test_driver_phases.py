@@ -45,7 +45,8 @@ async def test_each_pod_is_killed_once(config: Config, pods: list[Pod], graces: 
 
 
 @in_virtual_time
-async def test_mgr_1_pods_of_any_phase_are_killed_once_with_a_reason() -> None:
+async def test_pods_of_any_phase_are_killed_once_with_a_reason() -> None:
+    """Covers MGR-1."""
     async with ShutdownHarness(periods(30, 10), ANY_PHASE, limit_s=40).running() as env:
         await env.wait(1)
         assert (env.admits(), env.node.is_announced, len(env.logind.locks)) == (True, False, 1)
@@ -98,7 +99,8 @@ async def test_a_priority_table_is_run_as_written(seconds: dict[int, int], kills
 
 
 @in_virtual_time
-async def test_shd_1_a_kill_that_overruns_does_not_hold_the_next_bucket() -> None:
+async def test_a_kill_that_overruns_does_not_hold_the_next_bucket() -> None:
+    """Covers SHD-1."""
     env = ShutdownHarness(table({1: 10, 2: 20}), [pod("a", 1), pod("b", 2)])
     env.node.stop_s = {"a": 60, "b": 60}
     await env.shut_down()
@@ -111,7 +113,8 @@ async def test_shd_1_a_kill_that_overruns_does_not_hold_the_next_bucket() -> Non
 
 @pytest.mark.parametrize(("fault", "released_at"), [("hang", 2), ("error", 1)])
 @in_virtual_time
-async def test_shd_2_the_volume_wait_adds_no_time(fault: str, released_at: int) -> None:
+async def test_the_volume_wait_adds_no_time(fault: str, released_at: int) -> None:
+    """Covers SHD-2."""
     env = ShutdownHarness(table({1: 2}))
     env.faults["mounted"] = fault
     await env.shut_down()
@@ -121,14 +124,16 @@ async def test_shd_2_the_volume_wait_adds_no_time(fault: str, released_at: int) 
 
 
 @in_virtual_time
-async def test_shd_3_empty_buckets_are_skipped() -> None:
+async def test_empty_buckets_are_skipped() -> None:
+    """Covers SHD-3."""
     env = await ShutdownHarness(table({0: 3600, 5: 10, 9: 3600}), [pod("a", 5)], 8000).shut_down()
 
     assert (env.kills, env.times("release")) == ([(0, "a", 10)], [1])
 
 
 @in_virtual_time
-async def test_shd_4_a_bucket_is_killed_at_once_and_waited_for_with_its_volumes() -> None:
+async def test_a_bucket_is_killed_at_once_and_waited_for_with_its_volumes() -> None:
+    """Covers SHD-4."""
     env = ShutdownHarness(pods=FOUR)
     env.node.stop_s, env.node.unmount_at = {"web": 7}, {"a": 7.5}
     await env.shut_down()
@@ -138,7 +143,8 @@ async def test_shd_4_a_bucket_is_killed_at_once_and_waited_for_with_its_volumes(
 
 
 @in_virtual_time
-async def test_shd_5_a_failed_kill_affects_no_other() -> None:
+async def test_a_failed_kill_affects_no_other() -> None:
+    """Covers SHD-5."""
     env = ShutdownHarness(pods=FOUR)
     env.faults["kill", 1], env.node.unmount_at = "error", {"web": 1.2}
     await env.shut_down()
@@ -148,7 +154,8 @@ async def test_shd_5_a_failed_kill_affects_no_other() -> None:
 
 
 @in_virtual_time
-async def test_shd_6_the_order_of_effects() -> None:
+async def test_the_order_of_effects() -> None:
+    """Covers SHD-6."""
     env = await ShutdownHarness().shut_down()
 
     expected = [
@@ -178,8 +185,8 @@ async def test_the_first_kill_waits_briefly_for_the_condition(
 
 
 @in_virtual_time
-async def test_shd_7_a_cancel_stops_the_phases_not_yet_begun() -> None:
-    """R22: at once, not after the last phase."""
+async def test_a_cancel_stops_the_phases_not_yet_begun() -> None:
+    """R22: at once, not after the last phase. Covers SHD-7."""
     async with ShutdownHarness().running() as env:
         env.node.write_s = 3  # the withdrawal must not overtake the announcement
         await env.signal(0.5)
@@ -196,7 +203,8 @@ async def test_shd_7_a_cancel_stops_the_phases_not_yet_begun() -> None:
 
 @pytest.mark.parametrize("failures", [0, 1])
 @in_virtual_time
-async def test_mgr_14_the_old_lock_is_closed_only_after_a_new_one(failures: int) -> None:
+async def test_the_old_lock_is_closed_only_after_a_new_one(failures: int) -> None:
+    """Covers MGR-14."""
     async with ShutdownHarness().running() as env:
         env.faults["inhibit", 2] = "error" if failures else ""
         await env.signal(0.5)
@@ -207,14 +215,16 @@ async def test_mgr_14_the_old_lock_is_closed_only_after_a_new_one(failures: int)
 
 
 @in_virtual_time
-async def test_shd_8_lock_is_released_at_once_without_pods() -> None:
+async def test_lock_is_released_at_once_without_pods() -> None:
+    """Covers SHD-8."""
     env = await ShutdownHarness(pods=[]).shut_down()
 
     assert (env.records.stored, env.times("release")) == (Record(EPOCH, EPOCH), [0])
 
 
 @in_virtual_time
-async def test_shd_9_a_second_signal_after_the_end_runs_again() -> None:
+async def test_a_second_signal_after_the_end_runs_again() -> None:
+    """Covers SHD-9."""
     async with ShutdownHarness().running() as env:
         await env.signal(0.5)
         env.logind.emit(True)  # R71: this one is part of the run
@@ -227,7 +237,8 @@ async def test_shd_9_a_second_signal_after_the_end_runs_again() -> None:
 
 
 @in_virtual_time
-async def test_shd_10_malformed_signals_are_skipped() -> None:
+async def test_malformed_signals_are_skipped() -> None:
+    """Covers SHD-10."""
     async with ShutdownHarness().running() as env:
         for junk in (None, "true", 1, [True]):
             await env.wait(1)
@@ -277,9 +288,10 @@ async def test_volumes_are_waited_for_123_seconds_at_most() -> None:
 
 @pytest.mark.parametrize(("limit_s", "fault", "at"), [(40, "", 6), (40, "error", 7), (5, "", 5)])
 @in_virtual_time
-async def test_reg_1_the_flush_holds_the_lock_while_time_is_left(
+async def test_the_flush_holds_the_lock_while_time_is_left(
     limit_s: int, fault: str, at: int
 ) -> None:
+    """Covers REG-1."""
     async with ShutdownHarness(periods(4, 2), limit_s=limit_s).running() as env:
         await env.signal(0.5)
         env.node.write_s, env.faults["flush", 1] = 4, fault
@@ -289,7 +301,8 @@ async def test_reg_1_the_flush_holds_the_lock_while_time_is_left(
 
 
 @in_virtual_time
-async def test_reg_3_each_lock_is_closed_once() -> None:
+async def test_each_lock_is_closed_once() -> None:
+    """Covers REG-3."""
     async with ShutdownHarness().running() as env:
         await env.signal(5)
         env.logind.cancel()

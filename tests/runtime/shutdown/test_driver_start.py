@@ -53,7 +53,8 @@ async def test_a_limit_that_stays_too_short_fails_the_start(config: Config, limi
 
 
 @in_virtual_time
-async def test_mgr_11_a_slow_reload_is_waited_for() -> None:
+async def test_a_slow_reload_is_waited_for() -> None:
+    """Covers MGR-11."""
     env = ShutdownHarness(limit_s=5)
     env.logind.reload_s = 0.2
     await env.shut_down()
@@ -82,8 +83,8 @@ async def test_a_failed_start_leaves_nothing_behind(method: str, prefix: str) ->
 
 
 @in_virtual_time
-async def test_rst_3_first_start_is_abandoned_after_retries_and_node_keeps_running() -> None:
-    """R71: after seven attempts, not after one."""
+async def test_first_start_is_abandoned_after_retries_and_node_keeps_running() -> None:
+    """R71: after seven attempts, not after one. Covers RST-3."""
     async with ShutdownHarness().running() as env:
         env.faults["connect"], env.node.is_announced = "error", True
         await env.wait(1000)
@@ -104,7 +105,8 @@ async def test_exit_after_failed_start_waits_for_mark_removal() -> None:
 
 
 @in_virtual_time
-async def test_en_4_an_inactive_manager_never_connects() -> None:
+async def test_an_inactive_manager_never_connects() -> None:
+    """Covers EN-4."""
     env = await ShutdownHarness(Config()).shut_down()
 
     assert env.admits()
@@ -112,7 +114,8 @@ async def test_en_4_an_inactive_manager_never_connects() -> None:
 
 
 @in_virtual_time
-async def test_rst_1_each_loss_of_the_bus_renews_subscription_and_lock() -> None:
+async def test_each_loss_of_the_bus_renews_subscription_and_lock() -> None:
+    """Covers RST-1."""
     async with ShutdownHarness().running() as env:
         for _ in range(3):
             await env.wait(5)
@@ -124,7 +127,8 @@ async def test_rst_1_each_loss_of_the_bus_renews_subscription_and_lock() -> None
 
 
 @in_virtual_time
-async def test_rst_2_reconnects_do_not_disturb_the_shutdown() -> None:
+async def test_reconnects_do_not_disturb_the_shutdown() -> None:
+    """Covers RST-2."""
     async with ShutdownHarness().running() as env:
         await env.signal(0.5)
         env.logind.drop_bus(20)
@@ -154,9 +158,8 @@ async def test_signals_missed_while_disconnected_are_recovered() -> None:
     [(7, [(12, "web", 8), (20, "dns", 10)]), (19, [(24, "web", 0), (24, "dns", 6)])],
 )
 @in_virtual_time
-async def test_reg_2_a_restarted_manager_resumes_in_the_time_left(
-    down_s: int, kills: object
-) -> None:
+async def test_a_restarted_manager_resumes_in_the_time_left(down_s: int, kills: object) -> None:
+    """Covers REG-2."""
     async with ShutdownHarness().running() as env:
         env.node.stop_s["web"] = 99
         await env.signal(5)
@@ -185,10 +188,8 @@ async def test_the_record_of_another_shutdown_takes_no_time_from_this_one(days: 
 )
 @pytest.mark.parametrize(("lasts_s", "end_s"), [(9, UNIX_S + 2), (0.5, 0)])
 @in_virtual_time
-async def test_sto_4_the_gauges_survive_a_reboot(
-    config: Config, lasts_s: float, end_s: int
-) -> None:
-    """R24: with the priority gate off too. R22: the marks do not survive."""
+async def test_the_gauges_survive_a_reboot(config: Config, lasts_s: float, end_s: int) -> None:
+    """R24: with the priority gate off too. R22: the marks do not survive. Covers STO-4."""
     async with ShutdownHarness(config).running() as env:
         await env.signal(lasts_s)
     env.logind, env.records.gauges = env.logind.rebooted(), (0, 0)
@@ -200,7 +201,8 @@ async def test_sto_4_the_gauges_survive_a_reboot(
 
 
 @in_virtual_time
-async def test_reg_4_the_end_time_goes_into_the_end_gauge() -> None:
+async def test_the_end_time_goes_into_the_end_gauge() -> None:
+    """Covers REG-4."""
     env = await ShutdownHarness().shut_down()
 
     gauges = [call.args for call in env.calls if call.method == "set_gauges"]

@@ -81,7 +81,8 @@ async def mounted(ready: str | None = "True", **options: Any) -> AsyncIterator[H
 
 
 @in_virtual_time
-async def test_ad_1_nothing_is_attached_without_a_pod_on_a_managed_node() -> None:
+async def test_nothing_is_attached_without_a_pod_on_a_managed_node() -> None:
+    """Covers AD-1."""
     async with idle() as harness:
         await harness.add_node("unmanaged")
         await harness.add_pod_with_claim("p", "unmanaged")
@@ -91,7 +92,8 @@ async def test_ad_1_nothing_is_attached_without_a_pod_on_a_managed_node() -> Non
 
 
 @in_virtual_time
-async def test_ad_2_a_desired_volume_is_attached_once() -> None:
+async def test_a_desired_volume_is_attached_once() -> None:
+    """Covers AD-2."""
     async with mounted() as harness:
         assert await harness.detaches_after(LONG_S) == 0
         assert len(harness.sent.names("create", ATTACHMENTS.kind)) == 1
@@ -99,7 +101,8 @@ async def test_ad_2_a_desired_volume_is_attached_once() -> None:
 
 
 @in_virtual_time
-async def test_ad_3_an_unmounted_volume_is_detached_when_its_pod_is_gone() -> None:
+async def test_an_unmounted_volume_is_detached_when_its_pod_is_gone() -> None:
+    """Covers AD-3."""
     async with mounted() as harness:
         await harness.delete(POD, 0)
         await harness.set_volumes_in_use()
@@ -171,7 +174,8 @@ async def test_the_taint_detaches_at_once(ready: str | None, effect: str, detach
 
 
 @in_virtual_time
-async def test_ad_8_the_timeout_waits_until_the_node_is_unhealthy() -> None:
+async def test_the_timeout_waits_until_the_node_is_unhealthy() -> None:
+    """Covers AD-8."""
     async with mounted() as harness:
         await harness.delete(POD, 0)
         assert await harness.detaches_after(LONG_S) == 0
@@ -218,7 +222,8 @@ async def test_taint_after_the_timeout_forces_the_detach(
 
 
 @in_virtual_time
-async def test_ad_10_an_uncertain_attachment_is_removed_before_the_next() -> None:
+async def test_an_uncertain_attachment_is_removed_before_the_next() -> None:
+    """Covers AD-10."""
     async with idle() as harness:
         quick, harness.attacher.delays = (
             harness.attacher.delays,
@@ -234,7 +239,8 @@ async def test_ad_10_an_uncertain_attachment_is_removed_before_the_next() -> Non
 
 
 @in_virtual_time
-async def test_ad_14_a_detach_that_fails_for_six_minutes_counts_as_forced() -> None:
+async def test_a_detach_that_fails_for_six_minutes_counts_as_forced() -> None:
+    """Covers AD-14."""
     async with mounted() as harness:
         harness.sent.failing["delete", ATTACHMENTS.kind] = 500
         await harness.set_volumes_in_use()
@@ -248,7 +254,8 @@ async def test_ad_14_a_detach_that_fails_for_six_minutes_counts_as_forced() -> N
 
 
 @in_virtual_time
-async def test_ad_16_a_new_pod_on_the_node_clears_the_timer() -> None:
+async def test_a_new_pod_on_the_node_clears_the_timer() -> None:
+    """Covers AD-16."""
     async with mounted("False") as harness:
         await harness.delete(POD, 0)
         await harness.wait(300)
@@ -258,7 +265,8 @@ async def test_ad_16_a_new_pod_on_the_node_clears_the_timer() -> None:
 
 
 @in_virtual_time
-async def test_ad_17_a_terminating_pod_with_a_running_container_keeps_its_volume() -> None:
+async def test_a_terminating_pod_with_a_running_container_keeps_its_volume() -> None:
+    """Covers AD-17."""
     async with mounted("Unknown", pod_gc_period_s=1e6) as harness:
         await set_taint(harness.api, "a", "NoExecute")
         await harness.delete(POD)
@@ -269,7 +277,8 @@ async def test_ad_17_a_terminating_pod_with_a_running_container_keeps_its_volume
 
 @pytest.mark.parametrize(("code", "detaches"), [(0, 0), (404, 1), (500, 0)])
 @in_virtual_time
-async def test_ad_18_a_live_read_of_the_node_precedes_a_detach(code: int, detaches: int) -> None:
+async def test_a_live_read_of_the_node_precedes_a_detach(code: int, detaches: int) -> None:
+    """Covers AD-18."""
     async with mounted() as harness:
         harness.sent.failing["get", "Node"] = 500
         await harness.set_volumes_in_use()
@@ -282,7 +291,8 @@ async def test_ad_18_a_live_read_of_the_node_precedes_a_detach(code: int, detach
 
 
 @in_virtual_time
-async def test_asw_4_attaching_again_does_not_make_a_volume_mounted() -> None:
+async def test_attaching_again_does_not_make_a_volume_mounted() -> None:
+    """Covers ASW-4."""
     async with mounted() as harness:
         await harness.set_volumes_in_use()
         (name,) = harness.sent.names("create", ATTACHMENTS.kind)
@@ -293,7 +303,8 @@ async def test_asw_4_attaching_again_does_not_make_a_volume_mounted() -> None:
 
 
 @in_virtual_time
-async def test_asw_9_a_shared_volume_has_a_record_for_each_node() -> None:
+async def test_a_shared_volume_has_a_record_for_each_node() -> None:
+    """Covers ASW-9."""
     async with mounted(mode="ReadWriteMany") as harness:
         await harness.add_pod_with_claim("q", "b")
         assert harness.attached_to() == ["a", "b"]
@@ -329,7 +340,8 @@ async def test_a_deleted_claim_does_not_take_the_volume_from_its_pod() -> None:
 
 
 @in_virtual_time
-async def test_int_1_the_taint_forces_one_deletion_and_one_detach() -> None:
+async def test_the_taint_forces_one_deletion_and_one_detach() -> None:
+    """Covers INT-1."""
     async with mounted(None, max_wait_for_unmount_s=6) as harness:
         await harness.delete(POD, 300)
         assert await harness.detaches_after(60) == 0
@@ -343,7 +355,8 @@ async def test_int_1_the_taint_forces_one_deletion_and_one_detach() -> None:
 
 
 @in_virtual_time
-async def test_reg_8_a_restart_of_the_controller_starts_the_six_minutes_again() -> None:
+async def test_a_restart_of_the_controller_starts_the_six_minutes_again() -> None:
+    """Covers REG-8."""
     async with mounted("False") as harness:
         await harness.delete(POD, 0)
         await harness.add_pod_with_claim("q", "b")

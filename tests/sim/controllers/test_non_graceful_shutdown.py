@@ -100,7 +100,8 @@ async def test_a_node_that_returns_releases_the_pod_and_its_volume() -> None:
 
 
 @in_virtual_time
-async def test_f01_the_taint_force_deletes_pods_and_then_detaches() -> None:
+async def test_the_taint_force_deletes_pods_and_then_detaches() -> None:
+    """Covers F01."""
     async with running() as cluster:
         await cluster.create(DAEMON_SETS, "log", workload("log"))
         await cluster.add_pod(
@@ -143,7 +144,8 @@ async def test_with_the_gate_off_the_taint_forces_nothing() -> None:
 
 
 @in_virtual_time
-async def test_e2e_n1_the_taint_moves_a_deployment_and_the_node_is_usable_afterwards() -> None:
+async def test_the_taint_moves_a_deployment_and_the_node_is_usable_afterwards() -> None:
+    """Covers E2E-N1."""
     async with running("Deployment") as cluster:
         await cluster.lose_node_a()
         await set_taint(cluster.api, "a", "NoExecute")
@@ -161,9 +163,8 @@ async def test_e2e_n1_the_taint_moves_a_deployment_and_the_node_is_usable_afterw
 
 
 @in_virtual_time
-async def test_e2e_n2_without_the_taint_the_volume_moves_six_minutes_after_the_pod_is_gone() -> (
-    None
-):
+async def test_without_the_taint_the_volume_moves_six_minutes_after_the_pod_is_gone() -> None:
+    """Covers E2E-N2."""
     async with running("Deployment") as cluster:
         (old,) = cluster.pods()
         await cluster.lose_node_a(295)
@@ -178,7 +179,8 @@ async def test_e2e_n2_without_the_taint_the_volume_moves_six_minutes_after_the_p
 
 
 @in_virtual_time
-async def test_e2e_n3_with_the_timeout_disabled_only_the_taint_frees_the_volume() -> None:
+async def test_with_the_timeout_disabled_only_the_taint_frees_the_volume() -> None:
+    """Covers E2E-N3."""
     async with running(disable_force_detach_on_timeout=True) as cluster:
         await cluster.lose_node_a()
         await cluster.delete(DB, 0)
@@ -189,7 +191,8 @@ async def test_e2e_n3_with_the_timeout_disabled_only_the_taint_frees_the_volume(
 
 
 @in_virtual_time
-async def test_f03_a_slow_unmount_on_a_healthy_node_is_waited_for() -> None:
+async def test_a_slow_unmount_on_a_healthy_node_is_waited_for() -> None:
+    """Covers F03."""
     async with running(unmount_s=420) as cluster:
         (pod,) = cluster.pods()
         await cluster.delete(DB)

@@ -118,7 +118,8 @@ async def test_terminated_pods(pods: str, threshold: int, deleted: str) -> None:
 
 
 @in_virtual_time
-async def test_gct_12_pods_with_finalizers_are_deleted_once_each() -> None:
+async def test_pods_with_finalizers_are_deleted_once_each() -> None:
+    """Covers GCT-12."""
     cluster = await make_cluster("aS-held bS-held cS-held", 1)
     async with cluster.run_controllers(collector := PodGCController(cluster.ctx)):
         for deleted in ("a b", "a b c", "a b c"):

@@ -114,7 +114,8 @@ def test_second_launch_is_excused_only_if_another_process_just_recorded_the_firs
     assert harness.messages_for(NEED) == [VIOLATIONS[already_launched]] * is_reported
 
 
-def test_r41_limits_exclude_the_replaced_node() -> None:
+def test_limits_exclude_the_replaced_node() -> None:
+    """Covers R41."""
     harness = InvariantHarness()
     harness.node_pool(cpu="4")
     harness.user_node_claim("a", DEFAULT_TYPE)

@@ -92,7 +92,8 @@ class ShutdownCluster(Cluster):
 
 
 @in_virtual_time
-async def test_e2e_g1_terminated_pod_remains_with_its_reason() -> None:
+async def test_terminated_pod_remains_with_its_reason() -> None:
+    """Covers E2E-G1."""
     async with ShutdownCluster().start(periods(30, 0)) as cluster:
         await cluster.add_stubborn_pod("web", 5)
         await cluster.reboot(4)
@@ -116,7 +117,8 @@ async def test_e2e_g1_terminated_pod_remains_with_its_reason() -> None:
 
 
 @in_virtual_time
-async def test_e2e_g2_regular_pods_end_before_critical_ones() -> None:
+async def test_regular_pods_end_before_critical_ones() -> None:
+    """Covers E2E-G2."""
     async with ShutdownCluster().start(periods(20, 10)) as cluster:
         for grace_s in (120, 5):
             await cluster.add_stubborn_pod(f"web-{grace_s}", grace_s)
@@ -127,8 +129,8 @@ async def test_e2e_g2_regular_pods_end_before_critical_ones() -> None:
 
 
 @in_virtual_time
-async def test_e2e_g3_a_cancel_makes_the_node_ready_and_restores_no_pod() -> None:
-    """S10."""
+async def test_a_cancel_makes_the_node_ready_and_restores_no_pod() -> None:
+    """S10. Covers E2E-G3."""
     async with ShutdownCluster().start() as cluster:
         await cluster.add_stubborn_pod("web", 5)
         await cluster.add_stubborn_pod("dns", 5, CRITICAL)
@@ -153,7 +155,8 @@ async def test_e2e_g3_a_cancel_makes_the_node_ready_and_restores_no_pod() -> Non
 
 
 @in_virtual_time
-async def test_e2e_g4_a_shutdown_is_seen_after_a_restart_of_the_bus() -> None:
+async def test_a_shutdown_is_seen_after_a_restart_of_the_bus() -> None:
+    """Covers E2E-G4."""
     async with ShutdownCluster().start() as cluster:
         cluster.host.drop_bus(5)
         await cluster.reboot(1)
@@ -162,7 +165,8 @@ async def test_e2e_g4_a_shutdown_is_seen_after_a_restart_of_the_bus() -> None:
 
 
 @in_virtual_time
-async def test_e2e_g5_pods_end_in_the_order_of_their_priority_classes() -> None:
+async def test_pods_end_in_the_order_of_their_priority_classes() -> None:
+    """Covers E2E-G5."""
     classes = {"a": 100000, "b": 10000, "c": 1000, "d": 0}
     async with ShutdownCluster().start(
         table(dict.fromkeys([2_000_000_000, *classes.values()], 30))
@@ -181,7 +185,8 @@ async def test_e2e_g5_pods_end_in_the_order_of_their_priority_classes() -> None:
 
 @pytest.mark.parametrize("restarts", [0, 1])
 @in_virtual_time
-async def test_reg_5_no_pod_is_scheduled_or_admitted(restarts: int) -> None:
+async def test_no_pod_is_scheduled_or_admitted(restarts: int) -> None:
+    """Covers REG-5."""
     async with ShutdownCluster().start() as cluster:
         await cluster.add_stubborn_pod("web", 30)
         cluster.host.logind.lock()

@@ -59,7 +59,8 @@ def test_static_drift_needs_room_for_one_more_node(replicas, limit, nodes, repla
     assert (len(result["commands"]), get_sizes(result)) == (replaced, (nodes, nodes))
 
 
-def test_v096_a_static_pool_at_its_limit_does_not_block_another():
+def test_a_static_pool_at_its_limit_does_not_block_another():
+    """Covers V096."""
     full = [
         node_pool("full", replicas=1, limits={"nodes": 1}),
         *member("a", "Drifted", pool_name="full"),

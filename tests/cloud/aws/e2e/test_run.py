@@ -192,7 +192,8 @@ async def test_broken_pool_is_reported_and_deleting_a_node_pool_terminates_every
 
 
 @pytest.mark.parametrize("api", ["v1alpha5"])
-async def test_t419_inline_provider_launches_and_deleting_the_node_terminates(cluster):
+async def test_inline_provider_launches_and_deleting_the_node_terminates(cluster):
+    """Covers T419."""
     subnet, group = cluster.account.subnets["us-east-1b"], cluster.account.group
     provider = {
         "amiFamily": "AL2023",
