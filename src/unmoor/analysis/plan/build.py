@@ -14,7 +14,7 @@ from unmoor.analysis.plan.commands import MONEY_DIGITS, round_hourly, to_monthly
 from unmoor.analysis.plan.lower_bound import compute_lower_bound
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
-from unmoor.analysis.plan.repack_options import estimate_repack
+from unmoor.analysis.plan.repack_options import read_repack_settings
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
@@ -45,7 +45,8 @@ def build_plan(
     """
     initial = Projection(view, moment)
     planner = Planner(Projection(initial, moment), scope)
-    repack = estimate_repack(planner.new_context()) if _includes_consolidation(scope) else None
+    consolidates = _includes_consolidation(scope)
+    repack = read_repack_settings(planner.new_context()) if consolidates else None
     commands: list[schema.PlanCommand] = []
     progress("searching for the first command")
     for command in planner:
@@ -72,7 +73,7 @@ def build_plan(
         end=planner.end_reason + _describe_remaining_rollout(planner, commands),
         scale_ups=tuple(planner.scale_up.scale_ups),
         baseline=baseline or UNSET,
-        repack=(repack and repack.describe(before, after)) or UNSET,
+        repack=(repack and repack.describe(commands, after)) or UNSET,
         warnings=tuple(_build_warnings(initial, commands)),
     )
 

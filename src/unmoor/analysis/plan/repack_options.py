@@ -1,69 +1,45 @@
-"""Estimates what repacking would save, and how many pods it would move, for several settings.
+"""Fills the ``repack`` field of a plan's JSON, which released versions wrote.
 
-Nothing is simulated. Budgets, cooldowns and constraints between pods are ignored.
+Its only option is the plan itself, so it cannot contradict the other figures. No report shows it.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from unmoor.analysis.plan import schema
-from unmoor.analysis.plan.commands import round_hourly
-from unmoor.policy.consolidation.method import METHOD, should_disrupt
-from unmoor.policy.disruption import candidates, cooldown
+from unmoor.model.kinds import NODE_POOLS
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.repack import estimate
 
-FACTORS = (0.0, 0.5, 1.0, 2.0, 4.0)
-"""The options are these multiples of the current minimum saving per pod."""
-MIN_NODES = 10
-"""With fewer candidates, the sizes of single pods and claims matter too much for an estimate."""
 
-
-class RepackOptions(NamedTuple):
-    """The best estimate for each minimum saving per pod. ``setting`` is the current minimum."""
+class RepackSettings(NamedTuple):
+    """Whether any pool repacks, and what moving a pod must save, in USD per hour."""
 
     is_enabled: bool
-    setting: float
-    best: dict[float, estimate.RepackEstimate]
+    min_saving_per_pod: float
 
     def describe(
-        self, before: schema.PlanTotals, after: schema.PlanTotals
+        self, commands: Sequence[schema.PlanCommand], after: schema.PlanTotals
     ) -> schema.PlanRepack | None:
-        price, planned_price = before.price_per_hour, after.price_per_hour
-        if price is None or planned_price is None:
+        if after.price_per_hour is None:
             return None
-        extra = max(self.best[self.setting].saving_usd_per_h - (price - planned_price), 0.0)
-        options = tuple(
-            schema.PlanRepackOption(
-                per_pod, e.nodes, e.moved_pods, round_hourly(price - e.saving_usd_per_h) or 0.0
-            )
-            for per_pod, e in self.best.items()
+        option = schema.PlanRepackOption(
+            self.min_saving_per_pod,
+            sum(len(command.nodes) for command in commands),
+            sum(len(command.moves) for command in commands),
+            after.price_per_hour,
         )
-        return schema.PlanRepack(
-            self.is_enabled, self.setting, options, None if self.is_enabled else round_hourly(extra)
-        )
+        return schema.PlanRepack(self.is_enabled, self.min_saving_per_pod, (option,), None)
 
 
-def estimate_repack(ctx: DisruptionContext) -> RepackOptions | None:
-    """Return the options for the cluster in ``ctx``, or None if there is nothing to repack."""
-    settings = ctx.view.settings
-    nodes = [
-        candidate
-        for candidate in candidates.scan_pass(ctx, METHOD, should_disrupt).candidates
-        if settings.spot_to_spot or not cooldown.is_spot(candidate)
-    ]
-    if len(nodes) < MIN_NODES or ctx.simulation is None:
+def read_repack_settings(ctx: DisruptionContext) -> RepackSettings | None:
+    """Return the settings for the cluster in ``ctx``, or None if no pool consolidates."""
+    pools = [pool for pool in ctx.view.sorted(NODE_POOLS) if pool.is_consolidation_enabled]
+    if not pools or ctx.simulation is None:
         return None
-    prefixes = estimate.estimate_prefixes(
-        ctx.simulation, estimate.rank_nodes(ctx.simulation, nodes)
+    return RepackSettings(
+        any(estimate.is_enabled(ctx.view, pool) for pool in pools),
+        estimate.get_min_saving_per_pod(ctx.simulation),
     )
-
-    def find_best(per_pod: float) -> estimate.RepackEstimate:
-        return max(prefixes, key=lambda e: e.saving_usd_per_h - per_pod * e.moved_pods)
-
-    setting = estimate.get_min_saving_per_pod(ctx.simulation)
-    step = setting or estimate.get_default_min_saving_per_pod(ctx.simulation)
-    best = {per_pod: find_best(per_pod) for per_pod in (step * factor for factor in FACTORS)}
-    is_enabled = any(estimate.is_enabled(ctx.view, candidate.node_pool) for candidate in nodes)
-    return RepackOptions(is_enabled, setting, best) if best[0.0].nodes else None

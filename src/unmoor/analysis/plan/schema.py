@@ -185,7 +185,7 @@ class PlanLowerBound(ReportStruct):
 
 
 class PlanRepackOption(ReportStruct):
-    """The estimated result of repacking with one value of unmoor.repackMinSavingPerPod."""
+    """The nodes that the plan removes, its pod moves and its final price."""
 
     min_saving_per_pod: float
     removed_nodes: int
@@ -194,10 +194,10 @@ class PlanRepackOption(ReportStruct):
 
 
 class PlanRepack(ReportStruct):
-    """Estimates, without simulation, of how repacking trades savings against moved pods.
+    """The repack settings that the plan used.
 
-    minSavingPerPod is the current setting, in USD per hour. Unless isEnabled, extraSavingPerHour is
-    what unmoor.repack would save in addition to the plan.
+    minSavingPerPod is in USD per hour. The only option is the plan's own result, and
+    extraSavingPerHour is null. To compare other settings, plan again with --set.
     """
 
     is_enabled: bool

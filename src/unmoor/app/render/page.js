@@ -268,20 +268,6 @@ function drawSummary() {
   byId("warnings").parentElement.hidden = !plan.warnings.length;
 }
 
-// One row per setting, with a bar for the saving and one for the moved pods.
-function drawRepack({ note, setting, options }) {
-  const mostSaved = Math.max(...options.map(([, , price]) => plan.before - price));
-  const mostMoved = Math.max(...options.map(([, moved]) => moved));
-  const cell = (value, most) => element("div", "", formatInteger(value), bar(ratio(value, most)));
-  byId("repack-note").textContent = note;
-  byId("repack").append(...["USD/h per pod", "USD a month saved", "pods moved"].map(muted));
-  for (const [perPod, moved, price] of options) {
-    const label = perPod === setting ? element("b", "", `${perPod} (current)`) : element("span", "", `${perPod}`);
-    byId("repack").append(label, cell(plan.before - price, mostSaved), cell(moved, mostMoved));
-  }
-  byId("repack").parentElement.hidden = false;
-}
-
 function addGroup(name) {
   const group = { nodes: [], summary: muted(""), tiles: element("div", "tiles") };
   group.box = element("div", "", element("h2", "", `${name || "no pool"} `, group.summary), group.tiles);
@@ -302,7 +288,6 @@ function buildMap() {
 }
 
 drawSummary();
-if (plan.repack) drawRepack(plan.repack);
 buildMap();
 byId("step").max = plan.commands.length;
 byId("step").addEventListener("input", (event) => goTo(event.target.valueAsNumber));

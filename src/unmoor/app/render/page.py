@@ -12,7 +12,7 @@ import json
 from importlib.resources import files
 from string import Template
 
-from unmoor.analysis.plan.schema import PlanCommand, PlanDocument, PlanNode, PlanRepack
+from unmoor.analysis.plan.schema import PlanCommand, PlanDocument, PlanNode
 from unmoor.app.render import plan_summary
 from unmoor.model.formatting import HOURS_PER_MONTH
 
@@ -54,7 +54,6 @@ def _page_data(plan: PlanDocument) -> dict[str, object]:
         "after": plan.after.price_per_month,
         "bound": _per_month(plan.bound.price_per_hour) if plan.bound else None,
         "boundNote": plan_summary.describe_bound(plan),
-        "repack": _repack_data(plan.repack) if isinstance(plan.repack, PlanRepack) else None,
         "commands": [_command_data(plan, command) for command in plan.commands],
         "nodes": [_node_data(node) for node in plan.nodes],
         "blockers": [
@@ -76,17 +75,6 @@ def _page_data(plan: PlanDocument) -> dict[str, object]:
 
 def _per_month(usd_per_h: float | None) -> float | None:
     return None if usd_per_h is None else round(usd_per_h * HOURS_PER_MONTH, 4)
-
-
-def _repack_data(repack: PlanRepack) -> dict[str, object]:
-    return {
-        "note": plan_summary.describe_repack(repack),
-        "setting": repack.min_saving_per_pod,
-        "options": [
-            (option.min_saving_per_pod, option.moved_pods, _per_month(option.price_per_hour))
-            for option in repack.options
-        ],
-    }
 
 
 def _command_data(plan: PlanDocument, command: PlanCommand) -> dict[str, object]:

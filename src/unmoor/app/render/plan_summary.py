@@ -18,7 +18,6 @@ from unmoor.analysis.plan.schema import (
     PlanDocument,
     PlanIgnoredInput,
     PlanNode,
-    PlanRepack,
     PlanReplacement,
     PlanRisk,
     RiskKind,
@@ -288,20 +287,6 @@ def describe_bound(plan: PlanDocument) -> str:
     if note := plan.bound.note.rstrip("."):
         text += f" {note[0].upper()}{note[1:]}."
     return f"{text} Prices: {format_price_book(plan.prices)}."
-
-
-def describe_repack(repack: PlanRepack) -> str:
-    text = (
-        "Estimates for each value of unmoor.repackMinSavingPerPod, ignoring budgets, cooldowns and "
-        "constraints between pods."
-    )
-    if repack.extra_saving_per_hour is None:
-        return text
-    extra = format_monthly(repack.extra_saving_per_hour * HOURS_PER_MONTH)
-    return (
-        f"Repacking is off, and could save up to {extra} more than this plan; to plan it, add "
-        f"--set settings.unmoor.repack=true. {text}"
-    )
 
 
 def describe_action(command: PlanCommand) -> str:

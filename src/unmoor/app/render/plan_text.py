@@ -16,7 +16,7 @@ from rich.console import Console
 from rich.table import Column, Table
 from rich.text import Text
 
-from unmoor.analysis.plan.schema import PlanDocument, PlanNode, PlanPod, PlanRepack
+from unmoor.analysis.plan.schema import PlanDocument, PlanNode, PlanPod
 from unmoor.app.render import plan_summary
 from unmoor.model.formatting import HOURS_PER_MONTH, MAX_LISTED_NAMES, format_dollars, pluralize
 from unmoor.model.names import SPOT
@@ -84,7 +84,6 @@ def print_plan(plan: PlanDocument, *, is_verbose: bool, console: Console | None 
         _print_commands,
         _print_rollouts,
         _print_nodes,
-        _print_repack,
         _print_blockers,
         _print_remaining_nodes,
         _print_warnings,
@@ -179,24 +178,6 @@ def _print_totals(out: _Printer, plan: PlanDocument) -> None:
     out.console.print(table)
     out.console.print()
     out.paragraph(plan_summary.describe_bound(plan), "  ", "dim")
-
-
-def _print_repack(out: _Printer, plan: PlanDocument) -> None:
-    if not isinstance(repack := plan.repack, PlanRepack):
-        return
-    out.heading("Repacking: savings against moves", plan_summary.describe_repack(repack))
-    headers = ("USD/h per pod", "nodes removed", "pods moved", "USD/month after")
-    numbers = (Column(name, justify="right") for name in headers)
-    table = Table(*numbers, "", box=None, padding=(0, 0, 0, 2), header_style="dim")
-    for option in repack.options:
-        table.add_row(
-            f"{option.min_saving_per_pod:g}",
-            f"{option.removed_nodes:,}",
-            f"{option.moved_pods:,}",
-            _format_monthly(option.price_per_hour),
-            "current" * (option.min_saving_per_pod == repack.min_saving_per_pod),
-        )
-    out.console.print(table)
 
 
 def _format_monthly(usd_per_h: float | None) -> str:
