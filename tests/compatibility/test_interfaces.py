@@ -22,6 +22,7 @@ from unmoor.runtime.shutdown.driver import ShutdownDriver
 from unmoor.runtime.shutdown.ports import ShutdownPorts
 
 PAGE = Path(__file__).parents[2] / "docs/compatibility.md"
+CHANGELOG = Path(__file__).parents[2] / "CHANGELOG.md"
 SAMPLE_VALUES = (
     *("true", "false", "7", "0.5", "7ms", "7s", "17m", "70h", '{"a":"b"}', "drift", "least-cost"),
     *("https://example.com", "arn:aws:iam::123456789012:role/example"),
@@ -96,7 +97,7 @@ def test_settings_are_still_read_and_changed_defaults_are_documented(release):
 
         assert errors == (), key
         row = f"| `{aliases.current_key(key)}` | `{' '.join(default_parts)}` |"
-        assert value == defaults[0] or row in read_section("Upgrading"), f"{key}: new default"
+        assert value == defaults[0] or row in CHANGELOG.read_text(), f"{key}: new default"
         results = [settings.read({key: text}) for text in SAMPLE_VALUES]
         accepted = [result for result in results if not result[1]]
         has_effect = any(result != defaults for result in accepted)
