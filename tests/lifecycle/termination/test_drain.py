@@ -18,7 +18,7 @@ from unmoor.lifecycle.termination import volume_detach
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
-from unmoor.model.core.meta import Key
+from unmoor.model.core.meta import ConditionState, Key
 from unmoor.model.core.pod_spec import ClaimSource, Volume
 from unmoor.model.kinds import PODS, PVCS, Resource
 from unmoor.model.state.snapshot import View
@@ -332,6 +332,27 @@ def test_returning_pods_are_not_evicted_while_others_remain() -> None:
     env.drop(env.view.all(PODS)["shop", "slow"])
     env.run(reconciler, for_s=15)
     assert "web-3" in [effect.ref.name for effect in env.effects_by_type(Evict)]
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_skipped"),
+    [("EvictionByEvictionAPI", True), ("PreemptionByScheduler", False), (None, False)],
+)
+def test_r1_terminating_returning_pod_is_skipped_only_if_evicted(reason, is_skipped) -> None:
+    reconciler = manual_drain()
+    env = FakeEnvironment(node())
+    for number in range(3):
+        env.put(pod(f"web-{number}"))
+        env.run(reconciler, for_s=15)
+        env.drop(env.view.all(PODS)["shop", f"web-{number}"])
+    terminating = pod("web-3", grace_s=600, gone_by=at(645))
+    env.put(terminating)
+    if reason:
+        target = ConditionState(type="DisruptionTarget", status="True", reason=reason)
+        env.change(terminating, status__conditions=(target,))
+    env.run(reconciler, for_s=15)
+
+    assert (Reason.DRAINED in verdict_reasons(env, reconciler)) == is_skipped
 
 
 def returning_pair_env(reconciler: FakeReconciler) -> FakeEnvironment:

@@ -203,11 +203,14 @@ def returning_uids(view: View, node: Node, memory: Memory) -> frozenset[str]:
 def skipped_uids(
     view: View, node: Node, memory: Memory, returning: frozenset[str]
 ) -> frozenset[str]:
-    """Return the UIDs of ``returning`` pods that are terminating or were evicted again (R1)."""
+    """Return the UIDs of ``returning`` pods that were evicted again (R1).
+
+    A pod that was deleted in another way, such as by a scale-down, keeps its grace period.
+    """
     return frozenset(
         pod.uid
         for pod in view.pods_on(node.name)
-        if pod.uid in returning and (pod.is_deleting or _is_accepted(memory, pod))
+        if pod.uid in returning and (pod.is_evicted or _is_accepted(memory, pod))
     )
 
 

@@ -157,6 +157,12 @@ class Pod(Object):
         return ready is not None and ready.is_true
 
     @property
+    def is_evicted(self) -> bool:
+        """Whether the pod is terminating because the Eviction API accepted a request for it."""
+        target = find_condition(self.status.conditions, "DisruptionTarget")
+        return self.is_deleting and target is not None and target.reason == "EvictionByEvictionAPI"
+
+    @property
     def is_do_not_evict(self) -> bool:
         return self.metadata.annotations.get(names.DO_NOT_EVICT) == names.TRUE
 
