@@ -60,7 +60,7 @@ class NodePrices:
         """Return the USD per hour that removing a node with these labels saves; None if unknown.
 
         That is 0 for a reserved node, because its reservation is billed anyway. Any other price of
-        0 is unknown (R34).
+        0 is unknown.
         """
         if names.is_reserved(labels):
             return 0.0

@@ -1,7 +1,7 @@
 """Builds, merges and patches status conditions.
 
 ``lastTransitionTime`` changes only with the status, so a launch that fails for varying reasons does
-not restart the registration timeout (R5).
+not restart the registration timeout.
 """
 
 from __future__ import annotations

@@ -195,8 +195,8 @@ def cordon(
     """Mark a node unschedulable, and set the disruption annotation and labels in one patch.
 
     An annotation names the owner of a new cordon: the command ``disruption``, or else ``claim``. An
-    existing cordon keeps its owner (R27). With neither argument, the cordon counts as a user's,
-    even if the shutdown agent owned it before (R72).
+    existing cordon keeps its owner. With neither argument, the cordon counts as a user's,
+    even if the shutdown agent owned it before.
     """
     annotations: dict[str, str | None] = {}
     if disruption:
@@ -341,7 +341,7 @@ def _set_finalizers(obj: Object, finalizers: tuple[str, ...], cause: str) -> Pat
 
 
 def owner_reference(obj: Object, *, controller: bool = False) -> OwnerReference:
-    """Return an owner reference with ``blockOwnerDeletion`` set (R4)."""
+    """Return an owner reference with ``blockOwnerDeletion`` set."""
     ref = object_ref(obj)
     return OwnerReference(
         kind=ref.kind,
@@ -379,7 +379,7 @@ def encode_conditions(obj: Object, conditions: Iterable[Condition]) -> list[dict
 def with_condition(
     conditions: tuple[Condition, ...], new: Condition, now: datetime
 ) -> tuple[Condition, ...]:
-    """Replace one condition. Its transition time changes only with its status (R5)."""
+    """Replace one condition. Its transition time changes only with its status."""
     old = next((c for c in conditions if c.type == new.type), None)
     has_transitioned = old is None or old.status != new.status or old.last_transition_time is None
     since = now if has_transitioned or old is None else old.last_transition_time

@@ -43,6 +43,6 @@ def deduplicate(
 
 
 def dedupe_interval_s(event: Publish, timing: Timing) -> float:
-    if event.reason == UNCONSOLIDATABLE:  # Rarely changes for most nodes (R10).
+    if event.reason == UNCONSOLIDATABLE:  # It rarely changes, so it is repeated less often.
         return timing.unconsolidatable_dedupe_ttl_s
     return timing.event_dedupe_ttl_s

@@ -29,7 +29,7 @@ class DisruptionPhase(StrEnum):
     DELETING = "Deleting"
     """Validation has passed: the nodes are cordoned and their deletion is requested."""
     WORKLOAD_RECOVERY = "Settling"
-    """The nodes are gone, but not all evicted workloads are ready again (R3)."""
+    """The nodes are gone, but not all evicted workloads are ready again."""
     OBSERVED = "Observed"
     """The command is only reported, not executed. It stays here while the decision is valid."""
     SUCCEEDED = "Succeeded"
@@ -50,7 +50,7 @@ class DisruptedNode(Struct):
 
 
 class MovedOwner(Struct):
-    """The owner of evicted pods, with its number of ready pods before the command (R3)."""
+    """The owner of evicted pods, with its number of ready pods before the command."""
 
     kind: str
     namespace: str

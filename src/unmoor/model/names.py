@@ -69,7 +69,7 @@ STARTING_NODE_TAINTS: tuple[tuple[str, str], ...] = (
 )
 """The taints that are expected on a starting node. It is initialized only once they are gone."""
 
-# Kubernetes priority classes that a drain evicts last (R19).
+# Kubernetes priority classes that a drain evicts last.
 SYSTEM_CLUSTER_CRITICAL = "system-cluster-critical"
 SYSTEM_NODE_CRITICAL = "system-node-critical"
 
@@ -103,7 +103,7 @@ A NodePool carries its current hash, and a NodeClaim the hash from when it was c
 NODE_TEMPLATE_HASH = "karpenter.k8s.aws/nodetemplate-hash"
 """Like ``PROVISIONER_HASH``, for the static fields of a NodeClass."""
 VOLUNTARY_DISRUPTION = "karpenter.sh/voluntary-disruption"
-"""On a Node: mirrors its claim's conditions (R14). unmoor writes only "expired" or "drifted"."""
+"""On a Node: mirrors its claim's conditions. unmoor writes only "expired" or "drifted"."""
 DISRUPTION_EXPIRED, DISRUPTION_DRIFTED = "expired", "drifted"
 KARPENTER_DISRUPTED = "karpenter.sh/disrupted"
 """The taint on the nodes that Karpenter removes. It takes the taint off all other nodes."""

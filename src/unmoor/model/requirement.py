@@ -2,7 +2,7 @@
 
 A requirement is a set of values or its complement, with optional integer bounds, plus a flag for
 whether the label may be absent. The flag keeps intersections exact: Exists with NotIn [a] still
-requires the label, and In [a] with In [b] allows nothing, not even a missing label (R11).
+requires the label, and In [a] with In [b] allows nothing, not even a missing label.
 
 Keys and values are sorted, so equal requirements always print the same.
 """
@@ -347,7 +347,7 @@ class Requirements(msgspec.Struct, frozen=True, gc=False):
     def first_unsatisfied(self, labels: Mapping[str, str]) -> Requirement | None:
         """Return the first requirement, by name, that these labels violate.
 
-        A missing label satisfies only NotIn and DoesNotExist (R11).
+        A missing label satisfies only NotIn and DoesNotExist.
         """
         stable = {names.normalize_label(key): value for key, value in labels.items()}
         stable.update((key, value) for key, value in labels.items() if key in self.by_key)

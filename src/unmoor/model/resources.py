@@ -2,7 +2,7 @@
 
 Amounts are integers: cpu in millicores, everything else in base units (bytes, pods, devices),
 rounded up as in the API. They are clamped to :data:`MAX_AMOUNT`, so that an overflow in the
-engine's 64-bit arrays cannot make a pod appear to fit (N22). A request of ``MAX_AMOUNT`` fits
+engine's 64-bit arrays cannot make a pod appear to fit. A request of ``MAX_AMOUNT`` fits
 nowhere, since its real size is unknown.
 """
 
@@ -116,7 +116,7 @@ def fits(request: Resources, free: Resources) -> bool:
 
 
 def exceeds(used: Resources, limits: Resources) -> tuple[str, ...]:
-    """Return the resources that are above their limit, sorted; no limit means unlimited (T371)."""
+    """Return the resources that are above their limit, sorted; no limit means unlimited."""
     return tuple(sorted(name for name, limit in limits.items() if used.get(name, 0) > limit))
 
 

@@ -1,14 +1,14 @@
 """Classifies pods for emptiness checks and drains.
 
-| pod | counts | may block | evicted | waited for | ruling |
-|---|---|---|---|---|---|
-| per-node: static (mirror), or of a DaemonSet or a similar controller | no | no | no | no | R1 |
-| Succeeded or Failed | no | no | no | no | |
-| terminating | yes | no | no | yes | R5 |
-| stuck terminating | no | no | no | no | R5 |
-| any other, including bare and do-not-evict | yes | yes | yes | yes | R1, R7, R17 |
+| pod | counts | may block | evicted | waited for |
+|---|---|---|---|---|
+| per-node: static (mirror), or of a DaemonSet or a similar controller | no | no | no | no |
+| Succeeded or Failed | no | no | no | no |
+| terminating | yes | no | no | yes |
+| stuck terminating | no | no | no | no |
+| any other, including bare and do-not-evict | yes | yes | yes | yes |
 
-A pod that tolerates the unschedulable taint is an ordinary pod (R1).
+A pod that tolerates the unschedulable taint is an ordinary pod.
 
 A skewed wall clock misreads the server's deletion timestamp. Callers that act on a stuck pod
 therefore also record when they first saw it terminating, and its full grace period must have passed
@@ -101,18 +101,18 @@ def classify_pod(pod: Pod, moment: Moment, timeouts: StuckPodTimeouts) -> PodDra
     if pod.is_static:
         return STATIC
     if pod.is_daemon:
-        return DAEMON  # R1
+        return DAEMON
     if pod.is_terminal:
         return TERMINAL
     if not pod.is_deleting:
         return ORDINARY
-    return STUCK if timeouts.is_stuck(pod, moment) else TERMINATING  # T078
+    return STUCK if timeouts.is_stuck(pod, moment) else TERMINATING
 
 
 def filter_counted(
     pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
 ) -> tuple[Pod, ...]:
-    """Return the pods that make a node non-empty (R5)."""
+    """Return the pods that make a node non-empty."""
     return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts).counts)
 
 
@@ -146,7 +146,7 @@ def has_ephemeral_volume(pod: Pod) -> bool:
 
 
 def tolerates_cordon(pod: Pod) -> bool:
-    """Return whether the pod's replacement may be scheduled onto a cordoned node (R1)."""
+    """Return whether the pod's replacement may be scheduled onto a cordoned node."""
     return not pod.is_unmanaged and any(
         taint.tolerates(toleration, taint.CORDON) or taint.tolerates(toleration, taint.DISRUPTED)
         for toleration in pod.spec.tolerations

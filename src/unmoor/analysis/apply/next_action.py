@@ -65,9 +65,7 @@ class WaitAction(msgspec.Struct, frozen=True):
 
 
 class AwaitRecoveryAction(msgspec.Struct, frozen=True):
-    """Wait until pods moved by an earlier run are ready, and take over the nodes that it cordoned
-    (R3).
-    """
+    """Wait until pods moved by an earlier run are ready, and take over its cordoned nodes."""
 
     moved: tuple[MovedOwner, ...]
     remedy: str

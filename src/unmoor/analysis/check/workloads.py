@@ -76,7 +76,7 @@ def _is_protected(pod: Pod) -> bool:
 
 
 def check_cordon_tolerations(cluster: CheckContext) -> Iterator[Finding]:
-    """Find workloads whose pods can come back to a node that is being drained (R1)."""
+    """Find workloads whose pods can come back to a node that is being drained."""
     for name, pods in cluster.group_by_workload(
         filter(tolerates_cordon, cluster.evictable)
     ).items():

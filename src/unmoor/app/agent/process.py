@@ -48,7 +48,7 @@ log = structlog.get_logger()
 
 
 class AgentTelemetry:
-    """Writes the agent's log and exports the kubelet's two graceful shutdown gauges (R24)."""
+    """Writes the agent's log and exports the kubelet's two graceful shutdown gauges."""
 
     def __init__(self) -> None:
         self._registry, self._deduplicator = CollectorRegistry(), Deduplicator(DEDUPE_HISTORY)

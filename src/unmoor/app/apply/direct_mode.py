@@ -194,7 +194,7 @@ class NodeRemover:
         await self._retry_on_conflict(node, write)
 
     async def wait_for_recovery(self, moved: Sequence[MovedOwner], remedy: str) -> None:
-        """Wait until these owners have as many ready pods as before (R3)."""
+        """Wait until these owners have as many ready pods as before."""
         async for waited_s in self._target.backoff():
             view = (await self._target.take_snapshot()).store
             if not (unrecovered := workload_recovery.find_unrecovered(view, moved)):

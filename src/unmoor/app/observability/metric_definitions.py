@@ -140,7 +140,7 @@ KARPENTER_METRICS = (
     ),
     _counter(
         "deprovisioning_consolidation_timeouts",
-        "Consolidation timeouts; always 0, since searches are bounded by work (R46).",
+        "Consolidation timeouts; always 0, since searches are bounded by work.",
         "consolidation_type",
     ),
     _gauge(

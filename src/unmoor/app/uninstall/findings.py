@@ -119,7 +119,7 @@ class Leftovers:
         return Finding(patch if changes else None, tuple(changes), stays)
 
     def _undo_command(self, body: JSON, node: Node) -> tuple[JSON, list[str]]:
-        """Undo the cordon and annotations of the node's command, but keep a user's cordon (R27)."""
+        """Undo the cordon and annotations of the node's command, but keep a user's cordon."""
         patch: JSON = {"metadata": {}, "spec": {}}
         if not node.disruption:
             return patch, []

@@ -80,7 +80,7 @@ class PodPricer:
             for req_group, _ in self._packer.launch_options(pod_class):
                 allowed = req_group.types & has_devices
                 costs = np.minimum(costs, np.where(allowed, self._prices.rank(req_group)[1], inf))
-            costs[costs <= 0] = inf  # zero means unknown (R34)
+            costs[costs <= 0] = inf  # A price of zero means that it is unknown.
             number = self._ids.setdefault(costs.tobytes(), len(self._ids))
             if number == len(self._price_lists):
                 self._price_lists.append(costs)

@@ -261,7 +261,7 @@ def _build_offerings(
             if min(capacity.values(), default=-1) < 0:
                 continue
             for offering in available_offerings(it, template.requirements):
-                # An offering with an unknown price is never launched (R34).
+                # An offering with an unknown price is never launched.
                 if offering.price_usd_per_h:
                     numbers[it.name, offering.zone, offering.capacity_type] = len(offerings)
                     offerings.append(RelaxedOffering(offering.price_usd_per_h, capacity))

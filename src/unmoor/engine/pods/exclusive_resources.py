@@ -4,7 +4,7 @@ As in kube-scheduler's VolumeRestrictions, pods on one node can share an inline 
 mount it read-only, and never an EBS disk. Use on other nodes is not checked.
 
 The host addresses "", "0.0.0.0" and "::" are wildcards. kube-scheduler treats "::" as an ordinary
-address; here it conflicts with the same port on any address (T383).
+address; here it conflicts with the same port on any address.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Selects and orders the instance types of a new NodeClaim, cheapest first.
 
 A type is priced by its cheapest allowed, available offering. Types with an unknown price come last,
-smallest first (R34).
+smallest first.
 """
 
 from __future__ import annotations

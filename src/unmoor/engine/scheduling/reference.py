@@ -99,7 +99,7 @@ def solve(state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:
 
 
 def queue_key(pod: Pod, info: PodInfo) -> tuple[int, int, datetime, Key, str]:
-    """Sort largest first, then oldest (R78). ``info`` may be that of an identical pod."""
+    """Sort largest first, then oldest. ``info`` may be that of an identical pod."""
     created = pod.metadata.creation_timestamp or _NEVER
     requests = info.requests
     return (-requests.get(CPU, 0), -requests.get(MEMORY, 0), created, pod.key, pod.uid)

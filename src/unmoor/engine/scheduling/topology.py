@@ -285,9 +285,7 @@ def _can_bootstrap(info: PodInfo, group: tuple[tuple[AffinityTerm, DomainCounts]
 def _inverse_anti_affinity_counts(
     pod: Pod, view: View, nodes: Iterable[SchedulingNode]
 ) -> Iterable[tuple[str, DomainCounts]]:
-    """Count the pods whose required anti-affinity selects this pod; preferred terms do not
-    (T357).
-    """
+    """Count the pods whose required anti-affinity selects this pod; preferred terms do not."""
     counts: dict[str, DomainCounts] = {}
     for node in nodes:
         for other in node.pods:

@@ -120,7 +120,7 @@ def _without_pods(sources: NodeSources) -> StateNode:
         nominated=sources.nominated,
         volume_limits=get_volume_limits(sources.csi_node),
         allocatable={} if sources.has_unreadable_pods else state_node.allocatable,
-        # A deleting node counts against no limit (R36).
+        # A deleting node counts against no limit.
         capacity={} if sources.is_externally_drained else effective_capacity(node, node_claim),
         replacement_since=node_claim.replacement_since if node_claim else 0.0,
     )

@@ -1,7 +1,7 @@
 """Cleans up after commands: stale disruption annotations and old Disruptions.
 
 If a node's Disruption is finished or missing, its annotation and our cordon are removed. A user's
-cordon stays, even one set after ours was removed (R27). A Disruption counts as missing only after a
+cordon stays, even one set after ours was removed. A Disruption counts as missing only after a
 live read, since its informer may lag behind that of nodes. Nodes of a running command are never
 touched.
 """

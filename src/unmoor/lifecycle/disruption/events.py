@@ -117,9 +117,7 @@ def cancelled_verdict(command: Disruption, nodes: tuple[Node, ...]) -> Verdict:
 def partial_cancel_verdicts(
     command: Disruption, remaining: Sequence[Node], uncordoned: tuple[Node, ...]
 ) -> tuple[Verdict, ...]:
-    """Report the nodes that a partly finished command keeps after a user uncordoned some of them
-    (R65).
-    """
+    """Report the nodes that a partly finished command keeps after a user uncordoned some."""
     cause = f"{describe_uncordon(uncordoned)} while {command.name} was deleting its other nodes"
     return tuple(
         Verdict(

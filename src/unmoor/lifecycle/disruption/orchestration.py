@@ -7,7 +7,7 @@ The object is created first, so a restart resumes the command. In order:
 3. List the pods with a live read, and validate the command as a whole.
 4. Launch any replacements, wait for them, and validate again.
 5. Set the phase to Deleting, and only then delete the nodes.
-6. Wait until the nodes are gone and the evicted workloads have recovered (R3).
+6. Wait until the nodes are gone and the evicted workloads have recovered.
 
 How a node is marked, launched and deleted depends on the mode; see ``drivers``.
 
@@ -84,7 +84,7 @@ MAX_NODE_WRITES_PER_STEP = 1_000
 
 
 MAX_LATE_WORKLOADS = 2_000
-"""Caps the tracked owners of pods that were bound after the command was created (R3)."""
+"""Caps the tracked owners of pods that were bound after the command was created."""
 _STATUS_FIELDS = {
     "excluded": "leftOut",
     "launched": "launched",
@@ -333,7 +333,7 @@ def _patch_status(
 
 
 def _cordon_node(view: View, node: Node, command: Disruption) -> Patch:
-    """Cordon the node and set the disruption annotation in one patch (R2)."""
+    """Cordon the node and set the disruption annotation in one patch."""
     cause = f"{command.spec.method}: {command.name}"
     return get_driver(view).mark(node, command, cause)
 

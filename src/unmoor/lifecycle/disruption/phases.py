@@ -5,7 +5,7 @@ That depends on ``status.phase``:
 * Pending: cordon the nodes, wait, then validate on fresh state.
 * Launching: create the replacements, wait for them, then validate again.
 * Deleting: delete the nodes and wait until they are gone.
-* Settling: wait for the evicted workloads to recover (R3).
+* Settling: wait for the evicted workloads to recover.
 
 In every phase, uncordoning a node cancels whatever part of the command can still be stopped, and a
 user's deletion of a node is honoured. A node that fails validation is excluded; if that invalidates
@@ -239,7 +239,8 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
     if blocked := _blocking_verdicts(results) or validation.find_deadlocked_nodes(
         view, command, _candidates(results)
     ):
-        return ExcludingNodes(blocked)  # R30
+        # Only the blocked nodes are left out, so that one busy node does not cancel the others.
+        return ExcludingNodes(blocked)
     if unmarked := _unmarked(remaining, command):
         return _exclude_unwritable(view, command, memory, MarkingNodes(unmarked), moment)
     if not nodes:
@@ -406,17 +407,19 @@ def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Mom
     if uncordoned := tuple(node for node in remaining if not _is_cordoned(view, node)):
         if len(remaining) == len(command.nodes):
             return NodesUncordoned(uncordoned)
-        return ExcludingNodes(events.partial_cancel_verdicts(command, remaining, uncordoned))  # R65
+        # Deleting a node cannot be undone, so only the nodes that remain are released.
+        return ExcludingNodes(events.partial_cancel_verdicts(command, remaining, uncordoned))
     verdicts = [check_still_removable(view, command, node) for node in remaining]
     if blocked := tuple(verdict for verdict in verdicts if verdict is not None):
         return ExcludingNodes(blocked)
     undeleted = tuple(
         node for node in remaining if is_cancellable or node.uid not in memory.writing_uids
     )
+    # A replacement can be interrupted after it was ready, and the pods would then have no node.
     if undeleted and (cause := replacements.describe_lost(view, command)):
         return ExcludingNodes(
             tuple(events.replacement_lost_verdict(command, node, cause) for node in undeleted)
-        )  # R18
+        )
     return _exclude_unwritable(view, command, memory, DeletingNodes(remaining, nodes), moment)
 
 

@@ -36,12 +36,12 @@ HASH_CHARS = 10
 MAX_RECORDED_MOVES = 2_000
 """Bounds the object's size. Pods that move to a replacement are recorded first."""
 MAX_TRACKED_WORKLOADS = 2_000
-"""Caps the workloads whose recovery is awaited (R3)."""
+"""Caps the workloads whose recovery is awaited."""
 MAX_SUMMARIZED_REPLACEMENTS = 2
 
 
 def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
-    """Return the effect that creates the Disruption, with the workloads to wait for (R3).
+    """Return the effect that creates the Disruption, with the workloads to wait for.
 
     If any of its nodes is in observe mode, so is the command.
     """

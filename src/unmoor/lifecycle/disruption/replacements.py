@@ -180,7 +180,7 @@ def _failure_cause(
 
 
 def describe_lost(view: View, command: Disruption) -> str:
-    """Describe a once-ready replacement that is being deleted; "" if there is none (R18)."""
+    """Describe a once-ready replacement that is being deleted; "" if there is none."""
     for replacement in command.spec.replacements:
         node_claim = view.node_claim(replacement.name)
         if node_claim is None or node_claim.is_deleting:

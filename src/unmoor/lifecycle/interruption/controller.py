@@ -1,7 +1,7 @@
 """Handles one interruption notice: deletes the affected NodeClaims, then acknowledges it.
 
 Deleting a NodeClaim cordons, drains and terminates its node. Pauses, budgets, circuit breakers and
-do-not-evict do not apply, because the cloud does not wait; PDBs do (R17). A notice is acknowledged
+do-not-evict do not apply, because the cloud does not wait; PDBs do. A notice is acknowledged
 only once the view shows its effect, so after a crash the queue delivers it again.
 """
 

@@ -83,7 +83,7 @@ def _to_verdict(node_claim: NodeClaim, issue: ConsistencyIssue) -> Verdict:
 def check_termination(
     view: View, node_claim: NodeClaim, node: Node, moment: Moment
 ) -> list[ConsistencyIssue]:
-    """Report a PDB that blocks the drain of a deleted NodeClaim (T152)."""
+    """Report a PDB that blocks the drain of a deleted NodeClaim."""
     if not node_claim.is_deleting:
         return []
     timeouts = pods.get_stuck_timeouts(view)
@@ -104,7 +104,7 @@ def check_termination(
 def check_node_shape(
     view: View, node_claim: NodeClaim, node: Node, moment: Moment
 ) -> list[ConsistencyIssue]:
-    """Report resources that the node lacks or has too little of (T153)."""
+    """Report resources that the node lacks or has too little of."""
     del view, moment
     if node_claim.is_deleting or not node_claim.is_initialized:
         return []

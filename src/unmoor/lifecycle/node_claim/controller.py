@@ -51,7 +51,7 @@ class MissingFinalizer(msgspec.Struct, frozen=True):
 
 
 class MissingOwner(msgspec.Struct, frozen=True):
-    """The NodeClaim's NodePool exists but is not its owner yet (R4)."""
+    """The NodeClaim's NodePool exists but is not its owner yet."""
 
     node_claim: NodeClaim
     node_pool: NodePool
@@ -118,7 +118,8 @@ def determine_phase(view: View, key: str, moment: Moment) -> Phase:
         has_finalizer = names.TERMINATION_FINALIZER in node_claim.metadata.finalizers
         return deletion.determine_phase(view, node_claim) if has_finalizer else NodeClaimIgnored()
     if names.TERMINATION_FINALIZER not in node_claim.metadata.finalizers:
-        return MissingFinalizer(node_claim)  # T148
+        # The finalizer precedes the launch, so that deleting the NodeClaim cannot leak an instance.
+        return MissingFinalizer(node_claim)
     node_pool = view.node_pool(node_claim.node_pool_name)
     if node_pool is not None and not _is_owned(node_claim):
         return MissingOwner(node_claim, node_pool)
@@ -150,7 +151,7 @@ def _has_timed_out(view: View, node_claim: NodeClaim, moment: Moment) -> bool:
 
 
 def liveness_deadline(view: View, node_claim: NodeClaim, moment: Moment) -> float:
-    """Return when a NodeClaim without a node is deleted (T128).
+    """Return when a NodeClaim without a node is deleted.
 
     A NodeClaim whose node went missing has a longer timeout, since the node may come back.
     """
@@ -264,7 +265,7 @@ def _add_termination_finalizer(node_claim: NodeClaim) -> Step[Memory]:
 
 
 def _add_owner(node_claim: NodeClaim, node_pool: NodePool) -> Step[Memory]:
-    """Make the NodePool an owner, so that deleting it deletes the NodeClaim and its node (R4)."""
+    """Make the NodePool an owner, so that deleting it deletes the NodeClaim and its node."""
     owners = (*node_claim.metadata.owner_references, owner_reference(node_pool))
     patch = set_owners(node_claim, owners, cause=f"{node_pool.display_name} launched it")
     return Step(effects=(patch,))
@@ -274,7 +275,7 @@ def _reconcile_launch(
     view: View, node_claim: NodeClaim, memory: Memory | None, moment: Moment
 ) -> Step[Memory]:
     if node_claim.condition(CLAIM_REGISTERED) is None:
-        # Persist the start of the liveness timeout before the first launch attempt (T129).
+        # Persist the start of the liveness timeout before the first launch attempt.
         return registration.register(view, node_claim, moment)
     step = launch.reconcile(view, node_claim, memory.lost_responses if memory else 0, moment)
     return Step(

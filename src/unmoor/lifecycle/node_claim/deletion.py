@@ -95,7 +95,7 @@ def determine_phase(view: View, node_claim: NodeClaim) -> Phase:
     provider_id = find_provider_id(view, node_claim)
     if others := other_claimants(view, node_claim, provider_id):
         return InstanceShared(node_claim, provider_id, others)
-    nodes = view.nodes_by_provider_id(provider_id)  # T086: none without a providerID
+    nodes = view.nodes_by_provider_id(provider_id)  # An empty provider ID matches no node.
     if nodes:
         return AwaitingNodes(node_claim, nodes)
     if not provider_id and _is_launch_unknown(view, node_claim):
@@ -124,7 +124,7 @@ def _describe_ambiguous_node(view: View, node_claim: NodeClaim) -> str:
 
 
 def find_provider_id(view: View, node_claim: NodeClaim) -> str:
-    """Return the instance to terminate, from the status, the link annotation (T083) or the launch
+    """Return the instance to terminate, from the status, the link annotation or the launch
     token.
     """
     if node_claim.provider_id:
@@ -258,7 +258,7 @@ def _transfer_ownership(
 def _delete_nodes(
     view: View, node_claim: NodeClaim, nodes: tuple[Node, ...], moment: Moment
 ) -> Step[Any]:
-    """Delete the NodeClaim's nodes; their own finalizer drains them (T082)."""
+    """Delete the NodeClaim's nodes; their own finalizer drains them."""
     verdict = Verdict(
         subject=object_ref(node_claim),
         method=Method.LIFECYCLE,

@@ -1,10 +1,10 @@
 """Maintains the Expired, Drifted and Empty conditions of a NodeClaim.
 
 A condition is either True or absent, and all are written in one patch. The Empty condition's
-transition time starts the emptiness TTL (R5).
+transition time starts the emptiness TTL.
 
 The node annotation ``karpenter.sh/voluntary-disruption`` mirrors the conditions, unless it holds a
-value that unmoor did not set (R14).
+value that unmoor did not set.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class ConditionResult(msgspec.Struct, frozen=True):
 def check_expiration(
     view: View, node_claim: NodeClaim, node_pool: NodePool, moment: Moment
 ) -> ConditionResult:
-    """Check the TTL, counted from the older of NodeClaim and node (T118, T119)."""
+    """Check the TTL, counted from the older of NodeClaim and node."""
     ttl_s = cost.get_ttl_s(node_claim, node_pool)
     created_at = cost.get_creation_time(view, node_claim)
     if ttl_s is None or created_at is None:
@@ -139,7 +139,7 @@ def _next_poll_at(observation: Observation[Any], interval_s: float) -> float:
 def check_emptiness(
     view: View, node_claim: NodeClaim, node_pool: NodePool, moment: Moment
 ) -> ConditionResult:
-    """Check for workload pods. Without ``ttlSecondsAfterEmpty`` there is no condition (R6)."""
+    """Check for workload pods. Without ``ttlSecondsAfterEmpty`` there is no condition."""
     nodes = view.nodes_by_provider_id(node_claim.provider_id)
     if node_pool.ttl_after_empty_s is None or not node_claim.is_initialized or len(nodes) != 1:
         return ConditionResult(CLAIM_EMPTY)
@@ -154,7 +154,7 @@ def check_emptiness(
     limit_s = view.settings.timing.stuck_terminating_timeout_s
     counted = pods.filter_counted(view.pods_on(node.name), moment, pods.StuckPodTimeouts(limit_s))
     if counted:
-        # A terminating pod counts until it is gone or stuck, and no event signals the latter (R5).
+        # A terminating pod counts until it is gone or stuck, and no event signals the latter.
         stop_times = [pod.stops_by for pod in counted if pod.stops_by is not None]
         stuck_at = [moment.at(add_seconds(end, limit_s + STUCK_SLACK_S)) for end in stop_times]
         return ConditionResult(CLAIM_EMPTY, wake_at=earliest(*stuck_at))
@@ -262,7 +262,7 @@ def apply_results(
 def patch_conditions(
     node_claim: NodeClaim, results: Sequence[ConditionResult], moment: Moment
 ) -> Step[Any]:
-    """Set and remove the conditions in one patch (T121, T122)."""
+    """Set and remove the conditions in one patch."""
     desired = [result.condition for result in results if result.condition is not None]
     metrics = tuple(
         sample

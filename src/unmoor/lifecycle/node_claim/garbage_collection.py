@@ -3,7 +3,7 @@
 The cloud's list is eventually consistent, so each suspected orphan is confirmed by reading its
 instance. For an orphaned instance, its NodeClaim and the nodes are also read from the API server.
 An instance is skipped if it belongs to another cluster, is young, or is still being launched. So is
-one with an unknown NodePool (T03), unless unmoor launched it and it never became a managed node.
+one with an unknown NodePool, unless unmoor launched it and it never became a managed node.
 
 An instance with a node is not terminated directly: the node is deleted, which drains it first.
 Unmanaged NodeClaims and nodes are never touched.
@@ -172,7 +172,7 @@ def _is_collectable_node_claim(view: View, node_claim: NodeClaim, listed: Instan
 
 
 def _collect_node_claim(node_claim: NodeClaim, moment: Moment) -> Step[Memory]:
-    """Delete a NodeClaim whose instance is gone (T149)."""
+    """Delete a NodeClaim whose instance is gone."""
     verdict = Verdict(
         subject=object_ref(node_claim),
         method=Method.LIFECYCLE,

@@ -120,7 +120,8 @@ def determine_phase(
     view: View, node_claim: NodeClaim, lost_responses: int, moment: Moment
 ) -> Phase:
     if linked := node_claim.linked_to:
-        return _linked_phase(view, linked, moment)  # T125
+        # The annotation names an instance that already exists, so nothing is launched.
+        return _linked_phase(view, linked, moment)
     token = node_claim.launch_token
     if not token:
         return RecordingAttempt(1)
@@ -319,7 +320,7 @@ def truncate_message(message: str) -> str:
 
 
 def _out_of_capacity(node_claim: NodeClaim, problem: Problem) -> Step[int]:
-    """Delete a NodeClaim for which the cloud has no capacity (T126)."""
+    """Delete a NodeClaim for which the cloud has no capacity."""
     message = truncate_message(problem.message)
     verdict = Verdict(
         subject=object_ref(node_claim),

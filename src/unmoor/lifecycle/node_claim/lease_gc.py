@@ -17,7 +17,7 @@ from unmoor.model.state.snapshot import View
 
 
 def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[Any]:
-    """Delete the Lease named ``key`` if it is orphaned (T154-T157)."""
+    """Delete the Lease named ``key`` if it is orphaned."""
     del memory
     lease = view.get(LEASES, key, names.NODE_LEASES)
     if lease is None or lease.is_deleting or lease.metadata.owner_references:

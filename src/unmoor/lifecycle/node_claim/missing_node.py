@@ -1,4 +1,4 @@
-"""Handles a NodeClaim whose node was force-deleted (R32).
+"""Handles a NodeClaim whose node was force-deleted.
 
 The instance keeps running and costing money. Restarting the kubelet brings the node back, so a
 warning with the deadline is published at once. After the deadline the NodeClaim is deleted.

@@ -2,10 +2,10 @@
 
 Registration is one patch that adds the finalizer, the owner reference, the NodeClaim's labels,
 annotations and taints, and the registered label. It runs once, so removed startup taints never come
-back (T138). Initialization follows when the node is Ready, has no startup taints and reports the
+back. Initialization follows when the node is Ready, has no startup taints and reports the
 requested resources.
 
-Nodes are matched by providerID; an empty one matches nothing (N15).
+Nodes are matched by providerID; an empty one matches nothing.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ def is_registered(node: Node) -> bool:
 
 
 def registration_patch(node_claim: NodeClaim, node: Node) -> Patch:
-    """Return the single patch that registers a node (T131-T137)."""
+    """Return the single patch that registers a node."""
     metadata: dict[str, Any] = {
         "finalizers": _with_finalizer(node),
         "ownerReferences": msgspec.to_builtins(_owners(node_claim, node)),
@@ -142,7 +142,7 @@ def _with_finalizer(node: Node) -> list[str]:
 
 
 def _owners(node_claim: NodeClaim, node: Node) -> tuple[OwnerReference, ...]:
-    """Make the NodeClaim an owner of the node in place of the NodePool (R4).
+    """Make the NodeClaim an owner of the node in place of the NodePool.
 
     Deleting the NodePool then reaches the node through the NodeClaim.
     """
@@ -156,7 +156,7 @@ def _owners(node_claim: NodeClaim, node: Node) -> tuple[OwnerReference, ...]:
 
 
 def restore_registration(view: View, node_claim: NodeClaim) -> Step[Any]:
-    """Keep the registered label on the node; taints are not synced again (T133).
+    """Keep the registered label on the node; taints are not synced again.
 
     A node with neither label nor finalizer was re-created by its kubelet, and is registered anew.
     """
@@ -258,7 +258,7 @@ def initialization_blocker(node_claim: NodeClaim, node: Node) -> PendingReason |
                 "KnownEphemeralTaintsExist",
                 (
                     f"node {node.name} still has the taint {key}:{effect}; the cloud "
-                    "controller manager or the node controller must remove it"  # T146
+                    "controller manager or the node controller must remove it"
                 ),
             )
     return _unregistered_resource(node_claim, node)

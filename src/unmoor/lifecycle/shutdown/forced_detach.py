@@ -1,4 +1,4 @@
-"""Warns about volumes that Kubernetes force-detaches after its timeout (R26).
+"""Warns about volumes that Kubernetes force-detaches after its timeout.
 
 kube-controller-manager only counts these in a metric. They show in the API as a VolumeAttachment
 that is deleted while ``status.volumesInUse`` still lists it, on a NotReady node without the

@@ -133,9 +133,7 @@ class Transition(FrozenValue):
 
 
 def start(config: Config, *, is_killer_remote: bool = False) -> Transition:
-    """Return the first transition. An inactive manager only clears an old shutdown from the Node
-    (R22).
-    """
+    """Return the first transition. If the feature is off, it only clears an old shutdown."""
     state = ShutdownState(
         config, LogindConnection(config.requested_s), is_killer_remote=is_killer_remote
     )
@@ -173,7 +171,7 @@ def call_limit_s(state: ShutdownState, call: Call, moment: Moment) -> float:
     """Return the timeout of a call that starts now.
 
     A kill through the API keeps trying for as long as its priority group is waited for. Otherwise
-    higher-priority pods would stop before a pod that was never signalled (R73).
+    higher-priority pods would stop before a pod that was never signalled.
     """
     if state.is_killer_remote and isinstance(call, KillPod) and state.run is not None:
         return max(protocol.limit_s(call), state.run.phase_left_s(moment))
@@ -247,9 +245,7 @@ def _begin(state: ShutdownState, moment: Moment, out: list[Effect]) -> ShutdownS
 
 
 def _cancel(state: ShutdownState, moment: Moment, out: list[Effect]) -> ShutdownState:
-    """Cancel the shutdown. Pods that were already signalled keep terminating; the rest are spared
-    (R22).
-    """
+    """Cancel the shutdown. Pods that were signalled keep terminating, and the rest stay."""
     if state.run is not None:
         out += [CANCELLED, Log("info", CANCELLED.message)]
         if state.is_killer_remote:

@@ -30,7 +30,7 @@ from unmoor.model.duration import format_go
 from unmoor.model.moment import Moment, exponential_delay_s
 
 START_ATTEMPTS = 7
-"""Attempts at the first connection to logind, 1, 2, 4, ... 32 s apart (R71). Reconnects are
+"""Attempts at the first connection to logind, 1, 2, 4, ... 32 s apart. Reconnects are
 unlimited.
 """
 MAX_START_BACKOFF_S = 32.0

@@ -1,7 +1,7 @@
-"""The cordon, taint and condition that the node agent writes to its Node (R72).
+"""The cordon, taint and condition that the node agent writes to its Node.
 
 Each function returns the next strategic merge patch, or None if the Node is up to date. The agent
-never writes the kubelet's Ready condition, or removes a cordon that it did not set (R27).
+never writes the kubelet's Ready condition, or removes a cordon that it did not set.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ passed;
 The taint is removed even if ``unmoor.outOfService`` is off or unmoor is paused. A taint set by a
 user or another installation is never changed, but causes a warning while the node is Ready. If a
 user removes the node agent's cordon, this controller removes the annotation that names the agent as
-its owner, since the agent may be down (R27).
+its owner, since the agent may be down.
 
 All state is on the Node. kube-controller-manager deletes the pods and detaches the volumes. The
 power state of a Ready node is never queried.

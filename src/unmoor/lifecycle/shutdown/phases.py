@@ -335,7 +335,7 @@ def _kill_next(run: ShutdownRun, moment: Moment, out: list[Effect]) -> ShutdownR
     """Kill the next priority group.
 
     If it starts late, as after a restart, its period is shortened so that higher priorities keep
-    their full time (R71).
+    their full time.
     """
     group = run.pending_groups[0]
     left_s = math.ceil(round(run.started + group.ends_by_s - moment.mono, 3))

@@ -1,4 +1,4 @@
-"""Deletes pods that a node shutdown terminated or rejected (R76).
+"""Deletes pods that a node shutdown terminated or rejected.
 
 With ``unmoor.shutdownPodHistoryLimit`` set, that many of the newest are kept per controller, and
 the others are deleted once replaced. They are recognized by their status message, since the reason

@@ -1,4 +1,4 @@
-"""Grace periods, retries and limits for the node agent's pod deletions (R73).
+"""Grace periods, retries and limits for the node agent's pod deletions.
 
 Times are monotonic, durations in seconds. The grace period is never 0, which would be a force
 deletion.

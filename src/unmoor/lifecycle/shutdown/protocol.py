@@ -115,7 +115,7 @@ class AbandonKills(FrozenValue):
 
 
 class SetGauges(FrozenValue):
-    """Publish the start and the end time (R24)."""
+    """Publish the start and the end time."""
 
     record: Record
 

@@ -2,7 +2,7 @@
 
 The phase is derived from the view in every step, so a restart loses only the eviction backoff. The
 instance is terminated only after the drain. If it is already gone, the finalizer is removed at
-once, unless the out-of-service taint is about to free volumes (R20). If the cloud reports not-found
+once, unless the out-of-service taint is about to free volumes. If the cloud reports not-found
 while the node still heartbeats, the node is drained and then kept until the heartbeat stops or an
 operator steps in.
 
@@ -64,7 +64,7 @@ class InstanceGone(msgspec.Struct, frozen=True):
 
 
 class AwaitingOutOfService(msgspec.Struct, frozen=True):
-    """The instance is terminating or gone, but the Node is kept for the out-of-service taint (R20).
+    """The instance is terminating or gone, but the Node is kept for the out-of-service taint.
 
     The taint makes Kubernetes detach ``volumes`` at once.
     """
@@ -364,7 +364,7 @@ def _terminate(
 def _handle_instance_gone(
     view: View, node: Node, memory: Memory | None, moment: Moment
 ) -> Step[Memory]:
-    """Remove the finalizer without a drain (R20, T077)."""
+    """Remove the finalizer without a drain."""
     verdict = Verdict(
         subject=object_ref(node),
         method=Method.TERMINATION,
@@ -381,7 +381,7 @@ def _handle_instance_gone(
 
 
 def _remove_termination_finalizer(node: Node, cause: str, moment: Moment) -> Patch:
-    """Remove the finalizer. The metrics are recorded once the patch succeeds (T079, T080)."""
+    """Remove the finalizer. The metrics are recorded once the patch succeeds."""
     labels = {"provisioner": node.node_pool_name}
     duration_s = moment.since_s(node.metadata.deletion_timestamp)
     metrics = (

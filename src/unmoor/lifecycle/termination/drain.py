@@ -2,7 +2,7 @@
 
 Shared by node termination and ``unmoor drain``, which accepts any node and neither labels nor
 terminates it. The phase is derived from the node and its pods. Memory holds only timers, eviction
-backoffs and counts of *returning* pods, which are scheduled back onto the cordoned node (R1).
+backoffs and counts of *returning* pods, which are scheduled back onto the cordoned node.
 
 An eviction counts only once its result is in the view. An undecodable pod blocks the drain. Callers
 use :func:`confirm` before acting on a finished drain, since the view may have missed a pod.
@@ -88,7 +88,7 @@ class Drained(msgspec.Struct, frozen=True):
     """The drain waits for no more pods, though some may remain.
 
     ``cut_off`` are those left at the deadline. ``skipped`` are stuck terminating, or keep being
-    scheduled back onto the node (T078, R1).
+    scheduled back onto the node.
     """
 
     cut_off: tuple[str, ...] = ()
@@ -150,7 +150,8 @@ def determine_phase(
                 until = min(until, moment.after(reclaim_s - longest_s))
             if moment.mono < until:
                 return AwaitingLoadBalancers(until)
-        is_cut_off = left_s is not None and left_s <= -timing.forced_drain_timeout_s  # E12
+        # Pods that are still there long after the deadline must not keep the node forever.
+        is_cut_off = left_s is not None and left_s <= -timing.forced_drain_timeout_s
         if is_cut_off and _has_cutoff_elapsed(view, memory, moment):
             remaining = (*(pod.key for pod in plan.waiting), *(key for key, _ in undecodable))
             return Drained(tuple("/".join(key) for key in remaining))
@@ -169,8 +170,7 @@ def _is_deadline_near(plan: DrainPlan, left_s: float | None) -> bool:
 def _has_cutoff_elapsed(view: View, memory: Memory, moment: Moment) -> bool:
     """Check that ``timing.forcedDrainTimeout`` has passed since this process noticed the deadline.
 
-    So even if the controller was down at the deadline, pods are deleted before the drain gives up
-    (E12).
+    So even if the controller was down at the deadline, pods are deleted before the drain gives up.
     """
     ttl_s = view.settings.timing.forced_drain_timeout_s
     return (
@@ -183,7 +183,7 @@ def missing_labels(node: Node, options: DrainOptions) -> dict[str, str]:
         return {}
     if names.EXCLUDE_FROM_LOAD_BALANCERS in node.metadata.labels:
         return {}
-    return {names.EXCLUDE_FROM_LOAD_BALANCERS: names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE}  # T069
+    return {names.EXCLUDE_FROM_LOAD_BALANCERS: names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE}
 
 
 def reconcile(
@@ -408,7 +408,7 @@ def _select_evictions(
 def _enforce_deadline(
     options: DrainOptions, plan: DrainPlan, moment: Moment
 ) -> list[tuple[AnyEffect, Verdict]]:
-    """Shorten grace periods to fit the deadline, and bypass PDBs once it is due (E10, E12)."""
+    """Shorten grace periods to fit the deadline, and bypass PDBs once it is due."""
     left_s = options.deadline.get_remaining_s(moment.wall)
     if left_s is None:
         return []

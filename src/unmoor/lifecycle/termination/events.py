@@ -104,7 +104,7 @@ def undecodable_pod_verdicts(
 
 
 def stuck_pod_verdicts(node: Node, method: Method, plan: DrainPlan) -> list[Verdict]:
-    """Report pods that are stuck terminating and no longer waited for (T078)."""
+    """Report pods that are stuck terminating and no longer waited for."""
     return [
         drain_warning(
             node,

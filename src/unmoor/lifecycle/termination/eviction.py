@@ -1,9 +1,9 @@
 """Sends evictions with a per-pod backoff, and tracks their results.
 
 The backoff is keyed by UID, so a replacement pod of the same name starts afresh. It doubles from
-100 ms to 10 s, honours Retry-After, and resets when the pod's PDBs allow disruptions again (E15).
+100 ms to 10 s, honours Retry-After, and resets when the pod's PDBs allow disruptions again.
 
-A workload that tolerates the cordon may be scheduled back onto the node (R1). Evicting all its pods
+A workload that tolerates the cordon may be scheduled back onto the node. Evicting all its pods
 once is a *round*. After a few rounds its pods count as *returning*: they are reported, and
 *skipped* once each has been evicted one more time. If a PDB does not allow evicting them all at
 once, they are retried only rarely, in case another node fits by then.
@@ -82,13 +82,13 @@ class Memory(msgspec.Struct, frozen=True):
     terminating: dict[str, float] = {}
     """Since when each pod has been seen terminating, by UID."""
     deadline_passed_at: float | None = None
-    """When the deadline was first seen to have passed; pods are deleted from then on (E12)."""
+    """When the deadline was first seen to have passed; pods are deleted from then on."""
     instance_gone_at: float | None = None
-    """Since when volumes are waited for although the instance is terminating or gone (R20)."""
+    """Since when volumes are waited for although the instance is terminating or gone."""
     detaching_at: float | None = None
-    """When the wait for volumes began (T05)."""
+    """When the wait for volumes began."""
     returning_retry_at: float = 0.0
-    """When returning pods may next be evicted, all at once (R1)."""
+    """When returning pods may next be evicted, all at once."""
     kept_since: dict[str, float] = {}
     """By pod UID: when its eviction first waited for another replica to be ready."""
     wait_timed_out: frozenset[str] = frozenset()
@@ -203,7 +203,7 @@ def returning_uids(view: View, node: Node, memory: Memory) -> frozenset[str]:
 def skipped_uids(
     view: View, node: Node, memory: Memory, returning: frozenset[str]
 ) -> frozenset[str]:
-    """Return the UIDs of ``returning`` pods that were evicted again (R1).
+    """Return the UIDs of ``returning`` pods that were evicted again.
 
     A pod that was deleted in another way, such as by a scale-down, keeps its grace period.
     """

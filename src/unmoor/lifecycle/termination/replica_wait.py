@@ -40,7 +40,7 @@ def keep_last_replicas(
 ) -> tuple[DrainPlan, Step[Memory]]:
     """Return the plan without the pods that must wait, and a step that reports them.
 
-    Pods that keep returning to the node do not wait, since they must be evicted together (R1).
+    Pods that keep returning to the node do not wait, since they must be evicted together.
     """
     wait_s = view.settings.last_replica_wait_s
     if wait_s is None:

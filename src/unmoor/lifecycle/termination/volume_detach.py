@@ -1,4 +1,4 @@
-"""Finds the volumes that must detach before a node's instance is terminated (T05).
+"""Finds the volumes that must detach before a node's instance is terminated.
 
 Volumes of evicted pods are waited for, so that replacement pods can mount them elsewhere. Volumes
 of DaemonSet and static pods, and multi-node volumes, are not. The wait is limited to six minutes by
@@ -39,7 +39,7 @@ def pending_volumes(view: View, node: Node) -> tuple[str, ...]:
 
 
 def volumes_awaiting_taint(view: View, node: Node, moment: Moment) -> tuple[str, ...]:
-    """Return the volumes of a dead instance that the out-of-service taint will free (R20).
+    """Return the volumes of a dead instance that the out-of-service taint will free.
 
     If the Node were removed first, Kubernetes would see no taint and wait six minutes. Nothing is
     returned if there is no taint and none will be set, because tainting is disabled or blocked, or

@@ -1,7 +1,7 @@
 """Computes capacity and allocatable of an EC2 instance type.
 
 The inputs are the type's data sheet, the kubelet configuration and the cluster settings. Rounding
-is conservative, so allocatable is never overestimated (R35).
+is conservative, so allocatable is never overestimated.
 
 User input never raises here: an invalid kubelet value leaves the default in place, and allocatable
 is never negative.

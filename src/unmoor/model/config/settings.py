@@ -99,7 +99,7 @@ MIN_INTERVAL_S = 0.001
 FEWEST_PODS = "fewest-pods"
 LEAST_COST = "least-cost"
 CONSOLIDATION_ORDERS = (FEWEST_PODS, LEAST_COST)
-"""How consolidation sorts candidates: by pod count (R8), or by disruption cost."""
+"""How consolidation sorts candidates: by pod count, or by disruption cost."""
 
 METHODS = ("expiration", "drift", "emptiness", "consolidation")
 """The disruption methods, in order of precedence."""
@@ -223,7 +223,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         str,
         "unmoor.consolidationOrder",
         parsers.choice_parser(CONSOLIDATION_ORDERS),
-        "order of consolidation candidates: fewest-pods or least-cost (R8)",
+        "order of consolidation candidates: fewest-pods or least-cost",
     ] = FEWEST_PODS
     apply_only: Annotated[
         bool,
@@ -235,7 +235,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         bool,
         "unmoor.spotToSpot",
         parsers.parse_bool,
-        "allow replacing a spot node with a cheaper spot node (R9)",
+        "allow replacing a spot node with a cheaper spot node",
     ] = False
     min_savings_ratio: Annotated[
         float,
@@ -268,7 +268,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "unmoor.balanced",
         parsers.parse_factor,
         "a command's share of cost saved must be at least its share of disruption divided by this "
-        "(R9); or off",
+        "factor; or off",
     ] = None
     workload_move_cooldown_on_delete: Annotated[
         bool,

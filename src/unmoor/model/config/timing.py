@@ -46,7 +46,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
         float, "minimum time for which a node stays nominated for a pod"
     ] = 10.0
     workload_recovery_timeout_s: Annotated[
-        float, "how long the next command waits for evicted workloads to recover (R3)"
+        float, "how long the next command waits for evicted workloads to recover"
     ] = 10 * MINUTE
     unschedulable_timeout_s: Annotated[
         float,
@@ -244,7 +244,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     ] = 1.0
     event_dedupe_ttl_s: Annotated[float, "deduplication window of events"] = 2 * MINUTE
     unconsolidatable_dedupe_ttl_s: Annotated[
-        float, "deduplication window of Unconsolidatable events (R10)"
+        float, "deduplication window of Unconsolidatable events"
     ] = 15 * MINUTE
     failed_scheduling_dedupe_ttl_s: Annotated[
         float, "deduplication window of FailedScheduling events"

@@ -105,7 +105,7 @@ class Node(Object):
 
     @property
     def has_managed_cordon(self) -> bool:
-        """Whether unmoor cordoned the node, to delete it or for its current Disruption (R27).
+        """Whether unmoor cordoned the node, to delete it or for its current Disruption.
 
         The ``unmoor.dev/cordoned`` annotation alone is not enough: ``kubectl uncordon`` leaves it
         in place, so it may still be there when a user cordons the node later.

@@ -1,7 +1,7 @@
 """Workload controllers: ReplicaSet, Deployment, StatefulSet, DaemonSet and Job.
 
 The structs hold only the fields needed for reports, for the simulated controllers, to predict
-replacement pods, and to tell when evicted workloads are ready again (R3).
+replacement pods, and to tell when evicted workloads are ready again.
 """
 
 from __future__ import annotations

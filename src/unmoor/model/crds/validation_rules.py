@@ -1,4 +1,4 @@
-"""Server-side validation of the CRDs, mirroring each kind's ``validate`` (R28).
+"""Server-side validation of the CRDs, mirroring each kind's ``validate``.
 
 Bounds, patterns and enums go into the schema; rules over several fields or map keys use CEL. The
 API server rejects rules whose estimated cost is too high, so every collection that a rule iterates

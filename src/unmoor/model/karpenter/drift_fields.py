@@ -1,4 +1,4 @@
-"""How each Provisioner and AWSNodeTemplate field causes drift (R12, R13).
+"""How each Provisioner and AWSNodeTemplate field causes drift.
 
 Static: Machines drift when the field changes, never because a node or instance was edited.
 Dynamic: the field allows several values, and a Machine drifts when its own is no longer one.

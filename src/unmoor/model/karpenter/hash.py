@@ -1,7 +1,7 @@
 """Hashes the static fields of NodePools and NodeClasses for drift detection.
 
 Equivalent specs hash the same: order, empty values and explicit provider defaults are ignored, and
-quantities, thresholds and durations are compared by value, so 1Gi equals 1024Mi (R12). 0 and false
+quantities, thresholds and durations are compared by value, so 1Gi equals 1024Mi. 0 and false
 are significant, since the kubelet does not treat them as unset.
 
 Each hash has a version prefix. A hash of another version or program is not comparable.

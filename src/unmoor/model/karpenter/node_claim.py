@@ -29,7 +29,7 @@ CLAIM_DRIFTED = "Drifted"
 CLAIM_EMPTY = "Empty"
 """The emptiness TTL counts from this condition's lastTransitionTime.
 
-That time changes only when the condition's status does (R5).
+That time changes only when the condition's status does.
 """
 CLAIM_EXPIRED = "Expired"
 CLAIM_CONSOLIDATABLE = "Consolidatable"
@@ -147,7 +147,7 @@ class NodeClaim(Object):
 
     @property
     def provider_id(self) -> str:
-        """The instance's provider ID. Before the launch it is "", which matches no node (N15)."""
+        """The instance's provider ID. Before the launch it is "", which matches no node."""
         return self.status.provider_id
 
     @property

@@ -234,7 +234,7 @@ class NodePool(Object):
 
     @property
     def requirements(self) -> tuple[NodeSelectorRequirement, ...]:
-        """Its requirements. Those of a NodePool have the provider's defaults appended (R28)."""
+        """Its requirements. Those of a NodePool have the provider's defaults appended."""
         explicit = self.spec.template.spec.requirements
         if self.origin is not Origin.PROVISIONER or not self.is_aws:
             return explicit
@@ -283,7 +283,7 @@ def node_requirements(node_pool: NodePool) -> Requirements:
 def with_aws_defaults(
     requirements: Iterable[NodeSelectorRequirement], labels: dict[str, str]
 ) -> tuple[NodeSelectorRequirement, ...]:
-    """Append the AWS webhook's default requirements for unconstrained labels (T417).
+    """Append the AWS webhook's default requirements for unconstrained labels.
 
     The defaults are Linux, amd64 and on-demand; and, unless the instance types are constrained,
     categories c, m and r from generation 3 on. A key in ``labels`` counts as constrained.
@@ -315,7 +315,7 @@ INSTANCE_TYPE_KEYS = {
 
 
 def validate(pool: NodePool) -> tuple[FieldError, ...]:
-    """Return all validation errors, () if the pool is valid (T370)."""
+    """Return all validation errors, () if the pool is valid."""
     errs, spec, terms = ErrorList(pool.display_ref), pool.spec.template.spec, pool.terms
     _check_deprovisioning(errs, pool)
     _check_provider(errs, pool)

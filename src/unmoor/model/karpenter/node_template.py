@@ -12,7 +12,7 @@ from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.validation import ErrorList, FieldError
 
 AMI_FAMILIES = ("AL2", "AL2023", "Bottlerocket", "Ubuntu", "Windows2019", "Windows2022", "Custom")
-"""Karpenter's v1alpha1 families, plus AL2023 (R29)."""
+"""Karpenter's v1alpha1 families, plus AL2023."""
 DEFAULT_AMI_FAMILY = "AL2"
 CUSTOM_AMI_FAMILY = "Custom"
 
@@ -123,7 +123,7 @@ class AWSNodeTemplate(Object):
 
 
 def validate(template: AWSNodeTemplate) -> tuple[FieldError, ...]:
-    """Return all validation errors, () if the template is valid (T426)."""
+    """Return all validation errors, () if the template is valid."""
     errs = ErrorList(f"awsnodetemplate/{template.name}")
     check(errs, "spec", template.spec)
     return errs.errors

@@ -20,13 +20,13 @@ class Limits(Struct):
 
 
 class Consolidation(Struct):
-    """Whether a Provisioner's nodes may be consolidated. Unset means no (R6)."""
+    """Whether a Provisioner's nodes may be consolidated. Unset means no."""
 
     enabled: bool | None = None
 
 
 class ProvisionerSpec(Struct):
-    """The spec as written, without defaults (R6)."""
+    """The spec as written, without defaults."""
 
     annotations: dict[str, str] = field(default_factory=dict)
     labels: dict[str, str] = field(default_factory=dict)

@@ -38,7 +38,7 @@ def get_retry_time(failures: Iterable[datetime], timing: Timing, moment: Moment)
 
 
 def check_launch_backoff(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
-    """Reject a removal whose NodePool's recent replacements all failed (R59).
+    """Reject a removal whose NodePool's recent replacements all failed.
 
     This applies to all nodes and methods: an image that does not boot fails for every node, and
     retrying each one would block all other commands.

@@ -164,7 +164,7 @@ def _to_cron(schedule: str) -> str:
 
 
 def _validate_budget(budget: Budget) -> Iterable[tuple[str, object, str, str]]:
-    """Yield the field, value, problem and remedy of each error (V407)."""
+    """Yield the field, value, problem and remedy of each error."""
     text = str(budget.nodes)
     percent = _PERCENT.fullmatch(text)
     is_percent = percent is not None and int(percent[1]) <= MAX_PERCENT

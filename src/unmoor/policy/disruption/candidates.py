@@ -186,7 +186,7 @@ def _check_eligibility(
         message = f'node {node.name} has no label "{node_claim.terms.name_label}"'
         return _ineligible_verdict(node, node_claim, method, Reason.LABEL_MISSING, message)
     if node_pool is not None and node_pool.is_deleting:
-        # Cascading deletion removes its nodes, so no method selects them (T07).
+        # Cascading deletion removes its nodes, so no method selects them.
         message = f"{node_pool.display_name} is being deleted, together with its nodes"
         return _ineligible_verdict(node, node_claim, method, Reason.BEING_DELETED, message)
     if node_pool is not None and (message := mode.check_disruption(view, node_pool)):

@@ -93,7 +93,7 @@ def _check_not_ready(view: View) -> Iterator[OpenBreaker]:
 def _check_unschedulable_pods(view: View, moment: Moment) -> Iterator[OpenBreaker]:
     """Open the breaker while a pod that a command moved is unschedulable.
 
-    It closes at the latest ``timing.workloadRecoveryTimeout`` after that command ended (R3).
+    It closes at the latest ``timing.workloadRecoveryTimeout`` after that command ended.
     """
     limit_s = view.settings.timing.workload_recovery_timeout_s
     for command in view.sorted(DISRUPTIONS):

@@ -1,9 +1,9 @@
 """Detects drains that would deadlock on a PDB which currently allows evictions.
 
 After an eviction, a PDB allows the next one when the replacement pod is ready. That never happens
-for a pod without a controller (a bare pod, R69), or if the replacement cannot be scheduled until
+for a pod without a controller (a bare pod), or if the replacement cannot be scheduled until
 the drain ends. Pods that tolerate the cordon may keep returning to the node, so their PDB must
-allow evicting all of them at once (R1).
+allow evicting all of them at once.
 """
 
 from __future__ import annotations

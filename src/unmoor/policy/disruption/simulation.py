@@ -537,7 +537,7 @@ def _create_or_update(
 
 
 def is_reschedulable(pod: Pod) -> bool:
-    """Return whether eviction creates a replacement pod. Bare pods get none (R7)."""
+    """Return whether eviction creates a replacement pod. Bare pods get none."""
     return not (pod.is_daemon_or_static or pod.is_terminal or pod.is_deleting or pod.is_unmanaged)
 
 

@@ -1,4 +1,4 @@
-"""Tracks whether the workloads that a command moved have recovered (R3).
+"""Tracks whether the workloads that a command moved have recovered.
 
 Before a command, the ready pod count of each affected owner is recorded. The next command waits
 until each owner reaches that count again. Pods that were not ready, bare pods and finished Jobs do

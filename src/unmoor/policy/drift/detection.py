@@ -1,4 +1,4 @@
-"""Detects whether a NodeClaim has drifted, and how (R11).
+"""Detects whether a NodeClaim has drifted, and how.
 
 The NodePool's static (hashed) fields are compared first, then its requirements, then the
 instance's image, security groups and subnet, then the static fields of the NodeClass. All
@@ -112,9 +112,9 @@ def is_selection_pending(view: View, node_pool: NodePool) -> bool:
 def _compare_requirements(
     node_claim: NodeClaim, node: Node | None, node_pool: NodePool
 ) -> Iterator[DriftDifference]:
-    """Yield the NodePool's requirements that the NodeClaim's or Node's labels violate (R11).
+    """Yield the NodePool's requirements that the NodeClaim's or Node's labels violate.
 
-    Only explicit requirements are checked, so implicit defaults never cause drift (R6).
+    Only explicit requirements are checked, so implicit defaults never cause drift.
     """
     sources = [(f"{node_claim.display_name}", node_claim.metadata.labels)]
     if node is not None and node.is_initialized:

@@ -2,7 +2,7 @@
 
 Static fields are those whose every change counts as drift. At creation, a NodeClaim is annotated
 with their hashes, and with their values so that a change can be named. Annotations that are missing
-or have an older hash version are filled in from the current values, which is not drift (R15).
+or have an older hash version are filled in from the current values, which is not drift.
 Changes to nodes or instances are irrelevant here.
 """
 
@@ -40,7 +40,7 @@ class StaticFieldRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def is_drift_enabled(settings: Settings, node_claim: NodeClaim) -> bool:
-    """Return whether drift detection applies to the NodeClaim (R15).
+    """Return whether drift detection applies to the NodeClaim.
 
     The feature gate decides. If it is unset, drift covers the NodeClaims that unmoor launched and
     those of NodePools.
@@ -80,7 +80,7 @@ def build_hash_annotations(view: View, node_pool: NodePool) -> dict[str, str]:
 def get_missing_annotations(
     view: View, node_claim: NodeClaim, node_pool: NodePool
 ) -> dict[str, str]:
-    """Return the hash annotations to add or update, or {} if the claim's are current (R15, R45).
+    """Return the hash annotations to add or update, or {} if the claim's are current.
 
     A NodeClaim that was already marked as drifted because of an older-version hash stays drifted.
     """
@@ -138,7 +138,7 @@ def find_inherited_drift(view: View, claim: NodeClaim, pool: NodePool) -> str:
 def diff_node_pool(node_claim: NodeClaim, node_pool: NodePool) -> tuple[str, ...]:
     """Describe the NodePool's static fields that changed since the NodeClaim was created.
 
-    Return () if either side has no hash of the current version (T106, T107).
+    Return () if either side has no hash of the current version.
     """
     if not is_current(node_pool.metadata.annotations.get(node_pool.terms.pool_hash, "")):
         return ()

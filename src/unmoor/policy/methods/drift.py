@@ -1,10 +1,10 @@
-"""The drift method: replaces nodes whose NodeClaim has the ``MachineDrifted`` condition (R15).
+"""The drift method: replaces nodes whose NodeClaim has the ``MachineDrifted`` condition.
 
 Nodes are never updated in place. Replacement is blocked in three cases:
 
 - More of a NodePool's NodeClaims have drifted than ``unmoor.maxDriftedRatio`` allows.
 - A recent replacement has the same drift as the node that it replaced. Nodes with that drift
-  wait for a backoff, and then one is retried (R54).
+  wait for a backoff, and then one is retried.
 - A selector of the NodeClass matches nothing, so no NodeClaim can be launched.
 """
 
@@ -89,7 +89,7 @@ def _get_node_pools(scan: CandidateScan) -> dict[str, NodePool]:
 
 
 def _apply_feature_gate(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
-    """Reject all candidates if drift was disabled after their condition was set (T042)."""
+    """Reject all candidates if drift was disabled after their condition was set."""
     if ctx.view.settings.drift_enabled is not False:
         return scan
     message = "featureGates.driftEnabled is false"

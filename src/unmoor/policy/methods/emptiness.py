@@ -1,8 +1,7 @@
-"""The emptiness method: deletes nodes that have been empty for ``consolidateAfter`` (R5, R6).
+"""The emptiness method: deletes nodes that have been empty for ``consolidateAfter``.
 
 The TTL runs from the lastTransitionTime of the NodeClaim's ``Empty`` condition. All expired
-nodes form one command. A node that receives a pod meanwhile is excluded, and the others continue
-(R30).
+nodes form one command. A node that receives a pod meanwhile is excluded, and the others continue.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     node, node_pool = candidate.node, candidate.node_pool
     ttl_s = node_pool.ttl_after_empty_s
     if ttl_s is None:
-        # R6: unset means never.
+        # An unset duration means that empty nodes are never removed.
         message = f"{node_pool.display_name} {node_pool.terms.no_emptiness}"
         if node_pool.is_static:
             message = f"{node_pool.display_name} is static: spec.replicas sets its size"

@@ -1,4 +1,4 @@
-"""The expiration method: replaces nodes older than ``expireAfter`` (R6).
+"""The expiration method: replaces nodes older than ``expireAfter``.
 
 It acts on the NodeClaim's ``Expired`` condition. Like the other methods, it respects budgets.
 PDBs and do-not-disrupt pods block it unless the NodeClaim has a ``terminationGracePeriod``.

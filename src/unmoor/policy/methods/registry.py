@@ -1,4 +1,4 @@
-"""The disruption methods in priority order (R8).
+"""The disruption methods in priority order.
 
 The order is expiration, drift, emptiness, consolidation. The first method with a command wins, and
 the next pass starts from the top.

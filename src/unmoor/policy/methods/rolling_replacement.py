@@ -131,7 +131,7 @@ class RollingMethod(msgspec.Struct, frozen=True):
 
 
 def check_other_controller(candidate: Candidate, spec: RollingMethod) -> Verdict | None:
-    """Return a verdict if another controller is disrupting the node (R14)."""
+    """Return a verdict if another controller is disrupting the node."""
     value = candidate.node.metadata.annotations.get(names.VOLUNTARY_DISRUPTION)
     if value in {None, names.DISRUPTION_EXPIRED, names.DISRUPTION_DRIFTED}:
         return None
@@ -149,7 +149,7 @@ def format_reason(cause: str, work: str) -> str:
 
 
 def has_cause(reason: str, cause: str) -> bool:
-    """Check whether ``format_reason`` built ``reason`` from ``cause`` (R54)."""
+    """Check whether ``format_reason`` built ``reason`` from ``cause``."""
     return reason.startswith(format_reason(cause, ""))
 
 
@@ -295,7 +295,7 @@ def _select_batch(
 ) -> Sequence[Candidate]:
     """Return the first node, and the later ones of its pool that may be replaced with it.
 
-    They must have the same cause, since a command records only one (R54). Without a budget nothing
+    They must have the same cause, since a command records only one. Without a budget nothing
     says how many nodes may be down at once, so the first node stays alone. So does a canary.
     """
     first, simulation = ordered[0], ctx.simulation
@@ -409,7 +409,7 @@ def get_condition_age_s(candidate: Candidate, condition: str, moment: Moment) ->
 def get_sort_key(
     node: Node, node_claim: NodeClaim | None, spec: RollingMethod
 ) -> tuple[float, float, str]:
-    """Return a sort key that puts the node with the oldest condition first (T050, T062)."""
+    """Return a sort key that puts the node with the oldest condition first."""
     since = None if node_claim is None else node_claim.since(spec.condition)
     created_at = (node_claim or node).metadata.creation_timestamp if spec.is_oldest_first else None
     since_s, created_s = (

@@ -1,7 +1,7 @@
 """Replaces the nodes of a static pool one for one, so that it keeps its ``replicas``.
 
 The replacement is launched even if no pod needs it. Where the pool allows, it is at least as large
-as the node that it replaces (R90).
+as the node that it replaces.
 """
 
 from __future__ import annotations

@@ -26,12 +26,12 @@ from unmoor.model.state.snapshot import View
 
 
 def find_nominated_pod(view: View, node: Node, moment: Moment) -> Pod | None:
-    """Return a pod that is nominated to the node, if any (T114)."""
+    """Return a pod that is nominated to the node, if any."""
     for pod in view.pods_nominated_to(node.name):
         if not _is_finished(pod):
             return pod
     node_claims = view.node_claims_by_provider_id(node.provider_id)
-    # A nomination for a NodeClaim carries over to its node (T174).
+    # A nomination for a NodeClaim carries over to its node.
     targets = [
         NODES.ref(node.name),
         *(view.claim_ref(node_claim.name) for node_claim in node_claims),
@@ -88,7 +88,7 @@ def _list_upcoming_targets(
     """Yield the uninitialized nodes and in-flight NodeClaims.
 
     Each item is its name in ``state``, the reference under which its nominations are stored, and
-    its NodeClaim, if any. A nomination for a NodeClaim carries over to its node (T174).
+    its NodeClaim, if any. A nomination for a NodeClaim carries over to its node.
     """
     for state_node in state.nodes:
         if state_node.is_initialized:
@@ -108,7 +108,8 @@ def _list_upcoming_targets(
 
 def _list_nominated_pods(view: View, target: Ref, moment: Moment) -> list[Pod]:
     observation = view.observation(QueryKind.NOMINATION, str(target))
-    if observation is None or moment.mono >= observation.at.after(get_window_s(view)):  # T188
+    # A nomination expires, so that a pod that is never bound does not protect the node forever.
+    if observation is None or moment.mono >= observation.at.after(get_window_s(view)):
         return []
     nominees = (view.get(PODS, name, namespace) for namespace, name in observation.result or ())
     return [pod for pod in nominees if pod is not None and _needs_node(view, pod)]

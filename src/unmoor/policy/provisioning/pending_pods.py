@@ -3,14 +3,14 @@
 | pod | counts | reason |
 |---|---|---|
 | marked Unschedulable | yes | nothing else adds capacity |
-| the same, by another scheduler | yes | the same (R40) |
+| the same, by another scheduler | yes | the same |
 | not marked Unschedulable | no | it may still fit |
 | nominated to a node that is not deleted | no | preemption is freeing capacity |
 | gated, deleted, finished | no | it should not run now |
 | DaemonSet or static | no | it is tied to one node |
 | requires a node without a NodePool | no | it opts out |
-| on a deleted managed node, with a controller | yes | its replacement needs a node (T216) |
-| the same, without a controller | no | it is not recreated (R38) |
+| on a deleted managed node, with a controller | yes | its replacement needs a node |
+| the same, without a controller | no | it is not recreated |
 """
 
 from __future__ import annotations

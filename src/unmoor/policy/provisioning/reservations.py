@@ -62,12 +62,11 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
     """
     uncreated: tuple[ReplacementSpec, ...]
     """Replacements without a NodeClaim. They already count against limits, because provisioning and
-    commands create NodeClaims concurrently from separate views (R41).
+    commands create NodeClaims concurrently from separate views.
     """
     recallable: frozenset[str]
     """Nodes that a command has cordoned but not yet validated. They count as schedulable: if a
-    pending pod fits on one, it is nominated there, and the command continues without that node
-    (R30).
+    pending pod fits on one, it is nominated there, and the command continues without that node.
     """
     owners: frozenset[str]
     """The UIDs of the moved pods' controllers."""

@@ -1,6 +1,6 @@
 """Finds nodes that have been NotReady for too long to count as capacity.
 
-A starting or briefly unreachable node still counts, since its taints are temporary (T313). But
+A starting or briefly unreachable node still counts, since its taints are temporary. But
 kube-scheduler binds nothing there meanwhile, so after a timeout pending pods get other capacity.
 
 A NodePool whose nodes repeatedly never become ready stops launching for a while. None of this is

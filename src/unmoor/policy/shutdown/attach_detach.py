@@ -180,7 +180,7 @@ def format_multi_attach_error(volume: str, namespace: str, users: Collection[Key
 
 
 def format_forced_detach(volume: str, node_name: str, waited_s: float) -> str:
-    """Return the warning about a mounted volume that is detached on timeout (R26)."""
+    """Return the warning about a mounted volume that is detached on timeout."""
     return (
         f'Volume "{volume}" is force detached from node "{node_name}", which did not unmount it '
         f"within {waited_s:g} s. A workload that still runs there risks data corruption: "

@@ -248,7 +248,8 @@ def _find_warnings(config: Config) -> Iterator[str]:
     if config.is_active and not config.by_priority:
         regular, critical = config.buckets
         reserved = _format_field(CRITICAL_PERIOD, config.critical_period_s)
-        if not regular.period_s:  # R23
+        # The kubelet accepts equal periods, so they are a warning and not an error.
+        if not regular.period_s:
             total = _format_field(PERIOD, config.period_s)
             yield f"{reserved} takes all of {total}: regular pods get 0 s; raise {PERIOD}"
         if not critical.period_s:

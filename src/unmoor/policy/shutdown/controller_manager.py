@@ -30,7 +30,7 @@ class ControllerManagerOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 def is_out_of_service(node: Node | None, options: ControllerManagerOptions) -> bool:
     """Return whether the feature gate is on and the node has the out-of-service taint, with any
-    value and effect (R25).
+    value and effect.
     """
     return (
         node is not None

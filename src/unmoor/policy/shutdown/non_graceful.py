@@ -1,6 +1,6 @@
 """Describes the pods and volumes stuck on a lost node, and what happens to them next.
 
-This models kube-controller-manager with default flags (R25, R26). The controller, ``unmoor rescue``
+This models kube-controller-manager with default flags. The controller, ``unmoor rescue``
 and ``unmoor explain`` all use it. It does not decide whether the machine is powered off.
 """
 

@@ -1,4 +1,4 @@
-"""Decides who set a node's out-of-service taint, and whether the controller may set it (R75).
+"""Decides who set a node's out-of-service taint, and whether the controller may set it.
 
 The taint has the value that Kubernetes documents, so that tolerations match it. To recognize its
 own taint, unmoor writes an annotation in the same patch that names the cluster and repeats the
@@ -40,7 +40,7 @@ class TaintRecord(msgspec.Struct, frozen=True):
 
 
 def get_out_of_service_taints(node: Node) -> tuple[Taint, ...]:
-    """Return the node's out-of-service taints, whatever their value and effect (R25)."""
+    """Return the node's out-of-service taints, whatever their value and effect."""
     return tuple(taint for taint in node.spec.taints if taint.key == names.OUT_OF_SERVICE)
 
 

@@ -1,6 +1,6 @@
 """The force-delete decisions of Kubernetes' pod garbage collector.
 
-Tolerations are ignored here: they only affect whether a deletion starts (R25).
+Tolerations are ignored here: they only affect whether a deletion starts.
 """
 
 from __future__ import annotations

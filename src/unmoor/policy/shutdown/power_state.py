@@ -1,4 +1,4 @@
-"""Decides whether a node's machine is confirmed to be powered off (R74).
+"""Decides whether a node's machine is confirmed to be powered off.
 
 That takes a recent response about this one machine, requested after its kubelet stopped
 heartbeating: "stopped" or "terminated" from the cloud, or "off" from the fencing plug-in. If either

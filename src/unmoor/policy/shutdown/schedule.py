@@ -89,7 +89,7 @@ class ShutdownSchedule(msgspec.Struct, frozen=True, kw_only=True, rename="camel"
 
 
 def get_priority(pod: Pod) -> int:
-    """Return ``spec.priority``, or that of the built-in class that a static pod names (R70)."""
+    """Return ``spec.priority``, or that of the built-in class that a static pod names."""
     if pod.spec.priority is not None:
         return pod.spec.priority
     return _BUILT_IN_CLASSES.get(pod.spec.priority_class_name, 0)

@@ -29,7 +29,7 @@ def is_announced_by_kubelet(node: Node) -> bool:
 
 
 def not_ready(now: datetime) -> JSON:
-    """The node's Ready condition during a shutdown (R21)."""
+    """The node's Ready condition during a shutdown."""
     ready = {
         "type": "Ready",
         "status": "False",

@@ -1,7 +1,7 @@
 """Drain planning: which pods to evict next, drain deadlines, and PDB lookups.
 
 A drain proceeds in tiers: workloads, then system-cluster-critical, then system-node-critical
-pods (R19). A tier starts when every pod of the previous one is gone or stuck. A pod is evicted
+pods. A tier starts when every pod of the previous one is gone or stuck. A pod is evicted
 ahead of its tier if its grace period would otherwise not fit before the deadline. With a
 deadline, the longest grace period in a tier goes first.
 
@@ -82,7 +82,7 @@ def get_default_deadline_s(view: View, node: Node) -> float | None:
 def get_deadline(node: Node, default_s: float | None) -> DrainDeadline:
     """Return the earlier of ``default_s`` and the node's annotation, counted from its deletion.
 
-    The annotation is a duration ("10m") or an RFC 3339 time. By default there is no deadline (R6).
+    The annotation is a duration ("10m") or an RFC 3339 time. By default there is no deadline.
     """
     since = node.metadata.deletion_timestamp
     times = [] if since is None or default_s is None else [add_seconds(since, default_s)]
@@ -128,13 +128,13 @@ class DrainPlan(msgspec.Struct, frozen=True):
     to_evict: tuple[Pod, ...] = ()
     """Pods to evict now, in this order."""
     to_shorten: tuple[Pod, ...] = ()
-    """Terminating pods whose grace period must be shortened to meet the deadline (E10)."""
+    """Terminating pods whose grace period must be shortened to meet the deadline."""
     to_force_delete: tuple[Pod, ...] = ()
     """Pods that are not yet terminating at the deadline. They are deleted regardless of PDBs, and
-    reported (E12).
+    reported.
     """
     stuck: tuple[Pod, ...] = ()
-    """Stuck terminating pods, which are no longer waited for (T078)."""
+    """Stuck terminating pods, which are no longer waited for."""
     waiting_for: EvictionPriority | None = None
     """The workload that must be rescheduled first; until then, some of this node's pods are not
     evicted.
@@ -158,7 +158,7 @@ def plan_drain(
     """Group a node's pods by what the drain does next.
 
     ``returning`` holds the UIDs of pods that tolerate the cordon and keep being scheduled back onto
-    the node. They delay the end of the drain, but not the eviction of critical pods (R1).
+    the node. They delay the end of the drain, but not the eviction of critical pods.
     ``abandoned`` holds those among them that are no longer waited for.
     """
     all_pods = tuple(node_pods)
@@ -178,7 +178,8 @@ def plan_drain(
         p for p in running if get_tier(p) == tier or p.uid in returning or is_urgent(p, left_s)
     ]
     if left_s is not None:
-        to_evict.sort(key=lambda pod: (-pod.grace_s, pod.key))  # R19: the longest grace first
+        # The pods with the longest grace period go first, since they need the most time to stop.
+        to_evict.sort(key=lambda pod: (-pod.grace_s, pod.key))
     return DrainPlan(waiting, tuple(to_evict), _find_overrunning(waiting, deadline, now), (), stuck)
 
 
@@ -196,7 +197,7 @@ def is_deadline_near(view: View, node_pods: Iterable[Pod], left_s: float | None)
 
 def is_urgent(pod: Pod, left_s: float | None) -> bool:
     """Return whether the pod must be evicted now, because its grace period needs all the remaining
-    time (E10).
+    time.
     """
     return left_s is not None and pod.grace_s >= left_s
 
@@ -257,7 +258,7 @@ def _selects(pdb: PodDisruptionBudget, pod: Pod) -> bool:
 
 
 def is_pdb_exhausted(pdb: PodDisruptionBudget, pod: Pod) -> bool:
-    """Return whether the PDB would reject the pod's eviction now (C01)."""
+    """Return whether the PDB would reject the pod's eviction now."""
     return pdb.is_consumed_by(pod) and (
         pdb.status.disruptions_allowed <= 0
         or pdb.is_stale
@@ -285,7 +286,7 @@ def describe_pdb_block(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
     name = f"{pod.namespace}/{pod.name}"
     listed = ", ".join(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs)
     if len(pdbs) > 1:
-        # The Eviction API returns 500 as long as both exist (E01).
+        # The Eviction API returns 500 as long as both exist.
         return (
             f"pod {name} matches {len(pdbs)} PDBs ({listed}), and the Eviction API rejects such "
             "pods: delete a PDB, or narrow its selector"

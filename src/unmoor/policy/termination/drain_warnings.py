@@ -1,6 +1,6 @@
 """Warnings about the pods that a manual drain evicts.
 
-Bare pods (R7), pods with emptyDir data and do-not-evict pods (R17) are evicted anyway. ``kubectl
+Bare pods, pods with emptyDir data and do-not-evict pods are evicted anyway. ``kubectl
 drain`` rejects the first two without extra flags.
 """
 

@@ -227,7 +227,7 @@ def map_node_pool_to_node_claims(
 def _node_pool_state(pool: NodePool) -> tuple[object, ...]:
     """Return the fields of a NodePool whose change requeues its NodeClaims.
 
-    They include the hash annotation, without which static drift is not detected (T106).
+    They include the hash annotation, without which static drift is not detected.
     """
     stamp = pool.metadata.annotations.get(pool.terms.pool_hash)
     return (pool.uid, pool.definition, pool.is_deleting, stamp)

@@ -1,7 +1,7 @@
 """Graceful node shutdown through the API server, for a kubelet whose own feature is disabled.
 
 ``ApiNode`` implements ``LocalNode`` and ``Killer``. It watches its Node and that node's pods, so it
-need not list them when a shutdown starts. It never force-deletes a pod (R73).
+need not list them when a shutdown starts. It never force-deletes a pod.
 """
 
 from __future__ import annotations

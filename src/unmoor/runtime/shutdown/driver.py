@@ -42,7 +42,7 @@ class ShutdownDriver:
 
         Call this only once. ``is_killer_remote`` means that pods are terminated by requests that
         may be lost. Each is then retried until the grace period of the pod's priority group ends,
-        and is cancelled if the shutdown is (R73).
+        and is cancelled if the shutdown is.
         """
         try:
             self._apply(graceful.start(self.state.config, is_killer_remote=is_killer_remote))

@@ -57,7 +57,7 @@ class InvariantTolerances(msgspec.Struct, kw_only=True):
     """How long a command keeps the last ready replica of a workload."""
     returning_pods_threshold: int = 3
     """How often the pods of one owner may return to a draining node before the drain stops waiting
-    for them (R1).
+    for them.
     """
 
 

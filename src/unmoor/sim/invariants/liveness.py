@@ -113,7 +113,7 @@ def _instances_have_node_claims(truth: GroundTruth) -> Iterator[LivenessGap]:
     """Every running instance has a NodeClaim.
 
     An instance that has a node but whose NodePool is gone is exempt, because a user must decide
-    about it (T03).
+    about it.
     """
     tokens = set()
     for node_claim in truth.all("Machine"):

@@ -32,7 +32,7 @@ class MethodContract(msgspec.Struct, frozen=True, kw_only=True):
     """What the invariants expect of a disruption method."""
 
     is_enabled: Callable[[JSON], bool]
-    """Whether a NodePool enables the method (R6)."""
+    """Whether a NodePool enables the method."""
     evicts_pods: bool
     """Whether it may delete a node that has workload pods."""
     overdue_reason: Callable[[GroundTruth, JSON, JSON], str]
@@ -145,7 +145,7 @@ def _expiration_overdue(truth: GroundTruth, node: JSON, node_pool: JSON) -> str:
     return f"it is empty and older than {ttl_s} s" if is_late else ""
 
 
-# Drift. It is enabled unless its feature gate is off (R15). Its detection is tested in
+# Drift. It is enabled unless its feature gate is off. Its detection is tested in
 # tests/policy.
 
 

@@ -113,7 +113,7 @@ class NominationChecker:
         """The last batch checked; reset when the cluster changes."""
         self._cached_result: list[InfeasibleNomination] = []
         self._validated_at: dict[str, float] = {}
-        """By command name: when it left Pending, after which its cordons are final (R58)."""
+        """By command name: when it left Pending, after which its cordons are final."""
         truth.server.observers.append(self._observe)
 
     def _observe(self, _resource: Resource[Any], entry: WriteRecord) -> None:
@@ -202,9 +202,7 @@ class NominationChecker:
         return frozenset(reason.constraint for reason in known_failures) or None
 
     def _is_cordon_revocable(self, target: str, cutoff: float) -> bool:
-        """Return whether a command cordoned the node and may still uncordon it for a pending pod
-        (R58).
-        """
+        """Return whether the node's command may still uncordon it for a pending pod."""
         node = self._truth.get("Node", target.removeprefix("node/"))
         writer = self._truth.cordoned_by.get(uid_of(node)) if node is not None else None
         if node is None or writer in {None, USER}:

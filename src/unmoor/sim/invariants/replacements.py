@@ -84,7 +84,7 @@ def workload_pods(truth: GroundTruth, node_claim: JSON) -> list[JSON]:
 
 def replaced_provider_ids(truth: GroundTruth, node_claim: JSON) -> frozenset[str]:
     """Return the provider IDs of the nodes that this NodeClaim replaces. They do not count against
-    the NodePool's limits (R41).
+    the NodePool's limits.
     """
     command = (
         truth.get("Disruption", replacement_for(node_claim)) if is_replacement(node_claim) else None

@@ -229,7 +229,7 @@ class InvariantChecker:
         return seems_old and age_s <= tolerances.invisible_s + tolerances.staleness_s
 
     def may_terminate_under(self, node: JSON, pod: JSON) -> bool:
-        """Return whether the instance may be terminated with this pod still on it (R1)."""
+        """Return whether the instance may be terminated with this pod still on it."""
         if not is_workload(pod) or self.is_stuck(pod):
             return True
         if self.is_unseen(pod) or self.is_past_deadline(node):
@@ -359,7 +359,7 @@ def _finalizer_outlasts_instance(
 def user_cordon_is_kept(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """Check that unmoor never removes a user's cordon (R27)."""
+    """Check that unmoor never removes a user's cordon."""
     del write
     old, new = entry.old, entry.obj
     if old is None or entry.type == "DELETED" or not old["spec"].get("unschedulable"):
@@ -485,7 +485,7 @@ def _limits_hold(
 def _method_is_enabled(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A command includes only nodes whose NodePool enables its method (R6)."""
+    """A command includes only nodes whose NodePool enables its method."""
     del write
     if entry.type != "ADDED":
         return

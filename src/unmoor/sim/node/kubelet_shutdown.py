@@ -88,7 +88,7 @@ class KubeletShutdown:
         return pods
 
     async def announce(self) -> None:
-        """Set Ready to False (R21)."""
+        """Set Ready to False."""
         node = await self._live_node()
         if not status.is_announced_by_kubelet(node):
             await self._patch_status(node, status.not_ready(self._ctx.clock.now().wall))

@@ -301,7 +301,7 @@ class SwarmRun:
         )
 
     def _check_user_cordons(self) -> None:
-        """A user's cordon stays until a user removes it (R27)."""
+        """A user's cordon stays until a user removes it."""
         for node in self._truth.all("Node"):
             if uid_of(node) in self._user.cordons and not node["spec"].get("unschedulable"):
                 message = f"a user's cordon on node {name_of(node)} was removed"

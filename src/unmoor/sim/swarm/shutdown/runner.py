@@ -158,7 +158,7 @@ class _ShutdownRun(SwarmRun):
     def _failover_gaps(self) -> Iterator[tuple[str, str, Ref]]:
         """Yield each stopped machine's missing taint and remaining stateful pods.
 
-        A node is skipped if a user has added or removed its out-of-service taint (R75).
+        A node is skipped if a user has added or removed its out-of-service taint.
         """
         for name in filter(self._is_stopped, self._managed_nodes()):
             if name in self._outages.overridden:
