@@ -18,12 +18,13 @@ from unmoor.model.core.meta import JSON, OwnerReference, Ref
 from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.state.snapshot import View
+from unmoor.sim.apiserver.create_defaults import SYSTEM_PRIORITY_CLASSES
 from unmoor.sim.fixtures import settings_config_map
 from unmoor.sim.node.kubelet import HOLLOW_LABEL, READY
 
 PLACEHOLDER_LABEL = f"{names.SIM_GROUP}/stand-in"
-"""Marks a pod owner that was generated because the dump lacks it."""
-_WORKLOADS = ("ReplicaSet", "StatefulSet", "DaemonSet", "Job")
+"""Marks an owner that was generated because the dump lacks it."""
+_WORKLOADS = ("Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "Job")
 _DRIFTED_SPECS: dict[str, JSON] = {
     DriftReason.IMAGE: {"image": "ami-outdated"},
     DriftReason.SUBNET: {"subnet": "subnet-outdated"},
@@ -48,12 +49,15 @@ def prepare_objects(snapshot: ClusterSnapshot, overrides: Mapping[str, str]) -> 
         elif ref.kind == "Pod":
             body.setdefault("spec", {})
             _complete_pod(view, ref, objects)
+        elif ref.kind == "ReplicaSet":
+            _complete_owners(view, ref, objects)
         elif ref.kind == "Node" and kinds.INSTANCES.ref(ref.name) not in objects:
             meta["labels"] = {**meta.get("labels", {}), HOLLOW_LABEL: names.TRUE}
         elif ref.kind == "Instance":
             node_claim = view.get(kinds.NODE_CLAIMS, body.get("spec", {}).get("machine", ""))
             if node_claim and (drift := node_claim.condition(CLAIM_DRIFTED)) and drift.is_true:
                 body["spec"] |= _DRIFTED_SPECS.get(drift.reason, {})
+    _add_priority_classes(objects)
     config = view.get(kinds.CONFIG_MAPS, identity.settings_name, identity.namespace)
     data = override(
         config.data if config else {}, {**overrides, "aws.clusterName": identity.cluster}
@@ -67,7 +71,31 @@ def _complete_pod(view: View, ref: Ref, objects: dict[Ref, JSON]) -> None:
     node = view.node(pod.node_name)
     if pod.status.phase == "Running" and not pod.is_ready and node and node.is_ready:
         meta["annotations"] = {**meta.get("annotations", {}), READY: names.FALSE}
-    owners = []
+    _complete_owners(view, ref, objects)
+
+
+def _add_priority_classes(objects: dict[Ref, JSON]) -> None:
+    """Add the PriorityClasses that the dump lacks, without which no pod that names one is admitted.
+
+    Each takes its value from a pod that carries it. Pods come first, since templates have none.
+    """
+    pods = [body["spec"] for ref, body in objects.items() if ref.kind == "Pod"]
+    daemons = (body for ref, body in objects.items() if ref.kind == "DaemonSet")
+    for spec in (*pods, *(body["spec"]["template"].get("spec", {}) for body in daemons)):
+        ref = kinds.PRIORITY_CLASSES.ref(spec.get("priorityClassName", ""))
+        if ref.name and ref.name not in SYSTEM_PRIORITY_CLASSES and ref not in objects:
+            objects[ref] = {
+                "apiVersion": kinds.PRIORITY_CLASSES.api_version,
+                "kind": ref.kind,
+                "metadata": {"name": ref.name},
+                "value": spec.get("priority", 0),
+                "preemptionPolicy": spec.get("preemptionPolicy", "PreemptLowerPriority"),
+            }
+
+
+def _complete_owners(view: View, ref: Ref, objects: dict[Ref, JSON]) -> None:
+    """Keep custom owners, generate missing workloads, and drop other owners that are missing."""
+    meta, owners = objects[ref]["metadata"], []
     for owner in meta.pop("ownerReferences", ()):
         resource = kinds.KINDS.get(owner.get("kind"))
         if resource is None or _is_namesake(owner):
@@ -99,6 +127,7 @@ def _build_placeholder_owner(view: View, ref: Ref, uid: str) -> JSON:
     """
     labels = {PLACEHOLDER_LABEL: names.TRUE}
     size = sum(not (pod.is_terminal or pod.is_deleting) for pod in view.pods_owned_by(uid))
+    size += sum(revision.spec.desired for revision in view.replica_sets_owned_by(uid))
     pod: JSON = {"containers": [{"name": "unknown", "image": "unknown"}]}
     if ref.kind == "DaemonSet":
         pod["nodeSelector"] = labels

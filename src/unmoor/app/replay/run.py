@@ -14,6 +14,7 @@ from unmoor.app.replay.churn import Churn
 from unmoor.app.replay.violations import ReplayViolation, ViolationKind, ViolationWatcher
 from unmoor.app.replay.world import Restored
 from unmoor.app.snapshot.types import ClusterSnapshot
+from unmoor.engine.node_prices import NodePrices
 from unmoor.model import kinds, names
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.moment import HOUR
@@ -110,11 +111,7 @@ class _Recorder:
         self._commands: dict[str, ReplayedCommand] = {}
         self._last_command_end_s = 0
         self._crashes: dict[str, None] = {}
-        self._prices = {
-            (t.name, o.zone, o.capacity_type): 0.0 if o.size else o.price_usd_per_h or None
-            for t in env.survey.types
-            for o in t.offerings
-        }
+        self._prices = NodePrices(env.survey.store, {t.name: t for t in env.survey.types})
         for node in env.survey.store.sorted(kinds.NODES):
             self._on_change("Node", None, node)
         self._before = self._costs.hourly_cost()
@@ -136,13 +133,15 @@ class _Recorder:
         if new is None or (kind == "Instance" and new.spec.is_terminating):
             self._costs.stop((new or old).name, now_s)
         elif old is None and kind == "Instance":
-            offering_key = (new.spec.instance_type, new.spec.zone, new.spec.capacity_type)
-            self._costs.start(new.name, now_s, self._prices.get(offering_key))
+            claim = self._env.ctx.store.node_claim(new.spec.node_claim)
+            labels = (claim.metadata.labels if claim else {}) | {
+                names.INSTANCE_TYPE: new.spec.instance_type,
+                names.ZONE: new.spec.zone,
+                names.CAPACITY_TYPE: new.spec.capacity_type,
+            }
+            self._costs.start(new.name, now_s, self._prices.get(labels))
         elif old is None:
-            labels = new.metadata.labels
-            capacity_type = names.get_capacity_type(labels)
-            offering_key = (labels.get(names.INSTANCE_TYPE), labels.get(names.ZONE), capacity_type)
-            self._costs.start(new.name, now_s, self._prices.get(offering_key))
+            self._costs.start(new.name, now_s, self._prices.get(new.metadata.labels))
 
     def _on_write(self, resource: kinds.Resource[Any], entry: WriteRecord) -> None:
         if resource.kind != kinds.DISRUPTIONS.kind or entry.type == "DELETED":
@@ -182,7 +181,7 @@ class _Recorder:
                 evictions=moves.total(),
                 max_evictions_per_pod=max(moves.values(), default=0),
                 pending_pods_before=len(before.pods_without_node()),
-                pending_pods_after=len(after.pods_without_node()),
+                pending_pods_after=len(after.pods_without_node()) + len(env.successors.errors),
                 churn_events=churn_events,
             ),
             violation_counts={

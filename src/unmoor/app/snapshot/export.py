@@ -41,8 +41,9 @@ def export_objects(snapshot: ClusterSnapshot) -> ManifestList:
         body = _export_object(snapshot, resource, obj)
         meta = body["metadata"]
         meta.setdefault("creationTimestamp", rfc3339(snapshot.moment.wall))
-        if resource is not kinds.PODS and "ownerReferences" in meta:
-            # The garbage collector would delete objects whose owner is missing.
+        if resource not in (kinds.PODS, kinds.REPLICA_SETS) and "ownerReferences" in meta:
+            # The garbage collector would delete objects whose owner is missing. The owners of pods
+            # and ReplicaSets define workloads, so the caller has to supply the missing ones.
             meta["ownerReferences"] = [o for o in meta["ownerReferences"] if o["uid"] in uids]
             for owner in meta["ownerReferences"]:
                 if api is KarpenterApi.V1 and kinds.stored_kind(owner["kind"]) != owner["kind"]:

@@ -1,8 +1,8 @@
 """Controllers for a cluster restored from a dump.
 
 A dump can lack owners and templates, and no operators run. A deleted pod is therefore replaced by a
-copy of itself, whatever its controller, with the changes that a known template implies. Restored
-pods and running nodes are never modified.
+copy of itself, whatever its controller, with the changes that a known template implies. It is not
+replaced once that controller is gone. Restored pods and running nodes are never modified.
 
 Not simulated: rollouts, Job completion, owner status and volume attachment.
 """
@@ -33,7 +33,8 @@ from unmoor.sim.node.kubelet_status import ready_condition
 
 MAX_NAME_PREFIX_CHARS = 200
 _COPIED = ("namespace", "labels", "annotations", "ownerReferences")
-_NOT_COPIED = ("nodeName", "schedulerName", "ephemeralContainers")
+_NOT_COPIED = ("nodeName", "schedulerName", "ephemeralContainers", "priority")
+"""The spec fields that are not copied. Admission computes the priority from the class."""
 
 
 def workload_uid(pod: Pod) -> str:
@@ -87,12 +88,24 @@ class PodReplacer(SimController):
     async def sync(self, key: Key, moment: Moment) -> float | None:
         del moment
         pod = self._to_replace[key[0]]
-        await self._create_copy(pod, self.origin[pod.key])
+        if self._has_owner(pod):
+            await self._create_copy(pod, self.origin[pod.key])
         del self._to_replace[key[0]]
         return None
 
+    def _has_owner(self, pod: Pod) -> bool:
+        """Return False if the pod's controller is gone or going, as an evicted Spark driver is."""
+        ref = pod.metadata.controller
+        resource = kinds.KINDS.get(ref.qualified_kind) if ref else None
+        if ref is None or resource is None:
+            return True
+        owner = self.store.get(resource, ref.name, pod.namespace if resource.is_namespaced else "")
+        return owner is not None and owner.uid == ref.uid and not owner.is_deleting
+
     async def scale_up(self, template_pod: Pod) -> None:
         """Add a copy of a restored pod to its workload."""
+        if not self._has_owner(template_pod):
+            return
         self.replicas[workload_uid(template_pod)] += 1
         await self._create_copy(template_pod, None)
 
