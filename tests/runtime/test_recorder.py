@@ -115,6 +115,13 @@ async def test_an_event_as_kubectl_describe_shows_it(env: RecorderHarness) -> No
     }
 
 
+async def test_control_characters_in_a_message_are_escaped(env: RecorderHarness) -> None:
+    recorder = env.recorder()
+    recorder.publish(make_event("paused: \x1b[2J\u202e"), START)
+    await recorder.flush()
+    assert env.store.only["message"] == r"paused: \x1b[2J\u202e"
+
+
 async def test_event_is_created_in_its_objects_namespace(env: RecorderHarness) -> None:
     recorder = env.recorder()
     recorder.publish(make_event(on=PODS.ref("cart-0", "shop")), START)

@@ -8,6 +8,8 @@ from typing import Any
 
 import click
 
+from unmoor.model.formatting import escape_unprintable
+
 
 class Failure(click.ClickException):
     """Prints ``message``, then a line per item of ``details``, to stderr and exits with 1."""
@@ -20,4 +22,4 @@ class Failure(click.ClickException):
     def show(self, file: Any = None) -> None:
         for prefix, text in (("unmoor: ", self.message), *(("  ", line) for line in self.details)):
             line = " ".join(text.splitlines())  # server errors can span several lines
-            click.echo(f"{prefix}{line}", file=file or sys.stderr)
+            click.echo(prefix + escape_unprintable(line), file=file or sys.stderr)

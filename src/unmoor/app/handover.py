@@ -39,8 +39,8 @@ async def select_pools(api: Api, action: Action, pool_names: Sequence[str]) -> l
     """Return the named pools, or all if none is named. Raises Failure if one cannot be changed."""
     pools = await _list_pools(api)
     if missing := [name for name in pool_names if name not in pools]:
-        existing = f"there are {format_names(sorted(pools))}" if pools else "the cluster has none"
-        raise Failure(f"nodepool/{missing[0]} not found: {existing}")
+        existing = f"these NodePools: {format_names(sorted(pools))}" if pools else "no NodePools"
+        raise Failure(f"nodepool/{missing[0]} not found; the cluster has {existing}")
     selected = [pools[name] for name in dict.fromkeys(pool_names or sorted(pools))]
     for pool in selected:
         _plan_change(action, pool, is_named=bool(pool_names))

@@ -17,7 +17,7 @@ from unmoor.inputs.files import InputError, read_text
 from unmoor.model.cloudprovider import price_file, pricing
 from unmoor.model.cloudprovider.pricing import PriceBook, PriceError
 from unmoor.model.cloudprovider.types import InstanceType
-from unmoor.model.formatting import format_names
+from unmoor.model.formatting import escape_unprintable, format_names
 
 _NUMBER = re.compile(r"([+-]?)[0-9]+(?:\.[0-9]+)?")
 """Matches a percentage that lacks its % sign."""
@@ -89,7 +89,7 @@ def read_price_text(spec: str) -> str:
 
 
 def _parse_price_file(file: str, text: str, fallback: PriceBook | None) -> PriceBook:
-    name = "".join(char if char.isprintable() else "?" for char in Path(file).name)
+    name = escape_unprintable(Path(file).name)
     book = price_file.read(name, text, fallback_factor=1.0 if fallback else None)
     if not fallback:
         return book

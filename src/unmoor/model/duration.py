@@ -20,6 +20,7 @@ _NANOSECONDS = {
     "h": 3600 * 10**9,
 }
 _PART = re.compile(r"(?:([0-9]+)(?:\.([0-9]*))?|\.([0-9]+))(ns|us|\u00b5s|\u03bcs|ms|s|m|h)")
+_DAYS = re.compile(r"([+-]?)([0-9]{1,9}(?:\.[0-9]{1,9})?)d(.{0,100})")
 _LARGE_UNITS = (("h", 3600 * 10**9), ("m", 60 * 10**9))
 
 
@@ -29,7 +30,7 @@ class DurationError(ValueError):
     def __init__(
         self, value: str, hint: str = "use numbers with units, e.g. 1h30m or 300ms"
     ) -> None:
-        self.value = value
+        self.value, self.hint = value, hint
         super().__init__(f"{value!r} is not a duration: {hint}")
 
 
@@ -40,6 +41,16 @@ def parse(text: str) -> float:
     a plain "0". There is no unit for days.
     """
     return _parse_ns(text) / 10**9
+
+
+def parse_with_days(text: str) -> float:
+    """Like :func:`parse`, but also accept days first, as in 7d or 1d12h. It is for flags only."""
+    if (match := _DAYS.fullmatch(text)) is None:
+        return parse(text)
+    try:
+        return parse(f"{match[1]}{float(match[2]) * 24:f}h{match[3]}")
+    except DurationError as error:
+        raise DurationError(text, error.hint) from None
 
 
 def _parse_ns(text: str) -> int:

@@ -58,6 +58,16 @@ MAX_LISTED_NAMES = 3
 MAX_JOINED_CHARS = 300
 
 
+def escape_unprintable(text: str) -> str:
+    """Write control and formatting characters as escapes, so that a user's text stays text.
+
+    A terminal executes control characters, and U+202E reverses the text that follows it.
+    """
+    if text.isprintable():
+        return text
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+
+
 def pluralize(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 

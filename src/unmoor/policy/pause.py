@@ -14,6 +14,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.core.node import Node
+from unmoor.model.formatting import escape_unprintable
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
@@ -40,7 +41,8 @@ class Pause(msgspec.Struct, frozen=True):
         text += f" by {self.by}" if self.by else ""
         text += f" until {rfc3339(self.until)}" if self.until is not None else ""
         text += f": {self.reason}" if self.reason else ""
-        return text + (f" ({self.parse_error}; {INVALID_TIME_REMEDY})" if self.parse_error else "")
+        text += f" ({self.parse_error}; {INVALID_TIME_REMEDY})" if self.parse_error else ""
+        return escape_unprintable(text)  # The text also reaches conditions and logs.
 
 
 def parse_pause(text: str) -> Pause | None:

@@ -22,6 +22,7 @@ import structlog
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.formatting import escape_unprintable
 from unmoor.model.kinds import EVENTS, KINDS
 from unmoor.model.moment import rfc3339
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
@@ -258,7 +259,7 @@ class EventRecorder:
     async def _increment(self, series: _Series, now: datetime) -> None:
         body: JSON = {"count": series.count + 1, "lastTimestamp": rfc3339(now)}
         if series.is_combined:
-            body["message"] = _truncate(series.event.message)
+            body["message"] = _format_message(series.event.message)
         await self._api.patch(self._ref(series), body)
         series.count += 1
 
@@ -282,7 +283,7 @@ class EventRecorder:
             "involvedObject": {field: value for field, value in regarding.items() if value},
             "type": "Warning" if event.is_warning else "Normal",
             "reason": event.reason,
-            "message": _truncate(event.message),
+            "message": _format_message(event.message),
             "count": 1,
             "firstTimestamp": rfc3339(now),
             "lastTimestamp": rfc3339(now),
@@ -314,7 +315,9 @@ def _event_name(event: Publish, source: str) -> str:
     return f"{ref.name[:max_prefix].rstrip('.-')}.{digest}"
 
 
-def _truncate(message: str) -> str:
+def _format_message(message: str) -> str:
+    """Return the message as it is sent. It may quote an annotation, and kubectl prints it."""
+    message = escape_unprintable(message)
     if len(message) <= MAX_MESSAGE_CHARS:
         return message
     return message[: MAX_MESSAGE_CHARS - 3] + "..."

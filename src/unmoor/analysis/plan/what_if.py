@@ -317,8 +317,7 @@ def advance_to(projection: Projection, text: str) -> None:
     now = projection.moment.wall
     try:
         if text.startswith("+"):
-            hours = re.sub(r"^\+([0-9.]+)d", lambda days: f"+{float(days[1]) * 24:f}h", text)
-            ahead_s = duration.parse(hours[1:])
+            ahead_s = duration.parse_with_days(text[1:])
         else:
             at = datetime.fromisoformat(text)
             ahead_s = (to_utc(at.replace(tzinfo=at.tzinfo or now.tzinfo)) - now).total_seconds()

@@ -13,6 +13,7 @@ from typing import Any
 import click
 import msgspec
 
+from unmoor.app import terminal
 from unmoor.app.cli.options import CliCommand, cluster_options, log_options, output_option
 from unmoor.app.cli.run import PORT, validate_object_name
 from unmoor.app.cli.service import ServiceOutput
@@ -130,4 +131,4 @@ def _print_result(output: str, document: object, lines: list[str]) -> None:
     if output == "json":
         print_json(document)
     else:
-        click.echo("\n".join(lines))
+        terminal.echo("\n".join(lines))

@@ -12,7 +12,7 @@ import msgspec
 
 from unmoor.analysis.apply.next_action import ApplyMode
 from unmoor.analysis.plan.schema import PlanDocument
-from unmoor.app import signals
+from unmoor.app import signals, terminal
 from unmoor.app.apply import plan_file
 from unmoor.app.apply.cluster import TargetCluster
 from unmoor.app.apply.runner import ApplyState, PlanRunner
@@ -72,7 +72,7 @@ def apply(file: IO[bytes], *, dry_run: bool, yes: bool, output: str, **kwargs: A
     runner = session.run(is_preview=True)
     has_work = any(result.state is not ApplyState.ALREADY_DONE for result in runner.results)
     if has_work and not dry_run and not any(result.has_stopped for result in runner.results):
-        click.echo("\n".join(_format_results(plan, runner)), err=True)
+        terminal.echo("\n".join(_format_results(plan, runner)), err=True)
         if not yes:
             click.confirm("Evict these pods and remove these nodes?", abort=True, err=True)
             session.has_prompted = True
@@ -88,7 +88,7 @@ def apply(file: IO[bytes], *, dry_run: bool, yes: bool, output: str, **kwargs: A
             }
         )
     else:
-        click.echo("\n".join(_format_results(plan, runner)))
+        terminal.echo("\n".join(_format_results(plan, runner)))
     for number, result in enumerate(runner.results, 1):
         if result.has_stopped:
             raise Failure(
@@ -129,7 +129,7 @@ class _ApplySession:
         clock = SystemClock()
 
         def print_progress(text: str) -> None:
-            click.echo(f"{clock.now().wall:%H:%M:%S} {text}", err=True)
+            terminal.echo(f"{clock.now().wall:%H:%M:%S} {text}", err=True)
 
         async with connect(*self._cluster, clock) as api:
             target = TargetCluster(api, clock, self._options, print_progress)
@@ -151,7 +151,7 @@ class _ApplySession:
                 *_format_results(self._plan, self._active_runner),
                 "Nodes may still be cordoned.",
             )
-            click.echo("\n".join(lines), err=True)
+            terminal.echo("\n".join(lines), err=True)
 
 
 def _format_results(plan: PlanDocument, runner: PlanRunner) -> Iterator[str]:

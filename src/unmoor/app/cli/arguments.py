@@ -10,6 +10,7 @@ import click
 
 from unmoor.app.render.json_output import print_json
 from unmoor.app.startup import GLOBAL_FLAGS
+from unmoor.model.formatting import escape_unprintable
 
 
 def normalize_arguments(args: Sequence[str]) -> list[str]:
@@ -34,6 +35,7 @@ def report_usage_errors(args: Sequence[str]) -> Iterator[None]:
     try:
         yield
     except click.UsageError as error:
+        error.message = "\n".join(map(escape_unprintable, error.message.split("\n")))
         if _get_output_format(args) == "json":
             print_json({"error": {"kind": "usage", "message": error.format_message()}})
         raise

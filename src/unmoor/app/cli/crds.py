@@ -7,6 +7,11 @@ import click
 from unmoor.app.cli.options import CliCommand, output_option, print_yaml
 from unmoor.app.render.json_output import print_json
 
+_INSTANCE_NOTE = (
+    "unmoor: the output includes the Instance CRD, in which the simulated cloud keeps its "
+    "instances; it stays empty on AWS"
+)
+
 
 @click.command(
     cls=CliCommand,
@@ -39,11 +44,16 @@ def crds(api: str, mode: str, output: str) -> None:
     Without --mode beside, the output has CRDs of the same names as Karpenter's. Where Karpenter is
     or was installed, add them with `kubectl create`, since `kubectl apply` would overwrite its own.
 
+    That output also has the Instance CRD, in which the simulated cloud keeps its instances. It
+    stays empty with a real cloud.
+
     Text output is YAML documents; JSON output is one List.
     """
     from unmoor.model.crds import definitions  # noqa: PLC0415  # keeps --help fast
 
     items = (definitions.disruption_crd(),) if mode == "beside" else definitions.all_crds(api)
+    if mode != "beside":
+        click.echo(_INSTANCE_NOTE, err=True)
     if output == "json":
         print_json({"apiVersion": "v1", "kind": "List", "items": list(items)})
     else:

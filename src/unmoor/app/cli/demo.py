@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from unmoor.app import terminal
 from unmoor.app.bundled import find_example
 from unmoor.app.cli.options import CliCommand, FiniteRange, output_option, price_options
 from unmoor.app.errors import Failure
@@ -113,7 +114,7 @@ def _run_deprovisioning_demo(
     objects = read_manifests(folder or find_example("shop"), report=report)
     catalog, price_warning = pricing.load_catalog(options["prices"], keep_rest=options["keep_rest"])
     for warning in filter(None, (report.warning, price_warning)):
-        click.echo(f"unmoor: {warning}", err=True)
+        terminal.echo(f"unmoor: {warning}", err=True)
 
     async def run_demo() -> DemoResult:
         return await Demo(

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
+from unmoor.app import terminal
 from unmoor.app.cli.options import (
     DURATION,
     CliCommand,
@@ -298,7 +299,7 @@ async def _resolve_selector(api: KubeApi, options: DrainCliOptions) -> DrainCliO
             f"no node matches --selector {options.selector!r}; see `kubectl get nodes "
             "--show-labels`"
         )
-    click.echo(f"{pluralize(len(nodes), 'node')} selected: {format_names(nodes)}", err=True)
+    terminal.echo(f"{pluralize(len(nodes), 'node')} selected: {format_names(nodes)}", err=True)
     return msgspec.structs.replace(options, nodes=nodes)
 
 
@@ -332,12 +333,12 @@ async def _dry_run(options: DrainCliOptions) -> bool:
 
 def _print_dry_run(result: NodeDryRun) -> None:
     cordon_state = "is already cordoned" if result.is_cordoned else "would be cordoned"
-    click.echo(f"node/{result.node} {cordon_state}")
+    terminal.echo(f"node/{result.node} {cordon_state}")
     width = max((len(pod.pod) for pod in result.pods), default=0)
     labels = {"evicted": "would evict", "awaited": "would await", "held": "blocked"}
     for pod in result.pods:
         action = labels.get(pod.action, pod.action)
-        click.echo(f"  {action:<11} {pod.pod:<{width}}  {pod.reason}")
+        terminal.echo(f"  {action:<11} {pod.pod:<{width}}  {pod.reason}")
     for note in result.notes:
-        click.echo(f"  note: {note}")
-    click.echo("  nothing was changed")
+        terminal.echo(f"  note: {note}")
+    terminal.echo("  nothing was changed")

@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
+from unmoor.app import terminal
 from unmoor.app.cli.options import CliCommand, output_option
 from unmoor.app.cli.source_options import (
     SourceOptions,
@@ -93,12 +94,12 @@ def dump(
         return
     notes = (completeness.single_namespace_warning(inventory),) if snapshot.is_one_namespace else ()
     for line in replace(snapshot, notes=notes).warnings():
-        click.echo(f"warning: {line}", err=True)
+        terminal.echo(f"warning: {line}", err=True)
     message = f"wrote {pluralize(len(inventory), 'object')} ({size:,} bytes)"
     message += "" if file == STDOUT else f" to {file}"
     if verified is not None:
         message += f"; {verified}"
-    click.echo(message, err=file == STDOUT)
+    terminal.echo(message, err=file == STDOUT)
 
 
 def _write(file: str, text: bytes) -> int:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
+from unmoor.app import terminal
 from unmoor.app.cli.options import F, cluster_options, output_option, print_yaml
 from unmoor.app.cli.source_options import status_line
 from unmoor.app.render.json_output import print_json
@@ -90,7 +91,7 @@ async def _run(action: Action, pool_names: list[str], options: HandoverOptions) 
         warnings = report.list_warnings(("adopt-no-controller",))
         summary = {"action": action, "dry_run": is_dry, "warnings": warnings}
         for warning in report.list_warnings(CLUSTER_RULES):
-            click.echo(f"warning: {warning}", err=True)
+            terminal.echo(f"warning: {warning}", err=True)
         try:
             async for change in change_pools(
                 api,
@@ -111,7 +112,7 @@ async def _run(action: Action, pool_names: list[str], options: HandoverOptions) 
     if not changes and options.output == "json":
         print_json({**summary, "nodepools": []})
     elif not changes:
-        click.echo("the cluster has no NodePools", err=True)
+        terminal.echo("the cluster has no NodePools", err=True)
 
 
 async def _check_pools(
@@ -130,33 +131,35 @@ async def _check_pools(
 
 def _print_differences(name: str, differences: list[Difference], *, err: bool) -> None:
     if differences:
-        click.echo(f"nodepool/{name} behaves differently under unmoor:", err=err)
+        terminal.echo(f"nodepool/{name} behaves differently under unmoor:", err=err)
     for found in differences:
         nodes = f" (nodes: {format_names(found.nodes)})" if found.nodes else ""
         mark = "UNSAFE " if found.unsafe else ""
-        click.echo(f"  {mark}[{found.rule}] {found.cause}{nodes}\n    Fix: {found.remedy}", err=err)
+        terminal.echo(
+            f"  {mark}[{found.rule}] {found.cause}{nodes}\n    Fix: {found.remedy}", err=err
+        )
 
 
 def _print_change(action: Action, change: PoolChange, options: HandoverOptions) -> None:
     subject = f"nodepool/{change.name}"
     if change.result == "skipped":
-        click.echo(f"{subject} skipped: {change.note}", err=options.print_patch)
+        terminal.echo(f"{subject} skipped: {change.note}", err=options.print_patch)
         return
     if change.result == "refused":
-        click.echo(f"{subject} is not adopted", err=options.print_patch)
+        terminal.echo(f"{subject} is not adopted", err=options.print_patch)
     elif change.patch is None:
-        click.echo(f"{subject} {_UNCHANGED[action]}", err=options.print_patch)
+        terminal.echo(f"{subject} {_UNCHANGED[action]}", err=options.print_patch)
     elif options.print_patch:
         kind = {"apiVersion": "karpenter.sh/v1", "kind": "NodePool"}
         metadata = {"name": change.name, **change.patch["metadata"]}
         print_yaml([kind | change.patch | {"metadata": metadata}])
     else:
-        click.echo(f"{subject} {change.result}{' (dry run)' if options.dry_run else ''}")
+        terminal.echo(f"{subject} {change.result}{' (dry run)' if options.dry_run else ''}")
         for key, value in change.patch["metadata"]["annotations"].items():
-            click.echo(f"  + annotation {key}: {value}" if value else f"  - annotation {key}")
+            terminal.echo(f"  + annotation {key}: {value}" if value else f"  - annotation {key}")
         _print_budgets(change)
     if change.note:
-        click.echo(f"{subject}: {change.note}", err=True)
+        terminal.echo(f"{subject}: {change.note}", err=True)
 
 
 def _print_budgets(change: PoolChange) -> None:
@@ -167,4 +170,4 @@ def _print_budgets(change: PoolChange) -> None:
         for budgets in (change.budgets_before, change.budgets_after)
     )
     for line in ndiff(before, after):
-        click.echo(f"  {line}")
+        terminal.echo(f"  {line}")

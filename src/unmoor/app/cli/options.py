@@ -196,7 +196,7 @@ def print_yaml(documents: Iterable[object]) -> None:
 
 
 class DurationParam(click.ParamType[float]):
-    """A duration in Go's notation, or a whole number of seconds; the value is in seconds."""
+    """A duration in Go's notation or in days, or a whole number; the value is in seconds."""
 
     name = "duration"
 
@@ -209,7 +209,7 @@ class DurationParam(click.ParamType[float]):
             return float(value)
         try:
             is_bare_number = value.isascii() and value.isdecimal()
-            seconds = duration.parse(f"{value}s" if is_bare_number else value)
+            seconds = duration.parse_with_days(f"{value}s" if is_bare_number else value)
         except duration.DurationError as error:
             self.fail(f"{error}; a bare integer means seconds", param, ctx)
         if seconds < 0:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
+from unmoor.app import terminal
 from unmoor.app.cli.options import (
     DURATION,
     CliCommand,
@@ -126,7 +127,7 @@ def _run_once(options: RescueOptions) -> str:
         reason = next(check.detail for check in runner.checks.values() if check.result == "failed")
         raise Failure(f"node/{options.node}: refused: {reason}")
     if options.output == "text":
-        click.echo(_FINAL_MESSAGES[runner.state].format(options.node))
+        terminal.echo(_FINAL_MESSAGES[runner.state].format(options.node))
     return runner.state
 
 
@@ -144,7 +145,7 @@ async def _run(options: RescueOptions) -> RescueRunner:
             line = f"{update.result:<8} {update.name}"
         else:
             line = f"{update.result:<8} {update.name:<17} {update.detail}"
-        click.echo(line, err=options.output == "json")
+        terminal.echo(line, err=options.output == "json")
 
     clock = SystemClock()
     async with connect(options.kubeconfig, options.context, clock) as api:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unmoor.app import startup
+from unmoor.app import startup, terminal
 from unmoor.app.cli.options import handle_expected_errors
 from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
@@ -46,7 +46,7 @@ class ServiceOutput:
         elif self._is_json_log:
             self._log.info(text, **ports)
         else:
-            click.echo(text)
+            terminal.echo(text)
 
     @contextmanager
     def report_failure(self) -> Iterator[None]:

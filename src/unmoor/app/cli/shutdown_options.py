@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from unmoor.app import terminal
 from unmoor.app.cli.options import DURATION
 from unmoor.app.errors import Failure
 
@@ -84,7 +85,7 @@ def override_options(function: Callable[..., Any]) -> Callable[..., Any]:
         if parsed.errors:
             raise Failure(parsed.errors[0], (*parsed.errors[1:], *parsed.warnings))
         for warning in parsed.warnings:
-            click.echo(f"unmoor: {warning}", err=True)
+            terminal.echo(f"unmoor: {warning}", err=True)
         overrides = ShutdownOverrides(parsed.config if any(flags.values()) else None, limit_s)
         return function(*args, overrides=overrides, **kwargs)
 

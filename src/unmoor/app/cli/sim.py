@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unmoor.app import terminal
 from unmoor.app.cli.options import (
     EXIT_CODES,
     CliCommand,
@@ -82,6 +83,6 @@ def nodes(kubeconfig: str, context: str, speed: float, seed: int, output: str) -
             )
         else:
             suffix = f"  ({event.detail})" if event.detail else ""
-            click.echo(f"{event.at:%H:%M:%S} {event.subject} {event.state}{suffix}")
+            terminal.echo(f"{event.at:%H:%M:%S} {event.subject} {event.state}{suffix}")
 
     asyncio.run(signals.run_until_signal(hollow_nodes.run_hollow_nodes(options, print_event)))

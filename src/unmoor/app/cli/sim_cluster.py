@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unmoor.app import terminal
 from unmoor.app.cli.options import CliCommand, output_option, print_yaml
 from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
@@ -77,7 +78,7 @@ def cluster(nodes: int, pods: int, seed: int, *, hard: bool, only: str | None, o
         objects = generator.generate(profile, ec2_types())
     except ValueError as error:
         raise Failure(str(error)) from None
-    click.echo(f"unmoor: {_summarize(objects)}", err=True)
+    terminal.echo(f"unmoor: {_summarize(objects)}", err=True)
     object_list = as_list(objects)
     if output == "json":
         print_json(object_list)
@@ -142,4 +143,4 @@ def _print_kinds() -> None:
 
     for is_node_kind, title in ((False, "Workloads"), (True, "Nodes")):
         names = ", ".join(k for k in ClusterFeature if (k in NODE_FEATURES) == is_node_kind)
-        click.echo(f"{title}: {names}")
+        terminal.echo(f"{title}: {names}")

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
+from unmoor.app import terminal
 from unmoor.app.cli.options import CliCommand, FiniteRange, output_option
 from unmoor.app.cli.source_options import (
     SourceOptions,
@@ -41,7 +42,7 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
     if errors := settings.read(overrides)[1]:
         raise click.BadParameter(settings.format_flag_error(errors[0]))
     for key in filter(overrides.__contains__, aliases.IGNORED_KEYS):
-        click.echo(f"unmoor: --setting {key} has no effect", err=True)
+        terminal.echo(f"unmoor: --setting {key} has no effect", err=True)
     return overrides
 
 
@@ -104,7 +105,7 @@ def replay(
     if output == "json":
         print_json(msgspec.to_builtins(report) | {"input": snapshot.summary(), "unmet": unmet})
     else:
-        click.echo("\n".join(_format_report(report, snapshot.prices)))
+        terminal.echo("\n".join(_format_report(report, snapshot.prices)))
     if report.crashes:
         raise Failure("internal error, please report this bug:", report.crashes[0].splitlines())
     if unmet:

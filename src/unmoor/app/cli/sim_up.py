@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from unmoor.app import terminal
 from unmoor.app.bundled import find_example
 from unmoor.app.cli import controller_manager_options
 from unmoor.app.cli.options import CliCommand, FiniteRange, output_option, price_options
@@ -186,7 +187,7 @@ def up(
         else _make_printer(output, _format_price_flags(prices, keep_rest=keep_rest))
     )
     if len(objects) >= SLOW_LOAD_OBJECTS and not quiet:
-        click.echo(f"unmoor: loading {len(objects):,} objects", err=True)
+        terminal.echo(f"unmoor: loading {len(objects):,} objects", err=True)
     _serve(options, printer, kubeconfig)
 
 
@@ -241,7 +242,7 @@ def _choose_api(objects: ManifestList, requested: str | None) -> KarpenterApi:
 
 def _warn(message: str) -> None:
     if message:
-        click.echo(f"unmoor: {message}", err=True)
+        terminal.echo(f"unmoor: {message}", err=True)
 
 
 def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
@@ -253,7 +254,7 @@ def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
     for cloud, count in sorted(replaced.items()):
         node_claims = pluralize(count, infer_api(objects).terms.claim_noun)
         verb = "uses a simulated instance" if count == 1 else "use simulated instances"
-        click.echo(f"unmoor: {node_claims} {verb} instead of {cloud}", err=True)
+        terminal.echo(f"unmoor: {node_claims} {verb} instead of {cloud}", err=True)
     for kind in ("Machine", "NodeClaim"):
         metadata = [body["metadata"] for ref, body in objects if ref.kind == kind]
         if metadata and not any(names.MANAGED_BY in (m.get("annotations") or {}) for m in metadata):
@@ -299,9 +300,9 @@ def _print_faults() -> None:
 
     width = max(map(len, fault_catalog.FAULT_DESCRIPTIONS))
     for name, description in fault_catalog.FAULT_DESCRIPTIONS.items():
-        click.echo(f"  {name:<{width}}  {description}")
+        terminal.echo(f"  {name:<{width}}  {description}")
     groups = ", ".join(fault_catalog.GROUPS)
-    click.echo(
+    terminal.echo(
         f"\nA prefix selects its whole group: {groups}. Use {fault_catalog.ALL} for every fault."
     )
 

@@ -17,6 +17,7 @@ from unmoor.app.bundled import find_example
 from unmoor.app.cli.options import cluster_options, karpenter_metrics_option, read_karpenter_prices
 from unmoor.app.errors import Failure
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
+from unmoor.model.formatting import escape_unprintable
 
 if TYPE_CHECKING:
     from unmoor.app.snapshot.instance_types import PriceSource
@@ -237,7 +238,7 @@ def status_line() -> Iterator[Callable[[str], None]]:
     def progress(text: str) -> None:
         nonlocal next_update_s
         if (now := monotonic_s()) >= next_update_s:
-            next_update_s = now + interval_s
+            next_update_s, text = now + interval_s, escape_unprintable(text)
             click.echo(
                 f"\r\x1b[K{text[-79:]}" if is_terminal else text, err=True, nl=not is_terminal
             )

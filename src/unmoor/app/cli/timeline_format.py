@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING
 
 from rich.text import Text
 
+from unmoor.model.formatting import escape_unprintable
+
 if TYPE_CHECKING:
     from rich.console import Console
 
@@ -27,7 +29,7 @@ def print_entry(console: Console, entry: TimelineEntry) -> None:
             (f"{timestamp:>8}", "dim"),
             "  ",
             (f"{entry.actor:<8}", STYLES[entry.actor]),
-            (entry.text, WARNING_STYLE if entry.is_warning else ""),
+            (escape_unprintable(entry.text), WARNING_STYLE if entry.is_warning else ""),
         ),
         soft_wrap=True,
     )

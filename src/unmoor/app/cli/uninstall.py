@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 import msgspec
 
+from unmoor.app import terminal
 from unmoor.app.cli.options import CliCommand, cluster_options, output_option
 from unmoor.app.cli.source_options import status_line
 from unmoor.app.errors import Failure
@@ -65,7 +66,7 @@ def uninstall(*, dry_run: bool, yes: bool, output: str, **kwargs: Any) -> None:
         preview = _Result([], [])
         _run(options, preview, dry_run=True, refuses=True)
         if preview.changed:
-            click.echo(_format(preview, dry_run=True), err=True)
+            terminal.echo(_format(preview, dry_run=True), err=True)
             click.confirm("Make these changes?", abort=True, err=True)
         else:
             _print(preview, output, dry_run=False)
@@ -110,7 +111,7 @@ def _print(result: _Result, output: str, *, dry_run: bool) -> None:
         objects = msgspec.to_builtins(result.entries)
         print_json({"dry_run": dry_run, "objects": objects, "notes": result.notes})
     else:
-        click.echo(_format(result, dry_run=dry_run))
+        terminal.echo(_format(result, dry_run=dry_run))
 
 
 def _format(result: _Result, *, dry_run: bool) -> str:

@@ -9,8 +9,9 @@ from typing import Protocol, Self
 import click
 import msgspec
 
+from unmoor.app import terminal
 from unmoor.app.drain.runner import DrainEvent, DrainResult
-from unmoor.model.formatting import pluralize
+from unmoor.model.formatting import escape_unprintable, pluralize
 
 STYLES = {
     "held": "yellow",
@@ -68,10 +69,10 @@ class LinePrinter(_StatelessPrinter):
     """Prints a line per event, for non-interactive output."""
 
     def print_event(self, event: DrainEvent) -> None:
-        click.echo(format_event(event))
+        terminal.echo(format_event(event))
 
     def print_result(self, result: DrainResult) -> None:
-        click.echo(format_result(result))
+        terminal.echo(format_result(result))
 
 
 class JsonLinePrinter(_StatelessPrinter):
@@ -112,7 +113,7 @@ class LiveTablePrinter:
     def print_event(self, event: DrainEvent) -> None:
         """Redraw the table; node events and finished pods scroll up as lines."""
         if not event.pod or event.state in FINAL_STATES:
-            self._console.print(format_event(event), markup=False)
+            self._console.print(escape_unprintable(format_event(event)), markup=False)
         if event.pod:
             self._rows.pop(event.pod, None)
             if event.state not in FINAL_STATES:
@@ -137,7 +138,7 @@ class LiveTablePrinter:
                 Text(pod),
                 Text(LABELS.get(event.state, event.state), style=style),
                 Text(f"{event.at:%H:%M:%S}"),
-                Text(event.message),
+                Text(escape_unprintable(event.message)),
             )
         self._live.update(grid if self._rows else "", refresh=True)
 

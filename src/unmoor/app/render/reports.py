@@ -8,7 +8,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from itertools import groupby
 
-import click
 import msgspec
 
 from unmoor.analysis.check.finding import Finding
@@ -21,6 +20,7 @@ from unmoor.analysis.explain.schema import (
 )
 from unmoor.analysis.explain.shutdown import ShutdownExplanation
 from unmoor.analysis.history import HistoryEntry, HistoryTotals
+from unmoor.app import terminal
 from unmoor.app.render import shutdown_timeline
 from unmoor.app.render.json_output import print_json
 from unmoor.app.snapshot.types import ClusterSnapshot
@@ -67,8 +67,7 @@ def _print_text(source: JSON, lines: Iterable[str]) -> None:
     prices = f"; prices: {source['pricesText']}" if source["pricesText"] else ""
     origin = f"As of {source['at']}, from {source['source']}{prices}."
     notes = [line for warning in source["warnings"] for line in _wrap("Note: ", warning)]
-    for line in (*head, *lines, "", origin, *notes):
-        click.echo("".join(char if char.isprintable() else "?" for char in line))
+    terminal.echo_lines((*head, *lines, "", origin, *notes))
 
 
 def _wrap(prefix: str, text: str) -> list[str]:

@@ -20,6 +20,7 @@ from unmoor.model import karpenter_v1, kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config import settings
 from unmoor.model.core.meta import JSON, Key, Object, Ref, with_meta
+from unmoor.model.formatting import escape_unprintable
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.ignored_fields import (
     describe_unknown_fields,
@@ -61,7 +62,7 @@ class SkippedInput(msgspec.Struct, frozen=True, rename="camel"):
     def __str__(self) -> str:
         """``file: position: object: problem``, without control characters."""
         text = ": ".join(filter(None, (self.file, self.position, self.object, self.problem)))
-        return "".join(char if char.isprintable() else "?" for char in text)
+        return escape_unprintable(text)
 
 
 class MissingKind(msgspec.Struct, frozen=True, rename="camel"):
