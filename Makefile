@@ -48,7 +48,7 @@ demo: $(STAMP) ## Run unmoor on a simulated cluster
 	@$(BIN)/unmoor demo
 
 .PHONY: plan
-plan: $(STAMP) ## Show what unmoor would do with the sample cluster of 60 nodes
+plan: $(STAMP) ## Show what unmoor would do with the sample cluster
 	@$(BIN)/unmoor plan --sample
 
 .PHONY: tutorial

@@ -1,4 +1,6 @@
-"""Write examples/sample-cluster.json.gz: a synthetic web shop on 60 nodes, after a sale has ended.
+"""Write the cluster of ``--sample``: a synthetic web shop on EKS with Karpenter v1, after a sale.
+
+The v1alpha5 sample, examples/sample-cluster.json.gz, is kept as it was released and is not written.
 
 python -m hack.sample_cluster            write it if it is stale
 python -m hack.sample_cluster --check    exit 1 if it is stale
@@ -7,7 +9,6 @@ python -m hack.sample_cluster --check    exit 1 if it is stale
 import argparse
 import gzip
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from random import Random
 
@@ -15,20 +16,30 @@ from msgspec.structs import replace
 
 from hack import sketch
 from hack.sketch import Node, Pool, Sketch, Workload
-from unmoor.model import kinds, names
+from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.clusters import objects
 
-PATH = Path(__file__).resolve().parents[1] / "examples/sample-cluster.json.gz"
+PATH = Path(__file__).resolve().parents[1] / "examples/sample-eks.json.gz"
 SEED = 7
-CONSOLIDATES: JSON = {"consolidation": {"enabled": True}}
-PROTECTED = {names.DO_NOT_EVICT: names.TRUE}
+PROTECTED = {names.DO_NOT_DISRUPT: names.TRUE}
 ONE_AT_A_TIME = {"maxUnavailable": 1}
 
 
-def list_types(*families: str) -> tuple[str, ...]:
-    sizes = ("large", "xlarge", "2xlarge", "4xlarge")
-    return tuple(f"{family}.{size}" for family in families for size in sizes)
+def allow(*families: str) -> tuple[JSON, ...]:
+    return (
+        objects.expression(names.ARCH, "In", "amd64"),
+        objects.expression(names.INSTANCE_FAMILY, "In", *families),
+        objects.expression(names.INSTANCE_SIZE, "In", "large", "xlarge", "2xlarge", "4xlarge"),
+    )
+
+
+def disruption(policy: str = "WhenEmptyOrUnderutilized", after: str = "0s") -> JSON:
+    """The defaults, and the budget, are those that the API server gives a NodePool."""
+    budgets = [{"nodes": "10%"}]
+    return {
+        "disruption": {"consolidationPolicy": policy, "consolidateAfter": after, "budgets": budgets}
+    }
 
 
 def dedicated_taints(pool: str) -> tuple[JSON, ...]:
@@ -48,35 +59,38 @@ def host_anti_affinity(app: str) -> JSON:
 
 
 POOLS = {
-    "general": Pool(
-        list_types("c6i", "m6i"),
-        spec=CONSOLIDATES | {"ttlSecondsUntilExpired": 30 * 24 * 3600},
-        annotations={names.BUDGETS: '[{"nodes": "10%"}]'},
+    "system": Pool(taints=dedicated_taints("system"), is_node_group=True),
+    "default": Pool(
+        requirements=allow("c6i", "m6i", "r6i"), spec=disruption() | {"limits": {"cpu": "1000"}}
     ),
-    "data": Pool(list_types("r6i"), taints=dedicated_taints("data"), spec=CONSOLIDATES),
-    "monitoring": Pool(list_types("r6i"), taints=dedicated_taints("monitoring"), spec=CONSOLIDATES),
-    "cart": Pool(list_types("m6i"), taints=dedicated_taints("cart"), spec=CONSOLIDATES),
-    "analytics": Pool(list_types("c6i"), taints=dedicated_taints("analytics"), spec=CONSOLIDATES),
+    "spot": Pool(
+        requirements=allow("c5", "c6a", "c6i", "m5", "m6a", "m6i"),
+        capacity_type=names.SPOT,
+        taints=dedicated_taints("spot"),
+        spec=disruption(after="1m"),
+    ),
+    "database": Pool(
+        requirements=allow("r6i"), taints=dedicated_taints("database"), spec=disruption(after="1h")
+    ),
     "batch": Pool(
-        list_types("c6i"),
-        names.SPOT,
-        dedicated_taints("batch"),
-        {"ttlSecondsAfterEmpty": 300, "limits": {"resources": {"cpu": "64"}}},
+        requirements=allow("c6i"),
+        taints=dedicated_taints("batch"),
+        spec=disruption("WhenEmpty", "5m") | {"limits": {"cpu": "64"}},
     ),
 }
-NODE_GROUPS = {  # Node group name -> (count, node).
-    "apps-compute": (12, Node("general", "c6i.2xlarge")),
-    "apps-large": (15, Node("general", "m6i.2xlarge")),
-    "apps-small": (12, Node("general", "m6i.xlarge")),
-    "cart": (3, Node("cart", "m6i.2xlarge")),
-    "export": (1, Node("analytics", "c6i.4xlarge")),
-    "legacy": (1, Node("general", "m6i.xlarge")),
-    "debug": (1, Node("general", "c6i.xlarge", annotations={names.DO_NOT_CONSOLIDATE: names.TRUE})),
-    "postgres": (3, Node("data", "r6i.2xlarge")),
-    "kafka": (3, Node("data", "r6i.xlarge")),
-    "metrics": (1, Node("monitoring", "r6i.4xlarge")),
-    "jobs": (6, Node("batch", "c6i.2xlarge")),
-    "idle": (2, Node("batch", "c6i.2xlarge", empty_minutes=6)),
+NODE_GROUPS = {  # Group name -> (count, node).
+    "system": (2, Node("system", "m6i.large")),
+    "apps-compute": (6, Node("default", "c6i.2xlarge")),
+    "apps-large": (6, Node("default", "m6i.2xlarge")),
+    "apps-small": (6, Node("default", "m6i.xlarge")),
+    "cart": (3, Node("default", "m6i.2xlarge")),
+    "legacy": (1, Node("default", "m6i.xlarge")),
+    "export": (1, Node("default", "c6i.4xlarge")),
+    "debug": (1, Node("default", "c6i.xlarge", annotations=PROTECTED)),
+    "workers": (6, Node("spot", "c6i.2xlarge")),
+    "postgres": (3, Node("database", "r6i.2xlarge")),
+    "jobs": (4, Node("batch", "c6i.2xlarge")),
+    "idle": (1, Node("batch", "c6i.2xlarge", empty_minutes=6)),
 }
 DAEMONS = {
     "kube-system/aws-node": Workload(50, 64, kind="DaemonSet"),
@@ -84,62 +98,40 @@ DAEMONS = {
     "kube-system/ebs-csi-node": Workload(30, 120, kind="DaemonSet"),
     "monitoring/fluent-bit": Workload(100, 128, kind="DaemonSet"),
 }
-STORE = Workload(0, kind="StatefulSet", pool="data", pdb=ONE_AT_A_TIME)
-CART = Workload(2000, 4096, pool="cart", pdb={"minAvailable": 3}, spec=host_anti_affinity("cart"))
-EXPORT = Workload(4000, 8192, kind="Job", pool="analytics", annotations=PROTECTED)
-PROMETHEUS = Workload(3000, 24576, kind="StatefulSet", pool="monitoring")
-SLOW = {"terminationGracePeriodSeconds": 900}
+CART = Workload(
+    2000, 4096, kind="StatefulSet", pdb={"minAvailable": 3}, spec=host_anti_affinity("cart")
+)
+POSTGRES = Workload(6000, 49152, kind="StatefulSet", pool="database", pdb=ONE_AT_A_TIME)
+GUARDED = Workload(1000, 2048, pdb=ONE_AT_A_TIME)
+KARPENTER = replace(GUARDED, memory=1024, pool="system", spec=host_anti_affinity("karpenter"))
+SLOW = {"terminationGracePeriodSeconds": 120}
 WORKLOADS = (  # name, replicas, prefix of the groups that they run on
-    # Blockers: PDBs that allow no disruptions, and a job that must not be interrupted.
+    # Blockers: PDBs that allow no disruptions, and a Job that must not be interrupted.
     ("shop/cart", 3, "cart", CART),
     ("billing/invoicer", 1, "legacy", Workload(250, 1024, pdb={"minAvailable": 1})),
-    ("analytics/export", 1, "export", EXPORT),
-    # Risks: a volume, a long grace period, single replicas, pods without an owner.
-    ("monitoring/prometheus", 1, "metrics", PROMETHEUS),
-    ("shop/order-worker", 6, "apps", Workload(500, 1024, spec=SLOW)),
+    ("analytics/export", 1, "export", Workload(4000, 8192, kind="Job", annotations=PROTECTED)),
+    ("default/profiler", 1, "debug", Workload(500, kind="Pod")),
+    # Risks: a volume, single replicas and a long grace period.
+    ("monitoring/prometheus", 1, "apps", Workload(1000, 12288, kind="StatefulSet")),
     ("monitoring/grafana", 1, "apps", Workload(250)),
     ("shop/admin", 1, "apps", Workload(250)),
-    ("shop/psql-shell", 1, "apps", Workload(100, 128, kind="Pod")),
-    ("default/profiler", 1, "debug", Workload(500, kind="Pod")),
+    ("shop/order-worker", 6, "workers", Workload(1000, 2048, pool="spot", spec=SLOW)),
     # The rest has no findings.
-    ("data/postgres", 3, "postgres", replace(STORE, cpu=6000, memory=49152)),
-    (
-        "data/kafka",
-        3,
-        "kafka",
-        replace(STORE, cpu=3000, memory=20480, spec=host_anti_affinity("kafka")),
-    ),
-    ("media/transcode", 15, "jobs", Workload(2400, 4096, kind="Job", pool="batch")),
-    ("search/query", 12, "apps", Workload(2000, 8192, pdb={"maxUnavailable": 2})),
-    ("shop/recommender", 9, "apps", Workload(1500, 6144)),
-    ("shop/storefront", 36, "apps", Workload(1000, 2048, pdb={"maxUnavailable": 6})),
-    ("shop/catalog", 24, "apps", Workload(750, 3072, pdb={"maxUnavailable": 4})),
-    (
-        "shop/checkout",
-        12,
-        "apps",
-        Workload(1000, 2048, pdb=ONE_AT_A_TIME, spec=zone_spread("checkout")),
-    ),
-    (
-        "ingress/nginx",
-        6,
-        "apps",
-        Workload(1000, 1024, pdb=ONE_AT_A_TIME, spec=host_anti_affinity("nginx")),
-    ),
-    ("billing/payments", 9, "apps", Workload(500, 1536, spec=zone_spread("payments"))),
-    ("shop/inventory", 18, "apps", Workload(500, 2048)),
-    ("shop/accounts", 18, "apps", Workload(500, 1536)),
-    ("media/thumbnails", 30, "apps", Workload(500, 1024)),
-    ("shop/reviews", 18, "apps", Workload(250, 1024)),
-    ("shop/mailer", 12, "apps", Workload(200)),
-    ("kube-system/coredns", 3, "apps", Workload(100, 128, pdb=ONE_AT_A_TIME)),
-)
-HISTORY = (  # hours ago, seconds, method, reason, nodes, pods moved, USD/h saved, why cancelled
-    (52, 48, "emptiness", "empty for longer than ttlSecondsAfterEmpty", 3, 0, "0.3672", ""),
-    (30, 171, "consolidation", "12 pods fit elsewhere", 2, 12, "0.68", ""),
-    (27, 15, "consolidation", "5 pods fit elsewhere", 1, 5, "0.34", "a pod became unschedulable"),
-    (21, 1012, "expiration", "older than ttlSecondsUntilExpired", 1, 8, "0.384", ""),
-    (6, 104, "consolidation", "3 pods fit elsewhere", 1, 3, "0.192", ""),
+    ("kube-system/karpenter", 2, "system", KARPENTER),
+    ("kube-system/coredns", 2, "system", Workload(100, 128, pool="system", pdb=ONE_AT_A_TIME)),
+    ("data/postgres", 3, "postgres", POSTGRES),
+    ("media/transcode", 6, "jobs", Workload(2400, 4096, kind="Job", pool="batch")),
+    ("media/thumbnails", 24, "workers", Workload(750, 1024, pool="spot")),
+    ("search/query", 6, "apps", Workload(2000, 8192, pdb={"maxUnavailable": 2})),
+    ("shop/recommender", 3, "apps", Workload(1500, 6144)),
+    ("shop/storefront", 18, "apps", Workload(1000, 2048, pdb={"maxUnavailable": 4})),
+    ("shop/catalog", 12, "apps", Workload(750, 3072, pdb={"maxUnavailable": 3})),
+    ("shop/checkout", 6, "apps", replace(GUARDED, spec=zone_spread("checkout"))),
+    ("ingress/nginx", 3, "apps", replace(GUARDED, spec=host_anti_affinity("nginx"))),
+    ("billing/payments", 6, "apps", Workload(500, 1536, spec=zone_spread("payments"))),
+    ("shop/inventory", 9, "apps", Workload(500, 2048)),
+    ("shop/accounts", 9, "apps", Workload(500, 1536)),
+    ("shop/reviews", 9, "apps", Workload(250, 1024)),
 )
 
 
@@ -177,45 +169,13 @@ def build_cluster(rng: Random) -> Sketch:
             free[name] = (free[name][0] - workload.cpu, free[name][1] - workload.memory)
             chosen.append(name)
         workloads[key] = replace(workload, nodes=tuple(chosen))
-    return Sketch("unmoor", POOLS, nodes, workloads)
-
-
-def build_history(rng: Random) -> Iterator[JSON]:
-    for hours, duration_s, method, reason, count, pods, saving, failure in HISTORY:
-        nodes = [node_name(0, rng) for _ in range(count)]
-        start, end = sketch.ago(hours=hours), sketch.ago(hours=hours, seconds=-duration_s)
-        spec = {
-            "method": method,
-            "action": "delete",
-            "reason": reason,
-            "summary": ", ".join(nodes),
-            "nodes": [
-                {"name": node, "uid": objects.stable_uid(kinds.NODES, node)} for node in nodes
-            ],
-            "savingPerHour": saving,
-            "movedPods": pods,
-        }
-        status: JSON = {
-            "phase": "Cancelled" if failure else "Succeeded",
-            "message": failure,
-            "startedAt": start,
-            "phaseSince": end,
-            "finishedAt": end,
-        }
-        if not failure:
-            price = f"{float(saving) / count:.4f}"
-            removed = {"priceUSDPerHour": price, "pods": pods // count}
-            status["actual"] = {"nodes": [{"name": node, **removed} for node in nodes]}
-        name = f"{method}-{sketch.suffix(start, 10)}"
-        yield sketch.make_object(kinds.DISRUPTIONS, name, spec, creationTimestamp=start) | {
-            "status": status
-        }
+    return Sketch("karpenter", POOLS, nodes, workloads)
 
 
 def dump() -> bytes:
     rng = Random(SEED)
     selects_nothing = sketch.make_pdb("shop/wishlist", {"minAvailable": 2}, pods=0)
-    return sketch.dump(build_cluster(rng), [selects_nothing, *build_history(rng)])
+    return sketch.dump(build_cluster(rng), [selects_nothing])
 
 
 def main() -> int:

@@ -41,13 +41,19 @@ class Part(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="came
 
 
 class Pool(Part, frozen=True):
-    """A Provisioner or NodePool that launches ``types``; ``spec`` is merged into its spec."""
+    """A Provisioner or NodePool; ``spec`` is merged into its spec.
+
+    It launches ``types``, or whatever ``requirements`` allow. With ``is_node_group``, it is an EKS
+    managed node group instead.
+    """
 
     types: tuple[str, ...] = ()
     capacity_type: str = names.ON_DEMAND
     taints: tuple[JSON, ...] = ()
     spec: JSON = {}
     annotations: dict[str, str] = {}
+    requirements: tuple[JSON, ...] = ()
+    is_node_group: bool = False
 
 
 class Node(Part, frozen=True):
@@ -137,6 +143,8 @@ def _build_nodes(sketch: Sketch) -> Iterator[JSON]:
         is_v1 = sketch.controller == "karpenter"
         yield (template := _template(is_v1=is_v1))
         for name, pool in sketch.pools.items():
+            if pool.is_node_group:
+                continue
             owner, annotations = (
                 _node_pool(name, pool) if is_v1 else _provisioner(name, pool, template)
             )
@@ -174,7 +182,7 @@ def _template(*, is_v1: bool) -> JSON:
 
 def _launch_spec(pool: Pool) -> JSON:
     requirements = [
-        objects.expression(names.INSTANCE_TYPE, "In", *pool.types),
+        *(pool.requirements or [objects.expression(names.INSTANCE_TYPE, "In", *pool.types)]),
         objects.expression(names.CAPACITY_TYPE, "In", pool.capacity_type),
     ]
     return {"requirements": requirements, "taints": pool.taints}
@@ -205,7 +213,7 @@ def _node(sketch: Sketch, name: str) -> JSON:
     node = sketch.nodes[name]
     pool, instance_type, zone = sketch.pools[node.pool], TYPES[node.type], REGION + node.zone
     labels = instance_type.labels | {names.ZONE: zone, names.HOSTNAME: name, POOL: node.pool}
-    if sketch.controller == "node-groups":
+    if sketch.controller == "node-groups" or pool.is_node_group:
         labels = {key: value for key, value in labels.items() if "karpenter" not in key}
         labels["eks.amazonaws.com/nodegroup"] = node.pool
     else:

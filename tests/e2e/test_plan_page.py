@@ -152,8 +152,8 @@ async def test_sample_is_readable(
     async with open_page(browser, sample, tmp_path) as page:
         await page.set_viewport_size({"width": width, "height": 1190})
         await page.emulate_media(color_scheme=scheme)
-        await expect(page.locator("#position")).to_contain_text("Now: 60 nodes")
-        await page.locator("#step").fill("3")
+        await expect(page.locator("#position")).to_contain_text("Now: 40 nodes")
+        await page.locator("#step").fill("2")
         await page.locator("#step").blur()
 
         assert await page.evaluate("document.documentElement.scrollWidth") <= width

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -43,7 +44,7 @@ def test_sample_flag_plans_the_bundled_dump_from_any_directory(tmp_path, monkeyp
     plan = json.loads(result.stdout)
     assert plan["source"] == "the sample cluster"
     assert len(plan["commands"]) == 2
-    assert plan["commands"] == plan_json("--steps=2")["commands"]
+    assert not re.search(r"Provisioner|Machine|ttlSeconds", result.stdout)
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,7 @@
 """``unmoor sim cluster``: the output matches the options and can be loaded."""
 
 import json
+import re
 from collections import Counter
 from datetime import UTC, datetime
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 from click.testing import CliRunner
+from msgspec.structs import replace
 
 from unmoor.app.cli import main
 from unmoor.app.manifests import seed
@@ -15,6 +17,7 @@ from unmoor.app.manifests.instances import add_simulated_instances
 from unmoor.app.manifests.reader import (
     ManifestList,
     ManifestReport,
+    infer_api,
     infer_cluster_name,
     read_manifests,
 )
@@ -23,6 +26,7 @@ from unmoor.sim.apiserver import CONFORMANT, ApiServer
 from unmoor.sim.clusters.profile import ClusterFeature
 
 SMALL = ("--nodes", "6", "--pods", "30", "--seed", "7")
+HARD = ("--hard", "--seed", "4")
 
 
 def run(*args: str) -> tuple[int, str, str]:
@@ -59,22 +63,41 @@ def test_summary_mentions_in_flight_node_claims() -> None:
     )
 
 
-@pytest.mark.parametrize("args", [SMALL, (*SMALL, "-o", "json"), ("--hard", "--seed", "4")])
+@pytest.mark.parametrize("args", [SMALL, (*SMALL, "-o", "json"), HARD, (*HARD, "--api=v1")])
 async def test_generated_cluster_can_be_loaded(args: tuple[str, ...], tmp_path: Path) -> None:
     """Follows the steps of `unmoor sim up --load`."""
     objects = read(tmp_path, *args)
     cluster = infer_cluster_name(objects, "")
     all_objects, replaced = add_simulated_instances(objects, cluster=cluster)
-    server = ApiServer(lambda: datetime(2026, 1, 6, tzinfo=UTC), features=CONFORMANT)
+    features = replace(CONFORMANT, karpenter_api=infer_api(objects))
+    server = ApiServer(lambda: datetime(2026, 1, 6, tzinfo=UTC), features=features)
     await seed.seed_cluster(server, all_objects, cluster=cluster)
 
     assert cluster == "sim"
     assert not replaced
     expected = Counter(ref.kind for ref, _ in objects)
-    for resource in (kinds.NODES, kinds.PODS, kinds.MACHINES, kinds.REPLICA_SETS, kinds.PVCS):
+    claims = kinds.NODE_CLAIMS if "--api=v1" in args else kinds.MACHINES
+    assert expected[claims.kind]
+    for resource in (kinds.NODES, kinds.PODS, claims, kinds.REPLICA_SETS, kinds.PVCS):
         assert len(server.list(resource).items) == expected[resource.kind]
-    launched = sum("providerID" in body["status"] for ref, body in objects if ref.kind == "Machine")
+    launched = sum(
+        "providerID" in body["status"] for ref, body in objects if ref.kind == claims.kind
+    )
     assert len(server.list(kinds.INSTANCES).items) == launched
+
+
+def test_v1_cluster_has_the_same_nodes_and_can_be_planned(tmp_path: Path) -> None:
+    new, old = (run(*SMALL, "-o", "json", *api)[1] for api in (["--api=v1"], []))
+    (file := tmp_path / "cluster.json").write_text(new)
+
+    result = CliRunner().invoke(main, ["plan", f"--from={file}", "--steps=1", "-o", "json"])
+
+    def list_nodes(text: str) -> list[str]:
+        return [i["metadata"]["name"] for i in json.loads(text)["items"] if i["kind"] == "Node"]
+
+    assert list_nodes(new) == list_nodes(old)
+    assert not re.search(r"v1alpha5|Provisioner|Machine|provisioner-name", new)
+    assert json.loads(result.stdout)["commands"]
 
 
 def test_cluster_has_requested_size_and_constraints(tmp_path: Path) -> None:

@@ -16,7 +16,6 @@ from tests.support.app.run import TIMEOUT_S, ControllerProcess, run_controller
 from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import PlanScope
 from unmoor.app.bundled import find_example
-from unmoor.app.cli.source_options import SAMPLE_DUMP
 from unmoor.app.snapshot.loader import from_files
 from unmoor.app.ui import worker
 from unmoor.model import names
@@ -39,7 +38,7 @@ async def get_status(unmoor: ControllerProcess) -> dict:
 
 
 def test_worker_plans_the_view_that_it_was_sent() -> None:
-    snapshot = from_files([find_example(SAMPLE_DUMP)])
+    snapshot = from_files([find_example("sample-cluster.json.gz")])
     store, scope = snapshot.store, PlanScope(steps=2)
     node = next(iter(store.pods_by_node()))
     store.mark_undecodable(PODS, Undecodable(PODS.ref("odd", "shop"), "", "bad field", node=node))

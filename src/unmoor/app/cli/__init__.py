@@ -122,7 +122,8 @@ class _LazyGroup(click.Group):
 def main() -> None:
     """Remove and replace Kubernetes nodes safely, and only when it is worthwhile.
 
-    Add --help to a command for details and examples.
+    To try it without a cluster, run `unmoor plan --sample`. Add --help to a command for details and
+    examples.
     """
     # numpy would start a busy-waiting thread per core, and unmoor multiplies no matrices.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")

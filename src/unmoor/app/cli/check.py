@@ -25,7 +25,7 @@ _LEVELS = ("never", "error", "warning", "info")
     examples=(
         "unmoor check",
         "unmoor check --from cluster.json.gz --fail-on warning -o json",
-        "unmoor check --ignore 'pod-without-owner:pod/ci/*'",
+        "unmoor check --ignore 'pod-without-owner:pod/default/*'",
     ),
 )
 @click.option(

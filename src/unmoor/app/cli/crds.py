@@ -18,7 +18,7 @@ _INSTANCE_NOTE = (
     examples=(
         "unmoor crds --mode beside | kubectl apply -f -",
         "unmoor crds --api v1 | kubectl create -f -",
-        "unmoor crds -o json > crds.json",
+        "unmoor crds --api v1 -o json > crds.json",
     ),
 )
 @click.option(

@@ -32,11 +32,11 @@ MAX_SUGGESTION_CANDIDATES = 5_000
 @click.command(
     cls=CliCommand,
     examples=(
-        "unmoor explain node/ip-10-0-1-17",
+        "unmoor explain node/ip-10-0-29-153.ec2.internal --sample",
         "unmoor explain pod/shop/cart-0 --from cluster.json.gz",
         "unmoor explain nodepool/default -o json",
-        "unmoor explain node/ip-10-0-1-17 --set pdb/shop/cart.spec.minAvailable=2",
-        "unmoor explain shutdown node/ip-10-0-1-17 --config kubelet-config.yaml",
+        "unmoor explain node/ip-10-0-29-153.ec2.internal --set pdb/shop/cart.spec.minAvailable=2",
+        "unmoor explain shutdown node/ip-10-0-29-153.ec2.internal --config kubelet-config.yaml",
     ),
 )
 @click.argument("target", metavar="OBJECT", nargs=-1, required=True)

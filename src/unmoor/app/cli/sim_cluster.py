@@ -29,17 +29,24 @@ MAX_PODS = 100_000
     cls=CliCommand,
     short_help="Generate a synthetic cluster as manifests.",
     examples=(
-        "unmoor sim cluster --nodes 100 --seed 7 -o json > cluster.json",
-        "unmoor sim cluster --nodes 20 | unmoor sim up --load -",
-        "unmoor sim cluster --hard --only zone-spread,host-port --seed 3",
+        "unmoor sim cluster --api v1 --nodes 100 --seed 7 -o json > cluster.json",
+        "unmoor sim cluster --api v1 --nodes 20 | unmoor sim up --load -",
+        "unmoor sim cluster --api v1 --hard --only zone-spread,host-port --seed 3",
     ),
+)
+@click.option(
+    "--api",
+    type=click.Choice(("v1", "v1alpha5")),
+    default="v1alpha5",
+    show_default=True,
+    help="Write NodePools and NodeClaims (v1), or Provisioners and Machines (v1alpha5).",
 )
 @click.option(
     "--nodes",
     type=click.IntRange(0, MAX_NODES),
     default=0,
     help=(
-        "Number of nodes, not counting in-flight Machines, which may become nodes after loading. "
+        "Number of nodes, not counting in-flight NodeClaims, which may register after loading. "
         "0: as many as the pods need, or 100."
     ),
 )
@@ -59,26 +66,31 @@ MAX_PODS = 100_000
     help=f"Use only these comma-separated kinds of constraints. `--only {HELP}` lists them.",
 )
 @output_option
-def cluster(nodes: int, pods: int, seed: int, *, hard: bool, only: str | None, output: str) -> None:
-    """Generate a cluster and print it: nodes, Machines, workloads, running and pending pods.
+def cluster(
+    api: str, seed: int, *, hard: bool, only: str | None, output: str, **sizes: int
+) -> None:
+    """Generate a cluster and print it: pools, nodes, workloads, running and pending pods.
 
     Text output is YAML documents; JSON output is one List. The same seed gives identical output.
     `unmoor sim up --load` loads it unchanged. `kubectl apply -f` also works, but the API server
     assigns new UIDs, so the workloads recreate their pods.
     """
     from unmoor.cloud.catalog.instance_types import ec2_types  # noqa: PLC0415 - heavy
-    from unmoor.sim.clusters import generator  # noqa: PLC0415
+    from unmoor.sim.clusters import generator, v1  # noqa: PLC0415
     from unmoor.sim.clusters.objects import as_list  # noqa: PLC0415
 
     if only == HELP:
         _print_kinds()
         return
-    profile = _apply_size(_build_profile(seed, _parse_kinds(only), is_hard=hard), nodes, pods)
+    profile = _apply_size(_build_profile(seed, _parse_kinds(only), is_hard=hard), **sizes)
     try:
         objects = generator.generate(profile, ec2_types())
     except ValueError as error:
         raise Failure(str(error)) from None
-    terminal.echo(f"unmoor: {_summarize(objects)}", err=True)
+    if api == "v1":
+        objects = v1.translate_cluster(objects, profile.cluster)
+    claim_kind = "NodeClaim" if api == "v1" else "Machine"
+    terminal.echo(f"unmoor: {_summarize(objects, claim_kind)}", err=True)
     object_list = as_list(objects)
     if output == "json":
         print_json(object_list)
@@ -86,19 +98,17 @@ def cluster(nodes: int, pods: int, seed: int, *, hard: bool, only: str | None, o
         print_yaml(object_list["items"])
 
 
-def _summarize(objects: Sequence[Manifest]) -> str:
+def _summarize(objects: Sequence[Manifest], claim_kind: str) -> str:
     kinds = Counter(ref.kind for ref, _ in objects)
     in_flight = sum(
-        ref.kind == "Machine" and not (body.get("status") or {}).get("nodeName")
+        ref.kind == claim_kind and not (body.get("status") or {}).get("nodeName")
         for ref, body in objects
     )
     summary = f"generated {pluralize(kinds['Node'], 'node')} and {pluralize(kinds['Pod'], 'pod')}"
     if not in_flight:
         return summary
-    return (
-        f"{summary}, plus {pluralize(in_flight, 'in-flight Machine')} that may register after "
-        "loading"
-    )
+    claims = pluralize(in_flight, f"in-flight {claim_kind}")
+    return f"{summary}, plus {claims} that may register after loading"
 
 
 def _build_profile(seed: int, only: tuple[ClusterFeature, ...], *, is_hard: bool) -> ClusterProfile:

@@ -47,13 +47,13 @@ anything.
 """
 EXAMPLES = (
     "unmoor sim up --api v1",
-    "unmoor sim up --port 0 --kubeconfig /tmp/a.kubeconfig --speed 10",
+    "unmoor sim up --api v1 --port 0 --kubeconfig /tmp/a.kubeconfig --speed 10",
     "unmoor sim up --load ./manifests --faults api,node-dies",
     (
         "kubectl get nodes,pods,rs,deploy,ds,sts,jobs,pdb,nodeclaims,nodepools,ec2nodeclasses "
         "-A -o json | unmoor sim up --load -"
     ),
-    "unmoor sim up --no-controller",
+    "unmoor sim up --api v1 --no-controller",
     "unmoor run --cloud simulated --kubeconfig unmoor-sim.kubeconfig",
     (
         "kubectl annotate node NAME sim.unmoor.dev/shutdown=reboot"

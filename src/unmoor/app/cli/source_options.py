@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 TERMINAL_INTERVAL_S = 0.25
 LOG_INTERVAL_S = 5.0
-SAMPLE_DUMP = "sample-cluster.json.gz"
+SAMPLE_DUMP = "sample-eks.json.gz"
 
 
 class SourceOptions(NamedTuple):
@@ -60,7 +60,9 @@ def settings_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 _DUMP_OPTIONS: tuple[Callable[[Any], Any], ...] = (
     click.option(
-        "--sample", is_flag=True, help="Read the bundled sample cluster instead of a live one."
+        "--sample",
+        is_flag=True,
+        help="Read the bundled sample, an EKS cluster with Karpenter, instead of a live cluster.",
     ),
     click.option(
         "--from",
