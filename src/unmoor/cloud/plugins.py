@@ -6,7 +6,7 @@ which yields a ``runtime.ports.Cloud``.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from importlib.metadata import entry_points
 from typing import TypeAlias
@@ -16,6 +16,7 @@ import msgspec
 from unmoor.cloud.fencing import PluginError
 from unmoor.model.cloudprovider.pricing import PriceBook
 from unmoor.model.config.settings import Settings
+from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.runtime.ports import Api, Clock, Cloud
 
 GROUP = "unmoor.clouds"
@@ -27,6 +28,7 @@ class CloudContext(msgspec.Struct, frozen=True, kw_only=True):
     ``settings`` and ``cluster`` return the current settings and cluster name. ``api`` is None when
     only instance types are read. ``region`` overrides the provider's own configuration.
     ``price_book`` holds the user's prices, which override the provider's.
+    ``node_classes`` returns the cluster's current node classes.
     """
 
     clock: Clock
@@ -35,6 +37,7 @@ class CloudContext(msgspec.Struct, frozen=True, kw_only=True):
     api: Api | None = None
     region: str = ""
     price_book: PriceBook | None = None
+    node_classes: Callable[[], Sequence[NodeClass]] = tuple
 
 
 CloudFactory: TypeAlias = Callable[[CloudContext], AbstractAsyncContextManager[Cloud]]

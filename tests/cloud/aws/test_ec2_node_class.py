@@ -11,6 +11,7 @@ from tests.support.aws.account import CLUSTER, VERSION, Account, ec2_node_class,
 from unmoor.cloud.aws import instance_profiles, tags
 from unmoor.cloud.aws.launch_templates import UNUSED_TTL_S
 from unmoor.model import names
+from unmoor.model.karpenter.node_class import NodeClass, NodeClassSpec
 from unmoor.runtime.ports import CloudError
 
 EKS = f"/aws/service/eks/optimized-ami/{VERSION}"
@@ -215,6 +216,38 @@ async def test_a_deleted_profile_is_created_again_although_discovery_lists_it(aw
     _, launched = await launch(aws, cloud, node_class, "again")
 
     assert list_profiles(aws) == {launched.template["IamInstanceProfile"]["Name"]: ["node"]}
+
+
+@pytest.mark.parametrize("named_by", ["class", "setting"])
+async def test_an_own_profile_is_kept_while_it_is_named(aws, account, named_by):
+    account.add_role("node")
+    classes = []
+    async with account.connect(node_classes=lambda: classes) as cloud:
+        instance, _ = await launch(aws, cloud, ec2_node_class(role="node"))
+        await cloud.terminate(instance.provider_id)
+        [name] = list_profiles(aws)
+        if named_by == "class":
+            classes.append(NodeClass(spec=NodeClassSpec(instance_profile=name)))
+        else:
+            account.configure(default_instance_profile=name)
+        aws.clock.advance(UNUSED_TTL_S)
+        await cloud.delete_unused()
+        assert list_profiles(aws) == {name: ["node"]}
+
+        classes.clear()
+        account.configure(default_instance_profile="nodes")
+        aws.clock.advance(UNUSED_TTL_S)
+        await cloud.delete_unused()
+        assert list_profiles(aws) == {}
+
+
+async def test_a_profile_that_another_region_has_not_given_its_role_yet_is_kept(aws, cloud):
+    name = instance_profiles.build_name("eu-west-1", CLUSTER, "node")
+    aws.boto("iam").create_instance_profile(InstanceProfileName=name, Path=f"/unmoor/{CLUSTER}/")
+
+    await cloud.delete_unused()
+
+    assert list_profiles(aws) == {name: []}
 
 
 async def test_profiles_of_users_other_clusters_and_other_regions_are_kept(aws, account, cloud):

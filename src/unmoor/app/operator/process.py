@@ -33,6 +33,7 @@ from unmoor.model.cloudprovider.pricing import PriceBook
 from unmoor.model.config import settings
 from unmoor.model.config.settings import Settings
 from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import View
 from unmoor.policy.managed_by import check_cluster_name
@@ -109,7 +110,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _LiveSettings:
-    """Gives the cloud provider the current settings and cluster name.
+    """Gives the cloud provider the current settings, cluster name and node classes.
 
     The provider is connected before the controller exists, so the initial values apply until
     ``view`` is set.
@@ -125,6 +126,9 @@ class _LiveSettings:
 
     def cluster(self) -> str:
         return self._cluster if self.view is None else self.view.identity.cluster
+
+    def node_classes(self) -> list[NodeClass]:
+        return [] if self.view is None else self.view.sorted(kinds.NODE_CLASSES)
 
 
 def import_deferred_modules() -> None:
@@ -385,6 +389,7 @@ async def _connect_cloud(
         clock=clock,
         settings=live.settings,
         cluster=live.cluster,
+        node_classes=live.node_classes,
         api=api,
         price_book=options.price_book,
     )

@@ -17,7 +17,7 @@ from unmoor.cloud.aws.errors import AwsError
 from unmoor.cloud.aws.infra_policy import PROFILE_PATH_PREFIX
 from unmoor.cloud.aws.instances import Instances
 from unmoor.cloud.aws.launch_templates import UNUSED_TTL_S
-from unmoor.runtime.ports import Clock
+from unmoor.cloud.plugins import CloudContext
 
 _ALREADY_DONE = {
     "CreateInstanceProfile": "EntityAlreadyExists",
@@ -51,9 +51,10 @@ async def list_for_role(client: AwsClient, role: str) -> tuple[str, ...] | None:
 class InstanceProfiles:
     """Creates the cluster's instance profiles on demand, and deletes the unused ones."""
 
-    def __init__(self, client: AwsClient, clock: Clock, instances: Instances) -> None:
+    def __init__(self, client: AwsClient, context: CloudContext, instances: Instances) -> None:
         self._client = client
-        self._clock = clock
+        self._context = context
+        self._clock = context.clock
         self._instances = instances
         self._used_at: dict[str, float] = {}
         self._deleted: set[str] = set()
@@ -74,7 +75,7 @@ class InstanceProfiles:
             self._deleted.discard(name)
 
     async def delete_unused(self, cluster: str) -> None:
-        """Delete the profiles that no instance has, and no node class or launch has used lately."""
+        """Delete the profiles that no instance has, nothing names, and no launch used lately."""
         profiles = await self._client.paginate(
             "iam:ListInstanceProfiles", "InstanceProfiles", PathPrefix=_path(cluster)
         )
@@ -83,19 +84,25 @@ class InstanceProfiles:
             # A cluster of the same name in another region has the same path, but other names.
             is_own = all(name == build_name(self._client.region, cluster, role) for role in roles)
             # Without a role, the name proves nothing: the other cluster may be creating it.
-            if not (is_own and (roles or name in self._deleted)) or profile["Path"] != _path(
-                cluster
-            ):
+            is_own = is_own and bool(roles or name in self._deleted)
+            if not is_own or profile["Path"] != _path(cluster):
                 continue
             if await self._instances.uses_profile(profile["Arn"]):
                 continue
             async with self._lock:
+                if self._is_named(name):
+                    self.keep(name)
                 if self._clock.now().mono < self._used_at.get(name, -math.inf) + UNUSED_TTL_S:
                     continue
                 self._deleted.add(name)
                 for role in roles:
                     await self._call("RemoveRoleFromInstanceProfile", name, RoleName=role)
                 await self._call("DeleteInstanceProfile", name)
+
+    def _is_named(self, name: str) -> bool:
+        """Return whether a node class or the settings choose the profile by its name."""
+        named = (node_class.spec.instance_profile for node_class in self._context.node_classes())
+        return name in {*named, self._context.settings().aws.default_instance_profile}
 
     async def _call(self, operation: str, name: str, **parameters: Any) -> None:
         try:

@@ -60,7 +60,7 @@ class AwsCloud:
         self._discovery = Discovery(client, context.settings, context.clock, self._cluster.get)
         self._instances = instances.Instances(client, context.cluster)
         self._templates = launch_templates.LaunchTemplates(client, context.clock)
-        self._profiles = InstanceProfiles(client, context.clock, self._instances)
+        self._profiles = InstanceProfiles(client, context, self._instances)
         self._launcher = Launcher(
             client, context.clock, self._instances, self._templates, self._discovery
         )
