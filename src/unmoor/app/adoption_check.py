@@ -67,7 +67,7 @@ async def check_pools(
     for pool in checked.values():
         inventory.add(msgspec.Raw(msgspec.json.encode(pool)), InputLocation(""), type_meta)
     snapshot = loader.assemble(inventory, PriceSource())
-    facts = await read_facts(api, clock, snapshot)
+    facts = replace(await read_facts(api, clock, snapshot), adopting=frozenset(checked))
     cluster = CheckContext(snapshot.store, snapshot.moment, inventory.progress)
     differences = {name: tuple(list_differences(cluster, facts, name)) for name in checked}
     for broken in inventory.broken:

@@ -61,6 +61,14 @@ def with_unknown_type():
     return objects, facts
 
 
+def retired(annotations=None, **facts):
+    """The pool may launch nothing more, and pool "new" has no limits."""
+    new = pool(budgets=[ZERO_BUDGET] if annotations else [])
+    new["metadata"] |= {"name": "new", "uid": "new", "annotations": annotations}
+    return cluster(new, spec={"limits": {"nodes": "0"}, "weight": 50}, **facts)
+
+
+LARGE = pod("large", "a", cpu="6")
 BATCH = pod("job", "a", schedulerName="volcano")
 KEPT = (BATCH, pod("kept", "a", PROTECTED))
 CASES = [
@@ -95,9 +103,16 @@ CASES = [
     ("adopt-pod-keeps-node", with_volume(names.HOSTNAME), with_volume(names.ZONE)),
     (
         "adopt-limit-reached",
-        cluster(spec={"limits": {"cpu": "15"}}),
-        cluster(spec={"limits": {"cpu": "16"}}),
+        cluster(LARGE, spec={"limits": {"cpu": "15"}}),
+        cluster(LARGE, spec={"limits": {"cpu": "16"}}),
     ),
+    (
+        "adopt-limit-reached",
+        cluster(spec={"limits": {"cpu": "8"}}),
+        cluster(spec={"limits": {"cpu": "12"}}),
+    ),
+    ("adopt-limit-reached", retired(), retired(ADOPTED)),
+    ("adopt-limit-reached", retired(), retired(adopting=frozenset({"main", "new"}))),
     (
         "adopt-limit-reached",
         cluster(spec={"limits": {"nodes": "1"}}),

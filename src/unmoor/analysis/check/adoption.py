@@ -6,11 +6,12 @@ replace it with the wrong node. ``unmoor adopt`` and ``unmoor check`` show the s
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
 from unmoor.analysis.check.finding import UNSAFE_RULES, CheckContext, Finding
+from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.engine.pods import replacement, volumes
 from unmoor.model import gitops, handover, karpenter_v1, names
 from unmoor.model.core.meta import JSON
@@ -44,6 +45,7 @@ class HandoverFacts(msgspec.Struct, frozen=True, kw_only=True):
     ``pools``: Karpenter's NodePools by name, before they were converted for the view.
     ``metadata``: their metadata with ``managedFields``.
     ``serves_v1beta1``: whether the NodePool CRD still has that version, which 1.1 removed.
+    ``adopting``: the pools that are about to be adopted together.
     """
 
     pools: Mapping[str, NodePool] = {}
@@ -51,6 +53,7 @@ class HandoverFacts(msgspec.Struct, frozen=True, kw_only=True):
     has_controller: bool | None = None
     karpenter: KarpenterStatus | None = None
     serves_v1beta1: bool | None = None
+    adopting: frozenset[str] = frozenset()
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -77,7 +80,7 @@ def list_differences(cluster: CheckContext, facts: HandoverFacts, name: str) -> 
         *_check_provider(facts, written),
         *_check_fields(written, pool),
         *_check_pods(cluster, nodes),
-        *_check_limits(cluster.view, pool, nodes),
+        *_check_limits(cluster, facts, pool, nodes),
         *_check_prices(cluster.view, written, nodes),
         *_check_settings(cluster, written),
         *_check_controllers(cluster.view, facts),
@@ -204,26 +207,68 @@ def _selects_host(term: NodeSelectorTerm) -> bool:
     return any(req.key == names.HOSTNAME and req.operator == IN for req in term.match_expressions)
 
 
-def _check_limits(view: View, pool: NodePool, nodes: Iterable[Candidate]) -> Iterator[Difference]:
-    """Report nodes for which the limits leave no room for another of the same type."""
-    by_type: dict[str, list[str]] = {}
-    for candidate in nodes:
-        if candidate.pods:
-            instance_type = candidate.node.metadata.labels.get(names.INSTANCE_TYPE, "")
-            by_type.setdefault(instance_type, []).append(candidate.node.name)
-    full = [
+def _check_limits(
+    cluster: CheckContext, facts: HandoverFacts, pool: NodePool, nodes: Sequence[Candidate]
+) -> Iterator[Difference]:
+    """Report nodes whose pods fit neither a node within the limits nor another pool."""
+    view = cluster.view
+    types = {
+        c.node.name: c.node.metadata.labels.get(names.INSTANCE_TYPE, "") for c in nodes if c.pods
+    }
+    full = {
         name
-        for name in sorted(by_type.keys() & offerings.get_types_by_name(view).keys())
+        for name in offerings.get_types_by_name(view).keys() & types.values()
         if limits.find_over_limits(view, [ReplacementSpec(name, pool.name, instance_types=(name,))])
-    ]
-    if full:
+    }
+    tight = [name for name, instance_type in types.items() if instance_type in full]
+    stuck, unadopted = [], set[str]()
+    for name, pools in _find_replacement_pools(cluster, nodes, tight):
+        missing = [p.display_ref for p in pools or () if not _will_be_adopted(facts, pool, p)]
+        unadopted.update(missing)
+        if pools is None or missing:
+            stuck.append(name)
+    if stuck:
+        too_large = format_names(sorted({types[name] for name in stuck}))
+        remedy = "raise spec.limits by at least the largest node"
+        if unadopted:
+            remedy += f", or first adopt {format_names(sorted(unadopted))}, which has room"
         yield make_difference(
             "adopt-limit-reached",
-            f"spec.limits leaves no room for another {format_names(full)}, and unmoor launches a "
-            "replacement only if it fits beside the old node",
-            "raise spec.limits by at least the largest node",
-            (node for name in full for node in by_type[name]),
+            f"spec.limits leaves no room for another {too_large}, "
+            "and unmoor launches a replacement only if it fits beside the old node",
+            remedy,
+            stuck,
         )
+
+
+def _find_replacement_pools(
+    cluster: CheckContext, members: Sequence[Candidate], node_names: Sequence[str]
+) -> Iterator[tuple[str, list[NodePool] | None]]:
+    """Yield, for each node, the pools that launch for its pods if all ``members`` have drifted.
+
+    The list is None if the pods fit nowhere.
+    """
+    if not node_names:
+        return
+    view = cluster.view.freeze()
+    view.identity = msgspec.structs.replace(view.identity, reports_beside=True)
+    simulation = FocusedContext(view, cluster.moment).simulation
+    simulation = simulation and simulation.with_cordoned({c.node.name for c in members})
+    for name in node_names:
+        outcome = simulation.simulate_removal([name]) if simulation else None
+        if (
+            outcome
+            and outcome.is_feasible
+            and not limits.find_over_limits(view, outcome.node_claims)
+        ):
+            yield name, [p for new in outcome.node_claims if (p := view.node_pool(new.node_pool))]
+        else:
+            yield name, None
+
+
+def _will_be_adopted(facts: HandoverFacts, pool: NodePool, other: NodePool) -> bool:
+    name = other.template_labels.get(names.NODE_POOL)
+    return other.name == pool.name or name in facts.adopting or permission.is_handed_over(other)
 
 
 def _check_prices(view: View, pool: NodePool, nodes: Iterable[Candidate]) -> Iterator[Difference]:
