@@ -14,6 +14,7 @@ import os
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
+from http import HTTPStatus
 from random import Random
 from typing import Any, Self, TypeVar
 
@@ -56,9 +57,10 @@ from unmoor.kube.request import (
 )
 from unmoor.kube.rest_config import RestConfig
 from unmoor.model.core.meta import JSON, Ref
-from unmoor.model.kinds import KINDS, Resource
+from unmoor.model.kinds import KINDS, OPTIONAL_KINDS, Resource
 from unmoor.runtime.ports import (
     ALL,
+    ApiError,
     Clock,
     DeleteOptions,
     ListPage,
@@ -152,13 +154,31 @@ class KubeApi:
         request = ApiRequest(
             method="GET", path=collection_path(resource, query.namespace), query=parameters
         )
-        async with self._request(request, total_s=self._settings.timeout_s) as (response, deadline):
-            body = await read_body(response, self._settings.max_response_bytes, deadline)
-            page = get_codec(resource).decode_page(body)
+        try:
+            async with self._request(request, total_s=self._settings.timeout_s) as (resp, deadline):
+                body = await read_body(resp, self._settings.max_response_bytes, deadline)
+                page = get_codec(resource).decode_page(body)
+        except ApiError as error:
+            # The server authorizes first, so it also forbids a kind whose CRD is not installed.
+            may_be_missing = error.code == HTTPStatus.FORBIDDEN and resource.kind in OPTIONAL_KINDS
+            if may_be_missing and await self._is_missing(resource):
+                raise ApiError(404, "NotFound", f"{resource.plural} are not served") from None
+            raise
         if not page.resource_version:
             # Accepting an empty, unversioned list would wipe the informer's store.
             raise Unreachable(f"{request}: list response has no resourceVersion")
         return page
+
+    async def _is_missing(self, resource: Resource[Any]) -> bool:
+        """Return whether discovery, which every user may read, shows that a kind is not served."""
+        request = ApiRequest(method="GET", path=collection_path(resource, "").rpartition("/")[0])
+        try:
+            served = (await self._request_json(request)).get("resources")
+        except ApiError as error:
+            return error.code == HTTPStatus.NOT_FOUND
+        return isinstance(served, list) and not any(
+            isinstance(entry, dict) and entry.get("name") == resource.plural for entry in served
+        )
 
     async def watch(
         self, resource: Resource[T], query: Query = ALL, *, since: str

@@ -136,6 +136,8 @@ KINDS: dict[str, Resource[Any]] = {
 OPTIONAL_RESOURCES: tuple[Resource[Any], ...] = (NODE_OVERLAYS, CAPACITY_BUFFERS, POD_TEMPLATES)
 OPTIONAL_KINDS = frozenset(resource.kind for resource in OPTIONAL_RESOURCES)
 """The kinds that a cluster need not serve. One that is not served has no objects."""
+ALL_BUFFERS = CAPACITY_BUFFERS.ref("*")
+"""While CapacityBuffers cannot be listed, the view has an unreadable one under this name."""
 OLDER_VERSIONS = {CAPACITY_BUFFERS.kind: ("v1alpha1",)}
 """The versions in which to read a kind if a cluster does not serve the usual one."""
 

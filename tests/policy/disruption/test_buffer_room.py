@@ -201,6 +201,16 @@ def test_an_unreadable_buffer_keeps_empty_nodes(policy, items, remedy):
     assert remedy in str(snapshot.notes)
 
 
+def test_consolidation_fills_no_room_while_a_buffer_is_unreadable():
+    items = (limited_to(), *nodes("ab"), pod("p", "a"), pod("q", "b"))
+    assert first_command(load_snapshot(*items), 60) != ""
+
+    snapshot = load_snapshot(*items, capacity_buffer(replicas=1))
+
+    assert first_command(snapshot, 60) == ""
+    assert "PodTemplate 'shape' was not found" in get_messages(snapshot)["a"]
+
+
 @pytest.mark.parametrize("version", ["v1alpha1", "v1beta1"])
 @pytest.mark.parametrize("ref", [{}, {"scalableRef": WEB}])
 def test_an_anonymized_dump_keeps_the_buffer(version, ref):

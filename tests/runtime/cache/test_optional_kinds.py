@@ -6,10 +6,13 @@ import pytest
 
 from tests.support.capacity_buffers import capacity_buffer
 from tests.support.sim.beside import in_virtual_time
+from unmoor.app.snapshot import loader
 from unmoor.app.snapshot.completeness import find_missing_kinds
+from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.sources import live
 from unmoor.app.snapshot.types import Inventory
 from unmoor.model.kinds import CAPACITY_BUFFERS, NODES
+from unmoor.policy.provisioning.buffers import read_buffers
 from unmoor.runtime.cache.informer import OPTIONAL_KIND_RETRY_S, Informer
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import ApiError
@@ -41,13 +44,15 @@ async def test_the_informer_starts_without_buffers_and_finds_them_later(cluster,
     task = asyncio.create_task(informer.run([NODES, CAPACITY_BUFFERS]))
     await cluster.run_for(1)
     assert informer.is_synced
-    assert ("continuing without capacitybuffers" in str(reports)) == (code == 403)
+    assert ("grant list and watch on capacitybuffers" in str(reports)) == (code == 403)
+    assert ("cannot be listed: forbidden" in str(read_buffers(store).problems)) == (code == 403)
 
     api.code, api.version = 404, version
     await cluster.run_for(OPTIONAL_KIND_RETRY_S + 1)
     task.cancel()
 
     assert list(store.all(CAPACITY_BUFFERS)) == [("default", "spare")]
+    assert not store.decode_errors(CAPACITY_BUFFERS)
 
 
 @pytest.mark.parametrize(
@@ -62,3 +67,5 @@ async def test_a_report_reads_buffers_or_says_that_it_may_not(cluster, code, ver
     assert ("no CapacityBuffer" in "".join(map(str, find_missing_kinds(inventory)))) == (
         code == 403
     )
+    problems = read_buffers(loader.assemble(inventory, PriceSource()).store).problems
+    assert ("cannot be listed: forbidden" in str(problems)) == (code == 403)

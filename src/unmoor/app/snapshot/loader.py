@@ -38,6 +38,7 @@ from unmoor.policy.beside import permission
 from unmoor.policy.managed_by import check_cluster_name, get_scheme
 from unmoor.policy.provisioning import buffers
 from unmoor.runtime.cache.store import Store
+from unmoor.runtime.ports import Undecodable
 
 AUTOSCALER = "cluster-autoscaler"
 DEFAULT_CLUSTER = "cluster"
@@ -149,6 +150,8 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         revisions.update_converted(found, store)
     _report_ignored_values(found, is_managed=is_managed)
     notes += node_classes.describe_unusable_pools(store)
+    if problem := found.list_errors.get(kinds.CAPACITY_BUFFERS.kind):
+        store.mark_undecodable(kinds.CAPACITY_BUFFERS, Undecodable(kinds.ALL_BUFFERS, "", problem))
     notes += buffers.read_buffers(store).problems
     notes += cost_notes.describe(store, catalog.types)
     if found.ignored:

@@ -52,12 +52,12 @@ def keep_needed(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
 
 
 def keep_for_unreadable(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
-    """Reject every empty candidate while a buffer cannot be read, since any may hold its room."""
+    """Reject every candidate while a buffer cannot be read, since any free room may be its own."""
     if not ctx.buffers.problems:
         return scan
-    message = f"empty nodes are kept, since {ctx.buffers.problems[0]}"
+    message = f"no spare room is given up, since {ctx.buffers.problems[0]}"
     rejection = RemovalRejection(Reason.CAPACITY_BUFFER, message)
-    return _reject_in(scan, {c.node.uid: rejection for c in scan.candidates if not c.pods})
+    return _reject_in(scan, {c.node.uid: rejection for c in scan.candidates})
 
 
 def _reject_in(scan: CandidateScan, rejections: dict[str, RemovalRejection]) -> CandidateScan:

@@ -30,7 +30,7 @@ from unmoor.model.core.workload import (
     TemplateMeta,
     WorkloadSpec,
 )
-from unmoor.model.kinds import CAPACITY_BUFFERS, POD_TEMPLATES, Resource
+from unmoor.model.kinds import ALL_BUFFERS, CAPACITY_BUFFERS, POD_TEMPLATES, Resource
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import parse_int
 from unmoor.model.state.snapshot import View
@@ -65,10 +65,8 @@ def list_buffer_names(pods: Iterable[Key]) -> list[str]:
 
 def read_buffers(view: View) -> Buffers:
     pods: list[Pod] = []
-    problems = {
-        key: f"{error}; correct or delete it"
-        for key, error in view.decode_errors(CAPACITY_BUFFERS).items()
-    }
+    errors = view.decode_errors(CAPACITY_BUFFERS)
+    problems = {key: f"{error}; correct or delete it" for key, error in errors.items()}
     for buffer in view.sorted(CAPACITY_BUFFERS):
         try:
             pods += _build_pods(view, buffer)
@@ -76,6 +74,8 @@ def read_buffers(view: View) -> Buffers:
             problems[buffer.key] = str(error)
     messages = (
         f"CapacityBuffer {'/'.join(key)} cannot be read: {problem}"
+        if key != ALL_BUFFERS.key
+        else f"CapacityBuffers cannot be listed: {errors[key]}"
         for key, problem in sorted(problems.items())
     )
     return Buffers(tuple(pods), tuple(messages))

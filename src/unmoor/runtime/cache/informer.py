@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
 from unmoor.model.config.timing import Timing
-from unmoor.model.kinds import OPTIONAL_KINDS, Resource, list_versions
+from unmoor.model.kinds import ALL_BUFFERS, OPTIONAL_KINDS, Resource, list_versions
 from unmoor.model.state.observations import MAX_RETRY_AFTER_S
 from unmoor.runtime.ports import (
     ALL,
@@ -201,7 +201,13 @@ class Informer:
         code = error.code if isinstance(error, ApiError) else None
         if resource.kind not in OPTIONAL_KINDS or code not in {_FORBIDDEN, _NOT_FOUND}:
             return False
-        if code == _FORBIDDEN:
+        if code == _FORBIDDEN and resource.kind == ALL_BUFFERS.kind:
+            remedy = f"grant list and watch on {resource.plural}"
+            self._sink.mark_undecodable(
+                resource, Undecodable(ALL_BUFFERS, "", f"forbidden; {remedy}")
+            )
+            self._report(resource, f"{error}; emptiness and consolidation wait until you {remedy}")
+        elif code == _FORBIDDEN:
             self._report(resource, f"{error}; continuing without {resource.plural}")
         else:
             self._sink.begin_list(resource)
