@@ -30,6 +30,8 @@ class Mode(Protocol):
     allows_soft_taints: bool
     limits_count_old_nodes: bool
     """Whether a replacement must fit its pool's limits while the nodes that it replaces exist."""
+    has_own_deadlines: bool
+    """Whether ``unmoor.drainDeadline`` and a node's deadline annotation limit its drain."""
     drain_taints: tuple[Taint, ...]
     """The taints that a node has while a command drains it."""
 
@@ -71,6 +73,7 @@ class StandaloneMode(Mode):
     writes_conditions = True
     allows_soft_taints = True
     limits_count_old_nodes = False
+    has_own_deadlines = True
     drain_taints: tuple[Taint, ...] = (taint.CORDON,)
 
     def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool:
@@ -118,6 +121,7 @@ class BesideMode(Mode):
     # Karpenter takes a PreferNoSchedule taint for a hard one, and would launch nodes to avoid it.
     allows_soft_taints = False
     limits_count_old_nodes = True
+    has_own_deadlines = False
     drain_taints: tuple[Taint, ...] = (taint.DISRUPTED, taint.DRAIN_SIGNAL)
 
     def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool:
@@ -165,6 +169,7 @@ class BesideReportMode(StandaloneMode):
     """
 
     limits_count_old_nodes = BesideMode.limits_count_old_nodes
+    has_own_deadlines = BesideMode.has_own_deadlines
     drain_taints: tuple[Taint, ...] = BesideMode.drain_taints
 
     def is_marked(self, node: Node) -> bool:

@@ -1,6 +1,7 @@
 """Expiration and drift finish or name their obstacle, and all reports agree with the controller."""
 
 import json
+from datetime import datetime, timedelta
 
 import msgspec
 import pytest
@@ -13,6 +14,7 @@ from unmoor.analysis.apply import direct_mode, preconditions
 from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.app.replay.run import ReplayScenario, replay
 from unmoor.model import names
+from unmoor.model.handover import ZERO_BUDGET
 from unmoor.policy.verdict import Reason
 from unmoor.sim import virtual_time
 from unmoor.sim.apiserver.json_patch import merge
@@ -78,6 +80,47 @@ def summarize(commands):
 
 def explain(items, name):
     return json.loads(run(items, "explain", f"node/{name}", "-o", "json"))
+
+
+def test_the_lower_bound_covers_the_nodes_that_other_methods_remove():
+    items = [
+        small_pool(),
+        *dead(due("bad", "expiration")),
+        *member("e"),
+        *member("n"),
+        pod("p", "n"),
+    ]
+
+    document = plan(items)
+
+    assert document["bound"]["pricePerHour"] == document["after"]["pricePerHour"]
+
+
+@pytest.mark.parametrize(("is_adopted", "limit"), [(False, "10m"), (True, "1h")])
+def test_only_the_grace_period_limits_a_drain_beside_karpenter(is_adopted, limit):
+    pool = node_pool(disruption={"budgets": [ZERO_BUDGET] * is_adopted})
+    pool["metadata"]["annotations"] = {names.ADOPTED: "true"} if is_adopted else {}
+    deadline = {names.DRAIN_DEADLINE: "20m"}
+    old = due("a", "drift", terminationGracePeriod="1h", annotations=deadline)
+
+    document = plan(
+        [pool, *old, pod("p", "a", PROTECTED)], "--set=settings.unmoor.drainDeadline=10m"
+    )
+
+    assert f"waits up to {limit} for it" in str(document["commands"][0]["risks"])
+
+
+@pytest.mark.parametrize(("down_s", "is_reported"), [(60, True), (600, False)])
+def test_the_validator_exempts_a_dead_node_with_pods_after_five_minutes(down_s, is_reported):
+    items = [small_pool("1"), *dead(due("a", "drift")), *dead(member("b")), pod("p", "a")]
+    items += member("c")
+    document = plan(items)
+    since = datetime.fromisoformat(document["at"]) - timedelta(seconds=down_s)
+    items[1]["status"]["conditions"][0]["lastTransitionTime"] = since.isoformat()
+
+    findings = validate_plan(items, document, load_catalog())
+
+    assert ("node-budget" in {finding.rule for finding in findings}) == is_reported
 
 
 def test_a_dead_node_expires_and_frees_the_budget_that_it_used():

@@ -107,7 +107,7 @@ def _list_deadlines(cluster: CheckContext, node: Node) -> Iterator[tuple[float, 
     since = node.metadata.deletion_timestamp or cluster.moment.wall
     deleted = with_meta(node, deletion_timestamp=since)
     default_s = drain.get_default_deadline_s(cluster.view, node)
-    if (length_s := drain.get_deadline(deleted, default_s).length_s) is not None:
+    if (length_s := drain.find_deadline(cluster.view, deleted).length_s) is not None:
         source = "terminationGracePeriod" if length_s == default_s else names.DRAIN_DEADLINE
         if length_s == cluster.view.settings.drain_deadline_s:
             source = "unmoor.drainDeadline"

@@ -60,7 +60,7 @@ def _last_replica_gates(view: View, node: Node, waiting: Iterable[Pod]) -> Itera
 
 def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
     view = ctx.view
-    deadline = drain.get_deadline(node, drain.get_default_deadline_s(view, node))
+    deadline = drain.find_deadline(view, node)
     if deadline.at is None:
         deadline = forced_drain.get_deadline(view, node)
     plan = drain.plan_drain(

@@ -120,14 +120,12 @@ def _is_cost_driven(command: schema.PlanCommand) -> bool:
 def _build_bound(
     projection: Projection, commands: list[schema.PlanCommand]
 ) -> schema.PlanLowerBound | None:
-    bound = compute_lower_bound(DisruptionContext(projection, projection.moment))
+    removed = {name for c in commands if not _is_cost_driven(c) for name in c.nodes}
+    bound = compute_lower_bound(DisruptionContext(projection, projection.moment), removed=removed)
     if bound is None:
         return None
-    notes = [bound.fallback_reason] if bound.fallback_reason else []
-    if not all(map(_is_cost_driven, commands)):
-        notes.append("the bound covers only consolidation, so other methods may end below it")
     return schema.PlanLowerBound(
-        round(bound.usd_per_h, MONEY_DIGITS), str(bound.method), "; ".join(notes)
+        round(bound.usd_per_h, MONEY_DIGITS), str(bound.method), bound.fallback_reason
     )
 
 

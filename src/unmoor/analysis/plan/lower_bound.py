@@ -1,11 +1,12 @@
-"""Lower bound on the cluster cost that consolidation can reach.
+"""Lower bound on the cluster cost that a plan can reach.
 
-Nodes with a permanent blocker stay, with their pods; transient blockers (an exhausted budget, a
-nomination) are ignored. Other pods run wherever their selectors, node affinity, tolerations and
-volumes allow: on remaining nodes, or on the cheapest offerings of the NodePools, less DaemonSet
-overhead. New capacity costs no more than the nodes that it replaces, and spot nodes are replaced
-only with ``unmoor.spotToSpot`` (R9). No plan that runs as planned ends below the bound. NodeClaims
-launched for unschedulable pods are not part of any plan.
+Nodes that consolidation may never remove stay, with their pods, unless another method removes them
+in the plan. Transient blockers (an exhausted budget, a nomination) are ignored. Other pods run
+wherever their selectors, node affinity, tolerations and volumes allow: on remaining nodes, or on
+the cheapest offerings of the NodePools, less DaemonSet overhead. New capacity costs no more than
+the nodes that it replaces, and spot nodes are replaced only with ``unmoor.spotToSpot`` (R9). No
+plan that runs as planned ends below the bound. NodeClaims launched for unschedulable pods are not
+part of any plan.
 
 Topology spread, inter-pod affinity, host ports, limits and pending pods are ignored, since they can
 only raise the cost. The bound is for reporting and affects no decision.
@@ -76,20 +77,24 @@ class LowerBound(msgspec.Struct, frozen=True):
 
 
 def compute_lower_bound(
-    ctx: DisruptionContext, method: BoundMethod | None = None, *, allow_launch: bool = True
+    ctx: DisruptionContext,
+    method: BoundMethod | None = None,
+    *,
+    allow_launch: bool = True,
+    removed: Collection[str] = (),
 ) -> LowerBound | None:
     """Return the bound, or None if the instance types are not known yet.
 
     ``method`` defaults to the best one installed. Requesting the linear program without a solver
     raises an error that names the package to install. With ``allow_launch`` false, only deletions
-    are considered.
+    are considered. ``removed`` names the nodes that other methods remove.
     """
     from unmoor.engine.lower_bound import lp  # noqa: PLC0415 - numpy takes a tenth of a second
 
     instance_types = offerings.get_observed_types(ctx.view)
     if instance_types is None or instance_types.result is None:
         return None
-    relaxation = build_relaxation(ctx, instance_types.result)
+    relaxation = build_relaxation(ctx, instance_types.result, removed)
     if not allow_launch:
         relaxation = relaxation.without_offerings
     fallback_reason = ""
@@ -111,13 +116,16 @@ def compute_lower_bound(
 
 
 def build_relaxation(
-    ctx: DisruptionContext, instance_types: tuple[InstanceType, ...]
+    ctx: DisruptionContext, instance_types: tuple[InstanceType, ...], removed: Collection[str] = ()
 ) -> Relaxation:
     """Build the LP relaxation. Unavailable offerings are included, since they may return."""
     state = build_cluster_state(ctx.view, instance_types)
-    return problem.build_relaxation(
-        state, _classify_nodes(ctx, state, instance_types), is_reschedulable
-    )
+    options = _classify_nodes(ctx, state, instance_types)
+    for name in options.keys() & removed:
+        options[name] = msgspec.structs.replace(
+            options[name], is_removable=True, is_replaceable=True
+        )
+    return problem.build_relaxation(state, options, is_reschedulable)
 
 
 def _classify_nodes(

@@ -177,7 +177,7 @@ class PlanBaseline(ReportStruct):
 
 
 class PlanLowerBound(ReportStruct):
-    """Consolidation cannot end below this price. Computed by linear-program or resources."""
+    """The plan cannot end below this price. Computed by linear-program or resources."""
 
     price_per_hour: float
     how: str

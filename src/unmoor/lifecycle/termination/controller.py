@@ -43,7 +43,7 @@ from unmoor.policy.node_heartbeat import find_liveness_evidence
 from unmoor.policy.ownership import explain_unmanaged_node, is_managed_node, is_managed_node_claim
 from unmoor.policy.shutdown.non_graceful import format_items
 from unmoor.policy.termination import forced_drain
-from unmoor.policy.termination.drain import get_deadline, get_default_deadline_s
+from unmoor.policy.termination.drain import find_deadline
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
@@ -185,7 +185,7 @@ def drain_options(view: View, node: Node) -> drain.DrainOptions:
     return drain.DrainOptions(
         method=Method.TERMINATION,
         excludes_from_load_balancers=True,
-        deadline=get_deadline(node, get_default_deadline_s(view, node)),
+        deadline=find_deadline(view, node),
         is_node_claim=view.identity.api is KarpenterApi.V1,
         is_forced=forced_drain.get_deadline(view, node).at is not None,
     )

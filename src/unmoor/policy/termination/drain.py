@@ -33,6 +33,7 @@ from unmoor.model.moment import MIN_TIME, Moment, add_seconds, to_utc
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy import pods
+from unmoor.policy.modes import get_mode
 
 TIERS = ("", names.SYSTEM_CLUSTER_CRITICAL, names.SYSTEM_NODE_CRITICAL)
 """The drain order by ``priorityClassName``, not by priority value. "" is any other class."""
@@ -74,9 +75,17 @@ def get_default_deadline_s(view: View, node: Node) -> float | None:
     """Return the shorter of the setting and the ``terminationGracePeriod`` of the node's claim."""
     claims = view.node_claims_by_provider_id(node.provider_id)
     limits = [parse_seconds(claim.spec.termination_grace_period) for claim in claims]
-    return min(
-        (s for s in (view.settings.drain_deadline_s, *limits) if s is not None), default=None
+    setting_s = (
+        view.settings.drain_deadline_s if get_mode(view.identity).has_own_deadlines else None
     )
+    return min((s for s in (setting_s, *limits) if s is not None), default=None)
+
+
+def find_deadline(view: View, node: Node) -> DrainDeadline:
+    """Return the deadline of a deleted node's drain, from the sources that the mode applies."""
+    if not get_mode(view.identity).has_own_deadlines:
+        node = with_meta(node, annotations={})
+    return get_deadline(node, get_default_deadline_s(view, node))
 
 
 def get_deadline(node: Node, default_s: float | None) -> DrainDeadline:
@@ -96,7 +105,7 @@ def get_deadline(node: Node, default_s: float | None) -> DrainDeadline:
 def get_allowed_duration_s(view: View, node: Node, moment: Moment) -> float | None:
     """Return how long a drain of the node may take if it begins now, or None if unlimited."""
     deleted = with_meta(node, deletion_timestamp=moment.wall)
-    return get_deadline(deleted, get_default_deadline_s(view, node)).length_s
+    return find_deadline(view, deleted).length_s
 
 
 def _parse_deadline(text: str, since: datetime | None) -> tuple[datetime | None, str]:

@@ -264,6 +264,7 @@ def _is_in_moved_status(pod: JSON, command: JSON) -> bool:
 
 
 HOUR_S = 3600.0
+POD_EVICTION_DELAY_S = 300.0
 HOURLY_SCHEDULE = re.compile(r"(\d+) \* \* \* \*")
 DURATION_MINUTES = re.compile(r"(\d+)m")
 
@@ -275,7 +276,8 @@ class BudgetInvariant:
     supported; any other fails an assertion rather than passing unchecked.
 
     A NotReady node counts against the budget whether or not a command removes it. So a command of
-    only such nodes exceeds no budget but one of zero.
+    only such nodes exceeds no budget but one of zero, unless a node's pods may still be serving:
+    for its first five minutes, a NotReady node with pods must itself be within the budget.
     """
 
     name = "budgets-of-nodes-hold"
@@ -298,6 +300,7 @@ class BudgetInvariant:
         if not is_new or command["spec"].get("observed"):
             return
         requested: dict[str, Counter[str]] = {}
+        may_serve: set[str] = set()
         cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
         for candidate in command["spec"].get("nodes") or ():
             node = self._truth.get("Node", candidate["name"])
@@ -306,8 +309,18 @@ class BudgetInvariant:
             if reason := self._reason(command, node):
                 was_ready = self._unready.get(uid_of(node), (-inf, -inf))[1] < cutoff_s
                 requested.setdefault(_budget_node_pool(node), Counter())[reason] += was_ready
+                if self._may_still_serve(node, command):
+                    may_serve.add(_budget_node_pool(node))
         for node_pool, counts in sorted(requested.items()):
-            yield from self._check_node_pool(node_pool, counts, command, writer)
+            yield from self._check_node_pool(
+                node_pool, counts, command, writer, may_serve=node_pool in may_serve
+            )
+
+    def _may_still_serve(self, node: JSON, command: JSON) -> bool:
+        """Return whether the node has pods, and cannot seem to be NotReady for five minutes."""
+        start_s, _ = self._unready.get(uid_of(node), (-inf, -inf))
+        age_s = self._truth.time_s() - start_s + self._history.tolerances.skew_s
+        return age_s < POD_EVICTION_DELAY_S and bool(self._history.known_pods(node, command))
 
     def _reason(self, command: JSON, node: JSON) -> str:
         """Return the budget reason under which the node is disrupted, such as Empty.
@@ -325,7 +338,13 @@ class BudgetInvariant:
         return "" if is_recent else "Empty"
 
     def _check_node_pool(
-        self, node_pool: str, requested: Counter[str], command: JSON, writer: str
+        self,
+        node_pool: str,
+        requested: Counter[str],
+        command: JSON,
+        writer: str,
+        *,
+        may_serve: bool,
     ) -> Iterator[str]:
         cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
         excluded = {node["uid"] for node in command["spec"]["nodes"]}
@@ -349,7 +368,8 @@ class BudgetInvariant:
         )
         for reason, count in requested.items():
             allowed = self._max_allowed(node_pool, reason, len(owned) + len(recently_deleted))
-            if allowed is not None and (count + disrupting if count else 1) > allowed:
+            used = count + disrupting if count or may_serve else 0
+            if allowed is not None and max(used, 1) > allowed:
                 yield (
                     f"the command disrupts {count} nodes of {node_pool} for {reason} with "
                     f"{disrupting} already disrupting, but the budget allows {allowed}"

@@ -132,7 +132,10 @@ class DisruptionRules:
                     self._allowed[key] = max(self._allowed[key] - 1, 0)
 
     def check_node_budgets(self, method: str, removed: list[Node], now: datetime) -> Violations:
-        """A node that is NotReady, or empty and uninitialized, needs only a budget above zero."""
+        """A node that is NotReady, or empty and uninitialized, needs only a budget above zero.
+
+        That does not hold for a node with pods during its first five minutes of being NotReady.
+        """
         for name in sorted({node.pool for node in removed} & self._cluster.pools.keys()):
             pool_nodes = [node for node in removed if node.pool == name]
             members = [
@@ -142,7 +145,7 @@ class DisruptionRules:
                 and _is_initialized(node)
                 and (not self._managed or self._is_managed(node))
             ]
-            serving = [node for node in pool_nodes if _is_serving(node)]
+            serving = [node for node in pool_nodes if _may_serve(node, now)]
             down = len({*serving, *(node for node in members if not node.is_up)}) if serving else 1
             is_empty = all(pod.is_fixed for node in pool_nodes for pod in node.pods.values())
             reason = _REASONS.get(method, "Empty" if is_empty else "Underutilized")
@@ -157,9 +160,13 @@ def _is_initialized(node: Node) -> bool:
     return not node.raw or node.labels.get(INITIALIZED) == "true"
 
 
-def _is_serving(node: Node) -> bool:
+def _may_serve(node: Node, now: datetime) -> bool:
     has_pods = not all(pod.is_fixed for pod in node.pods.values())
-    return (not node.raw or is_ready(node.raw)) and (_is_initialized(node) or has_pods)
+    if not node.raw or is_ready(node.raw):
+        return _is_initialized(node) or has_pods
+    ready = (c for c in dig(node.raw, "status.conditions") if c["type"] == "Ready")
+    since = next((c.get("lastTransitionTime") for c in ready), None)
+    return bool(has_pods and since and now - datetime.fromisoformat(since) < timedelta(minutes=5))
 
 
 def _active_budgets(pool: JSON, reason: str, now: datetime) -> Iterator[str]:
