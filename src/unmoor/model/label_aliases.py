@@ -1,13 +1,14 @@
 """Finds the node labels that repeat the zone, region or capacity type under another key.
 
 CSI drivers and cloud providers set such labels, and volumes and pods select by them. A new node
-gets them too, so a requirement on one is a requirement on the label that it repeats.
+gets them too, so a requirement on one is a requirement on the label that it repeats. Other labels
+of a provider are predicted from the existing nodes that are of the same kind as the new one.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple, TypeAlias, TypeVar
 
 from msgspec.structs import replace
@@ -15,16 +16,21 @@ from msgspec.structs import replace
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.storage import CSINode
-from unmoor.model.requirement import DOES_NOT_EXIST, NodeSelectorRequirement
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.requirement import DOES_NOT_EXIST, IN, NodeSelectorRequirement, Requirement
 
 R = TypeVar("R", bound=NodeSelectorRequirement)
 
 
 class LabelAlias(NamedTuple):
-    """A label that repeats ``target``. ``renamed`` maps its values to those that differ there."""
+    """A label that repeats ``target``. ``renamed`` maps its values to those that differ there.
+
+    ``has_same_domains``: as a ``topologyKey``, it divides the nodes exactly as ``target`` does.
+    """
 
     target: str
     renamed: Mapping[str, str] = {}
+    has_same_domains: bool = False
 
     def to_target(self, value: str) -> str:
         return self.renamed.get(value, value)
@@ -33,7 +39,14 @@ class LabelAlias(NamedTuple):
         return next((own for own, other in self.renamed.items() if other == value), value)
 
 
-LabelAliases: TypeAlias = Mapping[str, LabelAlias]
+class DerivedLabel(NamedTuple):
+    """A provider's label whose value follows from the labels ``sources``, as far as nodes show."""
+
+    sources: tuple[str, ...]
+    values: Mapping[tuple[str, ...], str]
+
+
+LabelAliases: TypeAlias = Mapping[str, LabelAlias | DerivedLabel]
 NO_ALIASES: LabelAliases = {}
 
 _TOPOLOGY_KEY = re.compile(r"topology\.[^/]+/(zone|region)")
@@ -43,11 +56,19 @@ _TOPOLOGY_ALIASES = (
     LabelAlias(names.ZONE, {"": "0"}),  # Azure's disk driver, on a node that is in no zone.
     LabelAlias(names.REGION),
 )
+_FIXED_TOPOLOGY_ALIASES = {
+    key: LabelAlias(target)
+    for key, target in names.LABEL_ALIASES.items()
+    if target in {names.ZONE, names.REGION}
+}
+_NODE_KIND = (names.NODE_POOL, names.INSTANCE_TYPE, names.CAPACITY_TYPE)
 _PRIORITY_KEYS = (f"{names.AKS_GROUP}/scalesetpriority", f"{names.AKS_GROUP}/priority")
 _PRIORITY_ALIAS = LabelAlias(names.CAPACITY_TYPE, {"regular": names.ON_DEMAND})
 
 
-def find_aliases(nodes: Collection[Node], csi_nodes: Iterable[CSINode] = ()) -> LabelAliases:
+def find_aliases(
+    nodes: Collection[Node], csi_nodes: Iterable[CSINode] = ()
+) -> dict[str, LabelAlias]:
     """Return the aliases by key, except the fixed ones in ``names.LABEL_ALIASES``."""
     labelled = [node.metadata.labels for node in nodes]
     present = set[str]().union(*labelled) - names.PROVIDER_LABELS - names.LABEL_ALIASES.keys()
@@ -73,18 +94,88 @@ def _holds(key: str, alias: LabelAlias, labelled: Iterable[Mapping[str, str]]) -
     )
 
 
+def learn_labels(
+    nodes: Collection[Node], csi_nodes: Iterable[CSINode], pools: Iterable[NodePool]
+) -> LabelAliases:
+    """Return what the nodes show about the labels of a new node, by key."""
+    # A CSI driver sets its labels late, so a starting node proves nothing.
+    labelled = [n.metadata.labels for n in nodes if n.is_initialized or not n.node_pool_name]
+    aliases = find_aliases(nodes, csi_nodes)
+    same = {
+        key: alias._replace(has_same_domains=True)
+        for key, alias in (_FIXED_TOPOLOGY_ALIASES | aliases).items()
+        if _has_same_domains(key, alias, labelled)
+    }
+    defined = {key for pool in pools for key in _list_defined_keys(pool)} | aliases.keys()
+    managed = [labels for labels in labelled if names.NODE_POOL in labels]
+    keys = filter(_is_unmodelled, sorted(set[str]().union(*managed) - defined))
+    return {**aliases, **same, **{key: _derive(key, managed) for key in keys}}
+
+
+def _has_same_domains(key: str, alias: LabelAlias, labelled: Sequence[Mapping[str, str]]) -> bool:
+    return any(key in own for own in labelled) and all(
+        (alias.to_target(own[key]) if key in own else None) == own.get(alias.target)
+        for own in labelled
+    )
+
+
+def _list_defined_keys(pool: NodePool) -> tuple[str, ...]:
+    return (*pool.template_labels, *(req.key for req in pool.spec.template.spec.requirements))
+
+
+def _is_unmodelled(key: str) -> bool:
+    is_known = key in names.PROVIDER_LABELS or key == names.HOSTNAME
+    is_karpenters = names.label_domain(key) == names.KARPENTER_GROUP
+    return names.is_set_by_cloud(key) and not (is_known or is_karpenters)
+
+
+def _derive(key: str, labelled: Iterable[Mapping[str, str]]) -> DerivedLabel:
+    """Keep the kinds of node on all of which the label has the same value."""
+    sources = (names.INSTANCE_TYPE,) if names.is_instance_type_label(key) else _NODE_KIND
+    seen: dict[tuple[str, ...], str | None] = {}
+    for own in labelled:
+        kind, value = _get_kind(own, sources), own.get(key)
+        seen[kind] = value if seen.get(kind, value) == value else None
+    return DerivedLabel(sources, {k: v for k, v in seen.items() if v is not None and all(k)})
+
+
+def _get_kind(labels: Mapping[str, str], sources: Iterable[str]) -> tuple[str, ...]:
+    return tuple(labels.get(source, "") for source in sources)
+
+
 def translate(req: R, aliases: LabelAliases) -> R:
     """Return a requirement on an alias as one on its target, and any other unchanged."""
     alias = aliases.get(req.key)
-    if alias is None or req.operator == DOES_NOT_EXIST:
+    if not isinstance(alias, LabelAlias) or req.operator == DOES_NOT_EXIST:
         return req
     return replace(req, key=alias.target, values=tuple(map(alias.to_target, req.values)))
 
 
+def expand(req: Requirement, aliases: LabelAliases) -> list[Requirement]:
+    """Return a requirement on a derived label as requirements on the kinds of node that meet it."""
+    derived = aliases.get(req.key)
+    if not isinstance(derived, DerivedLabel) or req.may_be_absent:
+        return [req]
+    kinds = [kind for kind, value in derived.values.items() if req.allows(value)]
+    if not kinds:
+        return [req]
+    columns = zip(derived.sources, zip(*kinds, strict=True), strict=True)
+    return [Requirement.parse(source, IN, values) for source, values in columns]
+
+
+def translate_topology_key(key: str, aliases: LabelAliases) -> str:
+    """Return the label that has the same domains as ``key`` and is known for a new node."""
+    alias = aliases.get(key)
+    return alias.target if isinstance(alias, LabelAlias) and alias.has_same_domains else key
+
+
 def add_aliases(labels: Mapping[str, str], aliases: LabelAliases) -> dict[str, str]:
     """Return the labels of a new node with the fixed aliases and these."""
-    return names.with_aliases(labels) | {
-        key: alias.from_target(labels[alias.target])
-        for key, alias in aliases.items()
-        if alias.target in labels
-    }
+    result = names.with_aliases(labels)
+    for key, alias in aliases.items():
+        if isinstance(alias, DerivedLabel):
+            if (value := alias.values.get(_get_kind(labels, alias.sources))) is not None:
+                result.setdefault(key, value)
+        elif alias.target in labels:
+            result[key] = alias.from_target(labels[alias.target])
+    return result

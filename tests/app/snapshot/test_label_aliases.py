@@ -8,6 +8,7 @@ from tests.support.app.kubectl_dumps import load_snapshot, obj, pod
 from tests.support.app.v1_dumps import ON_DEMAND, member, node_pool, plan, requirement, run
 from unmoor.analysis.plan.projection import Projection
 from unmoor.model import names
+from unmoor.model.label_aliases import translate_topology_key
 
 AZURE, GKE = "topology.disk.csi.azure.com/zone", "topology.gke.io/zone"
 OTHER = "csi.example.com/site"
@@ -141,3 +142,47 @@ def test_a_replay_starts_the_pod_on_the_replacement():
 
     assert ("drift/replace", "Succeeded") in {(c["action"], c["phase"]) for c in report["commands"]}
     assert report["figures"]["pendingPodsAfter"] == 0
+
+
+def spread_over(key, *, labelled="abc"):
+    """The pod of drifted node "c" is the only one in z-3. The other nodes are full."""
+    spread = {"topologyKey": key, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
+    spread["labelSelector"] = {"matchLabels": {"app": "web"}}
+    items = [pool()]
+    for name, zone in zip("abc", ("z-1", "z-2", "z-3"), strict=True):
+        conditions = ["Drifted"] if name == "c" else []
+        web = pod(name, name, cpu="7", topologySpreadConstraints=[spread])
+        web["metadata"]["labels"] = {"app": "web"}
+        items += [*node(name, zone, {key: zone} if name in labelled else {}, *conditions), web]
+    return items
+
+
+@pytest.mark.parametrize("key", [AZURE, "topology.ebs.csi.aws.com/zone"])
+def test_an_alias_may_be_a_topology_key(key):
+    result = plan(spread_over(key))
+
+    assert get_replacements(result) == ["z-3"]
+    assert "may-stay-pending" not in str(result)
+
+
+def test_an_alias_that_a_node_lacks_divides_the_nodes_in_another_way_than_the_zone():
+    aliases = load_snapshot(*spread_over(AZURE, labelled="bc")).store.label_aliases
+
+    assert translate_topology_key(AZURE, aliases) == AZURE
+
+
+@pytest.mark.parametrize("key", ["karpenter.azure.com/sku-family", "kubernetes.azure.com/os-sku"])
+def test_a_pod_may_select_a_providers_label_that_its_pool_does_not_name(key):
+    items = [pool(), *node("a", "z", {key: "x"}, "Drifted"), pod("p", "a", nodeSelector={key: "x"})]
+
+    result = plan(items)
+
+    assert get_replacements(result, "instanceTypes") == [["m5.2xlarge"]]
+    assert "may-stay-pending" not in str(result)
+
+
+def test_a_providers_label_is_not_predicted_if_nodes_of_one_kind_differ():
+    key = "kubernetes.azure.com/os-sku"
+    items = [pool(), *node("a", "z", {key: "x"}, "Drifted"), *node("b", "z", {key: "y"})]
+
+    assert get_replacements(plan([*items, pod("p", "a", nodeSelector={key: "x"})])) == []

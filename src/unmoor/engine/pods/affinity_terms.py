@@ -20,6 +20,7 @@ from unmoor.model.core.label_selector import (
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import PodAffinityTerm, TopologySpreadConstraint
 from unmoor.model.kinds import NAMESPACES
+from unmoor.model.label_aliases import translate_topology_key
 from unmoor.model.state.snapshot import View
 
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
@@ -103,7 +104,8 @@ def build_term(pod: Pod, term: PodAffinityTerm, view: View) -> AffinityTerm:
         term.label_selector, pod, term.match_label_keys, term.mismatch_label_keys
     )
     return AffinityTerm(
-        term.topology_key, PodSelector(_resolve_namespaces(pod, term, view), selector)
+        translate_topology_key(term.topology_key, view.label_aliases),
+        PodSelector(_resolve_namespaces(pod, term, view), selector),
     )
 
 

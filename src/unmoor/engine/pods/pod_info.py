@@ -44,7 +44,13 @@ from unmoor.model.core.pod import Pod, PodSpec
 from unmoor.model.core.pod_spec import Affinity, NodeAffinity, PodAffinity, TopologySpreadConstraint
 from unmoor.model.core.taint import Toleration
 from unmoor.model.formatting import join_limited
-from unmoor.model.label_aliases import NO_ALIASES, LabelAliases, translate
+from unmoor.model.label_aliases import (
+    NO_ALIASES,
+    LabelAliases,
+    expand,
+    translate,
+    translate_topology_key,
+)
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import (
     IN,
@@ -70,8 +76,9 @@ def build_alternatives(
 ) -> tuple[tuple[Requirements, ...], tuple[FilterFailure, ...]]:
     """Return the alternative requirement sets, or the failure if none is valid."""
     always = [
-        _parse(NodeSelectorRequirement(key=key, operator=IN, values=(value,)), aliases)
+        req
         for key, value in selector.items()
+        for req in _parse(NodeSelectorRequirement(key=key, operator=IN, values=(value,)), aliases)
     ]
     choices = [
         (None,) if terms is None else terms,
@@ -110,12 +117,14 @@ def _term_requirements(term: NodeSelectorTerm, aliases: LabelAliases) -> list[Re
         raise RequirementError("an empty term matches no node")
     if not all(_excludes_one_node(field) for field in term.match_fields):
         raise RequirementError("a term that selects a node by name cannot match a new node")
-    return [_parse(expression, aliases) for expression in term.match_expressions]
+    return [req for expression in term.match_expressions for req in _parse(expression, aliases)]
 
 
-def _parse(expression: NodeSelectorRequirement, aliases: LabelAliases) -> Requirement:
+def _parse(expression: NodeSelectorRequirement, aliases: LabelAliases) -> list[Requirement]:
     translated = translate(expression, aliases)
-    return Requirement.parse(translated.key, translated.operator, translated.values)
+    return expand(
+        Requirement.parse(translated.key, translated.operator, translated.values), aliases
+    )
 
 
 def _excludes_one_node(field: NodeSelectorRequirement) -> bool:
@@ -236,7 +245,7 @@ def build_base_info(
     kept = preferences[len(relaxed) :]
     affinity = pod.spec.affinity or Affinity()
     node_affinity = affinity.node_affinity or NodeAffinity()
-    spreads, problems = _build_spreads(pod, kept)
+    spreads, problems = _build_spreads(pod, kept, view.label_aliases)
     pod_affinity, pod_anti_affinity = _build_affinity_terms(pod, view, affinity, kept)
     problems += _check_topology_keys((*pod_affinity, pod_anti_affinity))
     terms = None if node_affinity.required is None else node_affinity.required.node_selector_terms
@@ -333,7 +342,7 @@ def _heaviest_first(weights: list[int]) -> list[int]:
 
 
 def _build_spreads(
-    pod: Pod, kept: Iterable[_Preference]
+    pod: Pod, kept: Iterable[_Preference], aliases: LabelAliases
 ) -> tuple[tuple[SpreadConstraint, ...], list[FilterFailure]]:
     soft = {preference.index for preference in kept if preference.kind == _SPREAD}
     spreads, problems = [], []
@@ -350,7 +359,10 @@ def _build_spreads(
             field = f"spec.topologySpreadConstraints[{index}].{field}"
             problems.append(FilterFailure(Constraint.INVALID, field, message))
             continue
-        spreads.append(build_spread(pod, constraint, is_hard=is_hard))
+        spread = build_spread(pod, constraint, is_hard=is_hard)
+        spreads.append(
+            msgspec.structs.replace(spread, key=translate_topology_key(spread.key, aliases))
+        )
     return tuple(spreads), problems
 
 

@@ -24,6 +24,7 @@ from unmoor.model.cloudprovider.types import InstanceType, Offering
 from unmoor.model.core.meta import Object
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import NAMESPACES
+from unmoor.model.label_aliases import LabelAliases
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirement, Requirements
 from unmoor.model.resources import Resources
@@ -74,7 +75,7 @@ class PodUsageCache:
         self._by_node: dict[str, NodeUsage] = {}
         self._node_pod_count = 0
         self._signatures = PodSignatures()
-        self._namespaces: tuple[Object, ...] = ()
+        self._signature_inputs: tuple[tuple[Object, ...], LabelAliases] = ((), {})
 
     @property
     def count(self) -> int:
@@ -86,10 +87,11 @@ class PodUsageCache:
     def get_signatures(self, view: View) -> PodSignatures:
         """Return the signature cache.
 
-        It is reset when Namespaces change, since anti-affinity terms can select them by label.
+        It is reset when Namespaces or label aliases change, since anti-affinity terms use both.
         """
-        if (namespaces := tuple(view.all(NAMESPACES).values())) != self._namespaces:
-            self._signatures, self._namespaces = PodSignatures(), namespaces
+        inputs = (tuple(view.all(NAMESPACES).values()), view.label_aliases)
+        if inputs != self._signature_inputs:
+            self._signatures, self._signature_inputs = PodSignatures(), inputs
         return self._signatures
 
     def for_pod(self, pod: Pod) -> PodUsage:

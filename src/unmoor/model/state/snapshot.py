@@ -34,13 +34,14 @@ from unmoor.model.kinds import (
     CSI_NODES,
     KIND_BY_TYPE,
     KINDS,
+    NODE_POOLS,
     NODES,
     Resource,
     served_as,
     stored_kind,
     to_core,
 )
-from unmoor.model.label_aliases import LabelAliases, find_aliases
+from unmoor.model.label_aliases import LabelAliases, learn_labels
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.versioned_table import TableSnapshot, VersionedTable
 
@@ -174,7 +175,7 @@ class View:
     Lookups return None or () for missing objects. Index lookups are sorted by (namespace, name).
     """
 
-    _alias_sources = frozenset((NODES.kind, CSI_NODES.kind))
+    _alias_sources = frozenset((NODES.kind, CSI_NODES.kind, NODE_POOLS.kind))
     """A change to one of these kinds invalidates ``label_aliases``."""
 
     def __init__(
@@ -348,10 +349,12 @@ class View:
 
     @property
     def label_aliases(self) -> LabelAliases:
-        """The labels that repeat the zone, region or capacity type on this cluster's nodes."""
+        """The labels that follow from others on this cluster's nodes, such as a driver's zone."""
         if self._aliases is None:
             nodes, csi_nodes = self.all(NODES), self.all(CSI_NODES)
-            self._aliases = find_aliases(nodes.values(), csi_nodes.values())
+            self._aliases = learn_labels(
+                nodes.values(), csi_nodes.values(), self.all(NODE_POOLS).values()
+            )
         return self._aliases
 
     def observation(self, query_kind: QueryKind, subject: str) -> Observation[Any] | None:
