@@ -6,56 +6,27 @@ import pytest
 
 from tests.support.app.kubectl_dumps import encode_list
 from tests.support.e2e.karpenter import requirement
+from tests.support.lifecycle.beside import (
+    OLD,
+    add_oversized,
+    expect_cancelled,
+    get_requirements,
+    get_template,
+    reach,
+    release,
+    untaint,
+)
 from tests.support.sim.beside import HASHES, LEASE, POOL, ZONE, beside_cluster, in_virtual_time
 from unmoor.analysis.explain.disruption import explain_disruption
 from unmoor.app.observability.log_messages import format_verdict
 from unmoor.app.snapshot.loader import from_files
-from unmoor.model import handover, kinds, names
+from unmoor.model import kinds, names
 from unmoor.model.kinds import NODE_CLAIMS, NODES, PODS
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim import fixtures
-from unmoor.sim.node.kubelet import STOP_SECONDS
 from unmoor.sim.virtual_time import run
 
-OLD = NODE_CLAIMS.ref("old")
 PERIOD = timedelta(minutes=10)
-
-
-def add_oversized(cluster, instance_type="large", **pool):
-    cluster.add_pool(**pool)
-    cluster.add_node("old", instance_type)
-    cluster.deploy(terminationGracePeriodSeconds=100)
-
-
-def get_requirements(claim):
-    return {(r["key"], r["operator"]): r for r in claim["spec"]["requirements"]}
-
-
-def get_template(pool):
-    return pool["spec"]["template"]
-
-
-async def reach(cluster, phase):
-    """Run the replacement of node "old" up to a phase, in which it then stays for a while."""
-    cluster.launches = phase != "Launching"
-    await cluster.until(lambda: cluster.get_all(PODS))
-    pod = PODS.ref(cluster.get_names(PODS)[0], "default")
-    cluster.server.patch(pod, {"metadata": {"annotations": {STOP_SECONDS: "100"}}})
-    await cluster.start(timing__consolidationValidationDelay="30s")
-    await cluster.until(lambda: cluster.phases() == [phase] and cluster.tainted())
-    await cluster.run_for(3)
-
-
-async def expect_cancelled(cluster, reason, message):
-    await cluster.until(lambda: "Cancelled" in cluster.phases())
-    await cluster.run_for(1)
-    assert cluster.tainted() == []
-    cluster.is_up = True
-    await cluster.run_for(8)
-    assert message in cluster.events(reason)
-    assert "deletionTimestamp" not in cluster.server.get(OLD)["metadata"]
-    used = {pod["spec"].get("nodeName") for pod in cluster.get_all(PODS)}
-    assert set(cluster.get_names(NODE_CLAIMS)) <= {"old", *used}
 
 
 @in_virtual_time
@@ -122,16 +93,8 @@ def stop_karpenter(cluster):
     cluster.is_up = False
 
 
-def release(cluster):
-    cluster.server.patch(POOL, handover.release_patch(cluster.server.get(POOL)))
-
-
 def delete_pool(cluster):
     cluster.server.delete(POOL, DeleteOptions(propagation="Orphan"))
-
-
-def untaint(cluster):
-    cluster.server.patch(NODES.ref("old"), {"spec": {"taints": None}})
 
 
 def protect(cluster):

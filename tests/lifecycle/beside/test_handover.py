@@ -2,9 +2,8 @@
 
 import pytest
 
-from tests.lifecycle.beside.test_commands import in_virtual_time
 from tests.support.app.metrics import FakeClock, parse_metrics
-from tests.support.sim.beside import POOL
+from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.app.observability.metrics import Metrics
 from unmoor.model import kinds, names
 from unmoor.runtime.reconcile.loop import InlineExecutor

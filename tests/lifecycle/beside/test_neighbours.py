@@ -2,16 +2,15 @@
 
 import pytest
 
-from tests.lifecycle.beside.test_commands import (
+from tests.support.lifecycle.beside import (
     OLD,
     add_oversized,
     expect_cancelled,
-    in_virtual_time,
     reach,
     release,
     untaint,
 )
-from tests.support.sim.beside import LEASE
+from tests.support.sim.beside import LEASE, in_virtual_time
 from unmoor.model import names
 from unmoor.model.kinds import NODES, PODS
 

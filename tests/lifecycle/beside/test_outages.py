@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.lifecycle.beside.test_commands import get_requirements, get_template, in_virtual_time
+from tests.support.lifecycle.beside import get_requirements, get_template
+from tests.support.sim.beside import in_virtual_time
 from unmoor.model import kinds, names
 from unmoor.model.kinds import DISRUPTIONS, EVENTS, NODE_CLAIMS
 
@@ -54,13 +55,39 @@ async def test_after_a_spot_shortage_other_nodes_ask_for_on_demand_too(cluster):
     assert "insufficient capacity: the NodeClaim was deleted" in cluster.events("ReplacementFailed")
 
 
+@in_virtual_time
+async def test_a_claim_that_is_deleted_before_a_step_sees_it_is_not_created_again(cluster):
+    await add_drifted(cluster, "a")
+    cluster.launches = False
+    create = cluster.server.create
+
+    def create_and_delete(ref, *args, **options):
+        created = create(ref, *args, **options)
+        if ref.kind == NODE_CLAIMS.kind:
+            names_created.append(ref.name)
+            cluster.server.delete(ref)
+            cluster.process.controller.store.forget(ref.kind, ref.key, created["metadata"]["uid"])
+        return created
+
+    names_created, cluster.server.create = [], create_and_delete
+    await cluster.start(**SETTINGS)
+    await cluster.until(lambda: "Cancelled" in cluster.phases() or len(names_created) > 1)
+
+    assert len(names_created) == 1
+    assert cluster.get_all(DISRUPTIONS)[0]["status"]["insufficientCapacity"] is True
+
+
 @pytest.mark.parametrize(
     ("reason", "message", "is_shortage"),
     [
         ("InsufficientCapacityError", "", True),
         ("LaunchFailed", "creating instance, InsufficientInstanceCapacity: sold out", True),
         ("VCPULimitExceeded", "", True),
+        ("SpotQuotaExceeded", "", True),
+        ("InsufficientFreeAddressesInSubnet", "", True),
         ("ZonalAllocationFailure", "", True),
+        ("SubscriptionQuotaReached", "", True),
+        ("SKUNotAvailable", "", True),
         ("RequestLimitExceeded", "throttled", False),
         ("Unauthorized", "not allowed to call ec2:CreateFleet", False),
     ],

@@ -1,9 +1,10 @@
 """Creates a command's replacement NodeClaims and tracks their progress.
 
 Each is created once, under the name in the Disruption's spec, and its UID is recorded when it first
-appears. If it disappears after that, it has failed and is not recreated. It has also failed if the
-API server rejects it or its NodePool cannot launch. A capacity error ends the command too, but says
-nothing about the pool: its offerings are skipped for a while, and no circuit breaker counts it.
+appears. If it disappears after its creation, it has failed and is not recreated. It has also failed
+if the API server rejects it or its NodePool cannot launch. A capacity error ends the command too,
+but says nothing about the pool: its offerings are skipped for a while, and no circuit breaker
+counts it.
 """
 
 from __future__ import annotations
@@ -24,6 +25,8 @@ from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
 from unmoor.model.disruption import Disruption, ExclusionReason, ReplacementSpec
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, LIFECYCLE_CONDITIONS, NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, validate
@@ -91,8 +94,17 @@ def track_claims(
     view: View, command: Disruption, last_seen: Mapping[str, NodeClaim]
 ) -> dict[str, NodeClaim]:
     """Return the last known state of each replacement, which explains why it has disappeared."""
-    claims = (view.node_claim(r.name) or last_seen.get(r.name) for r in command.spec.replacements)
+    claims = (
+        view.node_claim(r.name) or last_seen.get(r.name) or _get_created(view, command, r.name)
+        for r in command.spec.replacements
+    )
     return {claim.name: claim for claim in claims if claim is not None}
+
+
+def _get_created(view: View, command: Disruption, name: str) -> NodeClaim | None:
+    observation = view.observation(QueryKind.CREATED_CLAIM, name)
+    claim: NodeClaim | None = observation.result if observation else None
+    return claim if claim and claim.replacement_for == command.name else None
 
 
 def determine_state(
@@ -100,7 +112,8 @@ def determine_state(
 ) -> ReplacementState:
     specs = command.spec.replacements
     pairs = [(replacement, view.node_claim(replacement.name)) for replacement in specs]
-    errors = {r.name: _failure_cause(view, command, r, m, moment) for r, m in pairs}
+    uids = {name: claim.uid for name, claim in last_seen.items()} | command.status.launched
+    errors = {r.name: _failure_cause(view, command, r, uids.get(r.name, ""), moment) for r in specs}
     if failed := {name: error for name, error in errors.items() if error}:
         return _classify_failures(view, command, failed, last_seen)
     if pending := tuple(replacement for replacement, node_claim in pairs if node_claim is None):
@@ -157,11 +170,11 @@ def _failure_cause(
     view: View,
     command: Disruption,
     replacement: ReplacementSpec,
-    node_claim: NodeClaim | None,
+    uid: str,
     moment: Moment,
 ) -> str:
-    """Return why the replacement has failed, or "" if it has not."""
-    uid = command.status.launched.get(replacement.name, "")
+    """Return why the replacement has failed, or "". ``uid`` is "" if it is not known to exist."""
+    node_claim = view.node_claim(replacement.name)
     kind = view.identity.api.terms.claim_kind
     if node_claim is None and not uid:
         return _create_blocker(view, command, replacement, moment)
@@ -267,11 +280,20 @@ def _list_missing(view: View, node_claim: NodeClaim, node: Node) -> Iterator[str
     labels = node.metadata.labels
     expected = add_aliases(labels, view.label_aliases).keys() - labels.keys()
     for pod in filter(None, map(view.all(PODS).get, planned.pods)):
+        yield from (f"the label {key}" for key in sorted(expected & _list_topology_keys(pod)))
         for need in volumes.get_volume_requirements(pod, view):
             for terms in need.topologies:
                 keys = ({e.key for e in term.match_expressions} & expected for term in terms)
                 if terms and all(absent := list(keys)):
                     yield f"the label {min(absent[0])}"
+
+
+def _list_topology_keys(pod: Pod) -> set[str]:
+    """Return the labels without which the pod's spread constraints or affinity reject a node."""
+    spreads, affinity = pod.spec.topology_spread_constraints, pod.spec.affinity
+    terms = affinity.pod_affinity.required if affinity and affinity.pod_affinity else ()
+    hard = {s.topology_key for s in spreads if s.when_unsatisfiable != SCHEDULE_ANYWAY}
+    return hard | {term.topology_key for term in terms}
 
 
 def create(

@@ -45,6 +45,8 @@ class QueryKind(StrEnum):
 
     Nothing is stored until the first rejection.
     """
+    CREATED_CLAIM = "created-claim"
+    """Name of a replacement -> its NodeClaim as this process created it, even if it is gone."""
     PODS = "pods"
     """Node name -> when the uncached list of its pods began (monotonic). The View has the pods."""
     NODES = "nodes"

@@ -217,8 +217,8 @@ class Store(View):
 
     # Called by the interpreter.
 
-    def ingest(self, kind: str, body: JSON) -> None:
-        """Store the response to a write or a live read."""
+    def ingest(self, kind: str, body: JSON) -> Object | None:
+        """Store the response to a write or a live read, and return it unless it is undecodable."""
         resource = KINDS[kind]
         try:
             obj = _decode(body, resource.type)
@@ -226,7 +226,7 @@ class Store(View):
             undecodable = to_undecodable(kind, body, error)
             self._mark_touched(kind, undecodable.ref.key, undecodable.ref.uid)
             self.mark_undecodable(resource, undecodable)
-            return
+            return None
         is_superseded = self._is_superseded(kind, obj.key, obj.uid)
         self._mark_touched(kind, obj.key, obj.uid)
         if is_superseded:
@@ -241,6 +241,8 @@ class Store(View):
         has_grace = kind == "Pod" and meta.deletion_grace_period_seconds != 0
         if meta.is_deleting and not meta.finalizers and not has_grace and kind != "Namespace":
             self.forget(kind, obj.key, obj.uid)
+        converted: Object = to_core(obj)
+        return converted
 
     def ingest_node_pods(self, node: str, page: ListPage[Any]) -> None:
         """Store a live list of a node's pods, and remove the node's cached pods that are not in it.

@@ -36,6 +36,7 @@ from unmoor.model.cloudprovider.types import CloudInstance
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.fencing import FencingTarget
 from unmoor.model.karpenter.discovery import decode_selectors
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.state.observations import (
     API_SERVER_QUERIES,
@@ -63,6 +64,7 @@ from unmoor.runtime.ports import (
 from unmoor.runtime.reconcile.interruption_inbox import InterruptionInbox
 from unmoor.runtime.trace import EffectOutcome
 
+CREATED_CLAIM_TTL_S = 600.0
 T = TypeVar("T")
 
 
@@ -349,7 +351,7 @@ class Interpreter:
 
     async def _try_create(self, effect: Create) -> Problem | None:
         try:
-            self._store.ingest(effect.ref.kind, await self._api.create(effect.ref, effect.body))
+            created = await self._api.create(effect.ref, effect.body)
         except PortError as error:
             problem = to_problem(error, effect.ref)
             if problem.retry_after_s is not None:
@@ -360,7 +362,18 @@ class Interpreter:
             if isinstance(error, ApiError) and error.reason == "AlreadyExists":
                 return read_problem
             return None if problem.kind is ProblemKind.UNKNOWN and read_problem is None else problem
+        stored = self._store.ingest(effect.ref.kind, created)
+        if isinstance(stored, NodeClaim) and stored.replacement_for:
+            self._record_created(stored)
         return None
+
+    def _record_created(self, claim: NodeClaim) -> None:
+        """Keep a replacement for a while, since it may be deleted before any step has seen it."""
+        now = self._clock.now().mono
+        for name, earlier in list(self._store.observations(QueryKind.CREATED_CLAIM)):
+            if now > earlier.at.after(CREATED_CLAIM_TTL_S):
+                self._store.forget_observation(QueryKind.CREATED_CLAIM, name)
+        self._record_result(QueryKind.CREATED_CLAIM, claim.name, claim, None)
 
     async def _read(self, ref: Ref) -> Problem | None:
         """Read an object from the API server and store it. A failure is left to the next step."""
