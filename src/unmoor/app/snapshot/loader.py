@@ -150,9 +150,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         revisions.update_converted(found, store)
     _report_ignored_values(found, is_managed=is_managed)
     notes += node_classes.describe_unusable_pools(store)
-    if problem := found.list_errors.get(kinds.CAPACITY_BUFFERS.kind):
-        store.mark_undecodable(kinds.CAPACITY_BUFFERS, Undecodable(kinds.ALL_BUFFERS, "", problem))
-    notes += buffers.read_buffers(store).problems
+    notes += _check_buffers(found, store)
     notes += cost_notes.describe(store, catalog.types)
     if found.ignored:
         ignored = join_limited(f"{count:,} {kind}" for kind, count in sorted(found.ignored.items()))
@@ -213,6 +211,13 @@ def consolidation_hint(pool: str) -> str:
         f"--set nodepool/{pool}.spec.disruption.consolidateAfter=0s "
         f"--set nodepool/{pool}.spec.disruption.consolidationPolicy=WhenEmptyOrUnderutilized"
     )
+
+
+def _check_buffers(inventory: Inventory, store: Store) -> tuple[str, ...]:
+    """Mark the buffers as unreadable if listing them failed, and return all their problems."""
+    if problem := inventory.list_errors.get(kinds.CAPACITY_BUFFERS.kind):
+        store.mark_undecodable(kinds.CAPACITY_BUFFERS, Undecodable(kinds.ALL_BUFFERS, "", problem))
+    return buffers.read_buffers(store).problems
 
 
 def _convert(
