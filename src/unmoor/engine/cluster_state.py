@@ -13,10 +13,10 @@ from types import MappingProxyType
 
 import msgspec
 
+from unmoor.engine.limits import get_usage
 from unmoor.engine.node_classes import VolumeLimits
 from unmoor.engine.pods.exclusive_resources import ExclusiveResource
 from unmoor.engine.pods.replacement import OWNER_KINDS, are_templates_unchanged
-from unmoor.engine.scheduling.limits import get_usage
 from unmoor.model import resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core import taint

@@ -14,8 +14,8 @@ from unmoor.analysis.explain import gates
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.engine.cluster_state import NodeClaimTemplate
+from unmoor.engine.limits import NODE_COUNT, RemainingLimits, get_usage
 from unmoor.engine.reasons import rank_limit_failures
-from unmoor.engine.scheduling.limits import NODE_COUNT, RemainingLimits, get_usage
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import format_cost, format_names, join_limited, pluralize

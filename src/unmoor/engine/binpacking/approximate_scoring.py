@@ -18,8 +18,7 @@ from numpy.typing import NDArray
 from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
 from unmoor.engine.binpacking.existing_nodes import ExistingNodes
 from unmoor.engine.binpacking.first_fit import NO_NODE, FirstFit
-from unmoor.engine.binpacking.instance_types import to_array
-from unmoor.engine.binpacking.topology_counts import Counts
+from unmoor.engine.binpacking.instance_types import Counts, to_array
 from unmoor.engine.binpacking.topology_filter import TopologyFilter
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.pods.pod_info import PodInfo

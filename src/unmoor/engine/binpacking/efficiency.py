@@ -1,14 +1,9 @@
-"""Prices pods by the instance type that runs them for the least money, and sizes NodeClaims by it.
-
-The bin packer fills a new NodeClaim up to its largest type, which may cost much more per pod than a
-smaller one. Repacking limits each NodeClaim to the most efficient type instead.
-"""
+"""Prices pods by the instance type that runs them for the least money."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from math import inf
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -16,20 +11,15 @@ from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
 from unmoor.engine.binpacking.instance_types import (
     Amounts,
     Costs,
-    Flags,
     PriceIndex,
-    RequirementGroup,
     to_array,
 )
-from unmoor.engine.binpacking.new_node_claims import PackedNodeClaim
+from unmoor.engine.binpacking.scheduler import BinPacker
+from unmoor.engine.binpacking.sizing import SIZE_RESOURCES
 from unmoor.engine.pods.size_class import BYTES_PER_MILLICORE
 from unmoor.model import resources
 from unmoor.model.core.pod import Pod
 
-if TYPE_CHECKING:
-    from unmoor.engine.binpacking.scheduler import BinPacker
-
-SIZE_RESOURCES = (resources.CPU, resources.MEMORY, resources.PODS)
 REFERENCE_CORE = {resources.CPU: 1000, resources.MEMORY: 1000 * BYTES_PER_MILLICORE}
 
 
@@ -86,30 +76,3 @@ class PodPricer:
                 self._price_lists.append(costs)
             self._id_by_class[pod_class.number] = number
         return self._id_by_class[pod_class.number]
-
-
-class NodeClaimSizer:
-    """Limits new NodeClaims to the type that runs the most of some pods per dollar."""
-
-    def __init__(self, packer: BinPacker, prices: PriceIndex, pods: Iterable[Pod]) -> None:
-        self._packer, self._prices = packer, prices
-        self._columns = [i for i, name in enumerate(packer.columns) if name in SIZE_RESOURCES]
-        requests = [packer.classes.get(pod, 0).requests[self._columns] for pod in pods]
-        self._demand = np.maximum(np.sum(requests, axis=0, dtype=np.float64), 1.0)
-
-    def restrict(self, node_claim: PackedNodeClaim, fit: tuple[RequirementGroup, Flags]) -> Flags:
-        """Return the types in ``fit`` that are no larger than the most efficient one of them.
-
-        ``node_claim`` has no pods yet, and ``fit`` is what its first pod leaves of its choices.
-        """
-        types, (req_group, flags) = self._packer.types, fit
-        prices = self._prices.rank(req_group)[1]
-        ordinary = flags & ~types.is_exotic
-        priced = (ordinary if ordinary.any() else flags) & (prices > 0) & (prices < inf)
-        if not priced.any():
-            return flags
-        usable = (types.allocatable - node_claim.requests)[:, self._columns]
-        served = np.minimum((usable / self._demand).min(axis=1), 1.0)
-        best = int(np.where(priced, served / np.where(priced, prices, 1.0), -inf).argmax())
-        smaller: Flags = priced & (prices <= prices[best]) & (usable <= usable[best]).all(axis=1)
-        return smaller

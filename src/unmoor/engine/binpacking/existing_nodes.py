@@ -9,9 +9,8 @@ from typing import TypeAlias
 import numpy as np
 
 from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass, EquivalenceClasses
-from unmoor.engine.binpacking.instance_types import Amounts, Flags, to_array
+from unmoor.engine.binpacking.instance_types import Amounts, Counts, Flags, to_array
 from unmoor.engine.binpacking.interning import Interner, TopologyDomains
-from unmoor.engine.binpacking.topology_counts import Counts
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.pods.exclusive_resources import find_conflicts
 from unmoor.engine.pods.pod_info import PodInfo

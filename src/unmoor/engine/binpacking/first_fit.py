@@ -11,7 +11,7 @@ from typing import TypeAlias
 
 from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
 from unmoor.engine.binpacking.existing_nodes import ExistingNodes
-from unmoor.engine.binpacking.topology_counts import Counts
+from unmoor.engine.binpacking.instance_types import Counts
 from unmoor.engine.binpacking.topology_filter import TopologyFilter
 
 HEAD_SIZE = 6

@@ -30,6 +30,7 @@ from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.requirement import IN, Requirement, Requirements
 
 Flags = npt.NDArray[np.bool_]
+Counts = npt.NDArray[np.int64]
 Amounts = npt.NDArray[np.int64]
 Costs = npt.NDArray[np.float64]
 MAX_CACHED_MASKS = 10_000

@@ -15,18 +15,20 @@ import numpy as np
 from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
 from unmoor.engine.binpacking.instance_types import (
     Amounts,
+    Counts,
     Flags,
     InstanceTypeTable,
     RequirementGroup,
 )
 from unmoor.engine.binpacking.interning import TopologyDomains
-from unmoor.engine.binpacking.topology_counts import Contribution, Counts
 from unmoor.engine.cluster_state import InFlightNodeClaim, NodeClaimTemplate
 from unmoor.engine.pods.exclusive_resources import ExclusiveResource
 from unmoor.engine.pods.volumes import VolumeRequirement
 from unmoor.engine.scheduling.nodes import PendingNodeClaim
 from unmoor.model.core.pod import Pod
 
+Contribution = tuple[tuple[int, ...], int]
+"""What a NodeClaim adds to a topology group: its possible domains, if any, and its pod count."""
 _POD_COUNT_FACTOR = 2**32
 """Exceeds any NodeClaim index, so that pod count and index pack into one sort key."""
 _EXCLUDED = 2**62

@@ -18,7 +18,6 @@ import numpy as np
 
 from unmoor.engine.binpacking import cost_optimizer
 from unmoor.engine.binpacking.approximate_scoring import ApproximateScorer
-from unmoor.engine.binpacking.efficiency import NodeClaimSizer
 from unmoor.engine.binpacking.equivalence_classes import (
     EquivalenceClass,
     EquivalenceClasses,
@@ -38,9 +37,11 @@ from unmoor.engine.binpacking.instance_types import (
 from unmoor.engine.binpacking.interning import MemoizedPredicate, index_by_name
 from unmoor.engine.binpacking.new_node_claims import NewNodeClaims, PackedNodeClaim
 from unmoor.engine.binpacking.node_claim_fit import NodeClaimFitter
+from unmoor.engine.binpacking.sizing import NodeClaimSizer
 from unmoor.engine.binpacking.topology import TopologyTracker
 from unmoor.engine.binpacking.topology_filter import TopologyFilter
 from unmoor.engine.cluster_state import ClusterState, InFlightNodeClaim, NodeClaimTemplate
+from unmoor.engine.limits import get_usage
 from unmoor.engine.pods.affinity_terms import AffinityTerm
 from unmoor.engine.pods.pod_info import PodInfo, max_relaxation
 from unmoor.engine.pods.replacement import get_template_resource_names
@@ -50,7 +51,6 @@ from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_na
 from unmoor.engine.scheduling import diagnosis, filters, reference
 from unmoor.engine.scheduling.diagnosis import without_type_defaults
 from unmoor.engine.scheduling.instance_selection import cheapest_offering
-from unmoor.engine.scheduling.limits import get_usage
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.engine.scheduling.reference import nominated_pods_in_order
 from unmoor.engine.scheduling.topology import collect_watched_terms

@@ -9,9 +9,9 @@ import numpy as np
 
 from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
 from unmoor.engine.binpacking.existing_nodes import ExistingNodes, match_tolerations
-from unmoor.engine.binpacking.instance_types import Flags, RequirementGroups
+from unmoor.engine.binpacking.instance_types import Counts, Flags, RequirementGroups
 from unmoor.engine.binpacking.interning import TopologyDomains
-from unmoor.engine.binpacking.new_node_claims import NewNodeClaims, PackedNodeClaim
+from unmoor.engine.binpacking.new_node_claims import Contribution, NewNodeClaims, PackedNodeClaim
 from unmoor.engine.binpacking.selector_index import (
     IndexKey,
     SelectorIndex,
@@ -22,8 +22,6 @@ from unmoor.engine.binpacking.selector_index import (
 )
 from unmoor.engine.binpacking.topology_counts import (
     NO_CONTRIBUTION,
-    Contribution,
-    Counts,
     NodeClaimPresence,
     TopologyGroup,
     TopologyGroups,

@@ -11,19 +11,15 @@ needed: if a NodeClaim could be launched in an empty domain, the global minimum 
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable
-from typing import TYPE_CHECKING
 
 import numpy as np
-import numpy.typing as npt
 
-from unmoor.engine.binpacking.instance_types import Flags
+from unmoor.engine.binpacking.instance_types import Counts, Flags
 from unmoor.engine.binpacking.interning import MemoizedPredicate, TopologyDomains, pad_zeros
+from unmoor.engine.binpacking.new_node_claims import Contribution, NewNodeClaims, PackedNodeClaim
 from unmoor.engine.cluster_state import InFlightNodeClaim, NodeClaimTemplate
 from unmoor.engine.scheduling.pod_signatures import PodSignature
 from unmoor.model import names
-
-if TYPE_CHECKING:
-    from unmoor.engine.binpacking.new_node_claims import NewNodeClaims, PackedNodeClaim
 
 _EPOCH = 2**40
 """Larger than the number of changes in one simulation, so that versions never repeat."""
@@ -99,7 +95,7 @@ class NodeClaimPresence:
             self._cached = (version, self._find_occupied())
         return self._cached[1]
 
-    def count_by_domain(self) -> npt.NDArray[np.int64]:
+    def count_by_domain(self) -> Counts:
         """Return the number of eligible NodeClaims that can be in each domain."""
         node_claims, eligible = self._node_claims, self._eligible_node_claims()
         if self._domains.key == names.HOSTNAME:
@@ -129,11 +125,8 @@ class NodeClaimPresence:
         return mask
 
 
-Counts = npt.NDArray[np.int64]
 WeightFunc = Callable[[PodSignature], int]
 """Returns how many times a pod counts: 0 or 1, or more if it repeats an anti-affinity term."""
-Contribution = tuple[tuple[int, ...], int]
-"""A NodeClaim's possible domains (empty if it is not eligible) and its pod count."""
 NO_CONTRIBUTION: Contribution = ((), 0)
 
 

@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator
 import msgspec
 import numpy as np
 
-from unmoor.engine.binpacking.instance_types import Flags
+from unmoor.engine.binpacking.instance_types import Counts, Flags
 from unmoor.engine.binpacking.interning import TopologyDomains
-from unmoor.engine.binpacking.topology_counts import Counts, TopologyGroup
+from unmoor.engine.binpacking.topology_counts import TopologyGroup
 from unmoor.engine.pods.pod_info import SpreadConstraint
 from unmoor.engine.reasons import Constraint
 

@@ -146,7 +146,7 @@ class Cache:
         self._drop_indexes()
 
     def _drop_indexes(self) -> None:
-        self._node_sets: NodeSets | None = None
+        self._node_sets: NodeSets[NodeInfo] | None = None
         self._values: dict[str, list[str | None]] = {}
         self._representatives: dict[frozenset[str], list[NodeInfo]] = {}
         self._matching: dict[bytes, NodeSet] = {}
@@ -164,7 +164,7 @@ class Cache:
         return cache
 
     @property
-    def node_sets(self) -> NodeSets:
+    def node_sets(self) -> NodeSets[NodeInfo]:
         if self._node_sets is None:
             self._node_sets = NodeSets(self.nodes.values())
         return self._node_sets

@@ -4,22 +4,35 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import compress
-from typing import TYPE_CHECKING, TypeAlias
+from typing import Generic, Protocol, TypeAlias, TypeVar
 
 from unmoor.model.resources import MAX_AMOUNT, Resources
-
-if TYPE_CHECKING:
-    from unmoor.engine.kube_scheduler.cache import NodeInfo
 
 NodeSet: TypeAlias = int
 """One bit per node. The lowest bit is the first node."""
 _TO_DIGITS, _TO_FLAGS = bytes.maketrans(b"\0\1", b"01"), bytes.maketrans(b"01", b"\0\1")
 
 
-class NodeSets:
+class IndexedNode(Protocol):
+    """What the index reads of a node."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def labels(self) -> Mapping[str, str]: ...
+    @property
+    def free(self) -> Resources: ...
+    @property
+    def is_overcommitted(self) -> bool: ...
+
+
+N = TypeVar("N", bound=IndexedNode)
+
+
+class NodeSets(Generic[N]):
     """An index of nodes by label and by free resources. Each set is built on first use."""
 
-    def __init__(self, nodes: Iterable[NodeInfo]) -> None:
+    def __init__(self, nodes: Iterable[N]) -> None:
         self._nodes = list(nodes)
         self._positions = {node.name: position for position, node in enumerate(self._nodes)}
         self._usable = _from_flags(not node.is_overcommitted for node in self._nodes)
@@ -32,21 +45,21 @@ class NodeSets:
         self.all: NodeSet = (1 << len(self._nodes)) - 1
         """The nodes that have not been removed. Other sets may still contain removed ones."""
 
-    def select(self, nodes: Iterable[NodeInfo]) -> NodeSet:
+    def select(self, nodes: Iterable[N]) -> NodeSet:
         """Return these nodes as a set. They must be the same objects that the index holds."""
         return _from_flags(map(set(nodes).__contains__, self._nodes))
 
-    def iterate(self, nodes: NodeSet) -> Iterator[NodeInfo]:
+    def iterate(self, nodes: NodeSet) -> Iterator[N]:
         """Yield the nodes of a set, in cache order."""
         return compress(self._nodes, f"{nodes:b}".encode().translate(_TO_FLAGS)[::-1])
 
-    def get_last(self, nodes: NodeSet) -> NodeInfo:
+    def get_last(self, nodes: NodeSet) -> N:
         return self._nodes[nodes.bit_length() - 1]
 
-    def remove(self, node: NodeInfo) -> None:
+    def remove(self, node: N) -> None:
         self.all &= ~(1 << self._positions[node.name])
 
-    def update(self, node: NodeInfo) -> None:
+    def update(self, node: N) -> None:
         """Replace the node of this name with a version that has other pods."""
         self._changed.append(position := self._positions[node.name])
         self._nodes[position] = node

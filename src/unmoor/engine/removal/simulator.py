@@ -21,7 +21,7 @@ from unmoor.engine.binpacking.approximate_scoring import (
     OwnerPodCounts,
     count_pods_by_owner,
 )
-from unmoor.engine.binpacking.efficiency import NodeClaimSizer, PodPricer
+from unmoor.engine.binpacking.efficiency import PodPricer
 from unmoor.engine.binpacking.instance_types import InstanceTypeCache, PriceIndex
 from unmoor.engine.binpacking.scheduler import (
     BinPacker,
@@ -30,6 +30,7 @@ from unmoor.engine.binpacking.scheduler import (
     build_result,
     reuse_result,
 )
+from unmoor.engine.binpacking.sizing import NodeClaimSizer
 from unmoor.engine.cluster_state import ClusterState, InFlightNodeClaim, StateNode
 from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.engine.reasons import FilterFailures
@@ -224,7 +225,7 @@ class RemovalSimulator:
             existing, first_fit = packer.existing, packer.first_fit
             scorer = BatchScorer(existing, first_fit, packer.columns, self._owner_counts)
             scorer.set_order(batches, seed)
-            sizer = NodeClaimSizer(packer, prices, pods)
+            sizer = NodeClaimSizer(packer.types, prices, [packer.classes.get(p, 0) for p in pods])
             result = self._run(packer, prices, key, pods, (scorer, sizer))
             packer.undo()
         return result

@@ -15,10 +15,9 @@ import numpy as np
 
 from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
 from unmoor.engine.binpacking.existing_nodes import ExistingNodes
-from unmoor.engine.binpacking.instance_types import Flags
+from unmoor.engine.binpacking.instance_types import Counts, Flags
 from unmoor.engine.binpacking.interning import TopologyDomains
 from unmoor.engine.binpacking.scheduler import BinPacker
-from unmoor.engine.binpacking.topology_counts import Counts
 from unmoor.engine.binpacking.topology_filter import SpreadState
 from unmoor.engine.pods.pod_info import max_relaxation
 from unmoor.engine.reasons import Constraint, FilterFailure

@@ -18,6 +18,7 @@ from itertools import chain
 import msgspec
 
 from unmoor.engine.cluster_state import ClusterState, NodeClaimTemplate
+from unmoor.engine.limits import RemainingLimits, get_usage
 from unmoor.engine.pods.affinity_terms import AffinityTerm
 from unmoor.engine.pods.exclusive_resources import find_conflicts
 from unmoor.engine.pods.pod_info import PodInfo, build_pod_info, max_relaxation
@@ -40,7 +41,6 @@ from unmoor.engine.scheduling.diagnosis import (
     without_type_defaults,
 )
 from unmoor.engine.scheduling.instance_selection import MAX_INSTANCE_TYPES, cheapest_first
-from unmoor.engine.scheduling.limits import RemainingLimits, get_usage
 from unmoor.engine.scheduling.min_values import check_min_values
 from unmoor.engine.scheduling.nodes import (
     ExistingNode,

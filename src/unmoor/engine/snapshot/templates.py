@@ -22,10 +22,10 @@ from unmoor.engine.cluster_state import (
     StateNode,
     to_state_name,
 )
+from unmoor.engine.limits import compute_remaining
 from unmoor.engine.node_classes import ResolvedNodeClass, VolumeLimits
 from unmoor.engine.pods.exclusive_resources import ExclusiveResource
 from unmoor.engine.scheduling import diagnosis
-from unmoor.engine.scheduling.limits import compute_remaining
 from unmoor.engine.scheduling.nodes import (
     ZONE_AND_CAPACITY_TYPE,
     available_offerings,

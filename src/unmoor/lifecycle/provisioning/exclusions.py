@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from unmoor.engine.cluster_state import Exclusions, NodePoolHold
-from unmoor.engine.scheduling.limits import compute_remaining
+from unmoor.engine.limits import compute_remaining
 from unmoor.lifecycle.node_claim.launch import truncate_message
 from unmoor.lifecycle.provisioning import create_backoff
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff

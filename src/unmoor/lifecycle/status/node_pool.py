@@ -18,9 +18,9 @@ from typing import Any
 import msgspec
 
 from unmoor.engine import node_classes
+from unmoor.engine.limits import compute_remaining
 from unmoor.engine.node_classes import ResolvedNodeClass
 from unmoor.engine.scheduling import diagnosis
-from unmoor.engine.scheduling.limits import compute_remaining
 from unmoor.lifecycle import conditions
 from unmoor.lifecycle.effects import (
     AnyEffect,

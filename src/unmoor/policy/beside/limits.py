@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from unmoor.engine.limits import compute_remaining
 from unmoor.engine.results import NewNodeClaim
-from unmoor.engine.scheduling.limits import compute_remaining
 from unmoor.engine.snapshot.state_node import effective_capacity
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType

@@ -10,8 +10,8 @@ from collections.abc import Container
 from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import NodeClaimTemplate
+from unmoor.engine.limits import NODE_COUNT
 from unmoor.engine.results import NewNodeClaim
-from unmoor.engine.scheduling.limits import NODE_COUNT
 from unmoor.engine.scheduling.min_values import select_for_launch
 from unmoor.model import names
 from unmoor.model.karpenter.node_claim import NodeClaim

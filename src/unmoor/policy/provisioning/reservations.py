@@ -17,9 +17,9 @@ from unmoor.engine.cluster_state import (
     StateNode,
     to_node_claim_name,
 )
+from unmoor.engine.limits import RemainingLimits, get_usage
 from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
-from unmoor.engine.scheduling.limits import RemainingLimits, get_usage
 from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.engine.solver import Solver
 from unmoor.model import names, resources

@@ -5,8 +5,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from unmoor.engine.limits import RemainingLimits, compute_remaining
 from unmoor.engine.reasons import Constraint
-from unmoor.engine.scheduling.limits import RemainingLimits, compute_remaining
 from unmoor.model import resources
 from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.karpenter.v1alpha5 import read_pool
