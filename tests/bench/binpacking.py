@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 
 from tests.bench.instruments import Stopwatch, memory_mb
+from tests.support.sim import karpenter_benchmark
 from unmoor.engine import solver
 from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.kube.interning import ObjectInterner
@@ -27,7 +28,6 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import PODS, PROVISIONERS, to_core
 from unmoor.model.state.snapshot import View
-from unmoor.sim.clusters import karpenter_benchmark
 
 GIB = 2**30
 WARM_PODS = 100

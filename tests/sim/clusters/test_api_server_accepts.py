@@ -4,12 +4,12 @@ from datetime import UTC, datetime
 
 import pytest
 
+from tests.support.sim import karpenter_benchmark
 from tests.support.sim.generated_clusters import generate, without_server_fields
 from unmoor.model import kinds
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.apiserver import CONFORMANT, ApiServer
 from unmoor.sim.apiserver.options import RequestOptions
-from unmoor.sim.clusters import karpenter_benchmark
 from unmoor.sim.clusters.profile import ClusterProfile, hard_profile
 from unmoor.sim.fixtures import Manifest, manifest
 

@@ -12,6 +12,7 @@ from itertools import combinations
 import msgspec
 import pytest
 
+from tests.support.sim.cluster_statistics import count_features, representative_pods
 from tests.support.sim.generated_clusters import (
     decode_objects,
     generate,
@@ -42,7 +43,6 @@ from unmoor.sim.clusters.profile import (
     ClusterProfile,
     hard_profile,
 )
-from unmoor.sim.clusters.statistics import count_features, representative_pods
 from unmoor.sim.fixtures import Manifest
 
 OFFERED = (names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from tests.support.sim.cluster_statistics import count_features
 from tests.support.sim.generated_clusters import generate, raw_objects
 from unmoor.model.core.meta import JSON
 from unmoor.sim.clusters.profile import PREREQUISITES, ClusterFeature, hard_profile
-from unmoor.sim.clusters.statistics import count_features
 from unmoor.sim.fixtures import Manifest
 
 SEEDS = range(60)

@@ -5,12 +5,12 @@ from collections import Counter
 import msgspec
 import pytest
 
+from tests.support.sim import karpenter_benchmark
 from unmoor.model import kinds, names
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_pool import node_requirements, validate
 from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.karpenter.v1alpha5 import read_pool
-from unmoor.sim.clusters import karpenter_benchmark
 
 GIB = 2**30
 
