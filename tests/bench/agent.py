@@ -43,7 +43,7 @@ async def reboot(machine: AgentHost) -> list[float]:
     """Seconds from the request until each pod's deletion is accepted."""
     since = (await machine.api.list(PODS, limit=1)).resource_version
     watch, times = Stopwatch(), []
-    await machine.rig.request_reboot()
+    await machine.harness.request_reboot()
     async with asyncio.timeout(60):
         async for event in machine.api.watch(PODS, since=since):
             if isinstance(event, ObjectChange) and event.object.is_deleting:
@@ -54,15 +54,18 @@ async def reboot(machine: AgentHost) -> list[float]:
 
 
 async def measure_in_process(machine: AgentHost, _size: BenchSize) -> dict[str, float]:
-    clock, telemetry, rig = SystemClock(), AgentTelemetry(), machine.rig
-    async with connect(f"{rig.root}/kubeconfig", "", clock) as api, asyncio.TaskGroup() as tasks:
+    clock, telemetry, harness = SystemClock(), AgentTelemetry(), machine.harness
+    async with (
+        connect(f"{harness.root}/kubeconfig", "", clock) as api,
+        asyncio.TaskGroup() as tasks,
+    ):
         node = ApiNode(api, clock, "a", log=telemetry.log)
         killer = TimedKiller(node)
         ports = ShutdownPorts(
-            logind=rig.client(),
+            logind=harness.client(),
             killer=killer,
             node=node,
-            store=StateFile(rig.root),
+            store=StateFile(harness.root),
             telemetry=telemetry,
             clock=clock,
         )

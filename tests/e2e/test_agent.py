@@ -42,15 +42,15 @@ async def machine() -> AsyncIterator[AgentHost]:
 async def assert_phases_delay_reboot(machine: AgentHost) -> None:
     for name in ("web", "dns"):
         await until(machine.terminating)
-        assert not await machine.rig.is_shutting_down()
+        assert not await machine.harness.is_shutting_down()
         await machine.finish(name)
-    await until(machine.rig.is_shutting_down)
+    await until(machine.harness.is_shutting_down)
 
 
 @pytest.mark.parametrize("case", CASES)
 async def test_real_logind_satisfies_contract(case: Callable[[Host], Awaitable[None]]) -> None:
-    async with real_logind() as rig:
-        await case(rig)
+    async with real_logind() as harness:
+        await case(harness)
 
 
 @pytest.mark.parametrize(
@@ -61,27 +61,30 @@ async def test_real_logind_satisfies_contract(case: Callable[[Host], Awaitable[N
     ],
 )
 async def test_drop_in_parsing_matches_logind(value: str) -> None:
-    async with real_logind() as rig:
+    async with real_logind() as harness:
         for path, text in (
             ("etc/systemd/logind.conf.d/a.conf", "77"),
             ("run/systemd/logind.conf.d/a.conf", "66"),
             ("run/systemd/logind.conf.d/b.conf", value),
         ):
-            write_atomically(rig.root / path, f"[Login]\nInhibitDelayMaxSec={text}\n".encode())
-        await rig.restart_logind()
+            write_atomically(harness.root / path, f"[Login]\nInhibitDelayMaxSec={text}\n".encode())
+        await harness.restart_logind()
 
-        assert DropIns(rig.root).assignments()[-1].limit_s == await rig.limit_s()
+        assert DropIns(harness.root).assignments()[-1].limit_s == await harness.limit_s()
 
 
 async def test_reboot_is_delayed_after_sigterm_and_next_boot_cleans_up(
     machine: AgentHost,
 ) -> None:
-    rig = machine.rig
+    harness = machine.harness
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as systemd:
-        systemd.bind(f"{rig.root}/notify")
+        systemd.bind(f"{harness.root}/notify")
         agent = await machine.start()
-        assert (await rig.locks(), await rig.limit_s()) == ([("shutdown", "unmoor", "delay")], 300)
-        await rig.request_reboot()
+        assert (await harness.locks(), await harness.limit_s()) == (
+            [("shutdown", "unmoor", "delay")],
+            300,
+        )
+        await harness.request_reboot()
         await until(machine.is_marked)
         agent.terminate()
         await machine.wait_logged("finishing the shutdown")
@@ -91,7 +94,7 @@ async def test_reboot_is_delayed_after_sigterm_and_next_boot_cleans_up(
             *("READY=1", "STATUS=lock held", "STATUS=terminating pods"),
             *("STOPPING=1", "EXTEND_TIMEOUT_USEC=315000000"),
         ]
-    await rig.restart_bus()
+    await harness.restart_bus()
     await machine.start()
     await until(machine.is_unmarked)
     start_s, end_s = await machine.gauges()
@@ -102,35 +105,35 @@ async def test_reboot_is_delayed_after_sigterm_and_next_boot_cleans_up(
 async def test_short_limit_expires_and_cancel_spares_remaining_pods(
     machine: AgentHost, when: str
 ) -> None:
-    rig = machine.rig
+    harness = machine.harness
     await machine.start()
-    await rig.set_limit(0.1)
-    await rig.request_reboot()
-    await until(rig.is_shutting_down)
-    assert (await until(machine.terminating), await rig.count_locks()) == (["web"], 1)
+    await harness.set_limit(0.1)
+    await harness.request_reboot()
+    await until(harness.is_shutting_down)
+    assert (await until(machine.terminating), await harness.count_locks()) == (["web"], 1)
     await until(machine.is_marked)
     if when == "between phases":  # its containers have stopped, its volume is still mounted
         stopped = {"status": {"phase": "Failed"}}
         await machine.api.patch(PODS.ref("web", "default"), stopped, subresource="status")
         await machine.gauges()
-    await rig.cancel()
+    await harness.cancel()
     await until(machine.is_unmarked)
     await machine.finish("web")
     await machine.wait_logged("lock held", 2)
     assert all(await machine.gauges())
     assert await machine.terminating() == []
-    await rig.request_reboot()
+    await harness.request_reboot()
     await machine.finish("dns")
 
 
 async def test_cancel_after_sigterm_restores_node(machine: AgentHost) -> None:
     agent = await machine.start()
-    await machine.rig.set_limit(0.1)
-    await machine.rig.request_reboot()
+    await machine.harness.set_limit(0.1)
+    await machine.harness.request_reboot()
     await until(machine.is_marked)
     agent.terminate()
     await machine.wait_logged("finishing the shutdown")
-    await machine.rig.cancel()
+    await machine.harness.cancel()
 
     assert (await agent.wait(), await machine.is_unmarked()) == (0, True)
 
@@ -138,18 +141,18 @@ async def test_cancel_after_sigterm_restores_node(machine: AgentHost) -> None:
 async def test_dbus_restart_during_shutdown_keeps_phases_and_lock(
     machine: AgentHost,
 ) -> None:
-    rig = machine.rig
+    harness = machine.harness
     await machine.start()
-    await rig.request_reboot()
+    await harness.request_reboot()
     await until(machine.terminating)
-    await rig.restart_bus_alone()
+    await harness.restart_bus_alone()
     await machine.wait_logged("failed to monitor shutdown")  # the agent has reconnected
 
     for name in ("web", "dns"):
         await until(machine.terminating)
-        assert len(rig.lock_files()) == 1
+        assert len(harness.lock_files()) == 1
         await machine.finish(name)
-    await until(lambda: not rig.lock_files())
+    await until(lambda: not harness.lock_files())
     assert await machine.is_marked()
     assert all(await machine.gauges())
 
@@ -159,25 +162,25 @@ async def test_next_reboot_is_delayed_after_restart_during_shutdown(
     machine: AgentHost, restart: str
 ) -> None:
     await machine.start()
-    await machine.rig.request_reboot()
+    await machine.harness.request_reboot()
     await until(machine.is_marked)
-    await getattr(machine.rig, restart)()
-    assert await machine.rig.count_locks() >= 1
+    await getattr(machine.harness, restart)()
+    assert await machine.harness.count_locks() >= 1
     await until(machine.is_unmarked)  # the restarted logind has no shutdown in progress
     await machine.wait_logged("lock held", 2)
-    await machine.rig.request_reboot()
+    await machine.harness.request_reboot()
     await until(machine.is_marked)
     await assert_phases_delay_reboot(machine)
 
 
 async def test_agent_killed_during_shutdown_resumes(machine: AgentHost) -> None:
     agent = await machine.start()
-    await machine.rig.request_reboot()
+    await machine.harness.request_reboot()
     await until(machine.is_marked)
-    await until((machine.rig.root / STATE).exists)
+    await until((machine.harness.root / STATE).exists)
     start_s, _ = await machine.gauges()
     agent.kill()
-    await until(machine.rig.is_shutting_down)
+    await until(machine.harness.is_shutting_down)
     await machine.start()
 
     assert await machine.gauges() == [start_s, 0]
@@ -188,7 +191,7 @@ async def test_agent_killed_during_shutdown_resumes(machine: AgentHost) -> None:
 
 
 async def test_conflicting_drop_in_is_reported_until_removed(machine: AgentHost) -> None:
-    await machine.rig.set_limit(30)
+    await machine.harness.set_limit(30)
     conflict = "zz-test.conf sets InhibitDelayMaxSec to 30s"
     code, text = await machine.run("--check-config", "--own-pod=default/dns")
     assert code == 1
@@ -202,24 +205,24 @@ async def test_conflicting_drop_in_is_reported_until_removed(machine: AgentHost)
         assert expected in text
     await machine.start(readyz=conflict)
     assert conflict in (await until(machine.settings)).error
-    assert await machine.rig.locks() == []
-    (machine.rig.drop_ins / "zz-test.conf").unlink()
-    await until(machine.rig.locks)
+    assert await machine.harness.locks() == []
+    (machine.harness.drop_ins / "zz-test.conf").unlink()
+    await until(machine.harness.locks)
 
 
 async def test_kubelet_shutdown_manager_is_detected(machine: AgentHost) -> None:
     await machine.start()
-    await machine.rig.call(LOGIN, "Inhibit", "ssss", "shutdown", "kubelet", "", "delay")
+    await machine.harness.call(LOGIN, "Inhibit", "ssss", "shutdown", "kubelet", "", "delay")
 
     assert await machine.run() == (1, "")
     assert "unmoor: the kubelet holds an inhibitor lock" in machine.log.read_text()
-    await machine.rig.request_reboot()
+    await machine.harness.request_reboot()
     await machine.wait_logged("two shutdown managers are active")
 
 
 async def test_agent_yielding_to_kubelet_restores_node(machine: AgentHost) -> None:
     await ApiNode(machine.api, SystemClock(), "a", log=print).announce()
-    await machine.rig.call(LOGIN, "Inhibit", "ssss", "shutdown", "kubelet", "", "delay")
+    await machine.harness.call(LOGIN, "Inhibit", "ssss", "shutdown", "kubelet", "", "delay")
 
     assert (await machine.run(), await machine.is_unmarked()) == ((1, ""), True)
 
@@ -228,16 +231,16 @@ async def test_without_periods_no_lock_is_taken(machine: AgentHost) -> None:
     await machine.start("--shutdown-grace-period=0", "--shutdown-grace-period-critical-pods=0")
 
     assert not (await until(machine.settings)).config.is_active
-    assert (await machine.rig.locks(), machine.rig.drop_ins.exists()) == ([], False)
+    assert (await machine.harness.locks(), machine.harness.drop_ins.exists()) == ([], False)
 
 
 async def test_a_corrupt_state_file_is_logged_and_sets_no_gauge(machine: AgentHost) -> None:
     """Covers STO-3."""
-    write_atomically(machine.rig.root / STATE, b'{"startTime":"2026-01-05T08:00:00Z","end')
+    write_atomically(machine.harness.root / STATE, b'{"startTime":"2026-01-05T08:00:00Z","end')
     await machine.start()
 
     assert STATE in machine.log.read_text()
-    assert (await machine.gauges(), await machine.rig.count_locks()) == ([0, 0], 1)
+    assert (await machine.gauges(), await machine.harness.count_locks()) == ([0, 0], 1)
 
 
 async def test_bundled_rbac_suffices_and_is_limited_to_own_node(tmp_path: Path) -> None:
@@ -267,7 +270,7 @@ async def test_bundled_rbac_suffices_and_is_limited_to_own_node(tmp_path: Path) 
             assert await node_claim.is_unmarked()
             agent = await node_claim.start()
             assert (await until(node_claim.settings)).limit_s == 300
-            await node_claim.rig.request_reboot()
+            await node_claim.harness.request_reboot()
             await until(node_claim.terminating)
             web = plane.get("pod", "web")
             assert 150 < web["metadata"]["deletionGracePeriodSeconds"] <= 200
@@ -280,7 +283,10 @@ async def test_bundled_rbac_suffices_and_is_limited_to_own_node(tmp_path: Path) 
             assert [await agent.wait(), (await node_claim.run("--uninstall"))[0]] == [0, 0]
             assert await node_claim.is_unmarked()
             assert (await node_claim.node()).metadata.annotations == {}
-            assert (list(node_claim.rig.drop_ins.iterdir()), len(node_claim.rig.reloads)) == ([], 2)
+            assert (
+                list(node_claim.harness.drop_ins.iterdir()),
+                len(node_claim.harness.reloads),
+            ) == ([], 2)
             assert "Forbidden" not in node_claim.log.read_text()
             await assert_user_cordon_is_kept(plane, api)
 

@@ -23,8 +23,8 @@ SIGNAL = "PrepareForShutdown"
 class ScriptedLogind:
     """``reply``: signature, body and descriptors of each reply; None: an error."""
 
-    def __init__(self, rig: LogindHarness) -> None:
-        self.rig, self.client = rig, rig.client()
+    def __init__(self, harness: LogindHarness) -> None:
+        self.harness, self.client = harness, harness.client()
         self.reply: tuple[str, list[Any], list[int]] | None = None
         self.calls: list[Message] = []
 
@@ -39,10 +39,10 @@ class ScriptedLogind:
 
 @pytest.fixture
 async def logind() -> AsyncIterator[ScriptedLogind]:
-    async with private_bus() as rig:
-        scripted = ScriptedLogind(rig)
-        rig.bus.add_message_handler(scripted.handle)
-        await rig.bus.request_name(LOGIN)
+    async with private_bus() as harness:
+        scripted = ScriptedLogind(harness)
+        harness.bus.add_message_handler(scripted.handle)
+        await harness.bus.request_name(LOGIN)
         await scripted.client.connect()
         yield scripted
         scripted.client.disconnect()
@@ -96,28 +96,28 @@ async def test_a_reload_is_a_sighup_through_systemd(logind: ScriptedLogind) -> N
     """Covers BUS-3."""
     await logind.client.reload()
 
-    assert logind.rig.reloads == [["systemd-logind.service", "all", 1]]
+    assert logind.harness.reloads == [["systemd-logind.service", "all", 1]]
 
 
 async def test_signals_are_delivered_until_logind_leaves(logind: ScriptedLogind) -> None:
     """Covers BUS-4."""
     signals = await logind.client.subscribe()
     for value in (True, False):
-        await logind.rig.emit(LOGIN, SIGNAL, "b", value)
-    await logind.rig.bus.release_name(LOGIN)
+        await logind.harness.emit(LOGIN, SIGNAL, "b", value)
+    await logind.harness.bus.release_name(LOGIN)
 
     assert [value async for value in signals] == [True, False]
 
 
 async def test_a_forged_signal_starts_no_shutdown(logind: ScriptedLogind) -> None:
     signals = await logind.client.subscribe()
-    other_client = await MessageBus(logind.rig.address).connect()
+    other_client = await MessageBus(logind.harness.address).connect()
     forged = Message.new_signal(object_path(LOGIN), f"{LOGIN}.Manager", SIGNAL, "b", [True])
     forged.destination = logind.calls[0].sender
     await other_client.send(forged)
     await other_client.call(Message(DBUS, object_path(DBUS), DBUS, "GetId"))
     other_client.disconnect()
-    await logind.rig.emit(LOGIN, SIGNAL, "b", False)
+    await logind.harness.emit(LOGIN, SIGNAL, "b", False)
 
     assert await anext(signals) is False
 
@@ -140,7 +140,7 @@ async def test_fuzzed_messages_are_rejected(logind: ScriptedLogind) -> None:
     for _ in range(300):
         parts = [random_value(rng) for _ in range(rng.choice((0, 1, 1, 1, 2)))]
         signature, body = "".join(part for part, _ in parts), [part for _, part in parts]
-        await logind.rig.emit(LOGIN, SIGNAL, signature, *body)
+        await logind.harness.emit(LOGIN, SIGNAL, signature, *body)
         assert isinstance(await anext(signals), bool) == (signature == "b")
         logind.reply = (signature, body, [])
         for call, valid in zip(calls, ("t", "b", "", ""), strict=True):

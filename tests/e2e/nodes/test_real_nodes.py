@@ -194,8 +194,8 @@ async def test_agent_stops_pods_in_phases_and_cleans_up_after_the_reboot(cluster
     cluster.start_node("a")
     await until("node", lambda: "a" in cluster.nodes.current())
     periods = ("--shutdown-grace-period=90s", "--shutdown-grace-period-critical-pods=60s")
-    async with real_logind() as rig, connect(str(plane.kubeconfig), "", SystemClock()) as api:
-        host = AgentHost(rig, api, cluster.build_kubeconfig("unmoor:agent:a", "unmoor:agents"))
+    async with real_logind() as harness, connect(str(plane.kubeconfig), "", SystemClock()) as api:
+        host = AgentHost(harness, api, cluster.build_kubeconfig("unmoor:agent:a", "unmoor:agents"))
         await host.add_pod("a-web", **build_pod_spec("serve"))
         lingering = build_pod_spec("linger", terminationGracePeriodSeconds=3600)
         await host.add_pod("a-batch", **lingering)
@@ -204,8 +204,8 @@ async def test_agent_stops_pods_in_phases_and_cleans_up_after_the_reboot(cluster
         await asyncio.to_thread(cluster.wait_for_pods, "a-", 3)
 
         agent = await host.start(*periods)
-        await rig.request_reboot()
-        await until("reboot", lambda: rig.started)
+        await harness.request_reboot()
+        await until("reboot", lambda: harness.started)
         assert plane.get("pods", "--field-selector=metadata.name=a-dns")["items"] == []
         assert await host.is_marked()
         assert_stopped_in_phases(cluster)
@@ -213,7 +213,7 @@ async def test_agent_stops_pods_in_phases_and_cleans_up_after_the_reboot(cluster
         agent.terminate()
         await agent.communicate()
         cluster.stop_node("a")
-        await rig.restart_bus()
+        await harness.restart_bus()
         cluster.start_node("a")
         agent = await host.start(*periods)
         await host.add_pod("a-next", **build_pod_spec("serve"))

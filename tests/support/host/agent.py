@@ -33,17 +33,17 @@ PERIODS = ("--shutdown-grace-period=300s", "--shutdown-grace-period-critical-pod
 class AgentHost:
     """Node "a". ``api`` is an administrator's, ``kubeconfig`` the agent's."""
 
-    def __init__(self, rig: LogindHarness, api: Api, kubeconfig: JSON) -> None:
-        self.rig, self.api = rig, api
+    def __init__(self, harness: LogindHarness, api: Api, kubeconfig: JSON) -> None:
+        self.harness, self.api = harness, api
         self.processes: list[Process] = []
         self.ports: dict[str, int] = {}
-        self.log = rig.root / "agent.log"
+        self.log = harness.root / "agent.log"
         self.log.touch()
-        (rig.root / "kubeconfig").write_text(json.dumps(kubeconfig))
+        (harness.root / "kubeconfig").write_text(json.dumps(kubeconfig))
 
     async def spawn(self, *flags: str) -> Process:
-        root = self.rig.root
-        env = {"DBUS_SYSTEM_BUS_ADDRESS": self.rig.address, "NOTIFY_SOCKET": f"{root}/notify"}
+        root = self.harness.root
+        env = {"DBUS_SYSTEM_BUS_ADDRESS": self.harness.address, "NOTIFY_SOCKET": f"{root}/notify"}
         with self.log.open("a") as log:
             process = await asyncio.create_subprocess_exec(
                 *(*KILL_WITH_PARENT, UNMOOR, "agent", "--node-name=a", "--metrics-port=0"),
@@ -122,8 +122,8 @@ class AgentHost:
 
 @asynccontextmanager
 async def agent_host(api: Api, kubeconfig: JSON) -> AsyncIterator[AgentHost]:
-    async with real_logind() as rig:
-        host = AgentHost(rig, api, kubeconfig)
+    async with real_logind() as harness:
+        host = AgentHost(harness, api, kubeconfig)
         await host.add_node("a")
         try:
             yield host

@@ -239,16 +239,16 @@ async def private_bus() -> AsyncIterator[LogindHarness]:
     """The bus and the stub of systemd, without logind."""
     require("setpriv", "install the package util-linux")
     with tempfile.TemporaryDirectory(prefix="unmoor-") as root:  # a socket needs a short path
-        rig = LogindHarness(Path(root))
+        harness = LogindHarness(Path(root))
         try:
-            await rig.start_bus()
-            yield rig
+            await harness.start_bus()
+            yield harness
         finally:
-            await rig.stop()
+            await harness.stop()
 
 
 @asynccontextmanager
 async def real_logind() -> AsyncIterator[LogindHarness]:
-    async with private_bus() as rig:
-        await rig.start_logind()
-        yield rig
+    async with private_bus() as harness:
+        await harness.start_logind()
+        yield harness

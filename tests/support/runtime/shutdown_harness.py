@@ -95,21 +95,21 @@ class MemoryNode:
 
 class _RecordingProxy:
     def __init__(self, port: object, harness: ShutdownHarness) -> None:
-        self._port, self._rig = port, harness
+        self._port, self._harness = port, harness
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         method = getattr(self._port, name)
 
         def immediate(*args: Any) -> None:
             method(*args)  # first: close(2) frees the descriptor even when it fails
-            self._rig.record_call(name, args)
+            self._harness.record_call(name, args)
 
         async def call(*args: Any) -> Any:
-            fault = self._rig.record_call(name, args)
+            fault = self._harness.record_call(name, args)
             if fault == "deaf":
                 with suppress(asyncio.CancelledError):
                     await asyncio.Event().wait()
-                await self._rig.wait(100)
+                await self._harness.wait(100)
             if fault == "hang":
                 await asyncio.Event().wait()
             return await method(*args)
