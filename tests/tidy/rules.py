@@ -4,6 +4,7 @@ Each rule is a function from one source to findings, so it can be tested on bad 
 """
 
 import ast
+import re
 from collections.abc import Iterator
 from pathlib import PurePosixPath
 from typing import NamedTuple
@@ -15,6 +16,9 @@ MAX_PARAMETERS = 6
 
 VAGUE_NAMES = {"common", "helper", "helpers", "manager", "misc", "util", "utils"}
 """These names do not describe what a package or module does."""
+
+CODE = re.compile(r"\b(R\d{1,2}|[TV]\d{3}|[CDEFINSTW]\d{2})\b")
+CODE_IN_NAME = re.compile(r"test_(r\d|[cdefinrstvw]\d{2,3})_")
 
 MOCKS = {"mock", "pytest_mock", "unittest.mock"}
 
@@ -61,12 +65,21 @@ def _parameters(function: Function) -> list[str]:
 
 
 def sleeps(source: Source) -> Iterator[str]:
-    """Functions that sleep for a fixed time: wait for the event, or run on virtual time."""
+    """Functions that sleep for a fixed real time.
+
+    A ``clock`` is the simulator's, on which sleeping costs nothing, unless the module also names
+    the system's clock.
+    """
     if "sleep" not in source.text:
         return
+    is_virtual = "SystemClock" not in source.text
     for key, function in source.functions:
         for node in ast.walk(function):
             match node:
+                case ast.Call(
+                    func=ast.Attribute(value=ast.Attribute(attr="clock") | ast.Name(id="clock"))
+                ) if is_virtual:
+                    pass
                 case ast.Call(
                     func=ast.Attribute(attr="sleep") | ast.Name(id="sleep"),
                     args=[ast.Constant(value=int() | float() as delay_s), *_],
@@ -75,6 +88,13 @@ def sleeps(source: Source) -> Iterator[str]:
                     break
                 case _:
                     pass
+
+
+def codes(path: str, text: str) -> Iterator[str]:
+    """Lines that cite the number of a difference from upstream, a test case or a bug report."""
+    for number, line in enumerate(text.splitlines(), start=1):
+        if CODE.search(line.partition("# noqa")[0]):
+            yield f"{path}:{number}: {line.strip()}"
 
 
 def mocks(source: Source) -> Iterator[str]:

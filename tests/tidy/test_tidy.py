@@ -108,6 +108,28 @@ def test_every_enum_member_is_used(module: str, values: type[StrEnum]) -> None:
     assert unused == [], f"unused values: use them, or remove them from {module}"
 
 
+def test_source_gives_reasons_and_not_codes() -> None:
+    cited = [
+        line
+        for source in tree.sources()
+        if source.path.startswith("src/")
+        for line in rules.codes(source.path, source.text)
+    ]
+
+    assert cited == [], "state the reason that the code stands for"
+
+
+def test_no_test_is_named_after_a_code() -> None:
+    named = [
+        key
+        for source in tree.sources()
+        for key, function in source.functions
+        if rules.CODE_IN_NAME.match(function.name)
+    ]
+
+    assert named == [], "cite the code in the docstring"
+
+
 def test_nothing_is_mocked() -> None:
     violations = [location for source in tree.sources() for location in rules.mocks(source)]
     assert violations == [], "a double is a server, or a class that fulfils the port"
@@ -153,6 +175,9 @@ def test_sizes_are_measured() -> None:
         ("time.sleep(1)", True),
         ("asyncio.sleep(0.1)", True),
         ("sleep(2, None)", True),
+        ("SystemClock().sleep(3)", True),
+        ("clock = SystemClock(); clock.sleep(3)", True),
+        ("env.clock.sleep(60)", False),
         ("asyncio.sleep(0)", False),
         ("asyncio.sleep(until - now)", False),
     ],
@@ -189,6 +214,20 @@ def test_mocks_are_found(line: str) -> None:
 )
 def test_vague_names_are_found(path: str, *, is_found: bool) -> None:
     assert list(rules.vague_names(path)) == ([path] if is_found else [])
+
+
+@pytest.mark.parametrize(
+    ("line", "is_found"),
+    [
+        ("return blocked  # R30", True),
+        ("Registers a node (T131-T137).", True),
+        ("It matches nothing (N15).", True),
+        ("KarpenterApi.V1 on EC2, at 2026-01-05T08:00", False),
+        ("except Exception:  # noqa: S110", False),
+    ],
+)
+def test_codes_are_found(line: str, *, is_found: bool) -> None:
+    assert list(rules.codes("a", line)) == ([f"a:1: {line}"] if is_found else [])
 
 
 def test_mentions_are_found_with_their_line() -> None:
