@@ -1,6 +1,8 @@
 """Global pytest setup: markers by directory, and a summary of missing tools."""
 
 import gc
+from collections.abc import Generator
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -14,6 +16,7 @@ from tests.support import tiers, tools
 gc.set_threshold(50_000, 20, 20)
 
 HERE = Path(__file__).parent
+CHILDREN = pytest.StashKey[list]()
 MISSING = "unmoor_missing_tools"
 
 # Fixed examples keep CI deterministic. To search for new failures: `make thorough SEED=$RANDOM`, or
@@ -34,8 +37,36 @@ pytest.register_assert_rewrite(
 )
 
 
-@pytest.hookimpl(tryfirst=True)  # before -m looks at the marks
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector):
+    """Keep all tests of a module. Collecting it again would duplicate its shared fixtures."""
+    report = yield
+    collector.stash[CHILDREN] = list(report.result)
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
+    mark_stages(items)  # This precedes the selection by -m, -k and --lf.
+    yield
+    for audit in [item for item in items if item.get_closest_marker("audits_module")]:
+        select_audited_tests(items, audit)
+
+
+def select_audited_tests(items: list[pytest.Item], audit: pytest.Item) -> None:
+    """Run the tests above `audit` in its module and stage before it, whatever was selected."""
+    siblings = audit.parent.stash[CHILDREN]
+    mark_stages(siblings)
+    above = takewhile(lambda item: item.nodeid != audit.nodeid, siblings)
+    stage = next(filter(audit.get_closest_marker, tiers.STAGES))
+    audited = {item.nodeid: item for item in above if item.get_closest_marker(stage)}
+    audited |= {item.nodeid: item for item in items if item.nodeid in audited}
+    items[:] = [item for item in items if item.nodeid not in audited]
+    position = items.index(audit)
+    items[position:position] = audited.values()
+
+
+def mark_stages(items: list[pytest.Item]) -> None:
     """Mark tests in an e2e or bench directory as such, then mark every test with its stage."""
     modules = {path: path.relative_to(HERE) for path in {item.path for item in items}}
     for item in items:

@@ -13,7 +13,7 @@ import pytest
 
 from tests.support import controlplane
 from tests.support.e2e import scenarios
-from tests.support.e2e.account import V1_RESOURCES, Account, skip_if_tests_are_selected
+from tests.support.e2e.account import V1_RESOURCES, Account
 from tests.support.e2e.scenarios import _RealProcess, real_scenario_env
 from tests.support.scenarios.registry import SCENARIOS
 from unmoor.model import kinds, names
@@ -44,8 +44,8 @@ async def test_scenario(name: str, plane: controlplane.ControlPlane, account: Ac
 
 
 @pytest.mark.timeout(300)
-async def test_the_scenarios_needed_exactly_the_granted_writes(plane, account, request):
-    skip_if_tests_are_selected(request)
+@pytest.mark.audits_module
+async def test_the_scenarios_needed_exactly_the_granted_writes(plane, account):
     pruning = {"unmoor.disruptionHistoryLimit": "1", "timing.leaseGCGracePeriod": "1s"}
     settings = ("configmap/karpenter-global-settings", "--namespace=karpenter")
     plane.kubectl("patch", *settings, f"--patch={json.dumps({'data': pruning})}")

@@ -1,7 +1,6 @@
 """All components together: fault tolerance, determinism and cost."""
 
 import hashlib
-import time
 from random import Random
 from typing import Any
 
@@ -98,15 +97,19 @@ def test_same_seed_gives_the_same_writes() -> None:
     assert digests[0] == digests[1] != digests[2]
 
 
-@in_virtual_time
-async def test_two_hours_of_five_nodes_are_cheap() -> None:
-    """The swarm runs 200 such clusters; the components get a third of each run's budget."""
-    cluster = Cluster()
-    async with cluster.run_controllers(*components(cluster)):
-        start_s = time.process_time()
-        await populate(cluster, 5)
-        await cluster.until(lambda: is_complete(cluster, 5))
-        await cluster.wait(2 * 3600)
-        spent_s = time.process_time() - start_s
+def test_two_hours_of_five_nodes_are_cheap() -> None:
+    """The swarm runs 200 such clusters. A run costs as much as its wake-ups and writes."""
+    wake_ups, writes = [], []
 
-    assert spent_s < 2.0, "expected about 0.2 s of CPU time"
+    async def run_cluster() -> None:
+        cluster = Cluster()
+        cluster.server.observers.append(lambda _resource, entry: writes.append(entry))
+        async with cluster.run_controllers(*components(cluster)):
+            await populate(cluster, 5)
+            await cluster.until(lambda: is_complete(cluster, 5))
+            await cluster.wait(2 * 3600)
+
+    virtual_time.run(run_cluster(), on_jump=wake_ups.append)
+
+    assert len(wake_ups) < 5_000
+    assert len(writes) < 8_000

@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests.support.e2e.account import skip_if_tests_are_selected
 from tests.support.e2e.beside import find_starting, get_phase, is_drifted, is_tainted, run_beside
 from tests.support.e2e.karpenter import NAMESPACE, deployment, node_pool, requirement
 from unmoor.model import names
@@ -148,8 +147,8 @@ def test_it_runs_an_applied_plan(karpenter, beside, tmp_path):
     assert beside.count_karpenters_claims("plan") == 1
 
 
-def test_the_tests_above_needed_exactly_the_granted_writes(beside, request):
-    skip_if_tests_are_selected(request)
+@pytest.mark.audits_module
+def test_the_tests_above_needed_exactly_the_granted_writes(beside):
     beside.configure(NO_HISTORY | {"unmoor.minSavingsRatio": "much"})
     beside.wait_for_event(CONFIG_MAP_NAME, "InvalidSetting")
     beside.restart()  # The event is repeated, which patches it.

@@ -3,7 +3,6 @@
 import json
 from contextlib import suppress
 
-import pytest
 import yaml
 
 from tests.support.controlplane import ControlPlane, ControlPlaneError, eventually
@@ -140,13 +139,6 @@ class Account:
             eventually("use of all", lambda: self.find_unused_writes() <= unused, timeout_s=60)
         assert self.find_forbidden() == set()
         assert self.find_unused_writes() - unused == set()
-
-
-def skip_if_tests_are_selected(request) -> None:
-    """Skip a test that judges what all the earlier tests of its module did."""
-    options = request.config.option
-    if options.keyword or options.lf or any("::" in arg for arg in request.config.args):
-        pytest.skip("it needs the other tests of its module")
 
 
 def _get_code(event) -> int:

@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.aws import events
 from tests.support.aws.account import IMAGE_PARAMETERS
-from tests.support.e2e.account import V1_RESOURCES, skip_if_tests_are_selected
+from tests.support.e2e.account import V1_RESOURCES
 from tests.support.scenarios import objects
 from unmoor.model import kinds, names
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
@@ -216,8 +216,8 @@ async def test_inline_provider_launches_and_deleting_the_node_terminates(cluster
     await cluster.until_instances("the instance is terminated", lambda live: not live)
 
 
-def test_nothing_was_forbidden_and_every_write_to_the_v1_kinds_was_needed(service_account, request):
-    skip_if_tests_are_selected(request)
+@pytest.mark.audits_module
+def test_nothing_was_forbidden_and_every_write_to_the_v1_kinds_was_needed(service_account):
     unused = service_account.find_unused_writes()
 
     assert service_account.find_forbidden() == set()
