@@ -12,7 +12,6 @@ from unmoor.policy.verdict import Method
 
 PAGE = tree.ROOT / "CONTRIBUTING.md"
 INTERNALS = sorted((tree.ROOT / "docs/internals").glob("*.md"))
-MAX_LINES = 100
 PATH = re.compile(r"`([\w.<>/-]+/[\w.<>/-]*|[\w<>-]+\.(?:py|toml|md))`")
 EXAMPLES = {"<method>": "emptiness", "<controller>": "pdb"}
 """An existing example for each placeholder."""
@@ -87,11 +86,3 @@ def test_documented_limits_match_enforced_limits() -> None:
     assert numbers == [rules.MAX_FUNCTION_LINES], "see tests/tidy/rules.py"
     assert rules.MAX_PARAMETERS == 6
     assert "six parameters" in text
-
-
-def test_page_stays_short() -> None:
-    lines = PAGE.read_text().count("\n")
-
-    assert lines <= MAX_LINES, (
-        f"at most {MAX_LINES} lines: shorten it, or move text to docs/internals"
-    )

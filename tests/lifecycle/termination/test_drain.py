@@ -339,6 +339,7 @@ def test_returning_pods_are_not_evicted_while_others_remain() -> None:
     [("EvictionByEvictionAPI", True), ("PreemptionByScheduler", False), (None, False)],
 )
 def test_terminating_returning_pod_is_skipped_only_if_evicted(reason, is_skipped) -> None:
+    """R1."""
     reconciler = manual_drain()
     env = FakeEnvironment(node())
     for number in range(3):

@@ -326,7 +326,7 @@ def _describe_deadlocks(projection: Projection, command: Command, bare_pod: Pod)
     """Yield a message for each PDB that evicting ``bare_pod`` would leave blocking the drain
     forever.
 
-    Only a manual node deletion starts such a drain (R69).
+    Only a manual node deletion starts such a drain, since no disruption method takes these nodes.
     """
     get_pdbs = partial(drain.get_pdbs, projection)
     if command.method is Method.TERMINATION:

@@ -4,7 +4,7 @@ Nodes that consolidation may never remove stay, with their pods, unless another 
 in the plan. Transient blockers (an exhausted budget, a nomination) are ignored. Other pods run
 wherever their selectors, node affinity, tolerations and volumes allow: on remaining nodes, or on
 the cheapest offerings of the NodePools, less DaemonSet overhead. New capacity costs no more than
-the nodes that it replaces, and spot nodes are replaced only with ``unmoor.spotToSpot`` (R9). No
+the nodes that it replaces, and spot nodes are replaced only with ``unmoor.spotToSpot``. No
 plan that runs as planned ends below the bound. NodeClaims launched for unschedulable pods are not
 part of any plan.
 

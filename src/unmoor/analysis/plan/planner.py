@@ -201,7 +201,7 @@ class Planner:
     def _build_deletion(self) -> Command:
         """Return a command that deletes the nodes in ``scope.deleted``.
 
-        Like a manual deletion, it ignores protections and whether the pods fit elsewhere (R17).
+        Like a manual deletion, it ignores protections and whether the pods fit elsewhere.
         """
         nodes = []
         for node in filter(None, map(self.projection.node, self.scope.deleted)):

@@ -219,7 +219,7 @@ class Projection(View):
             self._mark_succeeded(disruption)
 
     def backfill_hashes(self) -> None:
-        """Add missing drift hashes to NodeClaims, so that a later edit counts as drift (R15)."""
+        """Add missing drift hashes to NodeClaims, so that a later edit counts as drift."""
         for node_pool in self.sorted(kinds.NODE_POOLS):
             if validate(node_pool):
                 continue

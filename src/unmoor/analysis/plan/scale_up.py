@@ -127,7 +127,7 @@ class ScaleUpSimulator:
             }
             requirements, requests = Requirements.from_labels(offering_labels), {}
             reported = Requirements.from_labels(labels | offering_labels)
-        else:  # this annotation enables drift for the NodeClaim (R15)
+        else:  # Drift is on by default only for NodeClaims that unmoor launched, so mark it.
             annotations = {names.LAUNCH_ATTEMPT: "1", **node_claim.metadata.annotations}
             node_claim = with_meta(node_claim, annotations=annotations)
         resolved = node_classes.for_node_claim(projection, node_claim).resolve(self._types)

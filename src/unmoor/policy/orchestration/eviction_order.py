@@ -81,7 +81,7 @@ def apply_eviction_order(
         }
         ready_uids = {uid for uid, size in sizes.items() if size >= min_size and size not in taken}
         due = [pod for pod in due if pod.uid in ready_uids or get_tier(pod)]
-    # Critical pods go last across all nodes of the command (R19).
+    # Critical pods go last across all nodes of the command: the others may depend on them.
     elsewhere = (p.node_name != node.name and is_awaited(p) for p in remaining.list_largest_first())
     if any(map(get_tier, due)) and any(elsewhere):
         due = [pod for pod in due if not get_tier(pod)]

@@ -142,7 +142,7 @@ class RemainingPods:
         if pod.node_name not in self._draining or not is_workload(pod):
             return False
         if pod.created_at >= self._command.created_at and tolerates_cordon(pod):
-            return False  # It returned to the node, and may do so until the node is gone (R1).
+            return False  # It returned to the node, and may do so until the node is gone.
         if not pod.is_deleting or owner is None:
             return not pod.is_deleting
         if owner.uid not in is_expected:

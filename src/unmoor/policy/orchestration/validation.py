@@ -169,7 +169,7 @@ def find_nodes_to_exclude(
 def find_deadlocked_nodes(
     view: View, command: Disruption, nodes: Sequence[Candidate]
 ) -> tuple[Verdict, ...]:
-    """Return verdicts for nodes whose drain would deadlock together with the others (R69)."""
+    """Return verdicts for nodes whose drain would deadlock together with the others."""
     get_pdbs = partial(drain.get_pdbs, view)
     nodes = [c for c in nodes if not forced_drain.is_forced(view, c.node, command.spec.method)]
     drainable = {c.node.uid: c.pods for c in pdb_deadlock.filter_deadlock_free(nodes, get_pdbs)}

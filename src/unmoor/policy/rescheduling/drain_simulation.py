@@ -103,7 +103,7 @@ class PodBinder:
         )
 
     def _returns_to_drained_node(self, pod: Pod) -> bool:
-        """Return whether the pod lands on a drained node and so is placed last (R1).
+        """Return whether the pod lands on a drained node and so is placed last.
 
         Also record if it may land on a NotReady node, since ties are broken at random.
         """

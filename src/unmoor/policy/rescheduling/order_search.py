@@ -142,7 +142,7 @@ def _promote_owners(
 ) -> tuple[EvictionPriority, ...]:
     """Return the priorities with the owners of the ``unschedulable`` pods moved to the front.
 
-    Critical pods are not promoted, since they always go last (R19). Nor are pods that tolerate the
+    Critical pods are not promoted, since they always go last. Nor are pods that tolerate the
     cordon, since they may keep returning.
     """
     promoted = {
