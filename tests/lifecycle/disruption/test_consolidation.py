@@ -133,7 +133,7 @@ def test_single_node_is_deleted_when_multi_node_validation_fails() -> None:
     env.run(*RECONCILERS, for_s=90)
 
     [exclusion] = command_for_nodes(env, first).status.excluded.values()
-    assert "would now be unschedulable" in exclusion.message
+    assert "arrived after the decision" in exclusion.message
     assert deleted_nodes(env)[0] in first
 
 

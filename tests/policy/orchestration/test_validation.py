@@ -5,12 +5,13 @@ from __future__ import annotations
 import pytest
 
 from tests.support import builders
-from tests.support.policy.priced_cluster import make_context, node, pod
+from tests.support.policy.priced_cluster import MEDIUM, make_context, node, pod
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase, MovedOwner, ReplacementSpec
 from unmoor.policy.consolidation import method as consolidation
 from unmoor.policy.disruption import candidates
-from unmoor.policy.orchestration.validation import validate_command
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.orchestration.validation import find_nodes_to_exclude, validate_command
 
 
 def with_spec(command, **fields):
@@ -64,3 +65,33 @@ def test_cooldown_applies_to_a_pod_that_arrived_during_the_launch(
     verdict = validate_command(ctx.for_command(command), command, nodes)
 
     assert expected in verdict.message if expected else verdict is None
+
+
+def list_excluded(cpu, replacement_type):
+    """Node ``b`` of a command with one replacement has gained a pod since the decision."""
+    pods = (pod("web-1", "a"), pod("api-1", "b", "500m"), pod("db-1", "c", "300m"))
+    nodes = [node(name, MEDIUM, unschedulable=True) for name in "abc"]
+    ctx = make_context(*nodes, *pods, pod("late-1", "b", cpu))
+    command = with_spec(
+        builders.disruption("mine", method="consolidation", nodes=("a", "b", "c")),
+        replacements=(ReplacementSpec("new", "default", instance_types=(replacement_type,)),),
+        moves={"machine/new": tuple("/".join(p.key) for p in pods)},
+        moved_pods=len(pods),
+    )
+    view = ctx.view
+    found = [
+        Candidate(
+            view.node(n), view.node_claim(f"m-{n}"), view.node_pool("default"), view.pods_on(n)
+        )
+        for n in "abc"
+    ]
+    assert validate_command(ctx, command, found) is not None
+    return {v.subject.name: v.message for v in find_nodes_to_exclude(ctx, command, found)}
+
+
+def test_a_node_that_gained_a_pod_is_dropped_before_the_launch():
+    assert list_excluded("3", "small") == {"b": "pod shop/late-1 arrived after the decision"}
+
+
+def test_no_node_is_dropped_if_the_rest_would_not_save_money():
+    assert list_excluded("3", "large") == {}

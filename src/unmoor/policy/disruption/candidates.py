@@ -29,7 +29,14 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pause, pods
-from unmoor.policy.disruption import backoff, do_not_disrupt, pdb_deadlock, unsimulated, zonal_shift
+from unmoor.policy.disruption import (
+    backoff,
+    concurrency,
+    do_not_disrupt,
+    pdb_deadlock,
+    unsimulated,
+    zonal_shift,
+)
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.pool_breaker import is_recent_failure
@@ -378,6 +385,8 @@ def _check_pdbs(
         pdb_names = tuple(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs)
         has_multiple = len(pdbs) > 1
         if pdb_names in reported or not drain.is_blocked_by_pdbs(pod, pdbs):
+            continue
+        if not has_multiple and concurrency.is_pdb_in_use(cache.view, candidate, pod, pdbs[0]):
             continue
         reported.add(pdb_names)
         message = drain.describe_pdb_block(pod, pdbs)

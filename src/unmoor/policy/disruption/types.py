@@ -1,7 +1,7 @@
 """Candidates, commands and proposals: the types that all disruption methods share.
 
 A candidate is a node that may be disrupted. A command removes some candidates and may launch
-replacements first. One command runs at a time; other candidates get a verdict that they must wait.
+replacements first. A pass proposes one command; other candidates get a verdict that they must wait.
 """
 
 from __future__ import annotations

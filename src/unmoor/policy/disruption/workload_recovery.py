@@ -1,6 +1,6 @@
 """Tracks whether the workloads that a command moved have recovered.
 
-Before a command, the ready pod count of each affected owner is recorded. The next command waits
+Before a command, the ready pod count of each affected owner is recorded. The command runs
 until each owner reaches that count again. Pods that were not ready, bare pods and finished Jobs do
 not count. An owner that was scaled down needs only its new replica count.
 
@@ -45,7 +45,12 @@ class UnrecoveredWorkload(msgspec.Struct, frozen=True):
 def record_baseline(
     view: View, nodes: Iterable[DisruptedNode], moment: Moment
 ) -> tuple[MovedOwner, ...]:
-    """Return the owners of the pods to be evicted from these nodes, with ready counts."""
+    """Return the owners of the pods to be evicted from these nodes, with ready counts.
+
+    Pods that a running command has evicted count as ready, so that the baseline does not sink.
+    """
+    running = (command for command in view.sorted(DISRUPTIONS) if command.is_running)
+    earlier = {o.uid: o for c in running if not _has_stopped_waiting(view, c) for o in c.moved}
     timeouts = pods.get_stuck_timeouts(view)
     node_pods = [pod for node in nodes for pod in view.pods_on(node.name)]
     owners: dict[str, MovedOwner] = {}
@@ -53,12 +58,13 @@ def record_baseline(
         owner = pod.metadata.controller
         if owner is None or owner.uid in owners:
             continue
+        before = get_desired_ready(view, earlier[owner.uid]) if owner.uid in earlier else 0
         moved = MovedOwner(
             kind=owner.qualified_kind,
             namespace=pod.namespace,
             name=owner.name,
             uid=owner.uid,
-            ready=_count_ready(view, owner.uid),
+            ready=max(_count_ready(view, owner.uid), before),
         )
         # Pods on a NotReady node are marked unready even if they still run. Record their owner as
         # moved even with no ready pod, which leaves nothing to wait for.

@@ -7,6 +7,7 @@ the next pass starts from the top.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from typing import TypeAlias
 
 import msgspec
@@ -171,8 +172,11 @@ def revalidate_node(
             message=f'unknown disruption method "{disruption.spec.method}"',
         )
         return CandidateResult(unknown)
+    should_disrupt = spec.should_disrupt
+    if spec.is_cost_driven and disruption.status.launched:
+        should_disrupt = partial(_ignore_pod_events, should_disrupt)
     result = candidates.evaluate_node(
-        view, node, spec.method, spec.should_disrupt, moment, running=disruption.name
+        view, node, spec.method, should_disrupt, moment, running=disruption.name
     )
     if result.candidate is None or disruption.is_observed:
         return result
@@ -188,6 +192,13 @@ def revalidate_node(
             reject_candidate(result.candidate, spec.method, Reason.OBSERVED, message)
         )
     return result
+
+
+def _ignore_pod_events(check: ShouldDisrupt, candidate: Candidate, moment: Moment) -> Verdict:
+    """Once replacements are paid for, a pod that leaves is no reason to keep its node."""
+    verdict = check(candidate, moment)
+    is_waiting = verdict.reason is Reason.TTL_NOT_EXPIRED
+    return msgspec.structs.replace(verdict, is_blocking=False) if is_waiting else verdict
 
 
 def revalidate_budgets(

@@ -9,19 +9,20 @@ The workload cooldown is always checked again, since pods that tolerate the cord
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from functools import partial
 
 from msgspec.structs import replace
 
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.core.meta import Key, parse_key
+from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason, NodeExclusion
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import object_ref
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import buffer_room, cooldown, pdb_deadlock, zonal_shift
 from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import SchedulingOutcome
+from unmoor.policy.disruption.simulation import SchedulingOutcome, is_reschedulable
 from unmoor.policy.disruption.types import Candidate, reject_candidate
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.registry import get_method, get_method_spec
@@ -32,6 +33,8 @@ from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drai
 from unmoor.policy.termination import drain, forced_drain
 from unmoor.policy.verdict import Reason, Verdict
 
+MAX_SINGLE_EXCLUSIONS = 3
+"""How many nodes with a new pod are tried alone, since each try validates the whole command."""
 _NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
 
 
@@ -143,27 +146,50 @@ def _check_deadlock(
 def find_nodes_to_exclude(
     ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
 ) -> tuple[Verdict, ...]:
-    """Return verdicts for the nodes to exclude so that the others can proceed, or ().
+    """Return verdicts for the nodes to exclude from an invalid command, or () to cancel it.
 
-    A node is excluded if one of its pods no longer fits, for example because new pods arrived.
+    Nodes that have gained a pod are tried first, then those with a pod that no longer fits.
     """
-    if command.phase in _NOT_STARTED and command.spec.replacements:
-        return ()  # The replacement was sized for all the nodes together, so none can be excluded.
+    recorded = {key for pods in command.spec.moves.values() for key in map(parse_key, pods)}
+    is_complete = len(recorded) == command.spec.moved_pods
+    arrived = {p.key for c in nodes for p in c.pods if is_complete and is_reschedulable(p)}
+    gained = _blame_nodes(command, nodes, arrived - recorded, "arrived after the decision")
     outcome = _simulate(ctx, command, [candidate.node.name for candidate in nodes])
     unplaced = {key for m in outcome.node_claims for key in m.pods} | set(outcome.unschedulable)
-    pairs = [(c, next((pod for pod in c.pods if pod.key in unplaced), None)) for c in nodes]
-    blocked = [(candidate, pod) for candidate, pod in pairs if pod is not None]
-    if len(blocked) == len(nodes):
-        return ()
+    is_launch_due = command.phase in _NOT_STARTED and command.spec.replacements
+    keys = outcome.unschedulable if is_launch_due else unplaced
+    blocked = _blame_nodes(command, nodes, keys, "would now be unschedulable")
+    options = (*((verdict,) for verdict in gained[:MAX_SINGLE_EXCLUSIONS]), gained, blocked)
+    for verdicts in {tuple(v.subject.name for v in o): o for o in options if o}.values():
+        if _is_valid_without(ctx, command, nodes, verdicts):
+            return verdicts
+    # Without a launch to come, the next validation may exclude further nodes at no cost.
+    return () if is_launch_due or len(blocked) == len(nodes) else blocked
+
+
+def _blame_nodes(
+    command: Disruption, nodes: Sequence[Candidate], keys: Container[Key], cause: str
+) -> tuple[Verdict, ...]:
+    """Return a verdict for each node that has one of these pods."""
+    method, reason = get_method(command), Reason.PODS_UNSCHEDULABLE
     return tuple(
-        reject_candidate(
-            candidate,
-            get_method(command),
-            Reason.PODS_UNSCHEDULABLE,
-            f"pod {pod.namespace}/{pod.name} would now be unschedulable",
-        )
-        for candidate, pod in blocked
+        reject_candidate(candidate, method, reason, f"pod {'/'.join(pod.key)} {cause}")
+        for candidate in nodes
+        for pod in [pod for pod in candidate.pods if pod.key in keys][:1]
     )
+
+
+def _is_valid_without(
+    ctx: DisruptionContext,
+    command: Disruption,
+    nodes: Sequence[Candidate],
+    verdicts: Sequence[Verdict],
+) -> bool:
+    """The excluded nodes are still cordoned here, so their free capacity is not relied on."""
+    excluded = {v.subject.name: NodeExclusion(ExclusionReason.INELIGIBLE) for v in verdicts}
+    rest = [candidate for candidate in nodes if candidate.node.name not in excluded]
+    status = replace(command.status, excluded=command.status.excluded | excluded)
+    return bool(rest) and validate_command(ctx, replace(command, status=status), rest) is None
 
 
 def find_deadlocked_nodes(

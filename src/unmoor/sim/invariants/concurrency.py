@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from math import inf
 
-from unmoor.model import quantity
+from unmoor.model import names, quantity
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.command_history import CommandHistory, command_phase
@@ -19,6 +19,7 @@ from unmoor.sim.invariants.ground_truth import (
     is_active,
     is_deleting,
     name_of,
+    owner_uid,
     uid_of,
 )
 
@@ -79,7 +80,11 @@ class CommandLimitInvariant(_ConcurrencyInvariant):
 
 
 class ReservationInvariant(_ConcurrencyInvariant):
-    """A command leaves alone the workloads that others move, and the capacity planned for them."""
+    """A command leaves alone the capacity that is planned for the pods of others.
+
+    It moves a workload that another command moves only from nodes of NodePools, without a workload
+    cooldown, and if the pods neither have a hard topology constraint nor tolerate the cordon.
+    """
 
     name = "no-capacity-is-promised-twice"
 
@@ -87,7 +92,9 @@ class ReservationInvariant(_ConcurrencyInvariant):
         moved = {owner["uid"] for other in others for owner in other["spec"].get("moved") or ()}
         for owner in command["spec"].get("moved") or ():
             if owner["uid"] in moved:
-                yield f"another command is still moving {owner['kind']} {owner['name']}"
+                self._history.coverage["commands share a workload"] += 1
+                if not self._may_share(command, owner["uid"]):
+                    yield f"another command is still moving {owner['kind']} {owner['name']}"
         launching = [other for other in others if command_phase(other) == "Launching"]
         targets = {target for other in launching for target in other["spec"].get("moves") or ()}
         for node in command["spec"]["nodes"]:
@@ -97,6 +104,18 @@ class ReservationInvariant(_ConcurrencyInvariant):
             node = self._truth.get("Node", target.removeprefix("node/"))
             if node is not None:
                 yield from self._check_node(node, command, launching)
+
+    def _may_share(self, command: JSON, uid: str) -> bool:
+        if self._history.tolerances.cooldown_s:
+            return False
+        for ref in command["spec"]["nodes"]:
+            node = self._truth.get("Node", ref["name"])
+            pool = self._truth.node_pool_for(node) if node is not None else None
+            is_provisioner = pool is not None and pool["kind"] == "Provisioner"
+            pods = (pod for pod in self._truth.pods_on(ref["name"]) if owner_uid(pod) == uid)
+            if any(is_provisioner or _could_deadlock(pod["spec"]) for pod in pods):
+                return False
+        return True
 
     def _check_node(self, node: JSON, command: JSON, others: list[JSON]) -> Iterator[str]:
         """Reservations that no longer fit by themselves are exempt: their pods go elsewhere."""
@@ -123,6 +142,19 @@ class ReservationInvariant(_ConcurrencyInvariant):
             pod = self._truth.get("Pod", name, namespace)
             if pod is not None and pod["spec"].get("nodeName") in sources and not is_deleting(pod):
                 yield pod
+
+
+def _could_deadlock(spec: JSON) -> bool:
+    affinity = spec.get("affinity") or {}
+    required = "requiredDuringSchedulingIgnoredDuringExecution"
+    repelling = (affinity.get("podAntiAffinity") or {}).get(required) or ()
+    spreads = spec.get("topologySpreadConstraints") or ()
+    return (
+        bool((affinity.get("podAffinity") or {}).get(required))
+        or any(term["topologyKey"] != names.HOSTNAME for term in repelling)
+        or any(spread.get("whenUnsatisfiable") != "ScheduleAnyway" for spread in spreads)
+        or any(t.get("key", "") in {"", names.UNSCHEDULABLE} for t in spec.get("tolerations") or ())
+    )
 
 
 def _sum_requests(pods: Iterable[JSON], resource: str) -> int:

@@ -23,6 +23,7 @@ from unmoor.sim.invariants.ground_truth import (
     get_annotations,
     get_status,
     has_condition,
+    is_active,
     is_deleting,
     kind_of,
     name_of,
@@ -101,7 +102,8 @@ class ProtectionInvariant:
 
     A pod is protected by ``karpenter.sh/do-not-evict``, by an exhausted PDB while it is ready, or
     by more than one PDB. A node is protected by ``do-not-disrupt``. Protection counts if it began
-    before validation and still holds when the node is deleted.
+    before validation and still holds when the node is deleted. A PDB does not count while a
+    command that has evicted one of its pods is running, since later commands queue behind that one.
 
     Expiration and drift may take a node with protected pods if its NodeClaim has a
     ``terminationGracePeriod``. An annotated pod then stays until it needs the rest of the drain to
@@ -121,6 +123,10 @@ class ProtectionInvariant:
         """By UID: when a PDB's spec last changed."""
         self._pdb_exhausted_at: dict[str, float] = {}
         """By UID: since when a PDB has continuously allowed no disruptions."""
+        self._pdb_users: dict[str, set[str]] = {}
+        """By UID: the commands that have evicted a pod of the PDB."""
+        self._ended_at: dict[str, float] = {}
+        """By UID: when a command ceased to run."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         yield from self._check_forced_drain(entry, writer)
@@ -130,7 +136,7 @@ class ProtectionInvariant:
                 yield f'the node has the annotation "{names.DO_NOT_DISRUPT}"'
             if not self._history.is_forced(node, command):
                 for pod in self._history.known_pods(node, command):
-                    yield from self._check_pod(pod, cutoff_s)
+                    yield from self._check_pod(pod, command, cutoff_s)
 
     def _check_forced_drain(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         pod, history = entry.old, self._history
@@ -143,7 +149,7 @@ class ProtectionInvariant:
         if is_protected and not is_deadline_near(history, found[0], pod):
             yield f'the pod has the annotation "{names.DO_NOT_EVICT}", and the deadline is not near'
 
-    def _check_pod(self, pod: JSON, cutoff_s: float) -> Iterator[str]:
+    def _check_pod(self, pod: JSON, command: JSON, cutoff_s: float) -> Iterator[str]:
         name = f"{pod['metadata']['namespace']}/{name_of(pod)}"
         if self._annotated_at.get(uid_of(pod), cutoff_s) < cutoff_s:
             yield f'pod {name} has the annotation "{names.DO_NOT_EVICT}"'
@@ -156,14 +162,21 @@ class ProtectionInvariant:
             yield f"pod {name} is covered by {len(pdbs)} PDBs"
         is_ready = self._ready_at.get(uid_of(pod), cutoff_s) < cutoff_s
         for pdb in pdbs if is_ready else ():
-            if self._pdb_exhausted_at.get(uid_of(pdb), cutoff_s) < cutoff_s:
+            users = self._pdb_users.get(uid_of(pdb), set()) - {uid_of(command)}
+            is_in_use = any(self._ended_at.get(uid, cutoff_s) >= cutoff_s for uid in users)
+            if self._pdb_exhausted_at.get(uid_of(pdb), cutoff_s) < cutoff_s and not is_in_use:
                 yield f"PDB {name_of(pdb)} of pod {name} allows no disruptions"
 
     def record(self, entry: WriteRecord, writer: str) -> None:
-        del writer
         obj, exists = entry.obj, entry.type != "DELETED"
         match obj.get("kind"):
+            case "Disruption":
+                self._track(self._ended_at, obj, holds=not (exists and is_active(obj)))
             case "Pod":
+                if writer and (command := command_history.evicting_command(self._truth, obj)):
+                    for pdb in self._truth.all("PodDisruptionBudget"):
+                        if _pdb_selects(pdb, obj):
+                            self._pdb_users.setdefault(uid_of(pdb), set()).add(uid_of(command))
                 is_annotated = get_annotations(obj).get(names.DO_NOT_EVICT) == names.TRUE
                 self._track(self._annotated_at, obj, holds=exists and is_annotated)
                 self._track(self._ready_at, obj, holds=exists and has_condition(obj, "Ready"))

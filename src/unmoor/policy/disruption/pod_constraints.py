@@ -1,0 +1,36 @@
+"""Reads the hard constraints that make a pod's placement depend on where other pods run."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from unmoor.engine.pods.affinity_terms import PodSelector, build_spread_selector, build_term
+from unmoor.engine.pods.pod_info import required_anti_affinity
+from unmoor.model import names
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY, PodAffinityTerm
+from unmoor.model.state.snapshot import View
+
+
+def get_required_affinity(pod: Pod) -> Sequence[PodAffinityTerm]:
+    affinity = pod.spec.affinity
+    return affinity.pod_affinity.required if affinity and affinity.pod_affinity else ()
+
+
+def list_repelled(view: View, pod: Pod) -> list[PodSelector]:
+    """Return the pod's required anti-affinity, except on hostname, which ends at its own node."""
+    terms = required_anti_affinity(pod, view)
+    return [term.pod_selector for term in terms if term.key != names.HOSTNAME]
+
+
+def list_selectors(view: View, pod: Pod) -> list[PodSelector]:
+    """Return the selectors of the pods that can make other nodes than their own infeasible."""
+    if not (pod.spec.affinity or pod.spec.topology_spread_constraints):
+        return []
+    spreads = pod.spec.topology_spread_constraints
+    hard = (spread for spread in spreads if spread.when_unsatisfiable != SCHEDULE_ANYWAY)
+    return [
+        *list_repelled(view, pod),
+        *(build_spread_selector(pod, spread) for spread in hard),
+        *(build_term(pod, term, view).pod_selector for term in get_required_affinity(pod)),
+    ]
