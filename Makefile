@@ -217,6 +217,10 @@ system-packages:
 
 ##@ Housekeeping
 
+.PHONY: dist
+dist: $(STAMP) ## Build the wheel, the source archive and the chart package into dist/ (needs helm)
+	@$(PY) hack/dist.py --tag "$(TAG)"
+
 .PHONY: lock
 lock: ## Resolve the dependencies again and write requirements/*.txt (needs the network)
 	@PYTHON=$(PYTHON) hack/lock.sh
