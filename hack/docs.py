@@ -1,6 +1,7 @@
-"""Generates tests/cases.md, docs/reference, the images and two files of the chart.
+"""Generates tests/cases.md, docs/reference, the images, two files of the chart, and the command
+output in the guides.
 
-Each page depends only on its source, which it names in its first line.
+Each generated page depends only on its source, which it names in its first line.
 
     python hack/docs.py            rewrite stale pages
     python hack/docs.py --check    list stale pages with a diff, and exit 1
@@ -15,6 +16,7 @@ import itertools
 import json
 import sys
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -35,7 +37,16 @@ from unmoor.sim.apiserver.passive_kinds import PASSIVE_KINDS
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT)]  # A script needs the repository root to import the ``hack`` package.
 
-from hack import cases, demo_images, drift, kinds, plan_diagram, plan_schema, reasons  # noqa: E402
+from hack import (  # noqa: E402
+    cases,
+    command_output,
+    demo_images,
+    drift,
+    kinds,
+    plan_diagram,
+    plan_schema,
+    reasons,
+)
 from hack.markup import code, plain, table  # noqa: E402
 
 SRC = ROOT / "src/unmoor"
@@ -332,9 +343,13 @@ PAGES = (
         )
     ),
 )
+GUIDES = tuple(
+    Page(path, partial(command_output.refresh, path)) for path in command_output.find_pages()
+)
+"""Pages that are written by hand, except for the output of their commands."""
 
 
-def find_stale_pages(pages: Iterable[Page] = PAGES) -> Iterator[tuple[Page, str, str]]:
+def find_stale_pages(pages: Iterable[Page] = (*PAGES, *GUIDES)) -> Iterator[tuple[Page, str, str]]:
     """Yield each outdated page with its current and expected text."""
     for page in pages:
         path = ROOT / page.path

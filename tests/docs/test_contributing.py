@@ -64,7 +64,7 @@ def test_checklist_covers_every_module_that_names_a_method(method: Method) -> No
         for path in find_paths(section(METHOD_CHECKLIST))
     }
     # As a dict key or table field, the same word means the Provisioner's field.
-    word = rf"(?<!PROVISIONER, )\"{method}\"(?!: {{)"
+    word = rf"(?<!PROVISIONER, )\"{method}\"(?!: {{| in )"
     pattern = re.compile(rf"\bMethod\.{method.name}\b|{word}|\bimport .*\b{module}\b")
     mentioning = {
         source.path

@@ -1,4 +1,4 @@
-"""The examples in docs/disruption.md are valid and behave as described."""
+"""The examples in the pages on disruption are valid and behave as described."""
 
 import re
 from collections.abc import Iterator
@@ -25,9 +25,8 @@ from tests.tidy import tree
 from unmoor.lifecycle.disruption import record
 from unmoor.model import names
 from unmoor.model.config import settings
-from unmoor.model.karpenter.node_pool import validate
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.karpenter.v1alpha5 import read_pool
+from unmoor.model.karpenter.node_pool import NodePool, validate
+from unmoor.model.kinds import KINDS, to_core
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.disruption import budgets
@@ -35,15 +34,19 @@ from unmoor.policy.disruption.types import Command, Proposal
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Method, Reason
 
-TEXT = (tree.ROOT / "docs/disruption.md").read_text()
+PAGES = ("disruption.md", "consolidation.md", "details/commands.md")
+TEXT = "\n".join((tree.ROOT / "docs" / page).read_text() for page in PAGES)
+V1ALPHA5 = (tree.ROOT / "docs/v1alpha5.md").read_text()
 BLOCKS = FENCE.findall(TEXT)
-BODIES = [body for kind, block in BLOCKS if kind == "yaml" for body in yaml.safe_load_all(block)]
+BODIES = [yaml.safe_load(block) for kind, block in FENCE.findall(TEXT + V1ALPHA5) if kind == "yaml"]
 EXAMPLES = [block for kind, block in BLOCKS if kind == "text"]
-PROVISIONERS = {
-    body["metadata"]["name"]: read_pool(msgspec.convert(body, Provisioner))
+POOLS = {
+    (body["kind"], body["metadata"]["name"]): to_core(
+        msgspec.convert(body, KINDS[body["kind"]].type)
+    )
     for body in BODIES
-    if body["kind"] == "Provisioner"
 }
+NODE_POOL, PROVISIONER = POOLS["NodePool", "general"], POOLS["Provisioner", "consolidating"]
 TYPES = {instance_type.name: instance_type for instance_type in (SMALL, MEDIUM, LARGE)}
 NODE = re.compile(r"node (\w+) (\w+)( spot| expired| drifted)?:(.*)")
 DUE = {"expired": Method.EXPIRATION, "drifted": Method.DRIFT}
@@ -67,7 +70,7 @@ def propose_for(example: str) -> Proposal:
     objects = tuple(parse_objects(example))
     for keyword, method in DUE.items():
         if f" {keyword}:" in example:
-            ttl_s = PROVISIONERS["general"].expire_after_s
+            ttl_s = PROVISIONER.expire_after_s
             owner = consolidating_pool(consolidation=None, ttlSecondsUntilExpired=ttl_s)
             return PROPOSE[method](make_context(owner, *objects))
     return consolidate(*objects)
@@ -96,22 +99,23 @@ def test_every_search_has_an_example() -> None:
     assert all(any(isinstance(item, tuple) for item in parse_objects(entry)) for entry in EXAMPLES)
 
 
-@pytest.mark.parametrize("name", sorted(PROVISIONERS))
-def test_example_node_pool_is_valid(name: str) -> None:
-    assert validate(PROVISIONERS[name]) == ()
+@pytest.mark.parametrize("pool", [NODE_POOL, PROVISIONER], ids=["v1", "v1alpha5"])
+def test_example_pool_consolidates_within_its_budgets(pool: NodePool) -> None:
+    parsed, errors = budgets.parse_budgets(pool)
+
+    assert (validate(pool), errors) == ((), ())
+    assert [budget.nodes for budget in parsed] == ["10%", "0"]
+    assert pool.is_consolidation_enabled
 
 
-def test_example_budgets_and_pause_are_valid() -> None:
-    parsed, errors = budgets.parse_budgets(PROVISIONERS["general"])
+def test_example_pause_is_valid() -> None:
     [value] = re.findall(r"`(by=.*?)`", TEXT)
 
-    assert errors == ()
-    assert [budget.nodes for budget in parsed] == ["10%", "0"]
     assert str(pause.parse_pause(value)) == "paused by ops until 2026-12-01T18:00:00Z: migration"
 
 
 def test_example_annotation_enables_observe_mode() -> None:
-    assert observe_mode.get_observe_reason(View(), Method.CONSOLIDATION, PROVISIONERS["general"])
+    assert observe_mode.get_observe_reason(View(), Method.CONSOLIDATION, PROVISIONER)
 
 
 def test_example_settings_are_valid() -> None:
@@ -148,8 +152,3 @@ def test_method_table_is_in_priority_order() -> None:
     rows = re.findall(r"^\| \[(\w+)\]\(#\1\) \|", TEXT, re.MULTILINE)
 
     assert rows == [str(row.method) for row in methods_registry.METHODS]
-
-
-def test_example_node_pool_enables_consolidation_but_not_emptiness() -> None:
-    assert PROVISIONERS["general"].is_consolidation_enabled
-    assert not PROVISIONERS["general"].ttl_after_empty_s

@@ -52,6 +52,12 @@ def test_generated_page_is_fresh(page: Page) -> None:
     )
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("page", docs.GUIDES, ids=lambda page: page.path)
+def test_guide_shows_current_output(page: Page) -> None:
+    assert page.text() == (tree.ROOT / page.path).read_text(), "run `make docs`"
+
+
 def test_stale_page_is_detected() -> None:
     page = Page("docs/no-such-page.md", lambda: "text\n")
 

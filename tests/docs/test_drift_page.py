@@ -1,4 +1,4 @@
-"""The examples in docs/drift.md are valid and behave as described."""
+"""The examples in docs/drift.md and its reference are valid and behave as described."""
 
 import re
 from datetime import UTC, datetime
@@ -14,11 +14,11 @@ from unmoor.model.config import settings
 from unmoor.model.karpenter.drift_fields import NODE_TEMPLATE, PROVISIONER, DriftReason
 from unmoor.model.karpenter.hash import DIGITS, MAX_SHOWN_CHARS
 from unmoor.model.karpenter.node_pool import validate
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.karpenter.v1alpha5 import read_pool
+from unmoor.model.kinds import KINDS, to_core
 from unmoor.policy.disruption import budgets
 
-TEXT = (tree.ROOT / "docs/drift.md").read_text()
+GUIDE = (tree.ROOT / "docs/drift.md").read_text().partition("## Try it")[0]
+TEXT = GUIDE + (tree.ROOT / "docs/details/drift.md").read_text()
 BLOCKS = FENCE.findall(TEXT)
 BODIES = {
     body["metadata"]["name"]: body
@@ -100,7 +100,7 @@ def test_example_settings_are_valid() -> None:
     ],
 )
 def test_example_budget_allows_drift_in_working_hours(timestamp: str, expected: int) -> None:
-    by_day = read_pool(msgspec.convert(BODIES["by-day"], Provisioner))
+    by_day = to_core(msgspec.convert(BODIES["by-day"], KINDS["NodePool"].type))
     moment = datetime.fromisoformat(timestamp).replace(tzinfo=UTC)
     parsed, errors = budgets.parse_budgets(by_day)
 

@@ -1,4 +1,4 @@
-"""The examples in docs/provisioners.md are valid and behave as described."""
+"""The examples in docs/v1alpha5.md and docs/standalone.md are valid and behave as described."""
 
 import asyncio
 import re
@@ -36,7 +36,8 @@ from unmoor.sim.apiserver import ApiServer
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.apiserver.options import ServerFeatures
 
-TEXT = (tree.ROOT / "docs/provisioners.md").read_text()
+PAGES = ("v1alpha5.md", "standalone.md", "details/nodepools.md")
+TEXT = "\n".join((tree.ROOT / "docs" / page).read_text() for page in PAGES)
 BLOCKS = FENCE.findall(TEXT)
 BODIES = {
     body["metadata"]["name"]: body
@@ -199,7 +200,7 @@ def test_in_flight_node_claim_counts_as_largest_type() -> None:
 
 
 def test_catalog_description_matches_page() -> None:
-    page = " ".join((tree.ROOT / "docs/input.md").read_text().split())
+    page = " ".join((tree.ROOT / "docs/details/input.md").read_text().split())
 
     assert f"offers {len(ec2_types())} of them in three zones" in page
     shares = {

@@ -100,16 +100,6 @@ def test_explain_agrees_with_methods_after_every_command(seed: int, tmp_path: Pa
         view.execute(command, 60)
 
 
-@pytest.mark.parametrize(("page", "code"), [("explain", 0), ("check", 1)])
-def test_docs_example_matches_output(page: str, code: int) -> None:
-    text = (ROOT / f"docs/{page}.md").read_text()
-    call = re.findall(r"^unmoor (.*) --sample$", text, re.MULTILINE)[0]
-
-    assert re.findall(r"```text\n(.*?)```", text, re.DOTALL)[0] in run(
-        f"{call} --sample", None, code
-    )
-
-
 def test_node_pool_cluster_is_explained_in_v1_terms() -> None:
     pool = json.loads(run("explain nodepool default -o json", KARPENTER))
     name = pool["sections"][-1]["gates"][0]["evidence"]["names"].split(",")[0]
