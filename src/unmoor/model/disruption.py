@@ -212,6 +212,7 @@ class DisruptionStatus(Struct):
     ``excluded``: the nodes dropped from the command, by name.
     ``phase_since``: when the phase began. It is stored so that timeouts survive a restart.
     ``launched``: the UIDs of created replacements, by name. One that disappears is not re-created.
+    ``skipped``: the replacements that are not launched, since nodes were dropped before.
     ``insufficient_capacity``: a replacement found no capacity, which no circuit breaker counts.
     ``moved``: the owners of pods that were bound to the nodes between creation and validation.
     ``unschedulable``: the replacement pods that fit on no node, by owner UID.
@@ -225,6 +226,7 @@ class DisruptionStatus(Struct):
     message: str = ""
     excluded: dict[str, NodeExclusion] = msgspec.field(default={}, name="leftOut")
     launched: dict[str, str] = {}
+    skipped: tuple[str, ...] = ()
     insufficient_capacity: bool = False
     moved: tuple[MovedOwner, ...] = ()
     unschedulable: dict[str, str] = msgspec.field(default={}, name="homeless")
@@ -301,6 +303,11 @@ class Disruption(Object):
     def nodes(self) -> tuple[DisruptedNode, ...]:
         """The nodes that have not been excluded."""
         return tuple(n for n in self.spec.nodes if n.name not in self.status.excluded)
+
+    @property
+    def replacements(self) -> tuple[ReplacementSpec, ...]:
+        """The replacements that have not been skipped."""
+        return tuple(r for r in self.spec.replacements if r.name not in self.status.skipped)
 
     @property
     def moved(self) -> tuple[MovedOwner, ...]:

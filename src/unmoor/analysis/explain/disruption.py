@@ -102,7 +102,7 @@ def _phase_gates(view: View, moment: Moment, command: Disruption) -> Iterator[Ga
                 str(phase), GateResult.REFUSE, message or text, reason, since=since, until=until
             )
             result = GateResult.SKIP
-        elif phase is not DisruptionPhase.LAUNCHING or command.spec.replacements:
+        elif phase is not DisruptionPhase.LAUNCHING or command.replacements:
             yield GateCheck(str(phase), result, text)
 
 
@@ -125,7 +125,7 @@ def _member_gates(view: View, command: Disruption) -> Iterator[GateCheck]:
         else:
             state = "deleted" if node is None or node.uid != ref.uid else "still present"
             yield GateCheck("node", GateResult.INFO, f"{ref.name} is {state}")
-    for spec in command.spec.replacements:
+    for spec in command.replacements:
         node_claim, state = view.node_claim(spec.name), "does not exist"
         if node_claim is not None:
             state = "is ready" if node_claim.is_initialized else "is starting"

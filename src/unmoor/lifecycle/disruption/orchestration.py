@@ -88,6 +88,7 @@ MAX_LATE_WORKLOADS = 2_000
 _STATUS_FIELDS = {
     "excluded": "leftOut",
     "launched": "launched",
+    "skipped": "skipped",
     "insufficient_capacity": "insufficientCapacity",
     "unschedulable": "homeless",
     "moved": "moved",
@@ -197,7 +198,7 @@ def _transition(
     moment: Moment,
 ) -> Step[Memory]:
     match phase:
-        case Transitioning(target, eviction_priorities):
+        case Transitioning(target, eviction_priorities, skipped):
             was_launching = command.phase is DisruptionPhase.LAUNCHING
             metrics = [replacements.wait_time_metric(command, moment)] if was_launching else []
             saving = parse_usd(command.spec.saving_per_hour) or 0.0
@@ -219,6 +220,7 @@ def _transition(
                 moved=moved,
                 actual=actual,
                 evict_first=eviction_priorities,
+                skipped=skipped,
             )
             return Step(effects=(patch,))
         case NoCandidatesLeft():

@@ -129,6 +129,7 @@ class Transitioning(msgspec.Struct, frozen=True):
 
     next_phase: DisruptionPhase
     eviction_priorities: tuple[EvictionPriority, ...] = ()
+    skipped: tuple[str, ...] = ()
 
 
 class NoCandidatesLeft(msgspec.Struct, frozen=True):
@@ -253,7 +254,9 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
     if over_budget := revalidate_budgets(view, command, _candidates(results), moment):
         return ExcludingNodes(over_budget)
     if command.spec.replacements and remaining:
-        return Transitioning(DisruptionPhase.LAUNCHING)
+        ctx = _build_context(view, command, memory, moment)
+        skipped = validation.find_surplus_replacements(ctx, command, _candidates(results))
+        return Transitioning(DisruptionPhase.LAUNCHING, skipped=skipped)
     return _start_deleting(view, command, memory, remaining, moment)
 
 

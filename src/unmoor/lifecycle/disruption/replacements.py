@@ -96,7 +96,7 @@ def track_claims(
     """Return the last known state of each replacement, which explains why it has disappeared."""
     claims = (
         view.node_claim(r.name) or last_seen.get(r.name) or _get_created(view, command, r.name)
-        for r in command.spec.replacements
+        for r in command.replacements
     )
     return {claim.name: claim for claim in claims if claim is not None}
 
@@ -110,7 +110,7 @@ def _get_created(view: View, command: Disruption, name: str) -> NodeClaim | None
 def determine_state(
     view: View, command: Disruption, last_seen: Mapping[str, NodeClaim], moment: Moment
 ) -> ReplacementState:
-    specs = command.spec.replacements
+    specs = command.replacements
     pairs = [(replacement, view.node_claim(replacement.name)) for replacement in specs]
     uids = {name: claim.uid for name, claim in last_seen.items()} | command.status.launched
     errors = {r.name: _failure_cause(view, command, r, uids.get(r.name, ""), moment) for r in specs}
@@ -161,7 +161,7 @@ def report_capacity_errors(
         )
         for offering in failed[:MAX_MARKED_OFFERINGS]
     )
-    pool_names = sorted({r.node_pool for r in command.spec.replacements if r.name in errors})
+    pool_names = sorted({r.node_pool for r in command.replacements if r.name in errors})
     pools = filter(None, map(view.node_pool, pool_names))
     return join(Step(effects=marks), report_step(*map(events.no_capacity_verdict, pools)))
 
@@ -194,7 +194,7 @@ def _failure_cause(
 
 def describe_lost(view: View, command: Disruption) -> str:
     """Describe a once-ready replacement that is being deleted; "" if there is none."""
-    for replacement in command.spec.replacements:
+    for replacement in command.replacements:
         node_claim = view.node_claim(replacement.name)
         if node_claim is None or node_claim.is_deleting:
             return f"replacement {replacement.name} was deleted"
@@ -263,7 +263,7 @@ def _list_missing(view: View, node_claim: NodeClaim, node: Node) -> Iterator[str
     These are the resources that the claim could not request in full, and a CSI driver's labels.
     """
     command = view.disruption(node_claim.replacement_for)
-    specs = command.spec.replacements if command else ()
+    specs = command.replacements if command else ()
     spec = next((spec for spec in specs if spec.name == node_claim.name), None)
     if command is None or spec is None:
         return

@@ -247,6 +247,9 @@ def _disruption_status() -> JSON:
         message=schema.string("Human-readable explanation of the outcome."),
         leftOut=schema.map_type(exclusion, "Nodes that were dropped from the command, by name."),
         launched=schema.map_type(schema.string(), "UIDs of the created replacements, by name."),
+        skipped=schema.array_type(
+            schema.string(), "Replacements that were not launched, since nodes were dropped."
+        ),
         insufficientCapacity=schema.boolean("Whether a replacement found no capacity."),
         moved=schema.array_type(
             _owner_schema(ready=schema.integer()),

@@ -85,7 +85,7 @@ def find_shortage(ctx: DisruptionContext, planned: Sequence[NewNodeClaim]) -> Ne
 
 def _list_unlaunched(ctx: DisruptionContext) -> Iterator[tuple[str, Sequence[str], Requirements]]:
     for command in ctx.other_commands:
-        for spec in command.spec.replacements:
+        for spec in command.replacements:
             claim = ctx.view.node_claim(spec.name)
             if claim is None or not claim.is_launched:
                 with suppress(RequirementError):  # That command fails, and launches nothing.

@@ -99,7 +99,7 @@ def _explain_unknown_usage(view: View, command: Disruption) -> str:
     if command.phase is DisruptionPhase.PENDING:
         return "must pass validation first"
     if command.phase is DisruptionPhase.LAUNCHING:
-        is_created = all(r.name in command.status.launched for r in command.spec.replacements)
+        is_created = all(r.name in command.status.launched for r in command.replacements)
         return "" if is_created else "must create its replacements first"
     since = command.metadata.creation_timestamp
     for workload in workload_recovery.find_unrecovered(view, command.moved, since):

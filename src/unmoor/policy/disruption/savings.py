@@ -58,7 +58,7 @@ class NodePricer:
             if (node := view.node(ref.name)) is not None and node.uid == ref.uid:
                 pods = sum(map(is_reschedulable, view.pods_on(ref.name)))
                 nodes.append(_build_price_record(ref.name, self.get_price(node), pods))
-        for replacement in command.spec.replacements:
+        for replacement in command.replacements:
             node_claim = view.node_claim(replacement.name)
             price = self._lookup(node_claim.metadata.labels, node_claim) if node_claim else None
             replacements.append(_build_price_record(replacement.name, price))

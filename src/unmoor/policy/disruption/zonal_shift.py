@@ -28,8 +28,8 @@ def find_shifted_zones(view: View) -> frozenset[str]:
 
 def check_replacements(view: View, command: Disruption) -> str:
     """Return why the command's replacements must be planned again before their launch, or ""."""
-    for zone in sorted(find_shifted_zones(view)) if command.spec.replacements else ():
-        for replacement in command.spec.replacements:
+    for zone in sorted(find_shifted_zones(view)) if command.replacements else ():
+        for replacement in command.replacements:
             try:
                 allowed = Requirements.from_api(replacement.requirements).get(names.ZONE)
             except RequirementError:

@@ -14,7 +14,7 @@ import msgspec
 
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import Disruption
+from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -173,7 +173,7 @@ def revalidate_node(
         )
         return CandidateResult(unknown)
     should_disrupt = spec.should_disrupt
-    if spec.is_cost_driven and disruption.status.launched:
+    if spec.is_cost_driven and disruption.phase is DisruptionPhase.LAUNCHING:
         should_disrupt = partial(_ignore_pod_events, should_disrupt)
     result = candidates.evaluate_node(
         view, node, spec.method, should_disrupt, moment, running=disruption.name
@@ -195,7 +195,7 @@ def revalidate_node(
 
 
 def _ignore_pod_events(check: ShouldDisrupt, candidate: Candidate, moment: Moment) -> Verdict:
-    """Once replacements are paid for, a pod that leaves is no reason to keep its node."""
+    """Once replacements are being launched, a pod that leaves is no reason to keep its node."""
     verdict = check(candidate, moment)
     is_waiting = verdict.reason is Reason.TTL_NOT_EXPIRED
     return msgspec.structs.replace(verdict, is_blocking=False) if is_waiting else verdict

@@ -16,7 +16,8 @@ The drain simulation uses the same order.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
+from functools import cache, partial
+from itertools import takewhile
 from math import inf
 
 import msgspec
@@ -53,9 +54,12 @@ def apply_eviction_order(
     ``left_s`` is the time until the drain deadline. If that is near, no pod waits.
     """
     command = view.disruption(node.disruption)
-    if command is None or not plan.to_evict or not _is_ordering_active(view, command, moment):
+    if command is None or not plan.to_evict:
         return plan
     if drain.is_deadline_near(view, view.pods_on(node.name), left_s):
+        return plan
+    plan = _leave_pdbs_to_earlier_nodes(view, command, node, plan, moment)
+    if not _is_ordering_active(view, command, moment):
         return plan
     remaining = view.get_cache(command, RemainingPods)
     remaining.update(view)
@@ -86,6 +90,43 @@ def apply_eviction_order(
     if any(map(get_tier, due)) and any(elsewhere):
         due = [pod for pod in due if not get_tier(pod)]
     return msgspec.structs.replace(plan, to_evict=tuple(due), waiting_for=waiting_for)
+
+
+def _leave_pdbs_to_earlier_nodes(
+    view: View, command: Disruption, node: Node, plan: DrainPlan, moment: Moment
+) -> DrainPlan:
+    """Hold back retries while pods of the same owner on earlier nodes need all that a PDB allows.
+
+    If all nodes competed for it, each would keep some pods, and be paid for, until the very end.
+    Only pods whose eviction is still being retried are waited for.
+    """
+    retry_s = 2 * view.settings.timing.max_eviction_backoff_s
+
+    def is_retried(pod: Pod) -> bool:
+        observation = view.observation(QueryKind.EVICTION, pod.uid)
+        if pod.is_deleting or observation is None or observation.problem is None:
+            return False
+        is_recent = moment.mono < observation.at.after(retry_s)
+        return is_recent and observation.problem.kind is ProblemKind.TOO_MANY_REQUESTS
+
+    retried = [pod for pod in plan.to_evict if is_retried(pod) and not tolerates_cordon(pod)]
+    if not retried or command.stall or command.phase is not DisruptionPhase.DELETING:
+        return plan
+    earlier = set(takewhile(node.name.__ne__, (ref.name for ref in command.nodes)))
+
+    @cache
+    def count_ahead(owner_uid: str) -> int:
+        return sum(p.node_name in earlier and is_retried(p) for p in view.pods_owned_by(owner_uid))
+
+    held = {
+        pod.uid
+        for pod in retried
+        if (owner := pod.metadata.controller)
+        for pdb in drain.get_consumed_pdbs(view, pod)
+        if 0 < pdb.status.disruptions_allowed <= count_ahead(owner.uid)
+    }
+    due = tuple(pod for pod in plan.to_evict if pod.uid not in held)
+    return msgspec.structs.replace(plan, to_evict=due)
 
 
 def get_adjacent_nodes(view: View, name: str) -> tuple[list[str], list[str]]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Sequence
 from functools import partial
+from math import ceil
 
 from msgspec.structs import replace
 
@@ -31,10 +32,12 @@ from unmoor.policy.repack import validation as repack_validation
 from unmoor.policy.repack.eviction_batches import is_repack, order_evictions
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import drain, forced_drain
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_SINGLE_EXCLUSIONS = 3
 """How many nodes with a new pod are tried alone, since each try validates the whole command."""
+MAX_SKIP_ATTEMPTS = 3
+"""How many sets of replacements a repack tries to do without, for the same reason."""
 _NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
 
 
@@ -80,8 +83,31 @@ def validate_command(
         return _cancelled_verdict(command, message)
     if _is_repack(command) and command.phase in _NOT_STARTED:
         message = repack_validation.check_before_launch(ctx, command, nodes)
-        return _cancelled_verdict(command, message) if message else None
+        is_valid = not message or find_surplus_replacements(ctx, command, nodes)
+        return None if is_valid else _cancelled_verdict(command, message)
     return _validate_by_simulation(ctx, command, nodes)
+
+
+def find_surplus_replacements(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> tuple[str, ...]:
+    """Return the replacements without which a repack that has lost nodes is still valid."""
+    is_due = command.status.excluded and command.spec.method == Method.CONSOLIDATION
+    if not (is_due and len(command.replacements) > 1):
+        return ()
+    remaining = {"/".join(pod.key) for candidate in nodes for pod in candidate.pods}
+    shares = {}
+    for spec in command.replacements:
+        pods = command.spec.moves.get(f"{reservations.NODE_CLAIM_PREFIX}{spec.name}", ())
+        shares[spec.name] = len(remaining.intersection(pods)) / len(pods) if pods else 1.0
+    # Those that lost most pods are skipped first. One stays, or the command would be a deletion.
+    ordered = [name for name in sorted(shares, key=shares.__getitem__)[:-1] if shares[name] < 1]
+    lost = ceil(sum(1 - share for share in shares.values()))
+    for count in range(min(lost, len(ordered)), 0, -1)[:MAX_SKIP_ATTEMPTS]:
+        status = replace(command.status, skipped=tuple(ordered[:count]))
+        if not repack_validation.check_before_launch(ctx, replace(command, status=status), nodes):
+            return status.skipped
+    return ()
 
 
 def _validate_by_simulation(
@@ -223,7 +249,7 @@ def _check_fit(command: Disruption, outcome: SchedulingOutcome) -> str:
         return f"not all pods would schedule now: {outcome.diagnosis}"
     if len(outcome.node_claims) != len(expected):
         needed = pluralize(len(outcome.node_claims), "new node")
-        extra_note = f" in addition to its {len(command.spec.replacements)}" if is_started else ""
+        extra_note = f" in addition to its {len(command.replacements)}" if is_started else ""
         planned_note = "" if is_started else f", not {len(expected)}"
         return f"its pods would need {needed}{extra_note}{planned_note}"
     if len(expected) == 1:

@@ -304,13 +304,13 @@ def _list_unplaced_pods(view: View, command: Disruption) -> Iterator[Pod]:
 
 
 def _list_uncreated(view: View, command: Disruption) -> Iterator[ReplacementSpec]:
-    for spec in command.spec.replacements:
+    for spec in command.replacements:
         if spec.name not in command.status.launched and view.node_claim(spec.name) is None:
             yield spec
 
 
 def list_replacement_nodes(view: View, command: Disruption) -> list[str]:
-    node_claims = filter(None, (view.node_claim(spec.name) for spec in command.spec.replacements))
+    node_claims = filter(None, (view.node_claim(spec.name) for spec in command.replacements))
     return [node.name for m in node_claims for node in view.nodes_by_provider_id(m.provider_id)]
 
 
@@ -330,7 +330,7 @@ def _list_moves(view: View, command: Disruption) -> Iterator[tuple[Key, str]]:
         for ref in command.nodes
         if (node := view.node(ref.name)) and node.uid == ref.uid and not node.is_deleting
     }
-    for replacement in command.spec.replacements:
+    for replacement in command.replacements:
         for name in command.spec.moves.get(f"{NODE_CLAIM_PREFIX}{replacement.name}", ()):
             pod = view.all(PODS).get(parse_key(name))
             if pod and pod.node_name in sources and not (pod.is_deleting or pod.is_terminal):

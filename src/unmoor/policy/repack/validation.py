@@ -46,13 +46,13 @@ def check_before_launch(
     simulation = ctx.simulation
     assert simulation is not None
     try:
-        node_claims = [_to_node_claim(i, spec) for i, spec in enumerate(command.spec.replacements)]
+        node_claims = [_to_node_claim(i, spec) for i, spec in enumerate(command.replacements)]
     except RequirementError as error:
         return f"a replacement has invalid requirements: {error}"
     if message := _check_rules(ctx, nodes, node_claims):
         return message
     selector = replacements.TypeSelector(ctx, nodes)
-    for spec, node_claim in zip(command.spec.replacements, node_claims, strict=True):
+    for spec, node_claim in zip(command.replacements, node_claims, strict=True):
         suitable = selector.list_substitutes(node_claim)
         for name in (name for name in spec.instance_types or ("",) if name not in suitable):
             return f'replacement {spec.name} can no longer use instance type "{name}"'

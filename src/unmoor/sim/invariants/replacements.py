@@ -46,7 +46,7 @@ def check_replacement_created(
     if command is None or not is_active(command):
         yield f"command {name} is not active"
         return
-    listed = [replacement["name"] for replacement in command["spec"].get("replacements") or ()]
+    listed = _list_needed(command)
     status = command.get("status") or {}
     if name_of(node_claim) not in listed:
         yield f"command {name} does not list this replacement"
@@ -61,9 +61,17 @@ def check_replacement_created(
 def check_replacements_initialized(truth: GroundTruth, command: JSON) -> Iterator[str]:
     """Yield a violation for each of the command's replacements that never initialized."""
     launched = get_status(command).get("launched") or {}
-    for replacement in command["spec"].get("replacements") or ():
-        if launched.get(replacement["name"]) not in truth.initialized_node_claims:
-            yield f"replacement {replacement['name']} was never initialized"
+    for name in _list_needed(command):
+        if launched.get(name) not in truth.initialized_node_claims:
+            yield f"replacement {name} was never initialized"
+
+
+def _list_needed(command: JSON) -> list[str]:
+    """Name the replacements to launch. Only a command that has dropped nodes may skip some."""
+    status = get_status(command)
+    skipped = status.get("skipped") or () if status.get("leftOut") else ()
+    specs = command["spec"].get("replacements") or ()
+    return [spec["name"] for spec in specs if spec["name"] not in skipped]
 
 
 def is_abandoned(truth: GroundTruth, node_claim: JSON) -> bool:
