@@ -39,7 +39,7 @@ async def measure(dump: Path, prices: str) -> dict[str, Any]:
     """Time the rollout from the edit until the last old node is gone and its pods are ready."""
     snapshot = from_files([dump], SnapshotOptions(prices=prices, keeps_raw=True))
     async with Restored(snapshot) as env:
-        watcher = ViolationWatcher(env)
+        watcher = ViolationWatcher(env, env.successors.origin)
         unmoor = env.unmoor(api=ApiGate(env.api, after=watcher.after_call))
         await unmoor.start()
         await env.clock.sleep(WARMUP_S)

@@ -24,7 +24,8 @@ from unmoor.app.replay.violations import ViolationKind
 from unmoor.app.replay.world import Restored
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON
-from unmoor.sim import virtual_time
+from unmoor.sim import fixtures, virtual_time
+from unmoor.sim.apiserver import ApiServer
 
 VIRTUAL_S = 600
 TWO_NODES = (protected_node("a"), node("b"), pod("web-0", "a"), pod("web-1", "b"))
@@ -61,6 +62,26 @@ def test_one_replica_stays_ready_without_pdb(
     report = run_replay(tmp_path, *nodes, *pods, settings={"unmoor.lastReplicaWait": wait})
     assert (report.removed_nodes, report.stats.unfinished_commands) == (("b", "c"), 0)
     assert report.violation_counts[ViolationKind.REPLICATED_WORKLOAD_DOWN] == down
+
+
+@pytest.mark.parametrize(("replicas", "is_down"), [(1, (True, False)), (2, (False, True))])
+def test_downtime_is_reported_by_replica_count(
+    tmp_path: Path, replicas: int, is_down: tuple[bool, bool]
+) -> None:
+    pods = [pod(f"web-{number}", "b") for number in range(replicas)]
+    settings = {"unmoor.lastReplicaWait": "off"}
+    stats = run_replay(tmp_path, protected_node("a"), node("b"), *pods, settings=settings).stats
+    seconds = (stats.single_replica_downtime_seconds, stats.multi_replica_downtime_seconds)
+    assert tuple(0 < value < 10 for value in seconds) == is_down
+    assert (stats.provisioned_nodes, stats.unplanned_nodes) == (0, 0)
+
+
+def test_restored_uids_are_not_issued_again() -> None:
+    first, second = (ApiServer(clock=lambda: virtual_time.EPOCH, seed=1) for _ in range(2))
+    ref, body = fixtures.manifest(kinds.NODES, "a")
+    restored = second.restore(ref, first.create(ref, body))
+    created = second.create(*fixtures.manifest(kinds.NODES, "b"))
+    assert created["metadata"]["uid"] != restored["metadata"]["uid"]
 
 
 def test_a_command_that_outlasts_the_replay_is_unfinished(tmp_path: Path) -> None:

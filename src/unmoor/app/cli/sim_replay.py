@@ -1,18 +1,22 @@
-"""``unmoor sim replay``: runs unmoor on a dump in virtual time."""
+"""``unmoor sim replay``: runs unmoor on a dump or a seeded trace in virtual time."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import timedelta
+from math import ceil
 from typing import TYPE_CHECKING, Any
 
 import click
 import msgspec
+from click.core import ParameterSource
 
 from unmoor.app import terminal
 from unmoor.app.cli.options import CliCommand, FiniteRange, output_option
 from unmoor.app.cli.source_options import (
     SourceOptions,
+    apply_edits,
+    read_prices,
     read_snapshot,
     set_option,
     source_options,
@@ -30,9 +34,22 @@ from unmoor.model.formatting import (
 )
 
 if TYPE_CHECKING:
-    from unmoor.app.replay.run import ReplayReport
+    from unmoor.app.replay.run import PriceSample, ReplayReport, ReplayScenario
+    from unmoor.app.snapshot.types import ClusterSnapshot
 
 MAX_EXAMPLES_SHOWN = 3
+MAX_SAMPLES_SHOWN = 12
+MAX_DEPLOYMENTS = 5000
+TRACES = ("services", "openb")
+_NOT_FOR_TRACES = (
+    "paths",
+    "sample",
+    "kubeconfig",
+    "context",
+    "cloud",
+    "karpenter_metrics",
+    "churn",
+)
 
 
 def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -> dict[str, str]:
@@ -52,9 +69,25 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
     examples=(
         "unmoor sim replay --from cluster.json.gz --hours 2",
         "unmoor sim replay --from cluster.json.gz --churn 0 --expect expect.yaml",
+        "unmoor sim replay --trace services --seed 2 --hours 24",
     ),
 )
 @source_options
+@click.option(
+    "--trace",
+    type=click.Choice(TRACES),
+    help=(
+        "Replay a generated cluster whose workloads scale and deploy, instead of a dump. openb has "
+        "the large pods of a production trace."
+    ),
+)
+@click.option(
+    "--deployments",
+    type=click.IntRange(1, MAX_DEPLOYMENTS),
+    default=120,
+    show_default=True,
+    help="The size of the trace. The default needs about 46 nodes.",
+)
 @click.option(
     "--hours",
     type=FiniteRange(min=0, max=8760, min_open=True),
@@ -70,7 +103,11 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
     help="The share of ReplicaSet pods that is added or removed per hour.",
 )
 @click.option(
-    "--seed", type=int, default=1, show_default=True, help="Seed for churn and all delays."
+    "--seed",
+    type=int,
+    default=1,
+    show_default=True,
+    help="Seed for the trace, churn and all delays.",
 )
 @click.option(
     "--setting",
@@ -86,7 +123,7 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
 )
 @output_option
 def replay(
-    source: SourceOptions, edits: tuple[str, ...], expect: str, output: str, **scenario: Any
+    source: SourceOptions, edits: tuple[str, ...], expect: str, output: str, **options: Any
 ) -> None:
     """Run unmoor on an in-memory copy of a cluster; report cost, evictions and violations.
 
@@ -98,43 +135,100 @@ def replay(
     expected = (
         expectations.read_expectations(expect) if expect else expectations.ReplayExpectations()
     )
-    snapshot = read_snapshot(source, keeps_raw=True, edits=edits)
+    _check_trace_options(click.get_current_context())
+    if options["trace"]:
+        scenario = run.ReplayScenario(**options | {"churn": 0.0})
+        snapshot = apply_edits(_provision_trace(source, scenario), edits)
+    else:
+        scenario = run.ReplayScenario(**options | {"trace": ""})
+        snapshot = read_snapshot(source, keeps_raw=True, edits=edits)
     with status_line() as progress:
-        report = virtual_time.run(run.replay(snapshot, run.ReplayScenario(**scenario), progress))
+        report = virtual_time.run(run.replay(snapshot, scenario, progress))
     unmet = list(expectations.find_unmet(expected, report, snapshot.store))
     if output == "json":
         print_json(msgspec.to_builtins(report) | {"input": snapshot.summary(), "unmet": unmet})
     else:
-        terminal.echo("\n".join(_format_report(report, snapshot.prices)))
+        terminal.echo("\n".join(_format_report(report, snapshot)))
     if report.crashes:
         raise Failure("internal error, please report this bug:", report.crashes[0].splitlines())
     if unmet:
         raise Failure(f"{pluralize(len(unmet), 'expectation')} in {expect} failed:", unmet)
 
 
-def _format_report(report: ReplayReport, prices: str) -> Iterator[str]:
+def _check_trace_options(context: click.Context) -> None:
+    flags = {
+        option.name: option.opts[0]
+        for option in context.command.params
+        if context.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE
+    }
+    if "deployments" in flags and "trace" not in flags:
+        raise click.UsageError("--deployments sets the size of a trace: add --trace services")
+    if "trace" in flags and (others := [flags[n] for n in _NOT_FOR_TRACES if n in flags]):
+        raise click.UsageError(f"--trace generates its own cluster and demand: remove {others[0]}")
+
+
+def _provision_trace(source: SourceOptions, scenario: ReplayScenario) -> ClusterSnapshot:
+    from unmoor.app.replay import trace_cluster  # noqa: PLC0415 - heavy
+    from unmoor.app.snapshot import loader  # noqa: PLC0415
+    from unmoor.sim import virtual_time  # noqa: PLC0415
+
+    prices, trace = read_prices(source), scenario.generate_trace()
+    with status_line() as progress:
+        inventory = loader.SnapshotOptions(keeps_raw=True).inventory(progress)
+        inventory.source = f"trace {scenario.trace} from {trace.start_hour:02}:00"
+        virtual_time.run(trace_cluster.provision(trace, scenario.seed, inventory))
+        return loader.assemble(inventory, prices)
+
+
+def _format_series(samples: Sequence[PriceSample]) -> Iterator[str]:
+    """Yield a table of evenly spaced samples, with the first and the last."""
+    stride = ceil((len(samples) - 1) / MAX_SAMPLES_SHOWN)
+    yield f"\n{'TIME':>8}  {'NODES':>6}  {'PRICE':>14}  {'SPENT':>12}  EVICTIONS"
+    for sample in (*samples[: -1 : max(stride, 1)], samples[-1]):
+        minutes, seconds = divmod(sample.at_seconds, 60)
+        at = f"{minutes // 60}:{minutes % 60:02}:{seconds:02}"
+        yield (
+            f"{at:>8}  {sample.nodes:>6,}  {format_usd_per_h(sample.price_per_hour):>14}  "
+            f"{_format_spent(sample.spent):>12}  {sample.evictions:>9,}"
+        )
+
+
+def _format_spent(usd: float | None) -> str:
+    return "unknown" if usd is None else f"{format_usd(usd)} USD"
+
+
+def _format_report(report: ReplayReport, snapshot: ClusterSnapshot) -> Iterator[str]:
     for command in report.commands:
         at = timedelta(seconds=command.at_seconds)
         yield (
             f"{at}  {command.action} {format_names(command.nodes)}: {command.reason} "
             f"({command.phase})"
         )
+    yield from _format_series(report.price_series)
     stats = report.stats
     before = format_usd_per_h(stats.price_per_hour_before)
     after = format_usd_per_h(stats.price_per_hour_after)
-    spent = "unknown" if stats.spent is None else f"{format_usd(stats.spent)} USD"
-    yield (
-        f"\nAfter {report.scenario.hours:g} h with {pluralize(stats.churn_events, 'churn event')}:"
-    )
+    spent = _format_spent(stats.spent)
+    events = pluralize(stats.churn_events, "event" if report.scenario.trace else "churn event")
+    origin = f" of {snapshot.source}" if report.scenario.trace else ""
+    yield f"\nAfter {report.scenario.hours:g} h{origin} with {events}:"
     yield f"  nodes         {stats.nodes_before:,} -> {stats.nodes_after:,}"
     yield f"  price         {before} -> {after}"
-    yield f"  spent         {spent} (prices: {format_price_book(prices)})"
+    yield f"  spent         {spent} (prices: {format_price_book(snapshot.prices)})"
     last_end = timedelta(seconds=stats.last_command_end_seconds)
     yield (
         f"  commands      {stats.commands:,}, {stats.unfinished_commands:,} unfinished"
         + (f"; the last ended at {last_end}" if last_end else "")
     )
     yield f"  evictions     {stats.evictions:,}, at most {stats.max_evictions_per_pod} per pod"
+    yield (
+        f"  downtime      {stats.single_replica_downtime_seconds:,} s of single-replica workloads, "
+        f"{stats.multi_replica_downtime_seconds:,} s of multi-replica workloads"
+    )
+    yield (
+        f"  provisioned   {pluralize(stats.provisioned_nodes, 'node')} outside commands, "
+        f"{stats.unplanned_nodes:,} unplanned (for evicted pods)"
+    )
     yield f"  pending pods  {stats.pending_pods_before:,} -> {stats.pending_pods_after:,}"
     yield f"\nViolations: {len(report.violations) or 'none'}"
     for kind in report.violation_counts:

@@ -177,6 +177,11 @@ def read_snapshot(
     prices = read_prices(source)
     with read_inventory(source, keeps_raw=keeps_raw) as objects:
         snapshot = snapshot_loader.assemble(objects, prices, source.cluster_name)
+    return apply_edits(snapshot, edits)
+
+
+def apply_edits(snapshot: ClusterSnapshot, edits: Sequence[str]) -> ClusterSnapshot:
+    """Apply the ``--set`` arguments. An invalid one is a usage error."""
     if not edits:
         return snapshot
     from unmoor.analysis.plan.what_if import WhatIfError  # noqa: PLC0415

@@ -5,33 +5,58 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping
+from itertools import count
 from typing import Any
 
 import msgspec
 
 from unmoor.app.demo.cost_report import CostTracker
 from unmoor.app.replay.churn import Churn
+from unmoor.app.replay.trace_cluster import TraceCluster
 from unmoor.app.replay.violations import ReplayViolation, ViolationKind, ViolationWatcher
+from unmoor.app.replay.workload_meter import WorkloadMeter
 from unmoor.app.replay.world import Restored
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.engine.node_prices import NodePrices
 from unmoor.model import kinds, names
 from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.formatting import format_usd_per_h
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import HOUR
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.faults.crash_points import ApiGate
+from unmoor.sim.traces.generator import DEFAULT_DEPLOYMENTS, Trace, generate_trace
+from unmoor.sim.traces.objects import send_events
 
-STEP_S = 10.0
+STEP_S, STEPS_PER_SAMPLE = 10.0, 6
 
 
 class ReplayScenario(msgspec.Struct, frozen=True, kw_only=True):
-    """Replay parameters. ``churn`` is the share of ReplicaSet pods added or removed per hour."""
+    """Replay parameters. ``churn`` is the share of ReplicaSet pods added or removed per hour.
+
+    ``trace`` names a seeded trace with this many ``deployments``, which replaces the churn.
+    """
 
     hours: float = 1.0
     churn: float = 0.1
     seed: int = 1
     settings: Mapping[str, str] = {}
+    trace: str = ""
+    deployments: int = DEFAULT_DEPLOYMENTS
+
+    def generate_trace(self) -> Trace:
+        return generate_trace(self.trace, self.seed, self.hours * HOUR, self.deployments)
+
+
+class PriceSample(msgspec.Struct, frozen=True, rename="camel"):
+    """The cluster at one time. ``spent`` and ``evictions`` are running totals."""
+
+    at_seconds: int
+    nodes: int
+    price_per_hour: float | None
+    spent: float | None
+    evictions: int
 
 
 class ReplayedCommand(msgspec.Struct, frozen=True, rename="camel"):
@@ -61,6 +86,10 @@ class ReplayStats(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     pending_pods_before: int
     pending_pods_after: int
     churn_events: int
+    single_replica_downtime_seconds: int
+    multi_replica_downtime_seconds: int
+    provisioned_nodes: int
+    unplanned_nodes: int
 
 
 class ReplayReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
@@ -75,6 +104,7 @@ class ReplayReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     evicted_pods: tuple[str, ...]
     warnings: tuple[str, ...]
     crashes: tuple[str, ...]
+    price_series: tuple[PriceSample, ...]
 
 
 async def replay(
@@ -82,24 +112,36 @@ async def replay(
     scenario: ReplayScenario,
     progress: Callable[[str], None] = lambda _: None,
 ) -> ReplayReport:
-    """Run a replay; requires virtual time. The same arguments give the same report."""
-    async with Restored(snapshot, seed=scenario.seed, settings=scenario.settings) as env:
+    """Run a replay; requires virtual time. The same arguments give the same report.
+
+    For a trace, ``snapshot`` is the cluster that ``trace_cluster.provision`` built.
+    """
+    trace = scenario.generate_trace() if scenario.trace else None
+    cluster = TraceCluster if trace else Restored
+    async with cluster(snapshot, seed=scenario.seed, settings=scenario.settings) as env:
         recorder, churn = _Recorder(env), Churn(env, scenario.seed)
         unmoor = env.unmoor(
             recorder.on_step, api=ApiGate(env.api, after=recorder.watcher.after_call)
         )
         await unmoor.start()
         async with asyncio.TaskGroup() as tasks:
-            churn_task = tasks.create_task(churn.run(scenario.churn))
-            end_s = scenario.hours * HOUR
+            demand = send_events(trace, env.api, env.clock) if trace else churn.run(scenario.churn)
+            demand_task = tasks.create_task(demand)
+            end_s, steps = scenario.hours * HOUR, count()
             while (now_s := env.clock.now().mono) < end_s:
-                nodes = len(env.ctx.store.all(kinds.NODES))
-                progress(f"minute {now_s / 60:.0f} of {end_s / 60:.0f}: {nodes:,} nodes")
+                if next(steps) % STEPS_PER_SAMPLE == 0:
+                    recorder.take_sample()
+                last = recorder.samples[-1]
+                progress(
+                    f"minute {now_s / 60:.0f} of {end_s / 60:.0f}: {last.nodes:,} nodes, "
+                    f"{format_usd_per_h(last.price_per_hour)}, {last.evictions:,} evictions"
+                )
                 await env.clock.sleep(min(STEP_S, end_s - now_s))
                 unmoor.raise_if_crashed()
-            churn_task.cancel()
+            demand_task.cancel()
         await unmoor.stop()
-        return recorder.build_report(scenario, churn.events)
+        recorder.take_sample()
+        return recorder.build_report(scenario, len(trace.events) if trace else churn.events)
 
 
 class _Recorder:
@@ -107,7 +149,13 @@ class _Recorder:
 
     def __init__(self, env: Restored) -> None:
         self._env, self._costs = env, CostTracker()
-        self.watcher = ViolationWatcher(env)
+        self._meter = WorkloadMeter(env.ctx.store, env.clock)
+        is_trace = isinstance(env, TraceCluster)
+        origins = self._meter.origins if is_trace else env.successors.origin
+        self.watcher = ViolationWatcher(env, origins)
+        self.samples: list[PriceSample] = []
+        self._provisioned: dict[str, str] = {}
+        """The node of each NodeClaim that was created outside a command; "" until it registers."""
         self._commands: dict[str, ReplayedCommand] = {}
         self._last_command_end_s = 0
         self._crashes: dict[str, None] = {}
@@ -125,8 +173,23 @@ class _Recorder:
         traces = (record.crash, *(outcome.crash for outcome in record.outcomes))
         self._crashes |= dict.fromkeys(filter(None, traces))
 
+    def take_sample(self) -> None:
+        now_s, nodes = self._env.clock.now().mono, len(self._env.ctx.store.all(kinds.NODES))
+        cost = self._costs.report(self._env.survey.prices, self._before, now_s)
+        evictions = len(self.watcher.removed)
+        self.samples.append(
+            PriceSample(round(now_s), nodes, cost.usd_per_h_after, cost.spent_usd, evictions)
+        )
+
+    def _on_node_claim(self, old: NodeClaim | None, new: NodeClaim) -> None:
+        is_provisioned = old is None and names.REPLACEMENT_FOR not in new.metadata.annotations
+        if is_provisioned or new.uid in self._provisioned:
+            self._provisioned[new.uid] = new.node_name
+
     def _on_change(self, kind: str, old: Any, new: Any) -> None:
         """Bill a machine from its launch. A node and its instance have the same name."""
+        if kind == kinds.NODE_CLAIMS.kind and new is not None:
+            self._on_node_claim(old, new)
         if kind not in {"Node", "Instance"}:
             return
         now_s = self._env.clock.now().mono
@@ -163,6 +226,8 @@ class _Recorder:
         moves = Counter(self.watcher.removed.values())
         violations = tuple(self.watcher.violations.values())
         stuck = sorted({*env.successors.errors.values()})
+        downtime = self._meter.get_downtime()
+        unplanned = self._meter.first_used_by_replacement.intersection(self._provisioned.values())
         return ReplayReport(
             scenario=scenario,
             stats=ReplayStats(
@@ -183,6 +248,10 @@ class _Recorder:
                 pending_pods_before=len(before.pods_without_node()),
                 pending_pods_after=len(after.pods_without_node()) + len(env.successors.errors),
                 churn_events=churn_events,
+                single_replica_downtime_seconds=round(downtime.single_replica_s),
+                multi_replica_downtime_seconds=round(downtime.multi_replica_s),
+                provisioned_nodes=len(self._provisioned),
+                unplanned_nodes=len(unplanned),
             ),
             violation_counts={
                 kind: sum(v.kind is kind for v in violations) for kind in ViolationKind
@@ -200,4 +269,5 @@ class _Recorder:
                 *(f"cannot recreate a pod: {problem}" for problem in stuck),
             ),
             crashes=tuple(self._crashes),
+            price_series=tuple(self.samples),
         )

@@ -5,7 +5,7 @@ Problems that the dump already had are ignored.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from enum import StrEnum
 from typing import Any
 
@@ -14,6 +14,7 @@ import msgspec
 from unmoor.app.replay.world import Restored
 from unmoor.model import kinds
 from unmoor.model.core import label_selector
+from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import Affinity, PodAffinityTerm
@@ -51,9 +52,12 @@ class ReplayViolation(msgspec.Struct, frozen=True, rename="camel"):
 class ViolationWatcher:
     """Watches each pod that unmoor removes, and where its replacement pod is scheduled."""
 
-    def __init__(self, env: Restored) -> None:
-        """Call ``after_call`` after each of unmoor's successful API calls."""
-        self._env, self._view = env, env.ctx.store
+    def __init__(self, env: Restored, origins: Mapping[Key, Key]) -> None:
+        """Call ``after_call`` after each of unmoor's successful API calls.
+
+        ``origins`` maps each replacement pod to the original pod.
+        """
+        self._env, self._view, self._origins = env, env.ctx.store, origins
         self._satisfied_preferences: dict[tuple[str, ...], set[str]] = {}
         """The preferred affinity terms that each removed pod satisfied, until its replacement is
         bound.
@@ -75,7 +79,7 @@ class ViolationWatcher:
             return
         if pod.is_deleting or pod.uid in self.removed:
             return
-        origin = self.removed[pod.uid] = self._env.successors.origin.get(pod.key, pod.key)
+        origin = self.removed[pod.uid] = self._origins.get(pod.key, pod.key)
         self._satisfied_preferences[origin] = set(list_satisfied_preferences(self._view, pod))
         for kind, message in self._check_removal(pod, is_eviction=bool(call.subresource)):
             self._record(pod, kind, message)
@@ -117,7 +121,7 @@ class ViolationWatcher:
         del old
         if kind != "Pod" or pod is None:
             return
-        origin = self._env.successors.origin.get(pod.key, ())
+        origin = self._origins.get(pod.key, ())
         if pod.uid in self.removed:
             if 0 < (granted_s := pod.metadata.deletion_grace_period_seconds or 0) < pod.grace_s:
                 granted, requested = format_duration(granted_s), format_duration(pod.grace_s)

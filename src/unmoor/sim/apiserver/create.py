@@ -85,6 +85,7 @@ def restore(store: ApiStorage, table: ResourceTable, body: JSON) -> JSON:
     causes = [*_validate_name(table, meta.get("name", "")), *_validate_spec(table, obj)]
     if causes:
         raise errors.invalid(resource, meta.get("name", ""), *causes)
+    store.restored_uids.add(meta.get("uid", ""))
     return store.put(table, (meta.get("namespace", ""), meta["name"]), obj)
 
 

@@ -162,6 +162,8 @@ class ApiStorage:
         self.discovery_version = 0
         """Incremented whenever a served kind is added, changed or removed."""
         self.observers: list[Observer] = []
+        self.restored_uids: set[str] = set()
+        """Never issued again: the objects may come from a server that had the same seed."""
 
     def add_table(self, table: ResourceTable) -> ResourceTable:
         """Start serving a kind, or register a change to it."""
@@ -186,8 +188,11 @@ class ApiStorage:
         return text
 
     def new_uid(self) -> str:
-        digits = f"{self._rng.getrandbits(128):032x}"
-        return f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-a{digits[17:20]}-{digits[20:]}"
+        while True:
+            digits = f"{self._rng.getrandbits(128):032x}"
+            uid = f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-a{digits[17:20]}-{digits[20:]}"
+            if uid not in self.restored_uids:
+                return uid
 
     def new_name_suffix(self) -> str:
         return "".join(self._rng.choices(_SUFFIX_ALPHABET, k=SUFFIX_LENGTH))

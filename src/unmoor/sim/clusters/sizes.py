@@ -58,13 +58,8 @@ class WorkloadSampler:
         self._rng = profile.rng("sizes")
         self._replicas_rng = profile.rng("replicas")
         self._batch, self._max_replicas = profile.batch, profile.replicas
-        histograms = _histograms()
-        self._tables = {
-            True: _sizes_within(histograms.batch, max_size)
-            or _sizes_within(histograms.services, max_size),
-            False: _sizes_within(histograms.services, max_size),
-        }
-        self._replicas = histograms.replicas
+        self._tables = {kind: get_pod_sizes(max_size, is_batch=kind) for kind in (True, False)}
+        self._replicas = _histograms().replicas
 
     def next_size(self) -> PodSize:
         is_batch = self._rng.random() < self._batch
@@ -78,10 +73,9 @@ class WorkloadSampler:
         return min(int(count), self._max_replicas) if self._max_replicas else int(count)
 
 
-def _sizes_within(
-    table: tuple[tuple[int, int, int], ...], max_size: PodSize
-) -> list[tuple[tuple[int, int], int]]:
+def get_pod_sizes(max_size: PodSize, *, is_batch: bool) -> list[tuple[tuple[int, int], int]]:
     """Return the weighted sizes up to ``max_size``, or the smallest if there are none."""
+    table = _histograms().batch if is_batch else _histograms().services
     fitting = [
         ((cpu, memory), weight)
         for cpu, memory, weight in table

@@ -134,10 +134,14 @@ class ReplicaSetController(WorkloadController):
         if len(pods) < desired:
             await self._create_pods(owner, desired - len(pods))
         elif len(pods) > desired:
-            for pod in sorted(pods, key=_deletion_order)[: len(pods) - desired]:
+            for pod in self.sort_for_deletion(pods)[: len(pods) - desired]:
                 await self.ctx.delete(pod)
         await self._update_status(owner)
         return None
+
+    def sort_for_deletion(self, pods: list[Pod]) -> list[Pod]:
+        """Return the pods in the order in which a scale-down deletes them."""
+        return sorted(pods, key=_deletion_order)
 
     async def _create_pods(self, owner: ReplicaSet, count: int) -> None:
         template = (await self.get_spec(owner))["template"]
@@ -270,12 +274,7 @@ class DeploymentController(WorkloadController):
         return None
 
     def _replica_sets(self, owner: Deployment) -> list[ReplicaSet]:
-        owned = []
-        for rs in self.store.sorted(REPLICA_SETS):
-            controller = rs.metadata.controller
-            if controller is not None and controller.uid == owner.uid:
-                owned.append(rs)
-        return owned
+        return list(self.store.replica_sets_owned_by(owner.uid))
 
     async def _update_status(
         self, owner: Deployment, spec: JSON, name: str, moment: Moment

@@ -9,6 +9,7 @@ is.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from datetime import timedelta
 from typing import Any, ClassVar
 
@@ -39,8 +40,8 @@ class PdbController(SimController):
 
     def __init__(self, ctx: ControllerContext) -> None:
         super().__init__(ctx)
-        self._pods: dict[str, dict[str, Pod]] = {}
-        """By namespace and name."""
+        self._pods: defaultdict[tuple[str, ...], dict[str, Pod]] = defaultdict(dict)
+        """Pods by name, indexed by their namespace, and by their namespace and each label."""
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Enqueue the PDBs that select a pod, or all in the namespace when an owner scales."""
@@ -54,17 +55,24 @@ class PdbController(SimController):
             for pdb in self.store.pdbs_in(namespace):
                 self.enqueue(pdb.key)
 
-    def _on_pod_event(self, old: Pod | None, new: Pod | None) -> None:
+    def _update_index(self, old: Pod | None, new: Pod | None) -> None:
+        entries = [] if new is None else _index_entries(new)
+        if old is not None:
+            for entry in _index_entries(old):
+                if entry not in entries:
+                    self._pods[entry].pop(old.name, None)
         if new is not None:
-            self._pods.setdefault(new.namespace, {})[new.name] = new
-        elif old is not None:
-            self._pods.get(old.namespace, {}).pop(old.name, None)
+            for entry in entries:
+                self._pods[entry][new.name] = new
+
+    def _on_pod_event(self, old: Pod | None, new: Pod | None) -> None:
+        self._update_index(old, new)
         if old is not None and new is not None and _watched_fields(old) == _watched_fields(new):
             return
         for pod in (old, new):
             if pod is None:
                 continue
-            for pdb in self.store.pdbs_in(pod.namespace):
+            for pdb in self.store.candidate_pdbs(pod):
                 if _selects(pdb, pod):
                     self.enqueue(pdb.key)
 
@@ -72,8 +80,9 @@ class PdbController(SimController):
         pdb = self.store.get(PDBS, key[1], key[0])
         if pdb is None:
             return None
-        pods = [pod for pod in self._pods.get(pdb.namespace, {}).values() if _selects(pdb, pod)]
         spec, status = pdb.spec, pdb.status
+        label = min(spec.selector.match_labels.items(), default=()) if spec.selector else ()
+        pods = [pod for pod in self._pods[pdb.namespace, *label].values() if _selects(pdb, pod)]
         if spec.needs_scale and (error := self._find_sync_error(pdb, pods)):
             if error != pdb.sync_error or status.disruptions_allowed:
                 failed = _condition(SYNC_FAILED, error, status.observed_generation, moment)
@@ -123,6 +132,10 @@ class PdbController(SimController):
             return None
         owner = self.store.get(KINDS[reference.qualified_kind], reference.name, obj.namespace)
         return owner if owner is not None and owner.uid == reference.uid else None
+
+
+def _index_entries(pod: Pod) -> list[tuple[str, ...]]:
+    return [(pod.namespace,), *((pod.namespace, *label) for label in pod.metadata.labels.items())]
 
 
 def _one_per_owner(pods: list[Pod]) -> list[Pod]:

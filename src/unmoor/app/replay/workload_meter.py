@@ -1,0 +1,117 @@
+"""Measures what evictions do to workloads, from the watch events of any cluster."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any, NamedTuple
+
+from unmoor.model import kinds
+from unmoor.model.core.meta import Key, find_condition
+from unmoor.model.core.pod import Pod
+from unmoor.policy.termination.last_replica import Workload, get_workload
+from unmoor.runtime.cache.store import Store
+from unmoor.runtime.ports import Clock
+
+REPLACEMENT_WINDOW_S = 30.0
+"""A pod that its controller creates this soon after an eviction replaces the evicted pod."""
+
+
+class Downtime(NamedTuple):
+    """Seconds without a ready pod, summed over workloads, and the multi-replica ones affected."""
+
+    single_replica_s: float
+    multi_replica_s: float
+    multi_replica_workloads: int
+
+
+class WorkloadMeter:
+    """Follows evictions, replacement pods and outages. DaemonSet and static pods do not count.
+
+    The store must have the pods, ReplicaSets and Deployments. A workload that has no ready pod at
+    the start is not down until it has had one.
+    """
+
+    def __init__(self, store: Store, clock: Clock) -> None:
+        self._store, self._clock = store, clock
+        self.evicted: set[str] = set()
+        """The UIDs of the pods that the API server marked as evicted."""
+        self.origins: dict[Key, Key] = {}
+        """Maps each replacement pod to the first pod in its chain of evictions."""
+        self.first_used_by_replacement: set[str] = set()
+        """The new nodes whose first pod replaced an evicted one."""
+        self._used_nodes = {name for _, name in store.all(kinds.NODES)}
+        self._unreplaced: defaultdict[str, list[tuple[float, Key]]] = defaultdict(list)
+        self._ready: defaultdict[str, set[str]] = defaultdict(set)
+        self._workload_names: dict[str, str] = {}
+        self._replicated: set[str] = set()
+        self._down_since: dict[str, tuple[float, bool]] = {}
+        self._outages: list[tuple[str, float, bool]] = []
+        for pod in store.sorted(kinds.PODS):
+            self._track_readiness(pod, is_ready=pod.is_ready and not pod.is_deleting)
+        store.subscribe(self._on_change)
+
+    def get_downtime(self) -> Downtime:
+        """Return the totals so far, including outages that have not ended."""
+        now_s = self._clock.now().mono
+        ongoing = ((name, now_s - at, multi) for name, (at, multi) in self._down_since.items())
+        outages = [*self._outages, *ongoing]
+        return Downtime(
+            sum(seconds for _, seconds, is_multi in outages if not is_multi),
+            sum(seconds for _, seconds, is_multi in outages if is_multi),
+            len({name for name, _, is_multi in outages if is_multi}),
+        )
+
+    def _on_change(self, kind: str, old: Any, new: Any) -> None:
+        if kind != kinds.PODS.kind or (pod := new or old).is_daemon_or_static:
+            return
+        if old is not None and new is not None and old.uid != new.uid:
+            self._on_change(kind, old, None)
+            old = None
+        self._track_eviction(pod, is_new=old is None)
+        if pod.node_name and pod.node_name not in self._used_nodes:
+            self._used_nodes.add(pod.node_name)
+            if pod.key in self.origins:
+                self.first_used_by_replacement.add(pod.node_name)
+        self._track_readiness(
+            pod, is_ready=new is not None and pod.is_ready and not pod.is_deleting
+        )
+
+    def _track_eviction(self, pod: Pod, *, is_new: bool) -> None:
+        now_s, owner = self._clock.now().mono, pod.metadata.controller
+        target = find_condition(pod.status.conditions, "DisruptionTarget")
+        if target and target.reason == "EvictionByEvictionAPI" and pod.uid not in self.evicted:
+            self.evicted.add(pod.uid)
+            if owner is not None:
+                self._unreplaced[owner.uid].append((now_s, self.origins.get(pod.key, pod.key)))
+        elif is_new and owner is not None and owner.uid in self._unreplaced:
+            evictions = self._unreplaced.pop(owner.uid)
+            if recent := [e for e in evictions if now_s - e[0] <= REPLACEMENT_WINDOW_S]:
+                self.origins[pod.key] = recent[0][1]
+                self._unreplaced[owner.uid] = recent[1:]
+
+    def _track_readiness(self, pod: Pod, *, is_ready: bool) -> None:
+        now_s = self._clock.now().mono
+        if is_ready == (pod.uid in self._workload_names):
+            return
+        workload = get_workload(self._store, pod)
+        if is_ready and workload is not None:
+            name = self._workload_names[pod.uid] = str(workload)
+            self._ready[name].add(pod.uid)
+            if len(self._ready[name]) > 1:
+                self._replicated.add(name)
+            if outage := self._down_since.pop(name, None):
+                self._outages.append((name, now_s - outage[0], outage[1]))
+        elif workload is not None:
+            name = self._workload_names.pop(pod.uid)
+            self._ready[name].discard(pod.uid)
+            if not self._ready[name] and (replicas := self._count_replicas(workload)):
+                self._down_since[name] = (now_s, replicas > 1)
+
+    def _count_replicas(self, workload: Workload) -> int:
+        """Return the desired replicas without a rollout's surge; 1 or 2 for an unknown owner."""
+        deployment = self._store.get(kinds.DEPLOYMENTS, workload.name, workload.namespace)
+        if deployment is not None and workload.kind == kinds.DEPLOYMENTS.kind:
+            return deployment.spec.desired
+        if workload.replicas is not None:
+            return workload.replicas
+        return 2 if str(workload) in self._replicated else 1

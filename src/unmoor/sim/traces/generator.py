@@ -1,0 +1,211 @@
+"""Draws a trace from a seed.
+
+Demand never depends on the cluster, so every controller and setting sees the same trace. Each
+workload has its own random generators, so a longer trace begins with the events of a shorter one.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Iterator, Sequence
+from random import Random
+from typing import NamedTuple, TypeAlias
+
+from unmoor.model.moment import HOUR
+from unmoor.sim.clusters.sizes import PodSize, get_pod_sizes
+
+DEFAULT_DEPLOYMENTS = 120
+SINGLE_REPLICA_SHARE = 0.3
+PDB_SHARE = 0.5
+"""The share of the multi-replica workloads that has a PDB."""
+SPOT_SHARE = 0.5
+MIN_AUTOSCALED_REPLICAS = 2
+
+HOURS_PER_DAY, PEAK_HOUR = 24, 14
+DAILY_AMPLITUDE = 0.3
+"""Demand follows a cosine between 70% and 130% of its daily mean."""
+NOISE_SIGMA, NOISE_MEMORY_S = 0.15, 600.0
+"""The standard deviation and correlation time of the logarithm of each workload's load."""
+HPA_INTERVAL_S, HPA_TOLERANCE, HPA_STABILIZATION_S = 60.0, 0.1, 300.0
+"""The tolerance and the scale-down window are Kubernetes' defaults."""
+ROLLOUT_INTERVAL_S = 6 * HOUR
+"""The mean time between two rollouts of one Deployment."""
+PROTECTED_POD_INTERVAL_S = 4 * HOUR
+"""Divided by the number of Deployments, this is the mean time between two protected pods."""
+PROTECTED_POD_LIFETIME_S = (120.0, 480.0)
+
+
+class TraceProfile(NamedTuple):
+    """The pod sizes and instance types of a trace.
+
+    ``mean_cpu_milli`` is the CPU per Deployment at the start, from which replica counts follow.
+    """
+
+    is_batch: bool
+    max_pod_size: PodSize
+    mean_cpu_milli: int
+    instance_sizes: tuple[str, ...]
+
+    @property
+    def instance_types(self) -> tuple[str, ...]:
+        families = ("c6a", "m5", "r6a")
+        return tuple(f"{family}.{size}" for family in families for size in self.instance_sizes)
+
+
+PROFILES = {
+    "services": TraceProfile(
+        False, PodSize(4_000, 16_384), 4_000, ("large", "xlarge", "2xlarge", "4xlarge")
+    ),
+    "openb": TraceProfile(
+        True, PodSize(32_000, 262_144), 28_000, ("4xlarge", "8xlarge", "12xlarge", "24xlarge")
+    ),
+}
+
+
+class TraceWorkload(NamedTuple):
+    """A Deployment, with its replicas at the start of the trace."""
+
+    name: str
+    size: PodSize
+    replicas: int
+    has_pdb: bool
+    allows_spot: bool
+
+
+class ScaleEvent(NamedTuple):
+    """An autoscaler sets the replicas of a Deployment."""
+
+    at_s: float
+    name: str
+    replicas: int
+
+
+class RolloutEvent(NamedTuple):
+    """A Deployment gets a new pod template."""
+
+    at_s: float
+    name: str
+    revision: int
+
+
+class PodStartEvent(NamedTuple):
+    """A pod with the do-not-disrupt annotation is created, as for a CI job."""
+
+    at_s: float
+    name: str
+    size: PodSize
+    allows_spot: bool
+
+
+class PodEndEvent(NamedTuple):
+    """A protected pod is deleted."""
+
+    at_s: float
+    name: str
+
+
+TraceEvent: TypeAlias = ScaleEvent | RolloutEvent | PodStartEvent | PodEndEvent
+
+
+class Trace(NamedTuple):
+    """Workloads and their events, in the order of time. ``start_hour`` is the time of day."""
+
+    profile: TraceProfile
+    start_hour: int
+    workloads: tuple[TraceWorkload, ...]
+    events: tuple[TraceEvent, ...]
+
+
+def generate_trace(
+    name: str, seed: int, duration_s: float, deployments: int = DEFAULT_DEPLOYMENTS
+) -> Trace:
+    """Draw the trace with this key of ``PROFILES``. The seed also picks the time of day."""
+    profile, prefix = PROFILES[name], f"trace/{name}/{seed}"
+    start_hour = Random(f"{prefix}/hour").randrange(HOURS_PER_DAY)
+    workloads = _draw_workloads(Random(f"{prefix}/workloads"), profile, deployments)
+    events = [*_draw_protected_pods(Random(f"{prefix}/pods"), profile, deployments, duration_s)]
+    for workload in workloads:
+        rng = Random(f"{prefix}/rollouts/{workload.name}")
+        times = _draw_arrivals(rng, ROLLOUT_INTERVAL_S, duration_s)
+        events += (RolloutEvent(at_s, workload.name, n) for n, at_s in enumerate(times, start=2))
+        if workload.replicas > 1:
+            rng = Random(f"{prefix}/load/{workload.name}")
+            events += _autoscale(rng, workload, start_hour, duration_s)
+    events.sort(key=lambda event: (event.at_s, event.name))
+    return Trace(profile, start_hour, workloads, tuple(events))
+
+
+def _draw_size(rng: Random, profile: TraceProfile) -> PodSize:
+    table = get_pod_sizes(profile.max_pod_size, is_batch=profile.is_batch)
+    sizes, weights = zip(*table, strict=True)
+    return PodSize(*rng.choices(sizes, weights)[0])
+
+
+def _draw_share(rng: Random, indexes: Sequence[int], share: float) -> set[int]:
+    return set(rng.sample(indexes, round(share * len(indexes))))
+
+
+def _draw_workloads(rng: Random, profile: TraceProfile, count: int) -> tuple[TraceWorkload, ...]:
+    """Draw exact shares and a fixed total of CPU, so that seeds give clusters of similar size."""
+    sizes = [_draw_size(rng, profile) for _ in range(count)]
+    single = _draw_share(rng, range(count), SINGLE_REPLICA_SHARE)
+    replicated = [index for index in range(count) if index not in single]
+    with_pdb = _draw_share(rng, replicated, PDB_SHARE)
+    on_spot = _draw_share(rng, range(count), SPOT_SHARE)
+    replicas = [1 if index in single else MIN_AUTOSCALED_REPLICAS for index in range(count)]
+    missing_milli = count * profile.mean_cpu_milli - sum(
+        size.cpu_milli * pods for size, pods in zip(sizes, replicas, strict=True)
+    )
+    # Exponential weights give many small Deployments and a few large ones.
+    weights = [rng.expovariate(1) for _ in replicated]
+    while replicated and missing_milli > 0:
+        (index,) = rng.choices(replicated, weights)
+        replicas[index] += 1
+        missing_milli -= sizes[index].cpu_milli
+    return tuple(
+        TraceWorkload(f"app-{index}", size, replicas[index], index in with_pdb, index in on_spot)
+        for index, size in enumerate(sizes)
+    )
+
+
+def _draw_arrivals(rng: Random, mean_interval_s: float, duration_s: float) -> Iterator[float]:
+    at_s = 0.0
+    while (at_s := at_s + rng.expovariate(1 / mean_interval_s)) < duration_s:
+        yield at_s
+
+
+def _draw_protected_pods(
+    rng: Random, profile: TraceProfile, deployments: int, duration_s: float
+) -> Iterator[TraceEvent]:
+    arrivals = _draw_arrivals(rng, PROTECTED_POD_INTERVAL_S / deployments, duration_s)
+    for number, at_s in enumerate(arrivals):
+        name = f"ci-{number}"
+        yield PodStartEvent(at_s, name, _draw_size(rng, profile), rng.random() < SPOT_SHARE)
+        if (end_s := at_s + rng.uniform(*PROTECTED_POD_LIFETIME_S)) < duration_s:
+            yield PodEndEvent(end_s, name)
+
+
+def _get_daily_demand(hour: float) -> float:
+    return 1 + DAILY_AMPLITUDE * math.cos(math.tau * (hour - PEAK_HOUR) / HOURS_PER_DAY)
+
+
+def _autoscale(
+    rng: Random, workload: TraceWorkload, start_hour: int, duration_s: float
+) -> Iterator[ScaleEvent]:
+    """Follow a noisy load as a HorizontalPodAutoscaler does: up at once, and down after a delay."""
+    replicas = workload.replicas
+    # The autoscaler rounds up and keeps its highest recent result, so it runs above the load.
+    mean_load = (replicas - 0.5) / (1 + NOISE_SIGMA / 2) / _get_daily_demand(start_hour)
+    recent = deque([replicas], maxlen=round(HPA_STABILIZATION_S / HPA_INTERVAL_S))
+    correlation = math.exp(-HPA_INTERVAL_S / NOISE_MEMORY_S)
+    noise, at_s = 0.0, rng.uniform(0, HPA_INTERVAL_S)
+    while at_s < duration_s:
+        noise = correlation * noise + rng.gauss(0, NOISE_SIGMA * math.sqrt(1 - correlation**2))
+        load = mean_load * _get_daily_demand(start_hour + at_s / HOUR) * math.exp(noise)
+        is_tolerated = abs(load / replicas - 1) <= HPA_TOLERANCE
+        recent.append(replicas if is_tolerated else max(math.ceil(load), MIN_AUTOSCALED_REPLICAS))
+        if max(recent) != replicas:
+            replicas = max(recent)
+            yield ScaleEvent(at_s, workload.name, replicas)
+        at_s += HPA_INTERVAL_S

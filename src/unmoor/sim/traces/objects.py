@@ -1,0 +1,106 @@
+"""The manifests of a trace, and the API calls for its events."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from unmoor.model import kinds, names
+from unmoor.model.core.meta import JSON
+from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions
+from unmoor.sim import fixtures
+from unmoor.sim.clusters.objects import container
+from unmoor.sim.clusters.sizes import PodSize
+from unmoor.sim.controller import NOT_FOUND
+from unmoor.sim.fixtures import Manifest
+from unmoor.sim.traces.generator import (
+    PodEndEvent,
+    PodStartEvent,
+    RolloutEvent,
+    ScaleEvent,
+    Trace,
+    TraceEvent,
+    TraceWorkload,
+)
+
+NAMESPACE = POOL = "default"
+DEPLOYMENTS_PER_BATCH = 5
+AGENT_SIZE = PodSize(100, 128)
+REVISION = f"{names.SIM_GROUP}/revision"
+CONSOLIDATION: JSON = {
+    "consolidationPolicy": "WhenEmptyOrUnderutilized",
+    "consolidateAfter": "1m",
+    "budgets": [{"nodes": "10%"}],
+}
+"""The NodePool's ``spec.disruption`` from the start of the trace."""
+
+
+def build_node_pool(trace: Trace, node_class_ref: JSON, labels: dict[str, str]) -> Manifest:
+    """Build the NodePool. Consolidation is off until the first workloads are running."""
+    allowed = {
+        names.INSTANCE_TYPE: trace.profile.instance_types,
+        names.CAPACITY_TYPE: (names.ON_DEMAND, names.SPOT),
+    }
+    requirements = [{"key": k, "operator": "In", "values": list(v)} for k, v in allowed.items()]
+    claim = {"nodeClassRef": node_class_ref, "expireAfter": "Never", "requirements": requirements}
+    spec = {
+        "template": {"metadata": {"labels": labels}, "spec": claim},
+        "disruption": CONSOLIDATION | {"consolidateAfter": "Never"},
+    }
+    return fixtures.manifest(kinds.NODE_POOLS, POOL, spec)
+
+
+def build_batches(trace: Trace) -> Iterator[list[Manifest]]:
+    """Yield the workloads in batches. Create each when the pods of the previous one are running.
+
+    A cluster that grew this way has nodes of several sizes, unlike one provisioned all at once.
+    """
+    agent = _build_template("agent", AGENT_SIZE, allows_spot=True)
+    yield [fixtures.workload(kinds.DAEMON_SETS, "agent", NAMESPACE, agent)]
+    for first in range(0, len(trace.workloads), DEPLOYMENTS_PER_BATCH):
+        batch = trace.workloads[first : first + DEPLOYMENTS_PER_BATCH]
+        yield [manifest for workload in batch for manifest in _build_workload(workload)]
+
+
+def _build_workload(workload: TraceWorkload) -> Iterator[Manifest]:
+    name = workload.name
+    pod = _build_template(name, workload.size, allows_spot=workload.allows_spot)
+    yield fixtures.workload(kinds.DEPLOYMENTS, name, NAMESPACE, pod, replicas=workload.replicas)
+    if workload.has_pdb:
+        yield fixtures.pdb(name, NAMESPACE, name, maxUnavailable=1)
+
+
+def _build_template(app: str, size: PodSize, *, allows_spot: bool) -> JSON:
+    main = container("main", cpu_milli=size.cpu_milli, memory_mib=size.memory_mib)
+    selector = {} if allows_spot else {"nodeSelector": {names.CAPACITY_TYPE: names.ON_DEMAND}}
+    return {"metadata": {"labels": {"app": app}}, "spec": {"containers": [main], **selector}}
+
+
+async def send_events(trace: Trace, api: Api, clock: Clock) -> None:
+    """Send each event at its time, counted from now."""
+    started_at = clock.now().mono
+    for event in trace.events:
+        await clock.sleep(started_at + event.at_s - clock.now().mono)
+        try:
+            await _send_event(event, api)
+        except ApiError as error:
+            # A forced drain may have deleted a protected pod before its time.
+            if error.code != NOT_FOUND or not isinstance(event, PodEndEvent):
+                raise
+
+
+async def _send_event(event: TraceEvent, api: Api) -> None:
+    deployment = kinds.DEPLOYMENTS.ref(event.name, NAMESPACE)
+    match event:
+        case ScaleEvent():
+            await api.patch(deployment, {"spec": {"replicas": event.replicas}})
+        case RolloutEvent():
+            template = {"metadata": {"annotations": {REVISION: str(event.revision)}}}
+            await api.patch(deployment, {"spec": {"template": template}})
+        case PodStartEvent():
+            spec = _build_template(event.name, event.size, allows_spot=event.allows_spot)["spec"]
+            protection = {names.DO_NOT_DISRUPT: names.TRUE}
+            await api.create(
+                *fixtures.bare_pod(event.name, NAMESPACE, spec, annotations=protection)
+            )
+        case PodEndEvent():
+            await api.delete(kinds.PODS.ref(event.name, NAMESPACE), DeleteOptions())

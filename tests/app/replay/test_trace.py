@@ -1,0 +1,71 @@
+"""``unmoor sim replay --trace``."""
+
+import json
+
+import pytest
+from click.testing import CliRunner
+
+from unmoor.app.cli import main
+from unmoor.sim.traces.generator import RolloutEvent, generate_trace
+
+HOURS, DEPLOYMENTS = 0.06, 15
+
+
+def invoke(*args):
+    return CliRunner().invoke(main, ["sim", "replay", *args])
+
+
+def replay(trace, *args):
+    size = (f"--hours={HOURS}", f"--deployments={DEPLOYMENTS}")
+    result = invoke(f"--trace={trace}", *size, "--output=json", *args)
+    assert result.exit_code == 0, result.output
+    return json.loads(result.stdout)
+
+
+@pytest.mark.slow
+def test_trace_reports_spend_evictions_and_price_over_time():
+    events = generate_trace("services", 1, HOURS * 3600, DEPLOYMENTS).events
+    assert any(isinstance(event, RolloutEvent) for event in events)
+
+    report = replay("services")
+
+    figures, series = report["figures"], report["priceSeries"]
+    assert [sample["atSeconds"] for sample in series] == [0, 60, 120, 180, 216]
+    assert series[0]["pricePerHour"] == figures["pricePerHourBefore"]
+    assert (series[-1]["spent"], series[-1]["evictions"]) == (
+        figures["spent"],
+        figures["evictions"],
+    )
+    assert figures["evictions"] > 0
+    assert (figures["churnEvents"], figures["multiReplicaDowntimeSeconds"]) == (len(events), 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("trace", "edit"),
+    [
+        ("services", "settings.unmoor.paused=true"),
+        ("openb", "nodepool/default.spec.disruption.consolidateAfter=Never"),
+    ],
+)
+def test_set_changes_the_cluster_of_a_trace(trace, edit):
+    figures = replay(trace, "--set", edit)["figures"]
+
+    assert (figures["commands"], figures["evictions"], figures["unplannedNodes"]) == (0, 0, 0)
+    assert figures["singleReplicaDowntimeSeconds"] == 0
+    assert figures["spent"] > 0
+
+
+@pytest.mark.parametrize(
+    ("args", "message"),
+    [
+        (("--trace=services", "--churn=0.2"), "remove --churn"),
+        (("--trace=services", "--sample"), "remove --sample"),
+        (("--sample", "--deployments=5"), "add --trace services"),
+    ],
+)
+def test_options_that_would_be_ignored_are_refused(args, message):
+    result = invoke(*args)
+
+    assert result.exit_code == 2
+    assert message in result.output

@@ -1,0 +1,52 @@
+"""Seeded traces have the documented mix of workloads and events."""
+
+from collections import Counter
+
+import pytest
+
+from unmoor.app.cli.sim_replay import TRACES
+from unmoor.model.moment import HOUR
+from unmoor.sim.traces.generator import (
+    PEAK_HOUR,
+    PROFILES,
+    PodEndEvent,
+    PodStartEvent,
+    RolloutEvent,
+    ScaleEvent,
+    generate_trace,
+)
+
+
+def test_the_command_offers_every_trace():
+    assert set(TRACES) == set(PROFILES)
+
+
+@pytest.mark.parametrize("name", PROFILES)
+def test_workloads_have_the_documented_shares(name):
+    workloads = generate_trace(name, 1, 0).workloads
+    replicated = [workload for workload in workloads if workload.replicas > 1]
+
+    assert (len(workloads), len(replicated)) == (120, 84)
+    assert sum(w.has_pdb for w in workloads) == sum(w.has_pdb for w in replicated) == 42
+    assert sum(workload.allows_spot for workload in workloads) == 60
+
+
+def test_a_longer_trace_begins_with_the_shorter_one_and_seeds_differ():
+    short, long = (generate_trace("services", 1, hours * HOUR) for hours in (0.5, 1))
+
+    assert short.workloads == long.workloads
+    assert short.events == long.events[: len(short.events)]
+    assert {*map(type, short.events)} == {ScaleEvent, RolloutEvent, PodStartEvent, PodEndEvent}
+    assert generate_trace("services", 2, 0).workloads != short.workloads
+
+
+def test_demand_follows_the_day():
+    trace = generate_trace("services", 1, 24 * HOUR, deployments=30)
+    replicas = Counter({workload.name: workload.replicas for workload in trace.workloads})
+    pods_by_hour = {}
+    for event in trace.events:
+        if isinstance(event, ScaleEvent):
+            replicas[event.name] = event.replicas
+            pods_by_hour[(trace.start_hour + int(event.at_s // HOUR)) % 24] = replicas.total()
+
+    assert pods_by_hour[PEAK_HOUR] > 1.3 * pods_by_hour[PEAK_HOUR - 12]
