@@ -1,4 +1,4 @@
-"""Tests that eviction order or a surge machine keeps every moved pod schedulable."""
+"""Tests that eviction order or an extra machine keeps every moved pod schedulable."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import NODES, PODS
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.rescheduling import order_search
+from unmoor.policy.rescheduling import drain_simulation
 from unmoor.policy.rescheduling.drain_simulation import DrainSimulation
+from unmoor.policy.rescheduling.eviction_order import build_eviction_waves
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
-from unmoor.policy.termination.eviction_waves import build_eviction_waves
 from unmoor.sim.fixtures import settings_config_map
 
 
@@ -151,7 +151,7 @@ def test_direct_apply_rejects_command_that_needs_eviction_order(tmp_path: Path) 
 
 
 @pytest.mark.parametrize(("limit", "node_claims"), [("1000", 3), ("120", 2)])
-def test_surge_node_claims_stay_within_limits(tmp_path: Path, limit: str, node_claims: int) -> None:
+def test_extra_node_claims_stay_within_limits(tmp_path: Path, limit: str, node_claims: int) -> None:
     edit = f"--set=provisioner/general.spec.limits.resources.cpu={limit}"
     [command] = run_plan(write_dump(tmp_path, *random_dump(513)), edit, "--steps=1")["commands"]
     assert len(command["replacements"]) == node_claims
@@ -160,7 +160,7 @@ def test_surge_node_claims_stay_within_limits(tmp_path: Path, limit: str, node_c
 @pytest.mark.parametrize(
     ("seed", "node_claims"),
     [(403, 2), (513, 2), (1080, 3)],
-    ids=["order", "surge", "three surge machines"],
+    ids=["order", "extra machine", "three extra machines"],
 )
 def test_rolling_replacement_leaves_no_pod_pending(
     tmp_path: Path, seed: int, node_claims: int
@@ -199,5 +199,5 @@ def test_only_stateful_set_pod_is_not_repelled_by_its_predecessor(
     snapshot = load_snapshot(tmp_path, node("old", "m5.4xlarge"), protected_node("a"), *pods)
     ctx = DisruptionContext(snapshot.store, snapshot.moment)
     drain_sim = DrainSimulation(ctx, Drain(["old"], is_cost_driven=True))
-    result = order_search.find_best_order(drain_sim, ctx.view.all(PODS)).result
+    result = drain_simulation.find_best_order(drain_sim, ctx.view.all(PODS)).result
     assert [name[:-2] for _, name in result.binder.placements] == order.split()

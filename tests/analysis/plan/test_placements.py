@@ -13,7 +13,7 @@ from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanCommand
 from unmoor.model.core.meta import JSON
-from unmoor.policy.rescheduling.order_search import MAX_ORDER_SEARCH_NODES
+from unmoor.policy.rescheduling.drain_simulation import MAX_ORDER_SEARCH_NODES
 
 
 def _plan_deletion(directory: Path, *objects: JSON) -> PlanCommand:

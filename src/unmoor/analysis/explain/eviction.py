@@ -14,7 +14,7 @@ from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.orchestration import eviction_order
+from unmoor.policy.rescheduling import eviction_order
 from unmoor.policy.termination import drain, forced_drain, last_replica
 from unmoor.policy.verdict import Reason
 

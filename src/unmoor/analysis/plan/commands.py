@@ -37,8 +37,8 @@ from unmoor.policy.disruption.cost import get_disruption_cost
 from unmoor.policy.disruption.savings import compute_saving_usd_per_h, sum_usd
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.methods.registry import select_methods
+from unmoor.policy.rescheduling.eviction_order import is_stateful
 from unmoor.policy.termination import drain, last_replica
-from unmoor.policy.termination.eviction_waves import is_stateful
 from unmoor.policy.verdict import Method
 
 LAUNCH_S = 60

@@ -32,7 +32,7 @@ from unmoor.policy.repack import validation as repack_validation
 from unmoor.policy.repack.eviction_batches import is_repack, order_evictions
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import drain, forced_drain
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.verdict import Reason, Verdict
 
 MAX_SINGLE_EXCLUSIONS = 3
 """How many nodes with a new pod are tried alone, since each try validates the whole command."""
@@ -92,8 +92,7 @@ def find_surplus_replacements(
     ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
 ) -> tuple[str, ...]:
     """Return the replacements without which a repack that has lost nodes is still valid."""
-    is_due = command.status.excluded and command.spec.method == Method.CONSOLIDATION
-    if not (is_due and len(command.replacements) > 1):
+    if not command.status.excluded or not _is_repack(command):
         return ()
     remaining = {"/".join(pod.key) for candidate in nodes for pod in candidate.pods}
     shares = {}

@@ -31,16 +31,14 @@ from unmoor.engine.kube_scheduler.schedule_one import (
     score_nodes,
 )
 from unmoor.engine.kube_scheduler.score import select_best
-from unmoor.engine.pods.affinity_terms import PodIndex, PodSelector
-from unmoor.engine.pods.pod_info import PodInfo, build_required_pod_info, required_anti_affinity
+from unmoor.engine.pods.affinity_terms import PodIndex
+from unmoor.engine.pods.pod_info import PodInfo
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.reasons import FilterFailure
 from unmoor.engine.scheduling.topology import filter_topology
-from unmoor.model import names
 from unmoor.model.core.meta import Key, ObjectMeta
 from unmoor.model.core.pdb import PodDisruptionBudget, PodDisruptionBudgetStatus
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import PODS
 from unmoor.model.state.snapshot import View
@@ -48,10 +46,11 @@ from unmoor.policy import ownership
 from unmoor.policy.disruption import pdb_deadlock
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.pdb_deadlock import Deadlock, PdbLookup
+from unmoor.policy.disruption.pod_constraints import list_repelled, list_selectors
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.rescheduling.drain_simulation import Drain, as_drained, list_nodes
+from unmoor.policy.rescheduling.remaining_pods import make_group_lookup
 from unmoor.policy.termination import drain, last_replica
-from unmoor.policy.termination.eviction_waves import make_group_lookup
 
 
 class TopologyDeadlock(NamedTuple):
@@ -89,12 +88,7 @@ def build_replica_waits(view: View, node_names: Sequence[str]) -> PdbLookup | No
 
     Return None if no pod with a topology constraint would wait.
     """
-    pods = {
-        pod.uid: pod
-        for name in node_names
-        for pod in view.pods_on(name)
-        if _is_constrained(view, pod)
-    }
+    pods = {p.uid: p for name in node_names for p in view.pods_on(name) if list_selectors(view, p)}
     waits: dict[Key, tuple[PodDisruptionBudget]] = {}
     for uid in last_replica.predict_kept_pods(view, node_names, pods.values()) & pods.keys():
         workload = last_replica.get_workload(view, pods[uid])
@@ -121,9 +115,10 @@ def select_pods_at_risk(
         for pod in view.pods_on(name)
         if not (pod.is_daemon_or_static or pod.is_terminal or pod.is_deleting)
     ]
-    repelling = [(pod, selector) for pod in pods for selector in _get_repelled(view, pod)]
-    if not repelling and not any(map(_has_spread_or_affinity, pods)):
+    selectors = {pod.key: list_selectors(view, pod) for pod in pods}
+    if not any(selectors.values()):
         return []
+    repelling = [(pod, selector) for pod in pods for selector in list_repelled(view, pod)]
     get_pdbs = get_pdbs or partial(drain.get_pdbs, view)
     pdbs = {pod.key: [pdb for pdb in get_pdbs(pod) if pdb.is_consumed_by(pod)] for pod in pods}
     counts = Counter(pdb.key for covering in pdbs.values() for pdb in covering)
@@ -133,43 +128,18 @@ def select_pods_at_risk(
         for pod in pods
         for pdb in pdbs[pod.key]
         if counts[pdb.key] > max(pdb.status.disruptions_allowed, 1)
-        and (_is_constrained(view, pod) or any(s.matches_pod(pod) for s in repelled))
+        and (selectors[pod.key] or any(s.matches_pod(pod) for s in repelled))
     }
     index = PodIndex(pods)
     while True:  # A counted pod can be held by another PDB, whose pods then matter too.
         covered = [pod for pod in pods if any(pdb.key in at_risk for pdb in pdbs[pod.key])]
-        counted = {s.content: s for pod in covered for s in _list_selectors(view, pod)}.values()
+        counted = {s.content: s for pod in covered for s in selectors[pod.key]}.values()
         keys = {pod.key for pod in covered}
         keys |= {pod.key for selector in counted for pod in index.select(selector)}
         keys |= {pod.key for pod, s in repelling if any(map(s.matches_pod, covered))}
         if (involved := {pdb.key for key in keys for pdb in pdbs[key]}) <= at_risk:
             return [view.all(PODS)[pod.key] for pod in pods if pod.key in keys]
         at_risk |= involved
-
-
-def _has_spread_or_affinity(pod: Pod) -> bool:
-    affinity, spreads = pod.spec.affinity, pod.spec.topology_spread_constraints
-    return bool(affinity and affinity.pod_affinity and affinity.pod_affinity.required) or any(
-        spread.when_unsatisfiable != SCHEDULE_ANYWAY for spread in spreads
-    )
-
-
-def _get_repelled(view: View, pod: Pod) -> list[PodSelector]:
-    """Return the pod's required anti-affinity, except on hostname, which ends at its own node."""
-    terms = required_anti_affinity(pod, view)
-    return [term.pod_selector for term in terms if term.key != names.HOSTNAME]
-
-
-def _is_constrained(view: View, pod: Pod) -> bool:
-    return _has_spread_or_affinity(pod) or bool(_get_repelled(view, pod))
-
-
-def _list_selectors(view: View, pod: Pod) -> Iterator[PodSelector]:
-    yield from _get_repelled(view, pod)
-    if _has_spread_or_affinity(pod):
-        info = build_required_pod_info(pod, view)
-        yield from (spread.pod_selector for spread in info.spreads)
-        yield from (term.pod_selector for group in info.pod_affinity for term in group)
 
 
 def find_deadlock(

@@ -1,4 +1,4 @@
-"""The entry point of drain prediction. The package's other modules are private to it."""
+"""The entry point of drain prediction. The modules that simulate a drain are private to it."""
 
 from __future__ import annotations
 
@@ -20,15 +20,21 @@ from unmoor.policy.disruption.pdb_deadlock import PdbLookup
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.provisioning.buffers import list_buffer_names
-from unmoor.policy.rescheduling import deadlock_check, order_search, surge, unschedulable_check
+from unmoor.policy.rescheduling import (
+    deadlock_check,
+    drain_simulation,
+    extra_node_claims,
+    unschedulable_check,
+)
 from unmoor.policy.rescheduling.drain_simulation import (
+    MAX_ORDER_SEARCH_NODES,
     Drain,
     DrainSimulation,
+    OrderSearchMode,
     build_expected_node,
     get_expected_name,
     list_bound_nodes,
 )
-from unmoor.policy.rescheduling.order_search import MAX_ORDER_SEARCH_NODES, OrderSearchMode
 from unmoor.policy.verdict import Reason
 
 __all__ = [
@@ -77,7 +83,7 @@ class DrainPrediction:
     @cached_property
     def with_extra_node_claims(self) -> SchedulingResult | None:
         """The plan with NodeClaims for pods that would stay Pending, if any are needed and help."""
-        return surge.add_surge_node_claims(self._ctx, self._request)
+        return extra_node_claims.add_for_pending_pods(self._ctx, self._request)
 
     @property
     def unschedulable(self) -> frozenset[Key]:
@@ -106,7 +112,7 @@ class DrainPrediction:
         simulation, request = self._ctx.simulation, self._request
         if not (request.is_cost_driven and simulation and simulation.virtual_pods):
             return None
-        if (result := order_search.simulate_best_order(self._ctx, request)) is None:
+        if (result := drain_simulation.simulate_best_order(self._ctx, request)) is None:
             return None
         nodes = list_bound_nodes(simulation, request, result.binder)
         lost = simulation.find_lost_room(n for n in nodes if n.name not in request.node_names)
@@ -167,7 +173,7 @@ class DrainPrediction:
     @cached_property
     def without_deadlock(self) -> SchedulingResult | None:
         """The plan with the NodeClaims that prevent a deadlock, if any are needed and help."""
-        return surge.add_deadlock_node_claims(self._ctx, self._request, self._pods_at_risk)
+        return extra_node_claims.add_for_deadlock(self._ctx, self._request, self._pods_at_risk)
 
     @cached_property
     def _pods_at_risk(self) -> list[Pod]:
@@ -232,13 +238,13 @@ class DrainPrediction:
 
     @property
     def _max_attempts(self) -> int:
-        return order_search.get_max_attempts(self._ctx.view, len(self._moved))
+        return drain_simulation.get_max_attempts(self._ctx.view, len(self._moved))
 
     @cached_property
     def _simulation(self) -> DrainSimulation:
         return DrainSimulation(self._ctx, self._request)
 
     @cached_property
-    def _order(self) -> order_search.EvictionOrder:
+    def _order(self) -> drain_simulation.EvictionOrder:
         mode = OrderSearchMode.IF_AT_RISK if self._request.has_command else OrderSearchMode.NEVER
-        return order_search.find_best_order(self._simulation, self._moved, mode)
+        return drain_simulation.find_best_order(self._simulation, self._moved, mode)

@@ -27,25 +27,26 @@ from unmoor.model import kinds, names
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.pod_spec import PodAffinityTerm
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.pod_constraints import get_required_affinity
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
-from unmoor.policy.rescheduling import order_search
 from unmoor.policy.rescheduling.drain_simulation import (
     Drain,
     DrainSimulation,
+    OrderSearchMode,
     PodBinder,
     SimulationResult,
     as_drained,
+    find_best_order,
     is_down,
     list_nodes,
+    simulate_best_order,
     simulate_remainder,
     with_expected_nodes,
 )
-from unmoor.policy.rescheduling.order_search import OrderSearchMode
 from unmoor.policy.termination import drain
 
 
@@ -67,12 +68,12 @@ def find_pending_risk(ctx: DisruptionContext, request: Drain) -> PendingRisk | N
     moved = _list_moved(view, request)
     if risk := _check_pending_competitors(ctx, simulation, request, moved):
         return risk
-    result = order_search.simulate_best_order(ctx, request) if request.is_cost_driven else None
+    result = simulate_best_order(ctx, request) if request.is_cost_driven else None
     if result is None and not list_pods_to_simulate(ctx, request):
         return None
     forced = (
         result
-        or order_search.find_best_order(
+        or find_best_order(
             DrainSimulation(ctx, with_expected_nodes(simulation, request)),
             request.plan.placements,
             OrderSearchMode.IF_UNSCHEDULABLE,
@@ -115,14 +116,14 @@ def list_pods_to_simulate(ctx: DisruptionContext, request: Drain) -> list[Pod]:
     return [
         pod
         for pod in _list_moved(view, request)
-        if (_get_required_affinity(pod) and (is_small or not _can_follow_peers(ctx, pod)))
+        if (get_required_affinity(pod) and (is_small or not _can_follow_peers(ctx, pod)))
         or (view.settings.simulate_drains and depends_on_scoring(pod))
     ]
 
 
 def _can_follow_peers(ctx: DisruptionContext, pod: Pod) -> bool:
     """Return whether a new NodeClaim could take the pod in whichever zone its peers move to."""
-    info, terms = ctx.usage.get_pod_info(pod, ctx.view), _get_required_affinity(pod)
+    info, terms = ctx.usage.get_pod_info(pod, ctx.view), get_required_affinity(pod)
     repelling = (term for term in info.pod_anti_affinity if term.key != names.HOSTNAME)
     if len(terms) > 1 or terms[0].topology_key != names.ZONE or info.spreads or any(repelling):
         return False
@@ -240,7 +241,7 @@ def _check_separated_peers(
     simulation: SchedulingSimulation, request: Drain, result: SimulationResult
 ) -> PendingRisk | None:
     view, binder = simulation.state.view, result.binder
-    unbound = [pod for pod in result.unschedulable if _get_required_affinity(pod)]
+    unbound = [pod for pod in result.unschedulable if get_required_affinity(pod)]
     bound = [pod for wave in result.waves for pod in wave if pod.key in binder.placements]
     separated = [pod for pod in unbound if request.is_cost_driven and _find_peers(view, pod, bound)]
     if unbound and not separated:
@@ -267,12 +268,7 @@ def _describe_separation(view: View, pod: Pod, bound: Sequence[Pod], binder: Pod
     )
 
 
-def _get_required_affinity(pod: Pod) -> Sequence[PodAffinityTerm]:
-    affinity = pod.spec.affinity
-    return affinity.pod_affinity.required if affinity and affinity.pod_affinity else ()
-
-
 def _find_peers(view: View, pod: Pod, others: Sequence[Pod]) -> list[Key]:
     """Return the other pods that a required affinity term of the pod selects."""
-    selectors = (build_term(pod, term, view).pod_selector for term in _get_required_affinity(pod))
+    selectors = (build_term(pod, term, view).pod_selector for term in get_required_affinity(pod))
     return [p.key for s in selectors for p in others if p is not pod and s.matches_pod(p)]

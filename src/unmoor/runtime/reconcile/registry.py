@@ -50,7 +50,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.names import NODE_LEASES
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity, View
-from unmoor.policy.orchestration import eviction_order
+from unmoor.policy.rescheduling import eviction_order
 from unmoor.runtime.reconcile.reconciler import (
     SINGLETON_KEY,
     ExecutionMode,

@@ -1,4 +1,4 @@
-"""Adds surge NodeClaims to a rolling replacement: extra NodeClaims beyond what bin packing needs.
+"""Adds NodeClaims to a rolling replacement beyond those that bin packing needs.
 
 If kube-scheduler is expected to leave a pod Pending in every eviction order, provisioning would
 launch a NodeClaim for it after the eviction. That NodeClaim is launched beforehand instead. So are
@@ -22,7 +22,7 @@ from unmoor.model.kinds import PODS
 from unmoor.model.requirement import Requirements
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.provisioning import reservations
-from unmoor.policy.rescheduling import deadlock_check, drain_simulation, order_search
+from unmoor.policy.rescheduling import deadlock_check, drain_simulation
 from unmoor.policy.rescheduling.drain_simulation import Drain, SimulationResult
 
 MAX_ROUNDS = 2
@@ -35,7 +35,7 @@ _EVICTED_NODE = "evicted pods"
 """A name that no real node can have."""
 
 
-def add_deadlock_node_claims(
+def add_for_deadlock(
     ctx: DisruptionContext, request: Drain, at_risk: Sequence[Pod]
 ) -> SchedulingResult | None:
     """Return the plan with NodeClaims in the domains where its pods would wait for good.
@@ -105,19 +105,19 @@ def _pack_others(
     return replace(rest, node_claims=tuple(node_claims), placements=placements)
 
 
-def add_surge_node_claims(ctx: DisruptionContext, request: Drain) -> SchedulingResult | None:
+def add_for_pending_pods(ctx: DisruptionContext, request: Drain) -> SchedulingResult | None:
     """Return the plan with a NodeClaim for each pod that would otherwise stay Pending.
 
     Return None if none is needed, none helps or limits allow none.
     """
-    result = order_search.simulate_best_order(ctx, request, check_all_types=True)
+    result = drain_simulation.simulate_best_order(ctx, request, check_all_types=True)
     for _ in range(MAX_ROUNDS):
         if not (
             result and result.unschedulable and (plan := _add_node_claims(ctx, request, result))
         ):
             break
         request = replace(request, plan=plan)
-        result = order_search.simulate_best_order(ctx, request, check_all_types=True)
+        result = drain_simulation.simulate_best_order(ctx, request, check_all_types=True)
         if result is not None and not result.unschedulable:
             return _apply_placements(ctx, plan, result)
     return None

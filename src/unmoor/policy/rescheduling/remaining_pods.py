@@ -7,21 +7,41 @@ holds nothing that depends on the time or on observations.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from math import inf
 
 from unmoor.engine.pods.requests import RequestsCache
+from unmoor.engine.pods.size_class import size_class
 from unmoor.model.core.meta import Key, Object
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, EvictionPriority, MovedOwner
 from unmoor.model.kinds import KINDS, NODES, PODS, STATEFUL_SETS
+from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.model.state.versioned_table import TableSnapshot
 from unmoor.policy.disruption import workload_recovery
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.termination.drain import get_tier
-from unmoor.policy.termination.eviction_waves import get_pod_size, make_group_lookup
+
+
+def get_pod_size(pod: Pod, requests: RequestsCache | None = None) -> int:
+    """Return the pod's size class, which is higher for larger requests, or 0 if its requests are
+    invalid.
+    """
+    try:
+        return size_class(pod, (requests or RequestsCache()).get(pod))
+    except QuantityError:
+        return 0
+
+
+def make_group_lookup(priorities: Iterable[EvictionPriority]) -> Callable[[Pod], float]:
+    """Return a function that gives the rank of a pod's owner in ``priorities``.
+
+    Lower ranks are evicted first. A pod whose owner is not listed gets infinity.
+    """
+    groups = {priority.uid: priority.batch for priority in priorities}
+    return lambda pod: groups.get(owner.uid, inf) if (owner := pod.metadata.controller) else inf
 
 
 class RemainingPods:

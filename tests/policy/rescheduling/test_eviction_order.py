@@ -24,9 +24,10 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriorit
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.orchestration import eviction_order
+from unmoor.policy.rescheduling import eviction_order
+from unmoor.policy.rescheduling.eviction_order import MAX_SEQUENTIAL_NODES
+from unmoor.policy.rescheduling.remaining_pods import get_pod_size
 from unmoor.policy.termination.drain import DrainPlan
-from unmoor.policy.termination.eviction_waves import MAX_SEQUENTIAL_NODES, get_pod_size
 from unmoor.policy.verdict import Method
 from unmoor.runtime.reconcile.registry import map_pod_to_later_nodes
 

@@ -10,40 +10,123 @@ pods of equal size are evicted node by node.
 In every method, the workloads listed in the command's ``status.evictFirst`` come first. Other pods
 wait for theirs even while a PDB blocks them, but not once one of them is unschedulable.
 
-The drain simulation uses the same order.
+Once a PDB has refused evictions, they are retried node by node, so that nodes are emptied in turn.
+
+``build_eviction_waves`` gives this order to the drain simulation, and ``apply_eviction_order``
+enforces it on a running drain.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache, partial
 from itertools import takewhile
 from math import inf
 
 import msgspec
 
+from unmoor.engine.pods.requests import RequestsCache
+from unmoor.model import kinds
+from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriority
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.methods.registry import get_method_spec
-from unmoor.policy.orchestration.remaining_pods import (
+from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
+from unmoor.policy.rescheduling.remaining_pods import (
     RemainingPods,
+    get_pod_size,
     is_draining,
     is_unbound_replacement,
     is_workload,
+    make_group_lookup,
 )
-from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
 from unmoor.policy.termination import drain, last_replica, reclaim
 from unmoor.policy.termination.drain import DrainPlan, get_tier
-from unmoor.policy.termination.eviction_waves import MAX_SEQUENTIAL_NODES
+from unmoor.policy.verdict import Method
 
 ORDERING_TIMEOUT_S = 60.0
 """Pods stop waiting for each other this long after the nodes are deleted. If the command lists
 workloads to evict first, the workload recovery timeout applies instead, if it is longer.
 """
+MAX_SEQUENTIAL_NODES = 10
+"""A command with more nodes evicts pods of equal size from all of them at once, since going node by
+node takes one reconcile each.
+"""
+
+
+def build_eviction_waves(
+    view: View,
+    node_names: Sequence[str],
+    moved: Iterable[Key],
+    *,
+    largest_first: bool,
+    priorities: Iterable[EvictionPriority] = (),
+    is_reversed: bool = False,
+) -> list[list[Pod]]:
+    """Group pods into waves, in the order in which they are rescheduled.
+
+    Critical pods come last, and owners in ``priorities`` first. Pods that exceed what their PDB
+    allows at once go into later waves, and so does the last ready replica of a workload.
+    ``node_names`` is in command order. ``is_reversed`` reverses pods whose order is arbitrary.
+    """
+    nodes = {name: index for index, name in enumerate(node_names)}
+    get_group = make_group_lookup(priorities)
+    pods = [view.all(kinds.PODS)[key] for key in moved]
+    requests = RequestsCache()
+    order = {
+        pod.key: (-get_pod_size(pod, requests) if largest_first else 0, _get_creation_delay(pod))
+        for pod in pods
+    }
+
+    def rank(pod: Pod) -> tuple[object, ...]:
+        return (order[pod.key], nodes.get(pod.node_name, -1), -(pod.spec.priority or 0), pod.key)
+
+    evicted = Counter[tuple[float, Key]]()
+    waves: dict[tuple[int, float, int], list[Pod]] = {}
+    kept = last_replica.predict_kept_pods(view, node_names, pods)
+    for pod in sorted(pods, key=lambda pod: (pod.uid in kept, rank(pod))):
+        group, batch = get_group(pod), 0
+        for pdb in drain.get_consumed_pdbs(view, pod):
+            batch = evicted[group, pdb.key] // max(pdb.status.disruptions_allowed, 1)
+            evicted[group, pdb.key] += 1
+        batch = max(batch, int(pod.uid in kept))
+        waves.setdefault((drain.get_tier(pod), group, batch), []).append(pod)
+    if is_reversed:
+        for (_, _, batch), wave in waves.items():
+            wave.reverse()
+            if not batch:  # Later batches start whenever a PDB recovers, regardless of size.
+                wave.sort(key=lambda pod: order[pod.key])
+    return [waves[key] for key in sorted(waves)]
+
+
+def make_batch_key(
+    node_names: Sequence[str], *, largest_first: bool
+) -> Callable[[Pod], tuple[int, int]]:
+    """Return a sort key for the evictions within a wave. Lower keys go first, and equal keys
+    together.
+    """
+    if not largest_first:
+        return lambda _: (0, 0)
+    requests = RequestsCache()
+    nodes = {n: i for i, n in enumerate(node_names) if len(node_names) <= MAX_SEQUENTIAL_NODES}
+    return lambda pod: (-get_pod_size(pod, requests), nodes.get(pod.node_name, 0))
+
+
+def _get_creation_delay(pod: Pod) -> int:
+    """Among pods evicted together, those with a lower value are rescheduled first."""
+    return 2 if is_stateful(pod) else int(has_ephemeral_volume(pod))
+
+
+def is_stateful(pod: Pod) -> bool:
+    """Return whether a StatefulSet owns the pod, and so recreates it only after the old one is
+    gone.
+    """
+    owner = pod.metadata.controller
+    return owner is not None and owner.qualified_kind == kinds.STATEFUL_SETS.kind
 
 
 def apply_eviction_order(
@@ -69,7 +152,9 @@ def apply_eviction_order(
     due = [pod for pod in plan.to_evict if remaining.get_group(pod) <= group]
     waiting_for = priority_owner if len(due) < len(plan.to_evict) else None
     is_awaited = partial(_is_awaited, view, command, moment)
-    if _is_largest_first(command) and (workloads := [pod for pod in due if not get_tier(pod)]):
+    if command.spec.method == Method.CONSOLIDATION and (
+        workloads := [pod for pod in due if not get_tier(pod)]
+    ):
         sizes = {pod.uid: remaining.get_size(pod) for pod in workloads}
         min_size: float = min(sizes.values())
         larger = filter(is_awaited, remaining.list_largest_first(group, larger_than=min_size))
@@ -140,7 +225,7 @@ def get_adjacent_nodes(view: View, name: str) -> tuple[list[str], list[str]]:
     if (
         command is None
         or len(command.nodes) > MAX_SEQUENTIAL_NODES
-        or not _is_largest_first(command)
+        or command.spec.method != Method.CONSOLIDATION
     ):
         return [], []
     deleting = {member.name for member in view.nodes_in(command.name) if is_draining(member)}
@@ -169,11 +254,6 @@ def is_queued(view: View, pod: Pod, moment: Moment) -> bool:
     return command is not None and command.is_running and _is_ordering_active(view, command, moment)
 
 
-def _is_largest_first(command: Disruption) -> bool:
-    spec = get_method_spec(command)
-    return spec is not None and spec.is_cost_driven
-
-
 def _is_ordering_active(view: View, command: Disruption, moment: Moment) -> bool:
     """Return whether the command's evictions must still follow an order.
 
@@ -181,7 +261,7 @@ def _is_ordering_active(view: View, command: Disruption, moment: Moment) -> bool
     ordering.
     """
     since, priorities = command.status.phase_since, command.status.evict_first
-    if not (priorities or _is_largest_first(command)):
+    if not (priorities or command.spec.method == Method.CONSOLIDATION):
         return False
     if command.phase is not DisruptionPhase.DELETING or since is None or since > moment.wall:
         return False
