@@ -116,6 +116,22 @@ def constrained_pod_and_pending_pod_deleted(harness: InvariantHarness) -> None:
     harness.node_claim("m")
 
 
+def spread_over_occupied_hosts(harness: InvariantHarness, max_skew: int) -> None:
+    selector = {"matchLabels": {"app": "web"}}
+    constraint = spread(names.HOSTNAME) | {"labelSelector": selector, "maxSkew": max_skew}
+    harness.node("a")
+    harness.pod("q", "1", on="a")
+    harness.pending_pod("p", topologySpreadConstraints=[constraint])
+    for name in ("p", "q"):
+        harness.server.patch(PODS.ref(name, "default"), {"metadata": {"labels": {"app": "web"}}})
+    advance_time(harness)
+    harness.node_claim("m")
+
+
+def new_node_is_an_empty_host(harness: InvariantHarness) -> None:
+    spread_over_occupied_hosts(harness, max_skew=1)
+
+
 def zone_spread_pod(harness: InvariantHarness) -> None:
     harness.node("a")
     advance_time(harness)
@@ -145,6 +161,7 @@ def create_in_flight_node_claim(harness: InvariantHarness, *types: str) -> None:
         recreated_pod_keeps_its_node,
         constrained_pod_and_recent_change,
         constrained_pod_and_pending_pod_deleted,
+        new_node_is_an_empty_host,
         zone_spread_pod,
     ],
 )
@@ -208,6 +225,10 @@ def constrained_pod_fits(harness: InvariantHarness) -> None:
     harness.node_claim("m")
 
 
+def fits_within_max_skew(harness: InvariantHarness) -> None:
+    spread_over_occupied_hosts(harness, max_skew=2)
+
+
 VIOLATIONS: dict[Case, str] = {
     fits_on_node: "p on a",
     fits_despite_new_node: "p on a",
@@ -216,6 +237,7 @@ VIOLATIONS: dict[Case, str] = {
     fits_on_smallest_type: "p on m, w on m",
     fits_on_only_type: "p on m, w on m",
     constrained_pod_fits: "p on a",
+    fits_within_max_skew: "p on a",
 }
 
 

@@ -47,6 +47,7 @@ SCHEDULING_KINDS = sorted(
     for kind in {*STATE_KINDS, *VIEW_KINDS} - {NODE_POOLS.kind}
 )
 """NodePools are omitted, because these checks never launch new capacity."""
+MAX_DOMAINS = 2**31 - 1
 
 
 def check_no_spare_capacity(
@@ -62,7 +63,7 @@ def check_no_spare_capacity(
 
     Nothing is checked if a pod has a zonal spread. Nor is it if pods have placement constraints
     while some capacity is uncertain or a pod has just stopped being pending. Creating a NodeClaim
-    to satisfy a preference is allowed.
+    to satisfy a preference is allowed. A spread over hosts counts a new node as an empty domain.
     """
     bodies = truth.pods_needing_capacity(staleness_s)
     cutoff = truth.time_s() - staleness_s
@@ -73,7 +74,7 @@ def check_no_spare_capacity(
     has_constrained = any(map(has_placement_constraints, bodies))
     if not bodies or (has_constrained and not is_quiet) or any(map(has_zonal_spread, bodies)):
         return
-    pods = [truth.typed(body) for body in bodies]
+    pods = [_count_empty_host(truth.typed(body)) for body in bodies]
     late = [name_of(n) for n in truth.all("Node") if _is_late(truth, n, staleness_s + skew_s)]
     true_state = build_true_state(truth, pods, without=[name_of(created)], late=late)
     in_flight: Iterable[InFlightNodeClaim] = true_state.in_flight
@@ -95,6 +96,23 @@ def check_no_spare_capacity(
     placements = sorted(result.placements.items())
     summary = ", ".join(f"{name} on {target}" for (_, name), target in placements)
     yield f"the pods fit on existing capacity: {summary}"
+
+
+def _count_empty_host(pod: Pod) -> Pod:
+    """Measure the pod's skew over hosts from zero, as if a new node were one of the domains.
+
+    unmoor and Karpenter plan that way wherever a node could be launched. The state of these checks
+    has no NodePools, so an unreachable ``minDomains`` has to give the same minimum.
+    """
+    replace = msgspec.structs.replace
+    spreads = tuple(
+        replace(spread, min_domains=MAX_DOMAINS)
+        if spread.topology_key == names.HOSTNAME
+        else spread
+        for spread in pod.spec.topology_spread_constraints
+    )
+    spec = replace(pod.spec, topology_spread_constraints=spreads)
+    return replace(pod, spec=spec) if spreads else pod
 
 
 def _is_incomplete(result: SchedulingResult) -> bool:
