@@ -1,0 +1,59 @@
+"""`make dist` builds three files with one version, and refuses to mix versions."""
+
+import shutil
+import tarfile
+import zipfile
+
+import pytest
+
+from hack import dist
+from tests.support.e2e.chart import find_tool
+from tests.tidy import tree
+from unmoor import __version__
+
+
+@pytest.fixture
+def checkout(tmp_path):
+    for path in ("src/unmoor/__init__.py", "charts/unmoor/Chart.yaml"):
+        (tmp_path / path).parent.mkdir(parents=True)
+        shutil.copy(tree.ROOT / path, tmp_path / path)
+    (tmp_path / "CHANGELOG.md").write_text(f"# Changelog\n\n## {__version__}\n")
+    return tmp_path
+
+
+def test_package_and_chart_have_the_same_version(checkout):
+    assert dist.find_mismatches(checkout, f"v{__version__}") == []
+
+
+def test_chart_of_another_version_is_refused(checkout):
+    (checkout / "charts/unmoor/Chart.yaml").write_text(f"version: {__version__}\nappVersion: 0.0.1")
+
+    [problem] = dist.find_mismatches(checkout, "")
+    assert problem.startswith("appVersion in charts/unmoor/Chart.yaml is 0.0.1")
+
+
+def test_tag_must_match_the_package_and_the_changelog(checkout):
+    (checkout / "CHANGELOG.md").write_text("## Unreleased\n")
+
+    assert dist.find_mismatches(checkout, "") == []
+    tag, changelog = dist.find_mismatches(checkout, "v9.9.9")
+    assert "the tag is v9.9.9" in tag
+    assert f"CHANGELOG.md has no section {__version__}" in changelog
+
+
+@pytest.mark.e2e
+def test_build_leaves_only_the_three_files_of_this_version(tmp_path):
+    (tmp_path / "unmoor-0.0.1.tgz").touch()
+    name = f"unmoor-{__version__}"
+
+    dist.build(find_tool("helm"), tmp_path)
+
+    wheel, sdist, chart = sorted(tmp_path.iterdir())
+    assert (wheel.name, sdist.name) == (f"{name}-py3-none-any.whl", f"{name}.tar.gz")
+    assert chart.name == f"{name}.tgz"
+    with zipfile.ZipFile(wheel) as archive:
+        assert "unmoor/examples/sample-cluster.json.gz" in archive.namelist()
+    with tarfile.open(sdist) as archive:
+        paths = archive.getnames()
+    assert {f"{name}/hack/venv.sh", f"{name}/charts/unmoor/Chart.yaml"} <= set(paths)
+    assert [path for path in paths if "/.venv/" in path or "__pycache__" in path] == []
