@@ -80,16 +80,41 @@ GROUPS = (
     ("aws.", "AWS"),
     ("timing.", "Intervals and timeouts"),
 )
+COMMON_SETTINGS = {
+    "unmoor.paused": "stop all new commands, for example during an incident",
+    "unmoor.observe": "try a method before it may remove nodes",
+    "unmoor.applyOnly": "review every command before it runs",
+    "unmoor.maxDisruptedNodes": "limit disruption across all pools",
+    "unmoor.minSavingsRatio": "replace nodes only for a larger saving",
+    "unmoor.workloadMoveCooldown": "move each workload less often",
+    "unmoor.spotToSpot": "replace spot nodes with cheaper spot nodes",
+    "unmoor.lastReplicaWait": "give slow pods more time before their last ready replica is evicted",
+    "unmoor.loadBalancerWait": "let a load balancer deregister a node before its drain",
+    "unmoor.driftBakeTime": "test a new image for longer before the rollout goes on",
+    "unmoor.expirationLeadTime": "replace nodes earlier, before Karpenter expires them",
+    "unmoor.equivalentSchedulers": "let unmoor move the pods of another scheduler",
+}
+"""The settings that users need most, each with the reason for changing it."""
 
 
 def settings_lines() -> Iterator[str]:
-    """Keys of the ConfigMap `karpenter-global-settings`. An invalid value is reported, and the last
-    valid one stays in effect (the default after a restart). A removed key reverts to its default;
-    deleting the whole ConfigMap changes nothing. Durations: `1h30m`, `300ms`.
-
-    The last column shows when a value is read. *Live*: changes apply without a restart.
-    *At start*: when the process starts.
+    """Most clusters need no settings, because the NodePools say what may be disrupted. To change
+    one, [put it into the chart's values](../install.md#settings), which the chart writes to the
+    ConfigMap `karpenter-global-settings`. Write durations as in `1h30m` or `300ms`.
     """
+    by_key = {setting.key: setting for setting in SETTINGS}
+    yield from ("", "## The settings that you are most likely to need")
+    yield from table(
+        ("to", "set", "default"),
+        (
+            (purpose, code(key), code(by_key[key].default_text()))
+            for key, purpose in COMMON_SETTINGS.items()
+        ),
+    )
+    yield ""
+    yield "The tables below describe every setting. A change to a *live* setting applies at once,"
+    yield "and the others are read when the process starts. You should rarely need to change an"
+    yield "interval or a timeout."
     for prefix, title in GROUPS:
         yield ""
         yield f"## {title}"

@@ -98,7 +98,9 @@ def test_calls_are_found() -> None:
 
 @pytest.mark.parametrize("pattern", [RULING, REPORT], ids=["rulings", "bug reports"])
 def test_cited_numbers_are_documented(pattern: re.Pattern[str]) -> None:
-    pages = [(tree.ROOT / name).read_text() for name in ("docs/differences.md", "tests/cases.md")]
+    pages = [
+        (tree.ROOT / name).read_text() for name in ("docs/internals/rulings.md", "tests/cases.md")
+    ]
     listed = set(re.findall(r"^\| ([A-Z][0-9]{1,2}) \|", "\n".join(pages), re.MULTILINE))
     cited = {
         number: source.path for source in tree.sources() for number in pattern.findall(source.text)
@@ -106,5 +108,5 @@ def test_cited_numbers_are_documented(pattern: re.Pattern[str]) -> None:
 
     missing = {number: path for number, path in cited.items() if number not in listed}
     assert missing == {}, (
-        "docs/differences.md and tests/reports.toml have no such row: add it, or cite another"
+        "docs/internals/rulings.md and tests/reports.toml have no such row: add it, or cite another"
     )
