@@ -62,11 +62,11 @@ class TutorialError(Exception):
     """The tutorial failed."""
 
 
-def extract_section(text: str) -> str:
+def extract_section(text: str, section: str = SECTION) -> str:
     """Return the tutorial section of a page, without its heading."""
-    _, heading, body = text.partition(f"{SECTION}\n")
+    _, heading, body = text.partition(f"{section}\n")
     if not heading:
-        raise TutorialError(f"there is no section {SECTION!r}")
+        raise TutorialError(f"there is no section {section!r}")
     return re.split(r"^## ", body, maxsplit=1, flags=re.MULTILINE)[0]
 
 
@@ -202,13 +202,13 @@ def env_with_kubectl() -> dict[str, str]:
     return {**os.environ, "PATH": f"{os.environ['PATH']}:{built}"}
 
 
-def run_tutorial(page: Path, timeout_s: float) -> int:
+def run_tutorial(page: Path, timeout_s: float, section: str = SECTION) -> int:
     """Run the tutorial of a page and return its number of blocks."""
     if STALE_KUBECONFIG.exists():
         raise TutorialError(
             f"{STALE_KUBECONFIG} exists: stop the `unmoor sim up` that uses it, or remove it"
         )
-    parsed = parse_blocks(extract_section(page.read_text()))
+    parsed = parse_blocks(extract_section(page.read_text(), section))
     run_blocks(parsed, env_with_kubectl(), timeout_s)
     return len(parsed)
 

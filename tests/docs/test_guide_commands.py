@@ -1,0 +1,53 @@
+"""Checks the syntax of the commands in the guides, including those that no test can run."""
+
+import re
+import shlex
+
+import click
+import pytest
+
+from tests.support.docs import guides
+from tests.tidy import tree
+from unmoor.app.cli import main
+
+CALL = re.compile(r"(?:^|[|&;] +)unmoor ([^|&>#\n]+)", re.MULTILINE)
+BLOCKS = [
+    (page, block)
+    for page in guides.list_pages()
+    for block in guides.parse_blocks((tree.ROOT / page).read_text())
+]
+
+
+def parse(command, arguments):
+    """Raise a usage error for an unknown command or flag, without running anything."""
+    context = click.Context(command)
+    if isinstance(command, click.Group):
+        _, subcommand, rest = command.resolve_command(context, arguments)
+        parse(subcommand, rest)
+    else:
+        command.make_parser(context).parse_args(arguments)
+
+
+def test_every_call_has_known_commands_and_flags():
+    calls = {call for _, block in BLOCKS for call in CALL.findall(block.commands)}
+
+    assert any("--check-config" in call for call in calls)
+    for call in sorted(calls):
+        parse(main, shlex.split(call))
+
+
+@pytest.mark.parametrize("call", ["plna", "plan --smaple", "sim up --sped 2"])
+def test_mistyped_call_is_found(call):
+    with pytest.raises(click.UsageError):
+        parse(main, call.split())
+
+
+def test_every_block_is_run_or_says_why_not():
+    known = {"", guides.EXITS_WITH_1, guides.INSTALLS, guides.SIGNS}
+
+    unknown = [
+        (page, block.note)
+        for page, block in BLOCKS
+        if block.note not in known and not block.note.startswith(guides.NOT_RUN)
+    ]
+    assert unknown == [], "no test runs a block with this comment; see CONTRIBUTING.md"

@@ -1,0 +1,61 @@
+"""Runs the blocks of the guides that need a simulated cluster, a signer or the package index."""
+
+import os
+import subprocess
+
+import pytest
+
+from hack import tutorial
+from tests.support import controlplane
+from tests.support.docs import guides
+from tests.tidy import tree
+from unmoor import __version__
+
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+
+
+def run(commands, environment):
+    tutorial.run_blocks([tutorial.Block("", commands, ())], environment, timeout_s=500)
+
+
+@pytest.mark.parametrize(("page", "blocks"), [("docs/shutdown.md", 6), ("docs/drift.md", 3)])
+def test_every_block_runs_and_prints_documented_output(page, blocks):
+    controlplane.binaries_or_skip()  # for kubectl
+
+    assert tutorial.run_tutorial(tree.ROOT / page, 240, guides.TUTORIALS[page]) == blocks
+
+
+def test_readme_installs_a_command_that_works_outside_the_clone(tmp_path, capsys):
+    [block] = guides.find_blocks("README.md", guides.INSTALLS)
+    # HOME stays as it is, because pip's configuration is there.
+    commands = block.commands.replace("~/", f"{tmp_path}/").replace("$HOME", str(tmp_path))
+
+    run(f"{commands}cd {tmp_path}\nwhich unmoor\nunmoor version\nunmoor plan --sample", os.environ)
+
+    printed = capsys.readouterr().out
+    assert f"    {tmp_path}/.venvs/unmoor/bin/unmoor\n" in printed
+    assert __version__ in printed
+
+
+def test_agent_credentials_authenticate_as_the_agent(tmp_path, capsys):
+    [block] = guides.find_blocks("docs/agent.md", guides.SIGNS)
+    key, certificate = tmp_path / "ca.key", tmp_path / "ca.crt"
+    request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=clients"]
+    subprocess.run([*request, "-keyout", key, "-out", certificate], check=True, capture_output=True)
+    flags = {
+        "kube-apiserver": (f"--client-ca-file={certificate}",),
+        "kube-controller-manager": (
+            f"--cluster-signing-cert-file={certificate}",
+            f"--cluster-signing-key-file={key}",
+        ),
+    }
+    path = f"{controlplane.binaries_or_skip()}{os.pathsep}{os.environ['PATH']}"
+    (tmp_path / "plane").mkdir()
+
+    with controlplane.ControlPlane(directory=tmp_path / "plane", extra_args=flags) as plane:
+        run(
+            f"cd {tmp_path}\n{block.commands}kubectl --kubeconfig agent.kubeconfig auth whoami",
+            {"PATH": path, "HOME": str(tmp_path), "KUBECONFIG": str(plane.kubeconfig)},
+        )
+
+    assert "unmoor:agent:worker-1" in capsys.readouterr().out

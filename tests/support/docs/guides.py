@@ -1,0 +1,54 @@
+"""Finds the shell blocks of the README and the guides, and how a test runs each of them."""
+
+import re
+import textwrap
+from typing import NamedTuple
+
+from tests.tidy import tree
+
+BLOCK = re.compile(
+    r"(?:^ *<!-- (?P<note>[^\n]*) -->\n)?^ *```(?:sh|bash|console)\n(?P<commands>.*?)^ *```$",
+    re.MULTILINE | re.DOTALL,
+)
+TUTORIALS = {
+    "docs/tutorial.md": "# Tutorial",
+    "docs/shutdown.md": "# Tutorial",
+    "docs/drift.md": "# Try it",
+}
+"""The last section of these pages starts a simulated cluster, and hack/tutorial.py runs it."""
+EXITS_WITH_1 = "test: exits with 1"
+INSTALLS = "test: installs from the package index"
+SIGNS = "test: needs a cluster that signs certificates"
+NOT_RUN = "not run: "
+
+
+class ShellBlock(NamedTuple):
+    note: str
+    """The comment on the line before the block, or an empty string."""
+    commands: str
+
+
+def list_pages():
+    """Return the README and the guides. The commands in performance.md are benchmarks."""
+    docs = tree.ROOT / "docs"
+    pages = (
+        tree.ROOT / "README.md",
+        *sorted(docs.glob("*.md")),
+        *sorted(docs.glob("details/*.md")),
+    )
+    return [tree.relative(page) for page in pages if page.name != "performance.md"]
+
+
+def parse_blocks(text):
+    return [
+        ShellBlock(match["note"] or "", textwrap.dedent(match["commands"]))
+        for match in BLOCK.finditer(text)
+    ]
+
+
+def find_blocks(page, *notes):
+    """Return the page's blocks that have one of these comments and are not part of a tutorial."""
+    text = (tree.ROOT / page).read_text()
+    if page in TUTORIALS:
+        text = text.partition(f"{TUTORIALS[page]}\n")[0]
+    return [block for block in parse_blocks(text) if block.note in notes]
