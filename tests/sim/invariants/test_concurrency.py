@@ -17,6 +17,7 @@ def start_command(harness: InvariantHarness, node: str, cpu: str = "1", **status
     harness.pod(f"on-{node}", cpu, on=node)
     nodes = [{"name": node, "uid": harness.truth.get("Node", node)["metadata"]["uid"]}]
     spec = {"method": "drift", "nodes": nodes, "moves": {"node/target": [f"default/on-{node}"]}}
+    spec["moved"] = status.pop("owners", [])
     ref, body = DISRUPTIONS.ref(node), {"metadata": {"name": node}, "spec": spec}
     call = ApiCall("create", ref, body=body)
     harness.write_as("unmoor-a", call, lambda: harness.server.create(ref, body))
@@ -56,3 +57,15 @@ def test_capacity_that_is_promised_twice_is_reported(cpu: str, messages: list[st
     start_command(harness, "b", cpu)
 
     assert harness.messages_for("no-capacity-is-promised-twice") == messages
+
+
+@pytest.mark.parametrize(("cooldown_s", "violations"), [(0.0, 0), (300.0, 1)])
+def test_a_workload_is_shared_only_without_a_cooldown(cooldown_s: float, violations: int) -> None:
+    harness = InvariantHarness()
+    harness.checker.tolerances.cooldown_s = cooldown_s
+    harness.node("target", cpu="4")
+    owners = [{"kind": "ReplicaSet", "namespace": "default", "name": "web", "uid": "web"}]
+    start_command(harness, "a", owners=owners)
+    start_command(harness, "b", owners=owners)
+
+    assert len(harness.messages_for("no-capacity-is-promised-twice")) == violations

@@ -157,6 +157,17 @@ def test_node_deleted_before_its_replacement_initialized_is_reported() -> None:
     assert harness.messages_for(NODE) == ["replacement m was never initialized"]
 
 
+def test_only_a_command_that_dropped_a_node_may_skip_a_replacement() -> None:
+    for left_out, violations in (({}, 1), ({"b": {"reason": "Unfit"}}, 0)):
+        harness = InvariantHarness()
+        start_replacement(harness)
+        status = {"status": {"skipped": ["m"], "leftOut": left_out}}
+        harness.server.patch(DISRUPTIONS.ref("c"), status, subresource="status")
+        delete_as_unmoor(harness, "Node", "a")
+
+        assert len(harness.messages_for(NODE)) == violations
+
+
 def restart_replacement(harness: InvariantHarness) -> None:
     """A user has just deleted a command before its replacement initialized."""
     start_replacement(harness)
