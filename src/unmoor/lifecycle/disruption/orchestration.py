@@ -24,7 +24,7 @@ import msgspec
 from unmoor.lifecycle.disruption import events, replacements, stall_marking
 from unmoor.lifecycle.disruption.drivers import get_driver
 from unmoor.lifecycle.disruption.phases import (
-    AwaitingProvisioner,
+    AwaitingProvisioning,
     AwaitingRecovery,
     AwaitingValidation,
     CommandFinished,
@@ -36,12 +36,12 @@ from unmoor.lifecycle.disruption.phases import (
     NoCandidatesLeft,
     NodesDeleted,
     NodesUncordoned,
-    Phase,
-    ReplacementPhase,
+    ReplacementSituation,
+    Situation,
     TemporarilyBlocked,
     Transitioning,
     ValidationFailed,
-    determine_phase,
+    determine_situation,
     memory_for_phase,
     track_writes,
 )
@@ -114,27 +114,29 @@ def reconcile(
     state = memory_for_phase(command, memory or Memory(), moment)
     claims = replacements.track_claims(view, command, state.claims)
     state = msgspec.structs.replace(state, claims=claims)
-    phase = determine_phase(view, command, state, moment)
+    situation = determine_situation(view, command, state, moment)
     excluded_nodes = _excluded_marked_nodes(view, command)[:MAX_NODE_WRITES_PER_STEP]
     # Excluding nodes does not restart the validation wait of the others.
-    ready_at = state.ready_at if isinstance(phase, ExcludingNodes) else None
+    ready_at = state.ready_at if isinstance(situation, ExcludingNodes) else None
     uncordon_step = Step[Memory](
         effects=tuple(_uncordon_node(node, command) for node in excluded_nodes),
         memory=msgspec.structs.replace(state, ready_at=ready_at, writing_uids=()),
     )
-    return join(uncordon_step, _reconcile_phase(view, command, phase, state, moment))
+    return join(uncordon_step, _reconcile_situation(view, command, situation, state, moment))
 
 
-def _reconcile_phase(
-    view: View, command: Disruption, phase: Phase, memory: Memory, moment: Moment
+def _reconcile_situation(
+    view: View, command: Disruption, situation: Situation, memory: Memory, moment: Moment
 ) -> Step[Memory]:
-    match phase:
+    match situation:
         case MarkingNodes(nodes):
             patches = tuple(
                 _cordon_node(view, n, command) for n in nodes[:MAX_NODE_WRITES_PER_STEP]
             )
             notices = events.cordon_events(command, nodes[:MAX_NODE_EVENTS])
-            return Step(effects=(*patches, *notices), memory=track_writes(phase, memory, moment))
+            return Step(
+                effects=(*patches, *notices), memory=track_writes(situation, memory, moment)
+            )
         case AwaitingValidation(since, read_step, message):
             waiting = report_step(events.progress_verdict(command, message))
             state = msgspec.structs.replace(memory, ready_at=since, writing_uids=())
@@ -146,16 +148,16 @@ def _reconcile_phase(
             | ReplacementsFailed()
             | TemporarilyBlocked()
         ):
-            return _reconcile_replacements(view, command, phase, moment)
+            return _reconcile_replacements(view, command, situation, moment)
         case Transitioning() | NoCandidatesLeft() | NodesDeleted() | CommandFinished():
-            return _transition(view, command, phase, moment)
+            return _transition(view, command, situation, moment)
         case NodesUncordoned() | ExcludingNodes() | ValidationFailed() | Completing():
-            return _finish_or_exclude(command, phase, moment)
+            return _finish_or_exclude(command, situation, moment)
         case DeletingNodes():
-            state = track_writes(phase, memory, moment)
+            state = track_writes(situation, memory, moment)
             progress = stall_marking.reconcile(view, command, state, moment)
-            return join(progress, _delete_nodes(view, command, phase, moment))
-        case AwaitingProvisioner(cause):
+            return join(progress, _delete_nodes(view, command, situation, moment))
+        case AwaitingProvisioning(cause):
             requeue_at = moment.after(view.settings.timing.replacement_poll_interval_s)
             return report_step(events.paused_verdict(command, cause), wake_at=requeue_at)
         case AwaitingRecovery(owners):
@@ -166,10 +168,13 @@ def _reconcile_phase(
 
 
 def _reconcile_replacements(
-    view: View, command: Disruption, phase: ReplacementPhase | TemporarilyBlocked, moment: Moment
+    view: View,
+    command: Disruption,
+    situation: ReplacementSituation | TemporarilyBlocked,
+    moment: Moment,
 ) -> Step[Memory]:
     requeue_at = moment.after(replacements.poll_interval_s(view, command, moment))
-    match phase:
+    match situation:
         case CreatingReplacements(new):
             return replacements.create(view, command, new, moment)
         case RecordingReplacements(created):
@@ -186,7 +191,7 @@ def _reconcile_replacements(
             )
             return report_step(progress, wake_at=requeue_at)
         case ReplacementsFailed():
-            return _fail(view, command, phase, moment)
+            return _fail(view, command, situation, moment)
         case never:
             assert_never(never)
 
@@ -194,10 +199,10 @@ def _reconcile_replacements(
 def _transition(
     view: View,
     command: Disruption,
-    phase: Transitioning | NoCandidatesLeft | NodesDeleted | CommandFinished,
+    situation: Transitioning | NoCandidatesLeft | NodesDeleted | CommandFinished,
     moment: Moment,
 ) -> Step[Memory]:
-    match phase:
+    match situation:
         case Transitioning(target, eviction_priorities, skipped):
             was_launching = command.phase is DisruptionPhase.LAUNCHING
             metrics = [replacements.wait_time_metric(command, moment)] if was_launching else []
@@ -248,10 +253,10 @@ def _late_workloads(view: View, command: Disruption, moment: Moment) -> tuple[Mo
 
 def _finish_or_exclude(
     command: Disruption,
-    phase: NodesUncordoned | ExcludingNodes | ValidationFailed | Completing,
+    situation: NodesUncordoned | ExcludingNodes | ValidationFailed | Completing,
     moment: Moment,
 ) -> Step[Memory]:
-    match phase:
+    match situation:
         case NodesUncordoned(nodes):
             return _cancel(command, nodes, moment)
         case ExcludingNodes(verdicts):
@@ -274,7 +279,7 @@ def _finish_or_exclude(
             )
             return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,))
         case Completing():
-            return _succeed(command, phase, moment)
+            return _succeed(command, situation, moment)
         case never:
             assert_never(never)
 
@@ -359,21 +364,24 @@ def _cancel(command: Disruption, nodes: tuple[Node, ...], moment: Moment) -> Ste
 
 
 def _delete_nodes(
-    view: View, command: Disruption, phase: DeletingNodes, moment: Moment
+    view: View, command: Disruption, situation: DeletingNodes, moment: Moment
 ) -> Step[Memory]:
-    driver, pending = get_driver(view), phase.pending[:MAX_NODE_WRITES_PER_STEP]
+    driver, pending = get_driver(view), situation.pending[:MAX_NODE_WRITES_PER_STEP]
+    remaining = situation.remaining
     effects = [effect for node in pending for effect in driver.delete(view, command, node)]
     verdict = events.progress_verdict(
         command,
-        f"waiting for nodes to terminate ({len(phase.remaining)} left): {phase.remaining[0].name}",
+        f"waiting for nodes to terminate ({len(remaining)} left): {remaining[0].name}",
     )
     requeue_at = moment.after(view.settings.timing.drain_poll_interval_s)
     return join(report_step(verdict, wake_at=requeue_at), Step(effects=tuple(effects)))
 
 
-def _succeed(command: Disruption, phase: Completing, moment: Moment) -> Step[Memory]:
-    done, note = DisruptionPhase.SUCCEEDED, phase.message
-    patch = _patch_status(command, done, moment, message=note, unschedulable=phase.unschedulable)
+def _succeed(command: Disruption, situation: Completing, moment: Moment) -> Step[Memory]:
+    done, note = DisruptionPhase.SUCCEEDED, situation.message
+    patch = _patch_status(
+        command, done, moment, message=note, unschedulable=situation.unschedulable
+    )
     if not note:
         return Step(effects=(patch,))
     verdict = events.recovery_abandoned_verdict(command, note)

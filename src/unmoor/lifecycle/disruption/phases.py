@@ -1,6 +1,7 @@
 """Works out what a command must do next, from its Disruption, nodes and replacements.
 
-That depends on ``status.phase``:
+The result is a ``Situation``, which is derived on each step and never stored. It depends on the
+stored ``status.phase``:
 
 * Pending: cordon the nodes, wait, then validate on fresh state.
 * Launching: create the replacements, wait for them, then validate again.
@@ -15,7 +16,7 @@ the command, it is cancelled.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypeAlias, assert_never
+from typing import Any, NamedTuple, TypeAlias, assert_never
 
 import msgspec
 
@@ -112,7 +113,7 @@ class TemporarilyBlocked(msgspec.Struct, frozen=True):
     verdicts: tuple[Verdict, ...]
 
 
-class AwaitingProvisioner(msgspec.Struct, frozen=True):
+class AwaitingProvisioning(msgspec.Struct, frozen=True):
     """No node would be launched for an evicted pod right now, so the command pauses."""
 
     cause: str
@@ -170,18 +171,18 @@ class CommandFinished(msgspec.Struct, frozen=True):
     """The Disruption is in a final phase."""
 
 
-ReplacementPhase: TypeAlias = (
+ReplacementSituation: TypeAlias = (
     CreatingReplacements | RecordingReplacements | AwaitingReplacements | ReplacementsFailed
 )
-Phase: TypeAlias = (
+Situation: TypeAlias = (
     NodesUncordoned
     | ExcludingNodes
     | MarkingNodes
     | AwaitingValidation
     | TemporarilyBlocked
-    | AwaitingProvisioner
+    | AwaitingProvisioning
     | ValidationFailed
-    | ReplacementPhase
+    | ReplacementSituation
     | Transitioning
     | NoCandidatesLeft
     | DeletingNodes
@@ -192,26 +193,32 @@ Phase: TypeAlias = (
 )
 
 
-def determine_phase(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+def determine_situation(
+    view: View, command: Disruption, memory: Memory, moment: Moment
+) -> Situation:
     if not command.phase.is_final:
         check_node = get_driver(view).check_node
         nodes = _filter_undeleted(view, stall.list_remaining_nodes(view, command))
         if kept := tuple(filter(None, (check_node(view, command, n, moment) for n in nodes))):
             return ExcludingNodes(kept)
-    phase = _determine_next(view, command, memory, moment)
+    situation = _determine_next(view, command, memory, moment)
     # A paused command can still be cancelled, but it does not advance or time out.
-    is_progress = isinstance(phase, Transitioning | CreatingReplacements | ReplacementsFailed)
-    if is_progress or (isinstance(phase, DeletingNodes) and phase.pending):
+    is_progress = isinstance(situation, Transitioning | CreatingReplacements | ReplacementsFailed)
+    if is_progress or (isinstance(situation, DeletingNodes) and situation.pending):
         cause = get_mode(view.identity).check_provisioner(view, moment)
-        return AwaitingProvisioner(cause) if cause and _has_nodes_to_keep(view, command) else phase
-    return phase
+        return (
+            AwaitingProvisioning(cause)
+            if cause and _has_nodes_to_keep(view, command)
+            else situation
+        )
+    return situation
 
 
 def _has_nodes_to_keep(view: View, command: Disruption) -> bool:
     return bool(_filter_undeleted(view, stall.list_remaining_nodes(view, command)))
 
 
-def _determine_next(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+def _determine_next(view: View, command: Disruption, memory: Memory, moment: Moment) -> Situation:
     match command.phase:
         case DisruptionPhase.PENDING:
             return _while_pending(view, command, memory, moment)
@@ -231,7 +238,7 @@ def _filter_undeleted(view: View, nodes: Sequence[Node]) -> tuple[Node, ...]:
     return tuple(node for node in nodes if not ownership.is_being_removed(view, node))
 
 
-def _while_pending(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+def _while_pending(view: View, command: Disruption, memory: Memory, moment: Moment) -> Situation:
     nodes = stall.list_remaining_nodes(view, command)
     if uncordoned := tuple(node for node in nodes if _was_uncordoned(view, node, command)):
         return NodesUncordoned(uncordoned)
@@ -246,9 +253,8 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
         return _exclude_unwritable(view, command, memory, MarkingNodes(unmarked), moment)
     if not nodes:
         return NoCandidatesLeft()
-    quiet_s = get_validation_delay_s(view, command)
-    message = "nodes are cordoned"
-    failure = _validate(view, command, memory, _candidates(results), (quiet_s, message), moment)
+    wait = _ValidationWait(get_validation_delay_s(view, command), "nodes are cordoned")
+    failure = _validate(view, command, memory, _candidates(results), wait, moment)
     if failure is not None:
         return failure
     if over_budget := revalidate_budgets(view, command, _candidates(results), moment):
@@ -260,7 +266,7 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
     return _start_deleting(view, command, memory, remaining, moment)
 
 
-def _while_launching(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+def _while_launching(view: View, command: Disruption, memory: Memory, moment: Moment) -> Situation:
     if not command.nodes:
         return NoCandidatesLeft()
     nodes = stall.list_remaining_nodes(view, command)
@@ -288,8 +294,8 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
         return state
     if blocked:
         return TemporarilyBlocked(blocked)
-    message = "replacements are ready"
-    failure = _validate(view, command, memory, _candidates(results), (0.0, message), moment)
+    wait = _ValidationWait(0.0, "replacements are ready")
+    failure = _validate(view, command, memory, _candidates(results), wait, moment)
     return failure or _start_deleting(view, command, memory, remaining, moment)
 
 
@@ -312,23 +318,27 @@ def _build_context(
     return DisruptionContext(view, moment, memory.simulator, excluded).for_command(command)
 
 
+class _ValidationWait(NamedTuple):
+    """How long to wait before validating, and the progress message to show meanwhile."""
+
+    delay_s: float
+    message: str
+
+
 def _validate(
     view: View,
     command: Disruption,
     memory: Memory,
     nodes: Sequence[Candidate],
-    quiet: tuple[float, str],
+    wait: _ValidationWait,
     moment: Moment,
 ) -> AwaitingValidation | ExcludingNodes | ValidationFailed | None:
-    """List the pods with a live read, then validate the whole command. None means valid.
-
-    ``quiet``: the time to wait before validating, and the progress message meanwhile.
-    """
-    quiet_s, message = quiet
+    """List the pods with a live read, then validate the whole command. None means valid."""
+    delay_s, message = wait
     since = moment.mono if memory.ready_at is None else memory.ready_at
     method = get_method(command)
     cordoned = [candidate.node for candidate in nodes]
-    step = live_reads.ensure_pods_listed(view, cordoned, method, since + quiet_s, moment)
+    step = live_reads.ensure_pods_listed(view, cordoned, method, since + delay_s, moment)
     if step is not None:
         return AwaitingValidation(since, step, message)
     if validation.can_skip_simulation(view, command, nodes):
@@ -398,7 +408,7 @@ def _unmarked(nodes: Sequence[Node], command: Disruption) -> tuple[Node, ...]:
     return tuple(node for node in nodes if node.disruption != command.name)
 
 
-def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Moment) -> Situation:
     is_cancellable = get_driver(view).drains_before_deleting
     if (command.unreplaced_uids or is_cancellable) and not command.nodes:
         return NoCandidatesLeft()
@@ -430,26 +440,28 @@ def _exclude_unwritable(
     view: View,
     command: Disruption,
     memory: Memory,
-    phase: MarkingNodes | DeletingNodes,
+    situation: MarkingNodes | DeletingNodes,
     moment: Moment,
-) -> Phase:
+) -> Situation:
     """Exclude nodes whose writes keep being rejected, so they do not block other commands."""
-    state = track_writes(phase, memory, moment)
+    state = track_writes(situation, memory, moment)
     if moment.mono < state.writing_since + view.settings.timing.rejected_write_timeout_s:
-        return phase
-    driver, is_deleting = get_driver(view), isinstance(phase, DeletingNodes)
-    written = ((n, driver.get_deleted_object(view, n) if is_deleting else n) for n in phase.pending)
+        return situation
+    driver, is_deleting = get_driver(view), isinstance(situation, DeletingNodes)
+    written = (
+        (n, driver.get_deleted_object(view, n) if is_deleting else n) for n in situation.pending
+    )
     writes = ((node, view.observation(QueryKind.WRITE, obj.uid)) for node, obj in written if obj)
     rejected = tuple(
         events.write_rejected_verdict(command, node, obs.problem)
         for node, obs in writes
         if obs is not None and obs.problem and obs.at.mono > state.writing_since
     )
-    return ExcludingNodes(rejected) if rejected else phase
+    return ExcludingNodes(rejected) if rejected else situation
 
 
-def track_writes(phase: MarkingNodes | DeletingNodes, memory: Memory, moment: Moment) -> Memory:
-    uids = tuple(node.uid for node in phase.pending)
+def track_writes(situation: MarkingNodes | DeletingNodes, memory: Memory, moment: Moment) -> Memory:
+    uids = tuple(node.uid for node in situation.pending)
     if memory.writing_uids == uids:
         return memory
     return msgspec.structs.replace(
@@ -457,7 +469,7 @@ def track_writes(phase: MarkingNodes | DeletingNodes, memory: Memory, moment: Mo
     )
 
 
-def _while_recovering(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+def _while_recovering(view: View, command: Disruption, memory: Memory, moment: Moment) -> Situation:
     unrecovered = workload_recovery.find_unrecovered(
         view, command.moved, command.metadata.creation_timestamp
     )
