@@ -38,7 +38,7 @@ NODE_CLAIM_ONLY = {
     Constraint.REQUIREMENTS,
     Constraint.INSTANCE_TYPE,
     Constraint.LIMITS,
-    Constraint.PROVISIONER,
+    Constraint.NODE_POOL,
     Constraint.ON_HOLD,
 }
 """No node fails these, so they have no conformance case."""

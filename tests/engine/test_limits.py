@@ -109,7 +109,7 @@ def test_invalid_limits_allow_nothing(value: Any) -> None:
     (reason,) = remaining.check({})
 
     assert remaining.problem.startswith("provisioner/default: spec.limits.resources.cpu")
-    assert (reason.constraint, reason.destination) == (Constraint.PROVISIONER, "default")
+    assert (reason.constraint, reason.destination) == (Constraint.NODE_POOL, "default")
     assert reason.message == remaining.problem
 
 

@@ -99,7 +99,7 @@ def choose_offering(
 def build_labels(
     instance_type: InstanceType, *, zone: str, capacity_type: str, extra: dict[str, str]
 ) -> dict[str, str]:
-    """Return a machine's labels; those of the type and offering override ``extra``."""
+    """Return a new node's labels; those of the type and offering override ``extra``."""
     offerings = instance_type.offerings
     zone_id = next((offering.zone_id for offering in offerings if offering.zone == zone), "")
     return {

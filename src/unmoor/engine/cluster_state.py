@@ -117,7 +117,7 @@ class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     node_pool: str = ""
     capacity: Resources = {}
     replacement_since: float = 0.0
-    """When the NodeClaim was created, if it is a replacement; see ``Machine.replacement_since``."""
+    """The creation time of a replacement NodeClaim; see ``NodeClaim.replacement_since``."""
 
     @property
     def is_up(self) -> bool:

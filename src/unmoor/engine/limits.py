@@ -50,7 +50,7 @@ class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
             subject = self.terms.limits
             return (
                 FilterFailure(
-                    Constraint.PROVISIONER, subject, self.problem, destination=self.node_pool
+                    Constraint.NODE_POOL, subject, self.problem, destination=self.node_pool
                 ),
             )
         return tuple(

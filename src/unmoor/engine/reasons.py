@@ -50,7 +50,7 @@ class Constraint(StrEnum):
     INSTANCE_TYPE = "instance type"
     """No instance type is compatible, large enough and available."""
     LIMITS = "limits"
-    PROVISIONER = "provisioner"
+    NODE_POOL = "provisioner"
     """The NodePool is unusable, or there is none."""
     ON_HOLD = "provisioner on hold"
     """The NodePool could host the pod, but launches nothing for now."""
@@ -66,7 +66,7 @@ UNRESOLVABLE = frozenset(
         Constraint.NODE_SELECTOR,
         Constraint.NODE_AFFINITY,
         Constraint.REQUIREMENTS,
-        Constraint.PROVISIONER,
+        Constraint.NODE_POOL,
     )
 )
 """Constraints that neither more capacity nor moving other pods would satisfy."""
@@ -90,7 +90,7 @@ class FilterFailure(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         """Format as ``resources: cpu: 500m short``; a NodePool's problem needs no prefix."""
-        if self.constraint is Constraint.PROVISIONER:
+        if self.constraint is Constraint.NODE_POOL:
             return self.message
         subject = f"{join_limited((self.subject,))}: " if self.subject else ""
         # The value is in JSON output, so it keeps the name of the older API.

@@ -45,12 +45,18 @@ def proves_absence(
         view.node_claims_for_instance(provider_id) if node_claim is None else (node_claim,)
     )
     if node_claims:
-        return not any(predates_visibility(view, observation, owner) for owner in node_claims)
+        return not any(may_be_too_new_to_list(view, observation, owner) for owner in node_claims)
     created = (node.metadata.creation_timestamp for node in view.nodes_by_provider_id(provider_id))
     return not any(_is_in_window(view, observation, timestamp) for timestamp in created)
 
 
-def predates_visibility(view: View, observation: Observation[Any], node_claim: NodeClaim) -> bool:
+def may_be_too_new_to_list(
+    view: View, observation: Observation[Any], node_claim: NodeClaim
+) -> bool:
+    """Return whether the cloud was queried so soon after the launch that it may omit the instance.
+
+    EC2 is eventually consistent: for a while, it reports a new instance as not found.
+    """
     launch = view.observation(QueryKind.LAUNCH, node_claim.launch_token)
     window_s = view.settings.timing.instance_visibility_timeout_s
     # If this process made the launch call, also check the monotonic clock, which cannot jump.

@@ -33,7 +33,7 @@ MAX_SHOWN_CHARS = 200
 class FieldError(msgspec.Struct, frozen=True, order=True):
     """One validation error: object, field, value, problem and remedy.
 
-    ``object`` is written as ``provisioner/default``; ``field`` is the API field path.
+    ``object`` is written as ``nodepool/default``; ``field`` is the API field path.
     """
 
     object: str

@@ -1,4 +1,4 @@
-"""Evidence that a node's NodeClaim is running, independent of the cloud API.
+"""Evidence that a node's machine is running, independent of the cloud API.
 
 If the cloud does not find an instance, unmoor may have queried the wrong account or region. A
 renewed kubelet Lease, or a fencing plug-in that reports the power as on, overrules that answer. A

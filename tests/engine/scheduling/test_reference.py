@@ -338,7 +338,7 @@ def test_unusable_node_pool_is_skipped_and_reported() -> None:
     assert solve(make_state(broken, template()), [pod("p")]).node_claims[0].node_pool == "default"
     (failure,) = solve(make_state(broken), [pod("p")]).unschedulable[("default", "p")]
     assert (failure.constraint, failure.destination, failure.message) == (
-        Constraint.PROVISIONER,
+        Constraint.NODE_POOL,
         "broken",
         "spec.weight is 200",
     )
@@ -385,7 +385,7 @@ def test_no_pods_give_empty_result() -> None:
 def test_no_nodes_and_no_node_pools_is_reported() -> None:
     plan = solve(make_state(), [pod("p")])
 
-    assert reasons(plan) == {Constraint.PROVISIONER}
+    assert reasons(plan) == {Constraint.NODE_POOL}
 
 
 def test_every_pod_is_placed_or_unschedulable() -> None:

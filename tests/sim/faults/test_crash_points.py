@@ -155,7 +155,7 @@ def _spec(**fields: object) -> JSON:
 
 def is_renewed(harness: CrashHarness) -> bool:
     phases = {(obj.get("status") or {}).get("phase") for obj in harness.all("Disruption")}
-    is_done = phases == {"Succeeded"} and harness.truth.get("Machine", "m1") is None
+    is_done = phases == {"Succeeded"} and harness.truth.get("NodeClaim", "m1") is None
     return is_done and has_node_count(harness, 1) and len(harness.running()) == 1
 
 

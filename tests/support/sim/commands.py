@@ -41,7 +41,7 @@ def initialize_replacement(harness: InvariantHarness, name: str = "m") -> None:
     ]
     ref = MACHINES.ref(name)
     harness.server.patch(ref, {"status": {"conditions": conditions}}, subresource="status")
-    uid = harness.truth.get("Machine", name)["metadata"]["uid"]  # type: ignore[index]
+    uid = harness.truth.get("NodeClaim", name)["metadata"]["uid"]  # type: ignore[index]
     status = {"status": {"launched": {name: uid}}}
     harness.server.patch(DISRUPTIONS.ref("c"), status, subresource="status")
 

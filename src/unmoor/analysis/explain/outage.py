@@ -1,6 +1,6 @@
 """Explains a node that is shutting down, NotReady, or tainted out-of-service.
 
-It never claims that a NodeClaim is off: only ``unmoor rescue`` and the controller query the cloud.
+It never claims that a machine is off: only ``unmoor rescue`` and the controller query the cloud.
 """
 
 from __future__ import annotations

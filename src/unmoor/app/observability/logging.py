@@ -175,7 +175,7 @@ def _quote(value: object) -> str:
 class LogObserver:
     """Logs every step of the controller.
 
-    ``trace`` supplies the history of a crashed step, and ``view`` the labels of a machine.
+    ``trace`` supplies the history of a crashed step, and ``view`` the labels of a NodeClaim.
     """
 
     def __init__(self, clock: Clock) -> None:

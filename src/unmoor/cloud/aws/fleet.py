@@ -126,7 +126,7 @@ def _build(inputs: LaunchInputs, choices: Sequence[OfferingChoice]) -> FleetRequ
             override["Priority"] = float(rank)
         overrides[option.name] = override
         by_template.setdefault(name, []).append(override)
-    own_tags = {tags.MACHINE: request.node_claim, tags.LAUNCH_TOKEN: request.token}
+    own_tags = {tags.NODE_CLAIM: request.node_claim, tags.LAUNCH_TOKEN: request.token}
     if request.node_class.kind == EC2_NODE_CLASS:
         own_tags[names.NODE_CLAIM_TAG] = request.node_claim
     instance_tags = {"Name": request.node_claim} | _shared_tags(inputs) | own_tags

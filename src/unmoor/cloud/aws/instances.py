@@ -161,7 +161,7 @@ def _convert(item: JSON) -> CloudInstance:
         capacity_type=names.SPOT if item.get("InstanceLifecycle") == "spot" else names.ON_DEMAND,
         cluster=instance_tags.get(tags.MANAGED_BY, ""),
         token=instance_tags.get(tags.LAUNCH_TOKEN, ""),
-        node_claim=instance_tags.get(tags.MACHINE, ""),
+        node_claim=instance_tags.get(tags.NODE_CLAIM, ""),
         image=item.get("ImageId", ""),
         subnet=item.get("SubnetId", ""),
         security_groups=tuple(sorted(group["GroupId"] for group in item.get("SecurityGroups", ()))),

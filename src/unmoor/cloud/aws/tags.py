@@ -11,7 +11,7 @@ MANAGED_BY = names.MANAGED_BY
 """The cluster name. Garbage collection and the IAM policy select by this tag, which no other
 controller sets."""
 CLUSTER_PREFIX = "kubernetes.io/cluster/"
-MACHINE = "unmoor.dev/machine"
+NODE_CLAIM = "unmoor.dev/machine"
 LAUNCH_TOKEN = "unmoor.dev/launch-token"  # noqa: S105 - a tag key
 POOL = (names.PROVISIONER_NAME, names.NODE_POOL)
 """Reported as labels, since garbage collection keeps the instances of a pool that it cannot see."""

@@ -424,7 +424,7 @@ class ReferenceScheduler:
             by_node_pool.insert(0, nearest)
         if not by_node_pool:
             message = "no nodes, and no pool to launch one"
-            return (FilterFailure(Constraint.PROVISIONER, "", message),)
+            return (FilterFailure(Constraint.NODE_POOL, "", message),)
         return tuple(chain.from_iterable(by_node_pool))
 
     def destinations(self, info: PodInfo) -> tuple[list[FilterFailures], list[FilterFailures]]:
@@ -463,7 +463,7 @@ class ReferenceScheduler:
     ) -> FilterFailures:
         if template.problem:
             subject = INSUFFICIENT_CAPACITY if template.is_config_valid else template.node_pool
-            return (FilterFailure(Constraint.PROVISIONER, subject, template.problem),)
+            return (FilterFailure(Constraint.NODE_POOL, subject, template.problem),)
         # Report other failures before limits, since raising a limit would not fix them.
         node_claim = PendingNodeClaim(self._next_name(), template, template.types)
         fit = fit_node_claim(info, topo, node_claim)

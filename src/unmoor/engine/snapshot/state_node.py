@@ -50,7 +50,7 @@ class NodeSources(msgspec.Struct, frozen=True):
     has_overdue_taints: bool = False
     is_externally_drained: bool = False
     has_name_conflict: bool = False
-    """An unrelated node has this machine's name."""
+    """An unrelated node has this NodeClaim's name."""
     nominated: tuple[Pod, ...] = ()
     pool_label: str = names.PROVISIONER_NAME
     """Names the pool of a node without a claim. The other version's pool may have the same name."""
@@ -162,7 +162,7 @@ def _from_node(sources: NodeSources, node: Node) -> StateNode:
 
 def _from_node_claim(sources: NodeSources) -> StateNode:
     node_claim = sources.node_claim
-    assert node_claim is not None, "a StateNode needs a node or a machine"
+    assert node_claim is not None, "a StateNode needs a node or a NodeClaim"
     name = to_state_name(node_claim.name, has_name_conflict=sources.has_name_conflict)
     return StateNode(
         name=name,

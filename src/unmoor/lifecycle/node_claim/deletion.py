@@ -161,7 +161,7 @@ def _is_launch_unknown(view: View, node_claim: NodeClaim) -> bool:
     listed = view.observation(QueryKind.INSTANCES, view.identity.cluster)
     if listed is None or listed.result is None:
         return True
-    return instance_status.predates_visibility(view, listed, node_claim)
+    return instance_status.may_be_too_new_to_list(view, listed, node_claim)
 
 
 def other_claimants(view: View, node_claim: NodeClaim, provider_id: str) -> tuple[NodeClaim, ...]:

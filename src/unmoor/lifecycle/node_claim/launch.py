@@ -1,6 +1,6 @@
 """Launches exactly one instance for a NodeClaim, even if responses are lost.
 
-Each attempt has a token, ``<Machine UID>-<n>``. The number is persisted one step *before* the cloud
+Each attempt has the token ``<claim UID>-<n>``. The number is persisted one step *before* the cloud
 call, and a token always maps to the same instance. A lost response is retried with the same token;
 only a definite failure increments the number. Garbage collection finds instances whose token has no
 NodeClaim.

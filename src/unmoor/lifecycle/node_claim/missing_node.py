@@ -82,7 +82,7 @@ def delete_node_claim(view: View, node_claim: NodeClaim, moment: Moment) -> Step
         return read_step
     if (
         view.node(node_claim.node_name) is None
-    ):  # Otherwise the pods belong to another Machine's node.
+    ):  # Otherwise the pods belong to the node of another NodeClaim.
         read = live_reads.list_missing_node_pods(view, node_claim)
         read_step = live_reads.ensure_fresh(view, read, 0.0, moment)
         if read_step is not None:

@@ -46,7 +46,7 @@ MAX_LISTED_TARGETS = 4
 """Nodes and NodePools whose failures a message lists; the others are counted."""
 
 
-_NAME_THEIR_NODE_POOL = frozenset({Constraint.PROVISIONER, Constraint.LIMITS})
+_NAME_THEIR_NODE_POOL = frozenset({Constraint.NODE_POOL, Constraint.LIMITS})
 
 
 class CreatedCounts(msgspec.Struct, frozen=True):
@@ -327,7 +327,7 @@ def _format_failures(failures: tuple[FilterFailure, ...]) -> str:
 def _is_misconfigured(group: list[FilterFailure]) -> bool:
     """True for a NodePool that can launch nothing, whatever capacity the cloud has."""
     return bool(group[0].destination) and all(
-        failure.constraint is Constraint.PROVISIONER and failure.subject != INSUFFICIENT_CAPACITY
+        failure.constraint is Constraint.NODE_POOL and failure.subject != INSUFFICIENT_CAPACITY
         for failure in group
     )
 

@@ -129,8 +129,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         bool | None,
         "featureGates.driftEnabled",
         parsers.parse_bool,
-        "false: drift is off; true: includes adopted Machines; unset: only Machines that unmoor "
-        "created",
+        "false: drift is off; true: includes adopted nodes; unset: only nodes that unmoor created",
     ] = None
     drain_deadline_s: Annotated[
         float | None,

@@ -102,9 +102,9 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
         float, "interval at which unchanged objects are reconciled again"
     ] = 1 * MINUTE
     consistency_check_interval_s: Annotated[
-        float, "interval between consistency checks of a Machine and its node"
+        float, "interval between consistency checks of a NodeClaim and its node"
     ] = 10 * MINUTE
-    drift_check_interval_s: Annotated[float, "interval between drift checks of a Machine"] = (
+    drift_check_interval_s: Annotated[float, "interval between drift checks of a NodeClaim"] = (
         2 * MINUTE
     )
     nominated_node_check_interval_s: Annotated[
@@ -112,13 +112,13 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     ] = 30.0
     # NodeClaims and instances
     machine_gc_interval_s: Annotated[
-        float, "interval between garbage collections of Machines whose instance is gone"
+        float, "interval between garbage collections of NodeClaims whose instance is gone"
     ] = 2 * MINUTE
     machine_gc_grace_period_s: Annotated[
-        float, "minimum time since launch before a Machine is garbage collected"
+        float, "minimum time since launch before a NodeClaim is garbage collected"
     ] = 10.0
     instance_gc_startup_interval_s: Annotated[
-        float, "interval between the first garbage collections of instances without a Machine"
+        float, "interval between the first garbage collections of instances without a NodeClaim"
     ] = 10.0
     instance_gc_interval_s: Annotated[
         float, "interval between later instance garbage collections"
@@ -131,12 +131,12 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
         "eventual consistency window after a launch, during which not-found does not mean that an "
         "instance is gone",
     ] = 5 * MINUTE
-    registration_timeout_s: Annotated[float, "timeout for a Machine's node to register"] = (
+    registration_timeout_s: Annotated[float, "timeout for a NodeClaim's node to register"] = (
         15 * MINUTE
     )
     missing_node_timeout_s: Annotated[
         float,
-        "how long a Machine whose node disappeared unexpectedly waits for it to register again",
+        "how long a NodeClaim whose node disappeared unexpectedly waits for it to register again",
     ] = 1 * HOUR
     launch_backoff_s: Annotated[
         float, "initial backoff after a launch with an unknown outcome; doubles"

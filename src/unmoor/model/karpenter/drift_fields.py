@@ -1,7 +1,7 @@
 """How each Provisioner and AWSNodeTemplate field causes drift.
 
-Static: Machines drift when the field changes, never because a node or instance was edited.
-Dynamic: the field allows several values, and a Machine drifts when its own is no longer one.
+Static: NodeClaims drift when the field changes, never because a node or instance was edited.
+Dynamic: the field allows several values, and a NodeClaim drifts when its own is no longer one.
 Behavioural: the field configures the controller and never causes drift.
 """
 
@@ -34,14 +34,14 @@ class DriftField(msgspec.Struct, frozen=True):
 
 
 class DriftReason(StrEnum):
-    """Why a Machine has drifted, using Karpenter's reasons, in order of precedence."""
+    """Why a NodeClaim has drifted, using Karpenter's reasons, in order of precedence."""
 
-    PROVISIONER = "ProvisionerDrifted"
+    NODE_POOL = "ProvisionerDrifted"
     REQUIREMENTS = "RequirementsDrifted"
     IMAGE = "AMIDrift"
     SECURITY_GROUPS = "SecurityGroupDrift"
     SUBNET = "SubnetDrift"
-    NODE_TEMPLATE = "NodeTemplateDrift"
+    NODE_CLASS = "NodeTemplateDrift"
 
     def for_api(self, api: KarpenterApi) -> str:
         return _V1_REASONS.get(self, self) if api is KarpenterApi.V1 else self
@@ -53,8 +53,8 @@ class DriftReason(StrEnum):
 
 
 _V1_REASONS: dict[str, str] = {
-    DriftReason.PROVISIONER: "NodePoolDrifted",
-    DriftReason.NODE_TEMPLATE: "NodeClassDrift",
+    DriftReason.NODE_POOL: "NodePoolDrifted",
+    DriftReason.NODE_CLASS: "NodeClassDrift",
 }
 
 

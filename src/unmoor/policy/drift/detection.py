@@ -42,7 +42,7 @@ from unmoor.policy.drift.static import (
 )
 
 CLOUD_REASONS = (DriftReason.IMAGE, DriftReason.SECURITY_GROUPS, DriftReason.SUBNET)
-TEMPLATE_REASONS = (*CLOUD_REASONS, DriftReason.NODE_TEMPLATE)
+TEMPLATE_REASONS = (*CLOUD_REASONS, DriftReason.NODE_CLASS)
 """Drift reasons that depend on the node template, including those that need the cloud."""
 UNCONFIRMED = "the next refresh of the selectors must confirm the difference"
 
@@ -79,7 +79,7 @@ class DriftResult(msgspec.Struct, frozen=True):
 def detect_drift(view: View, node_claim: NodeClaim, node_pool: NodePool) -> DriftResult:
     """Compare a NodeClaim with what its NodePool would launch now."""
     diffs = [
-        DriftDifference(DriftReason.PROVISIONER, change)
+        DriftDifference(DriftReason.NODE_POOL, change)
         for change in diff_node_pool(node_claim, node_pool)
     ]
     nodes = view.nodes_by_provider_id(node_claim.provider_id)
@@ -94,7 +94,7 @@ def detect_drift(view: View, node_claim: NodeClaim, node_pool: NodePool) -> Drif
     dynamic, unknown = _detect_cloud_drift(view, node_claim, template)
     diffs += dynamic
     static = diff_template(node_claim, template)
-    diffs += [DriftDifference(DriftReason.NODE_TEMPLATE, change) for change in static]
+    diffs += [DriftDifference(DriftReason.NODE_CLASS, change) for change in static]
     return DriftResult(tuple(diffs), unknown)
 
 

@@ -86,8 +86,8 @@ def get_missing_annotations(
     """
     existing, terms = node_claim.metadata.annotations, node_pool.terms
     reasons = {
-        terms.pool_hash: DriftReason.PROVISIONER,
-        terms.class_hash: DriftReason.NODE_TEMPLATE,
+        terms.pool_hash: DriftReason.NODE_POOL,
+        terms.class_hash: DriftReason.NODE_CLASS,
     }
     missing = [key for key in reasons if not is_current(existing.get(key, ""))]
     if not missing:
@@ -124,8 +124,8 @@ def find_inherited_drift(view: View, claim: NodeClaim, pool: NodePool) -> str:
     if (drifted := claim.condition(CLAIM_DRIFTED)) is not None and drifted.is_true:
         return drifted.reason or CLAIM_DRIFTED
     for key, source, reason in (
-        (names.KARPENTER_POOL_HASH, pool, DriftReason.PROVISIONER),
-        (names.KARPENTER_CLASS_HASH, get_node_class(view, pool), DriftReason.NODE_TEMPLATE),
+        (names.KARPENTER_POOL_HASH, pool, DriftReason.NODE_POOL),
+        (names.KARPENTER_CLASS_HASH, get_node_class(view, pool), DriftReason.NODE_CLASS),
     ):
         current, version = source.metadata.annotations if source else {}, f"{key}-version"
         is_comparable = key in annotations and key in current and version in current

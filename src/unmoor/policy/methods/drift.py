@@ -1,4 +1,4 @@
-"""The drift method: replaces nodes whose NodeClaim has the ``MachineDrifted`` condition.
+"""The drift method: replaces nodes whose NodeClaim has the ``Drifted`` condition.
 
 Nodes are never updated in place. Replacement is blocked in three cases:
 

@@ -99,7 +99,7 @@ class ChangeLog:
             self._signatures[signature] = (typed(pod) if cached is None else cached[0], now)
 
     def _is_created_by_unmoor(self, entry: WriteRecord) -> bool:
-        is_new = kind_of(entry.obj) == "Machine" and entry.type == "ADDED"
+        is_new = kind_of(entry.obj) == "NodeClaim" and entry.type == "ADDED"
         return is_new and uid_of(entry.obj) in self._truth.created_node_claims
 
     @property
@@ -118,7 +118,7 @@ class ChangeLog:
         """Return the target's name and that of its node or NodeClaim."""
         kind, _, name = target.partition("/")
         if kind == "machine":
-            node_claim = self._truth.get("Machine", name) or {}
+            node_claim = self._truth.get("NodeClaim", name) or {}
             provider_id = get_status(node_claim).get("providerID", "")
             counterparts = self._truth.nodes_for(provider_id)
         else:
@@ -181,12 +181,12 @@ def _scheduling_fields(obj: JSON) -> Any:
             return [obj["spec"], meta.get("labels"), is_deleting(obj), is_terminal]
         case "Node":
             return node_scheduling_fields(obj)
-        case "Machine":
+        case "NodeClaim":
             ignored = {"conditions", "lastPodEventTime"}
             status_fields = {k: v for k, v in status.items() if k not in ignored}
             # A launch writes the labels of the chosen instance type before the status.
             return [meta.get("labels"), status_fields, is_deleting(obj)]
-        case "Provisioner" | "DaemonSet":
+        case "NodePool" | "DaemonSet":
             return [obj.get("spec"), is_deleting(obj)]
         case _:
             return None

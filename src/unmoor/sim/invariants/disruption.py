@@ -71,7 +71,7 @@ class CostInvariant:
         if all(node is None or is_deleting(node) for node in nodes):
             return  # A user deleted the nodes, so their pods need the replacements at any price.
         old_prices = [self._node_prices.get(c["uid"]) for c in candidates]
-        replacements = [m for m in self._truth.all("Machine") if uid_of(m) in launched.values()]
+        replacements = [m for m in self._truth.all("NodeClaim") if uid_of(m) in launched.values()]
         new_prices = [self._price(m) for m in replacements]
         before, after = (sum(p or 0.0 for p in old_prices), sum(p or 0.0 for p in new_prices))
         if None in old_prices or None in new_prices:
@@ -430,9 +430,9 @@ class BudgetInvariant:
         del writer
         obj, now_s = entry.obj, self._truth.time_s()
         match kind_of(obj):
-            case "Provisioner" if obj["kind"] == "NodePool":
+            case "NodePool" if obj["kind"] == "NodePool":
                 self._record_budgets(name_of(obj), json.dumps(obj["spec"]["disruption"]["budgets"]))
-            case "Provisioner":
+            case "NodePool":  # A Provisioner has its budgets in an annotation.
                 self._record_budgets(name_of(obj), get_annotations(obj).get(names.BUDGETS, ""))
             case "Node" if entry.type == "DELETED":
                 self._disrupting_since.pop(uid_of(obj), None)
@@ -440,7 +440,7 @@ class BudgetInvariant:
             case "Node":
                 self._record_readiness(obj)
                 self._record_disrupting(obj)
-            case "Machine" if is_deleting(obj) or entry.type == "DELETED":
+            case "NodeClaim" if is_deleting(obj) or entry.type == "DELETED":
                 provider_id = get_status(obj).get("providerID", "")
                 for node in self._truth.nodes_for(provider_id):
                     self._record_disrupting(node)

@@ -4,7 +4,7 @@ The history is built from every write to the server, and objects are its raw JSO
 unmoor's decision code, because a checker that shares a bug with it cannot detect that bug. The
 margins excuse only what an unmoor process cannot know.
 
-The checks name kinds and conditions as v1alpha5 does. On v1, the queries and ``kind_of`` translate.
+The checks name kinds and conditions as v1 does. On v1alpha5, the queries and ``kind_of`` translate.
 """
 
 from __future__ import annotations
@@ -147,8 +147,8 @@ class GroundTruth(msgspec.Struct, eq=False):
         return KarpenterApi.V1ALPHA5 if is_v1alpha5 else KarpenterApi.V1
 
     def _objects(self, kind: str) -> Mapping[tuple[str, str], JSON]:
-        tables = self.server.store.tables
-        return tables[kind if kind in tables else _V1_KINDS[kind]].objects
+        served = _V1_KINDS if self.api is KarpenterApi.V1 else _V1ALPHA5_KINDS
+        return self.server.store.tables[served.get(kind, kind)].objects
 
     def typed(self, body: JSON) -> Any:
         """Decode a server object into its model type, cached per version."""
@@ -169,14 +169,14 @@ class GroundTruth(msgspec.Struct, eq=False):
     def node_claims_for(self, provider_id: str) -> list[JSON]:
         if not provider_id:
             return []
-        return [m for m in self.all("Machine") if get_status(m).get("providerID") == provider_id]
+        return [m for m in self.all("NodeClaim") if get_status(m).get("providerID") == provider_id]
 
     def nodes_for(self, provider_id: str) -> list[JSON]:
         nodes = self.all("Node") if provider_id else ()
         return [node for node in nodes if node["spec"].get("providerID") == provider_id]
 
     def node_pool_for(self, node: JSON) -> JSON | None:
-        return self.get("Provisioner", pool_name(node))
+        return self.get("NodePool", pool_name(node))
 
     def instance_for(self, provider_id: str) -> JSON | None:
         return self.get("Instance", provider_id.rpartition("/")[2]) if provider_id else None
@@ -252,7 +252,7 @@ class GroundTruth(msgspec.Struct, eq=False):
             self._record_pod(entry)
         elif kind == "Node":
             self._record_node(entry, writer)
-        elif kind == "Machine":
+        elif kind == "NodeClaim":
             self._record_node_claim(entry, writer)
         elif kind == "Disruption":
             self._record_command(entry, writer)
@@ -268,7 +268,7 @@ class GroundTruth(msgspec.Struct, eq=False):
                 return entry.type != "DELETED" and (
                     old is None or node_scheduling_fields(old) != node_scheduling_fields(new)
                 )
-            case "Machine":
+            case "NodeClaim":
                 if old is None:
                     return not writer
                 return _without_pod_events(old) != _without_pod_events(new)
@@ -299,7 +299,7 @@ class GroundTruth(msgspec.Struct, eq=False):
             self.created_node_claims[uid_of(entry.obj)] = (writer, self.time_s())
         status = entry.obj.get("status") or {}
         provider_id = status.get("providerID")
-        if has_condition(entry.obj, "MachineInitialized"):
+        if has_condition(entry.obj, "Initialized"):
             self.initialized_node_claims.add(uid_of(entry.obj))
         if provider_id and entry.type == "DELETED":
             self.orphaned_at[provider_id] = self.time_s()
@@ -355,9 +355,9 @@ def typed(body: JSON) -> Any:
 
 
 def kind_of(obj: JSON) -> str:
-    """Return the kind of an object or owner reference, by its name in v1alpha5."""
+    """Return the kind of an object or owner reference, by its name in v1."""
     kind = str(obj.get("kind", ""))
-    return _V1ALPHA5_KINDS.get(kind, kind)
+    return _V1_KINDS.get(kind, kind)
 
 
 def pool_name(obj: JSON) -> str:
@@ -469,6 +469,6 @@ def get_status(obj: JSON | None) -> JSON:
 
 def has_condition(obj: JSON | None, condition: str) -> bool:
     conditions = get_status(obj).get("conditions") or ()
-    if obj is not None and obj.get("kind") == "NodeClaim":
-        condition = condition.removeprefix("Machine")
+    if obj is not None and obj.get("kind") == "Machine":
+        condition = KarpenterApi.V1ALPHA5.condition_type(condition)
     return any((entry["type"], entry["status"]) == (condition, "True") for entry in conditions)

@@ -64,7 +64,7 @@ def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]
 def _in_flight_replacements(truth: GroundTruth, command: JSON) -> Iterator[str]:
     """Yield the command's NodeClaims that were never initialized."""
     replacement_names = {r["name"] for r in command["spec"].get("replacements") or ()}
-    for node_claim in truth.all("Machine"):
+    for node_claim in truth.all("NodeClaim"):
         is_replacement = (
             name_of(node_claim) in replacement_names
             and uid_of(node_claim) in truth.created_node_claims
@@ -104,7 +104,7 @@ def _deleted_nodes_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _deleted_node_claims_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
-    for node_claim in truth.all("Machine"):
+    for node_claim in truth.all("NodeClaim"):
         if is_deleting(node_claim) and truth.is_managed_node_claim(node_claim):
             yield (f"machine {name_of(node_claim)} was deleted but still exists", _ref(node_claim))
 
@@ -116,7 +116,7 @@ def _instances_have_node_claims(truth: GroundTruth) -> Iterator[LivenessGap]:
     about it.
     """
     tokens = set()
-    for node_claim in truth.all("Machine"):
+    for node_claim in truth.all("NodeClaim"):
         attempt = get_annotations(node_claim).get(names.LAUNCH_ATTEMPT, "")
         tokens.add(f"{uid_of(node_claim)}-{attempt}")
     for instance in truth.all("Instance"):
@@ -127,7 +127,7 @@ def _instances_have_node_claims(truth: GroundTruth) -> Iterator[LivenessGap]:
             continue
         node_pool = names.get_pool_name(spec.get("labels") or {})
         claimed = [n for n in truth.all("Node") if name_of(n) == name_of(instance)]
-        if node_pool and truth.get("Provisioner", node_pool) is None and claimed:
+        if node_pool and truth.get("NodePool", node_pool) is None and claimed:
             continue
         state = (
             "but its Machine has not recorded it"
@@ -138,7 +138,7 @@ def _instances_have_node_claims(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _node_claims_have_instances(truth: GroundTruth) -> Iterator[LivenessGap]:
-    for node_claim in truth.all("Machine"):
+    for node_claim in truth.all("NodeClaim"):
         provider_id = get_status(node_claim).get("providerID", "")
         if not truth.is_managed_node_claim(node_claim):
             continue
@@ -149,10 +149,8 @@ def _node_claims_have_instances(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 def _node_claims_are_up_or_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
     """A NodeClaim that never registers is eventually deleted."""
-    for node_claim in truth.all("Machine"):
-        if truth.is_managed_node_claim(node_claim) and not has_condition(
-            node_claim, "MachineRegistered"
-        ):
+    for node_claim in truth.all("NodeClaim"):
+        if truth.is_managed_node_claim(node_claim) and not has_condition(node_claim, "Registered"):
             yield (
                 f"machine {name_of(node_claim)} never registered and was not deleted",
                 _ref(node_claim),
@@ -188,7 +186,7 @@ def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
 def _replacements_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
     """After its command ends, a replacement is an ordinary NodeClaim or is gone."""
     active = {name_of(c) for c in truth.all("Disruption") if is_active(c)}
-    for node_claim in truth.all("Machine"):
+    for node_claim in truth.all("NodeClaim"):
         name = replacements.replacement_for(node_claim)
         if name and name not in active and truth.is_managed_node_claim(node_claim):
             yield (
@@ -245,13 +243,13 @@ def _node_pool_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]:
 
     A NodePool that has nodes or NodeClaims, but no NodeClaim that unmoor manages, is exempt.
     """
-    for node_pool in truth.all("Provisioner"):
+    for node_pool in truth.all("NodePool"):
         owned = [
             obj
-            for obj in (*truth.all("Machine"), *truth.all("Node"))
+            for obj in (*truth.all("NodeClaim"), *truth.all("Node"))
             if pool_name(obj) == name_of(node_pool)
         ]
-        node_claims = [obj for obj in owned if kind_of(obj) == "Machine"]
+        node_claims = [obj for obj in owned if kind_of(obj) == "NodeClaim"]
         if is_deleting(node_pool) or (
             owned and not any(map(truth.is_managed_node_claim, node_claims))
         ):
@@ -278,7 +276,7 @@ def _pods_are_scheduled(truth: GroundTruth) -> Iterator[LivenessGap]:
     A pod whose node selector names a NodePool that a user has deleted is excused, because only that
     pool could launch a node with the label. The pod counts again if the pool is recreated.
     """
-    pools = {name_of(pool): pool for pool in truth.all("Provisioner") if not is_deleting(pool)}
+    pools = {name_of(pool): pool for pool in truth.all("NodePool") if not is_deleting(pool)}
     has_unlimited_node_pool = any(not pool["spec"].get("limits") for pool in pools.values())
     for pod in truth.all("Pod") if has_unlimited_node_pool else ():
         selected = names.get_pool_name(pod["spec"].get("nodeSelector") or {})

@@ -119,7 +119,7 @@ def _has_consolidation(node_pool: JSON) -> bool:
     return bool((node_pool["spec"].get("consolidation") or {}).get("enabled"))
 
 
-def _never_overdue(_truth: GroundTruth, _node: JSON, _provisioner: JSON) -> str:
+def _never_overdue(_truth: GroundTruth, _node: JSON, _node_pool: JSON) -> str:
     return ""
 
 
@@ -149,7 +149,7 @@ def _expiration_overdue(truth: GroundTruth, node: JSON, node_pool: JSON) -> str:
 # tests/policy.
 
 
-def _may_drift(_provisioner: JSON) -> bool:
+def _may_drift(_node_pool: JSON) -> bool:
     return True
 
 

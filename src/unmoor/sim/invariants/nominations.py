@@ -119,7 +119,7 @@ class NominationChecker:
     def _observe(self, _resource: Resource[Any], entry: WriteRecord) -> None:
         if kind_of(entry.obj) in spare_capacity.SCHEDULING_KINDS:
             self._cache_key = None
-        if kind_of(entry.obj) == "Machine":
+        if kind_of(entry.obj) == "NodeClaim":
             self._check_capacity(entry.obj)
         if entry.obj.get("kind") == "Disruption":
             self._record_command(entry)
@@ -155,9 +155,9 @@ class NominationChecker:
             uids = [uid_of(body) for body in existing if _still_needs_node(truth, body)]
             truth.nominations.update(dict.fromkeys(uids, (target, batch.at_s)))
             truth.nominated_node_claims |= {
-                uid_of(node_claim) for node_claim in (truth.get("Machine", name),) if node_claim
+                uid_of(node_claim) for node_claim in (truth.get("NodeClaim", name),) if node_claim
             }
-            created = truth.get("Machine", name) if name in batch.created else None
+            created = truth.get("NodeClaim", name) if name in batch.created else None
             if created is not None:
                 self._unlaunched[uid_of(created)] = (keys, cutoff)
                 self._intended_pods[uid_of(created)] = frozenset(uids)
@@ -229,7 +229,7 @@ class NominationChecker:
         if truth.bound_at.get(uid_of(pod), -inf) > nominated_at:
             return
         name = previous.removeprefix(NODE_CLAIM_PREFIX)
-        node_claim = truth.get("Machine", name)
+        node_claim = truth.get("NodeClaim", name)
         if (
             previous == target
             or node_claim is None

@@ -38,7 +38,7 @@ def check_node_claim_needed(
     pending_uids = truth.uids_needing_capacity(staleness_s)
     pods_per_node_claim = nominations.count_pods_per_node_claim(truth, pending_uids)
     same_batch, covered, in_flight = 0, 0, []
-    for node_claim in truth.all("Machine"):
+    for node_claim in truth.all("NodeClaim"):
         is_in_flight = not is_deleting(node_claim) and not (node_claim.get("status") or {}).get(
             "nodeName"
         )
@@ -111,13 +111,13 @@ class LimitsInvariant:
         A NodeClaim created by a user counts only once launched, since its launch may be impossible.
         """
         truth, owner = self._truth, _node_pool_name(node_claim)
-        node_pool = truth.get("Provisioner", owner)
+        node_pool = truth.get("NodePool", owner)
         limits = {} if node_pool is None else get_limits(node_pool)
         if not limits:
             return
         counted = {uid_of(node_claim)}
         replaced_ids = replacements.replaced_provider_ids(truth, node_claim)
-        for other in truth.all("Machine"):
+        for other in truth.all("NodeClaim"):
             provider_id = get_status(other).get("providerID", "")
             creator, at = truth.created_node_claims.get(uid_of(other), ("", truth.time_s()))
             is_unseen = creator != writer and at > truth.time_s() - staleness_s
@@ -143,7 +143,7 @@ class LimitsInvariant:
         """
         if self._node_claim_capacity(old) == self._node_claim_capacity(node_claim):
             return
-        existing = {uid_of(other) for other in self._truth.all("Machine")}
+        existing = {uid_of(other) for other in self._truth.all("NodeClaim")}
         self._snapshots = {uid: s for uid, s in self._snapshots.items() if uid in existing}
         affected = (s for s in self._snapshots.values() if uid_of(node_claim) in s.node_claims)
         messages = (message for s in affected for message in s.violations(self._total_usage(s)))
@@ -153,7 +153,7 @@ class LimitsInvariant:
         """Sum the snapshot's objects that still exist, counting each instance once."""
         capacities: list[Resources] = []
         seen: set[str] = set()
-        for node_claim in self._truth.all("Machine"):
+        for node_claim in self._truth.all("NodeClaim"):
             provider_id = get_status(node_claim).get("providerID", "")
             if uid_of(node_claim) in snapshot.node_claims and provider_id not in seen:
                 seen |= {provider_id} - {""}

@@ -53,7 +53,7 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
             is_managed = entry.old is not None and (
                 truth.is_managed_node(obj) or _is_unclaimed(truth, obj)
             )
-        case "Machine":
+        case "NodeClaim":
             is_managed = truth.is_managed_node_claim(obj)
         case "Instance":
             is_managed = obj["spec"].get("cluster") == truth.cluster
@@ -63,7 +63,7 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
             is_managed = write.call.subresource == "eviction"
         case "Lease":
             is_managed = _is_managed_lease(truth, obj)
-        case "Provisioner" | "AWSNodeTemplate":
+        case "NodePool" | "EC2NodeClass":
             is_managed = entry.old is not None and user_owned_fields(
                 entry.old
             ) == user_owned_fields(entry.obj)
@@ -436,10 +436,7 @@ def _node_claim_deletion_is_justified(
         ]
         yield from (f"pod {name_of(pod)} is on its node" for pod in pods)
         return
-    if (
-        has_condition(old, "MachineRegistered")
-        and name_of(instance) not in checker.truth.deleted_nodes
-    ):
+    if has_condition(old, "Registered") and name_of(instance) not in checker.truth.deleted_nodes:
         yield "its node is not being deleted and its instance is running"
 
 
@@ -514,7 +511,7 @@ _CHECKS_BY_KIND: dict[str, tuple[tuple[str, SafetyCheck], ...]] = {
         ("a-cordon-of-a-person-stays", user_cordon_is_kept),
         ("a-node-goes-for-a-reason", _node_deletion_is_justified),
     ),
-    "Machine": (
+    "NodeClaim": (
         ("the-finalizer-holds", _finalizer_outlasts_instance),
         ("a-machine-goes-for-a-reason", _node_claim_deletion_is_justified),
         ("a-machine-is-made-for-a-pod", _node_claim_is_needed),

@@ -28,8 +28,7 @@ from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
-from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.model.kinds import NODE_POOLS, PODS, served_as
+from unmoor.model.kinds import NODE_POOLS, PODS
 from unmoor.model.state.snapshot import View
 from unmoor.sim.invariants import ground_truth, replacements
 from unmoor.sim.invariants.ground_truth import (
@@ -42,10 +41,7 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 
-SCHEDULING_KINDS = sorted(
-    served_as(kind, KarpenterApi.V1ALPHA5).kind
-    for kind in {*STATE_KINDS, *VIEW_KINDS} - {NODE_POOLS.kind}
-)
+SCHEDULING_KINDS = sorted({*STATE_KINDS, *VIEW_KINDS} - {NODE_POOLS.kind})
 """NodePools are omitted, because these checks never launch new capacity."""
 MAX_DOMAINS = 2**31 - 1
 
@@ -131,7 +127,7 @@ def _uncertain_targets(truth: GroundTruth, created: JSON, writer: str, cutoff: f
     that are reserved as a command's replacements.
     """
     uncertain = {name for name, at in truth.capacity_changed_at.items() if at > cutoff}
-    for node_claim in truth.all("Machine"):
+    for node_claim in truth.all("NodeClaim"):
         creator, at = truth.created_node_claims.get(uid_of(node_claim), (writer, 0.0))
         is_same_batch = creator == writer and uid_of(node_claim) not in truth.nominated_node_claims
         is_hidden = at > cutoff and (creator != writer or is_same_batch)
@@ -170,7 +166,7 @@ def scheduling_node_name(truth: GroundTruth, target: str) -> str:
     ``target`` is ``node/NAME`` or ``machine/NAME``.
     """
     kind, _, name = target.partition("/")
-    node_claim = truth.get("Machine", name) if kind == "machine" else None
+    node_claim = truth.get("NodeClaim", name) if kind == "machine" else None
     provider_id = ((node_claim or {}).get("status") or {}).get("providerID", "")
     nodes = (n for n in truth.all("Node") if n["spec"].get("providerID") == provider_id)
     node = next(nodes, None) if provider_id else None
@@ -240,4 +236,4 @@ def build_true_state(
 
 
 def _is_overridden(node_claims: Mapping[str, JSON], obj: JSON) -> bool:
-    return kind_of(obj) == "Machine" and name_of(obj) in node_claims
+    return kind_of(obj) == "NodeClaim" and name_of(obj) in node_claims

@@ -169,7 +169,7 @@ class InterruptionInjector:
     def _surviving_node_claims(self, instance: str, known_for_s: float) -> Iterator[Ref]:
         """Yield the live managed NodeClaims that have had this instance for ``known_for_s``."""
         truth = self._truth
-        for node_claim in truth.all("Machine"):
+        for node_claim in truth.all("NodeClaim"):
             provider_id = (node_claim.get("status") or {}).get("providerID", "")
             if (
                 provider_id.endswith(f"/{instance}")

@@ -23,7 +23,7 @@ ONE_IN = 3
 """One seed in this many has a provisioning scenario."""
 GREEN = "green"
 """The name of an extra NodePool with a higher weight and only two zones. It always has limits,
-because some pods cannot run on its machines.
+because some pods cannot run on its nodes.
 """
 LOGS = "logs"
 """An extra DaemonSet."""

@@ -32,12 +32,12 @@ OVERSIZED_ONE_IN = 8
 
 
 def _is_oversized(seed: int) -> bool:
-    """Some scenarios start with oversized machines, for consolidation to replace."""
+    """Some scenarios start with oversized nodes, for consolidation to replace."""
     return Random(f"swarm/dear/{seed}").randrange(OVERSIZED_ONE_IN) == 0
 
 
 def oversized_types(seed: int, choices: Sequence[str]) -> tuple[str, ...]:
-    """Return oversized instance types if the seed starts with oversized machines, otherwise ()."""
+    """Return oversized instance types if the seed starts with oversized nodes, otherwise ()."""
     return tuple(name for name in OVERSIZED_TYPES if name in choices) if _is_oversized(seed) else ()
 
 
@@ -115,7 +115,7 @@ def _draw_repack_settings(seed: int) -> dict[str, str]:
 
 
 def _draw_repack_pool(seed: int) -> tuple[list[Manifest], list[tuple[str, str]], list[Manifest]]:
-    """Return a NodePool, its machines and a workload for a third of the scenarios that repack.
+    """Return a NodePool, its NodeClaims and a workload for a third of the scenarios that repack.
 
     Each pod needs a node of its own, so only several replacements save money on all of them.
     """

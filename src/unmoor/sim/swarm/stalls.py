@@ -145,7 +145,7 @@ class StallInjector:
         return "" if get_blocker() else f"disruption {name} went on although PDB {STUCK} forbids it"
 
     def _is_spare_gone_or_used(self) -> bool:
-        node_claim = self._truth.get("Machine", SPARE)
+        node_claim = self._truth.get("NodeClaim", SPARE)
         node = get_status(node_claim).get("nodeName")
         return node_claim is None or bool(node and any(map(is_workload, self._truth.pods_on(node))))
 

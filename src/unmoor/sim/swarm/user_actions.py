@@ -146,7 +146,7 @@ def name_ref(obj: JSON) -> Ref:
 def node_claim_name(node: JSON) -> str:
     """Return the name of the node's NodeClaim, or ""."""
     owners = node["metadata"].get("ownerReferences") or []
-    return next((str(owner["name"]) for owner in owners if kind_of(owner) == "Machine"), "")
+    return next((str(owner["name"]) for owner in owners if kind_of(owner) == "NodeClaim"), "")
 
 
 MAX_NODE_CLAIMS = 9
@@ -157,7 +157,7 @@ select its node.
 """
 EMPTY_TTL = "ttlSecondsAfterEmpty"
 
-# Nodes and machines.
+# Nodes and NodeClaims.
 
 
 async def delete_node(user: UserClient) -> None:
