@@ -1,6 +1,7 @@
 """The HTML plan in a real browser. `make screenshots` saves the images for the README."""
 
 import os
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -17,6 +18,7 @@ from tests.support.tools import require
 from unmoor.analysis.plan.schema import PlanTotals
 from unmoor.app.cli import main
 from unmoor.app.render.page import render_page
+from unmoor.app.render.plan_wording import escape_unprintable
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 expect.set_options(timeout=30_000)  # milliseconds; allows for a busy host
@@ -96,13 +98,14 @@ async def test_search_blockers_and_colors_change_the_map(browser: Browser, tmp_p
         tiles = page.locator(".tile:visible")
 
         await page.get_by_role("searchbox").fill("WEB-2-1 m5")
-        await expect(tiles).to_contain_text("node-2")
+        await expect(tiles).to_have_attribute("title", re.compile("^node-2,"))
         await expect(tiles).to_have_class("tile level-2")
         await page.get_by_label("Color by").select_option("cost")
         await expect(tiles).to_have_class("tile level-0")
         await page.get_by_role("searchbox").clear()
         await page.locator("#blockers button").first.click()
-        await expect(tiles).to_contain_text("node-3")
+        await expect(tiles).to_have_attribute("title", re.compile("^node-3,"))
+        await expect(tiles).to_contain_text("m5.xlargeus-east-1a")
         await tiles.click()
         await expect(page.locator("#node")).to_contain_text("can't replace with a cheaper node")
         await page.locator("#blockers button").first.click()
@@ -114,7 +117,9 @@ async def test_injected_markup_stays_text(browser: Browser, tmp_path: Path) -> N
         await page.get_by_label("Next step").click()
         await page.locator(TILES).first.click()
 
-        assert await page.locator("#node h2").text_content() == f"{INJECTION_PAYLOAD}node-0"
+        assert await page.locator("#node h2").text_content() == escape_unprintable(
+            f"{INJECTION_PAYLOAD}node-0"
+        )
         await expect(page.locator("img")).to_have_count(0)
 
 
@@ -141,7 +146,7 @@ async def test_one_of_100000_pods_on_5000_nodes_is_found(browser: Browser, tmp_p
         await page.locator("#search").fill("shop/web-4998-19")
 
         await expect(page.locator("#position")).to_contain_text("2,500 nodes")
-        await expect(page.locator(TILES)).to_contain_text(["node-4998removed", "node-499980%"])
+        await expect(page.locator(TILES)).to_contain_text(["removed", "80%"])
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])

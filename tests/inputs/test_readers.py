@@ -198,7 +198,7 @@ def test_empty_kubelet_config_and_fifo_are_named(tmp_path: Path) -> None:
     assert "pipe.conf: not a regular file" in str(*parsed.errors)
 
 
-@pytest.mark.parametrize("output", ["text", "json", "html"])
+@pytest.mark.parametrize("output", ["text", "markdown", "json", "html"])
 def test_plan_reports_a_stray_file_once(tmp_path: Path, output: str) -> None:
     (tmp_path / "cluster.json").write_bytes(encode_list(node("a"), pod("p", "a")))
     (tmp_path / "stray.json").write_text('{"hello": 1}')

@@ -185,7 +185,7 @@ def test_budget_is_not_blamed_for_a_node_that_would_stay_anyway():
 
     assert (budget.reason, budget.remedy) == ("budget-spent", "")
     assert "requires disk In [ssd]" in note.message
-    assert blocker.remedy.startswith("none, since a would stay anyway: not all pods would schedule")
+    assert blocker.next_obstacle.startswith("node a would stay anyway: not all pods would schedule")
 
 
 @pytest.mark.parametrize(

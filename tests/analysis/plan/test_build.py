@@ -24,7 +24,7 @@ from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import BudgetUse, PlanDocument, PlanMove
-from unmoor.app.render import plan_summary
+from unmoor.app.render import plan_details, plan_wording
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import ConditionState
@@ -328,7 +328,7 @@ def test_a_rollout_is_planned_as_a_canary_a_bake_and_a_wave() -> None:
     assert (canary.stage, canary.bake_seconds, len(canary.nodes)) == ("canary", 180, 1)
     assert (wave.stage, len(wave.nodes)) == ("wave", 2)
     assert wave.start_seconds >= canary.duration_seconds + 180
-    assert plan_summary.describe_action(canary).startswith("drift canary: ")
+    assert plan_details.describe_action(canary).startswith("drift canary: ")
 
 
 @pytest.mark.slow
@@ -347,4 +347,4 @@ def test_blocker_estimate_in_a_large_cluster_is_close_to_a_full_plan() -> None:
 
     assert (blocker.is_approximate, replanned.is_approximate) == (True, False)
     assert blocker.saving_per_hour == pytest.approx(replanned.saving_per_hour, rel=0.15)
-    assert plan_summary.describe_blocker_saving(plan, blocker).startswith("about ")
+    assert " about " in plan_wording.format_blocker_saving(plan, blocker)

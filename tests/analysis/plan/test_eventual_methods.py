@@ -243,7 +243,7 @@ def test_without_a_grace_period_the_blocker_of_an_expired_node_is_named(blocker)
     items = [small_pool(), *due("a", "expiration"), *BLOCKERS[blocker]]
 
     assert valid_plan(items) == []
-    assert "expiration is blocked: pod shop/p" in read_report(items, "plan")
+    assert "expiration is blocked: pod shop/p" in read_report(items, "plan", "-v")
 
 
 def test_the_validator_rejects_a_forced_deletion_that_is_not_named():

@@ -67,7 +67,7 @@ def answers(dump: Path, node: str, image: str) -> dict[str, str]:
 def write_sheet(dump: Path, questions: dict[str, str], image: str) -> None:
     outputs = (
         f"\n$ unmoor {' '.join(arguments)}\n{unmoor(dump, *arguments)}"
-        for arguments in (["plan"], ["plan", "--image", image])
+        for arguments in (["plan", "-v"], ["plan", "-v", "--image", image])
     )
     dump.with_suffix(".txt").write_text("\n".join((*questions.values(), *outputs)), "utf-8")
 

@@ -63,7 +63,7 @@ def test_a_note_names_the_pools_that_are_left_to_karpenter():
 def test_the_top_blocker_names_the_budgets_and_not_just_the_pool():
     text = dump(with_budgets({"nodes": "0"}))
 
-    assert "the budgets of NodePool main" in report(text, "plan", "--nodepool", "main")
+    assert "The budget of NodePool main" in report(text, "plan", "--nodepool", "main")
 
 
 def test_explain_accepts_the_name_that_kubectl_prints():

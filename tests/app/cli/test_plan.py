@@ -30,6 +30,10 @@ def run(*arguments: str) -> Result:
     return CliRunner().invoke(main, ["plan", "--from", SAMPLE, *arguments], catch_exceptions=False)
 
 
+def flatten(text: str) -> str:
+    return " ".join(text.split())
+
+
 def plan_json(*arguments: str) -> Any:
     result = run(*arguments, "-o", "json")
     assert result.exit_code == 0, result.stderr
@@ -133,15 +137,15 @@ def test_ignored_setting_is_reported_as_having_no_effect() -> None:
     result = run("--set", "settings.cadence.nodeMetrics=x")
 
     assert result.exit_code == 0
-    assert "No effect unmoor ignores cadence.nodeMetrics" in " ".join(result.stdout.split())
+    assert "WHAT IF unmoor ignores cadence.nodeMetrics" in " ".join(result.stdout.split())
     assert "may change that" not in " ".join(result.stdout.split())
 
 
 def test_rollout_lists_only_eligible_nodes_as_blocked() -> None:
     scope = ("--provisioner", "cart", "--steps", "1")
 
-    assert "3 nodes eligible for drift" in run(*scope, "--image", "ami-new").stdout
-    assert "Blocked" not in run(*scope).stdout
+    assert "Drift is blocked on 3 nodes" in flatten(run(*scope, "--image", "ami-new").stdout)
+    assert "is blocked on" not in flatten(run(*scope).stdout)
 
 
 def test_consolidation_remedy_names_both_fields() -> None:
@@ -173,24 +177,24 @@ def run_on_node_pool(*arguments: str) -> Result:
 @pytest.mark.parametrize(
     ("edit", "code", "expected"),
     [
-        ("weight=3", 0, "a (consolidation)"),
-        ("disruption.consolidateAfter=Never", 0, "No command"),
-        ("disruption.consolidationPolicy=WhenEmpty", 0, "No command"),
-        ("disruption.budgets[0].nodes=0", 0, "budget-spent"),
-        ("limits.nodes=0", 0, "pool-bound"),
-        ("template.spec.expireAfter=1h", 0, "a (expiration)"),
-        ("template.metadata.labels.acme.io/team=x", 0, "a (drift)"),
-        ("consolidation.enabled=false", 0, "No command"),
+        ("weight=3", 0, "1. consolidation: "),
+        ("disruption.consolidateAfter=Never", 0, "removes no nodes"),
+        ("disruption.consolidationPolicy=WhenEmpty", 0, "removes no nodes"),
+        ("disruption.budgets[0].nodes=0", 0, "budget is used up"),
+        ("limits.nodes=0", 0, "a limit of the pool"),
+        ("template.spec.expireAfter=1h", 0, "1. expiration"),
+        ("template.metadata.labels.acme.io/team=x", 0, "1. drift"),
+        ("consolidation.enabled=false", 0, "removes no nodes"),
         ("disruptoin.consolidateAfter=1m", 2, 'did you mean "disruption"?'),
         ("disruption.consolidateAfter=soon", 2, "expected a duration"),
         ("weight=heavy", 2, 'nodepool/main: spec.weight cannot be "heavy"'),
     ],
 )
 def test_node_pool_is_edited_by_v1_fields(edit: str, code: int, expected: str) -> None:
-    result = run_on_node_pool("--steps", "2", "--set", f"nodepool/main.spec.{edit}")
+    result = run_on_node_pool("-v", "--steps", "2", "--set", f"nodepool/main.spec.{edit}")
 
     assert result.exit_code == code
-    assert expected in result.output
+    assert expected in flatten(result.output)
 
 
 def test_a_pdb_is_not_shown_as_a_node_budget() -> None:
@@ -202,8 +206,8 @@ def test_a_pdb_is_not_shown_as_a_node_budget() -> None:
     text = CliRunner().invoke(main, ["plan", "--from", "-"], dump).stdout
     plan = json.loads(CliRunner().invoke(main, ["plan", "--from", "-", "-o", "json"], dump).stdout)
 
-    assert "eligible for drift: a (PDB)" in text
-    assert "\n  PDB (1 node)\n" in text
+    assert "Drift is blocked on 1 node, a, where a PDB" in flatten(text)
+    assert "1 node stays because a PDB" in flatten(text)
     assert [(b["kind"], b["reason"]) for b in plan["blockers"]] == [(pdb["kind"], "budget")]
 
 
@@ -245,10 +249,10 @@ def test_replacement_is_priced_in_cheapest_and_most_expensive_zone(tmp_path: Pat
             [instance_type("m5.2xlarge", "8", a=1), instance_type("small", "2", a=0.2, b=0.3)]
         )
     )
-    output = " ".join(run_on_node_pool("--prices", str(path)).stdout.split())
+    output = flatten(run_on_node_pool("-v", "--prices", str(path)).stdout)
 
-    assert "(0.8000 USD/h), unverified in the most expensive zone" in output
-    assert "assume: might save 511 USD a month (0.7000 USD/h)" in output
+    assert "might save 584 USD a month, unverified; in the most expensive zone" in output
+    assert "assume, it might save 511 USD a month" in output
 
 
 @pytest.mark.parametrize(
@@ -272,13 +276,11 @@ def test_edited_pdb_status_is_recomputed(edits: list[str], allowed: int) -> None
 def test_blocked_drain_is_flagged_next_to_headline() -> None:
     output = " ".join(run(f"--delete=node/{CART_NODE}", "--steps=1").stdout.split())
 
-    assert (
-        "Command 1 is blocked until shop/cart allows an eviction" in output.partition(" First ")[0]
-    )
+    assert "Command 1 is blocked until shop/cart allows an eviction" in output.partition(" Now ")[0]
 
 
 def effect_row(plan: Any) -> str:
-    return dict(plan_summary.summarize(msgspec.convert(plan, PlanDocument))).get("Effect", "")
+    return plan_summary.describe_what_if(msgspec.convert(plan, PlanDocument))
 
 
 def test_what_if_is_compared_with_baseline() -> None:
@@ -286,10 +288,9 @@ def test_what_if_is_compared_with_baseline() -> None:
     assert ("baseline" in base, effect_row(base)) == (False, "")
     assert without_pdb["baseline"]["after"] == base["after"] != without_pdb["after"]
     old, new = (plan["after"]["pricePerMonth"] for plan in (base, without_pdb))
-    assert f"ends at {old:,.0f} USD a month: saves {old - new:,.0f} USD a month" in effect_row(
-        without_pdb
-    )
-    assert effect_row(without_pdb).endswith("a longer --wait may change that")
+    saving = f"ends at {old:,.0f} USD a month, so the edit saves {round(old) - round(new):,} USD"
+    assert saving in effect_row(without_pdb)
+    assert "A longer --wait may change that." in effect_row(without_pdb)
 
 
 FULL = [
@@ -305,22 +306,22 @@ TIGHT_CPU_LIMIT = "--set=provisioner/workers.spec.limits.resources.cpu=1"
 @pytest.mark.parametrize(
     ("objects", "options", "expected"),
     [
-        (FULL, ["--delete=node/b", TIGHT_CPU_LIMIT], "; leaves 1 more pod unschedulable"),
+        (FULL, ["--delete=node/b", TIGHT_CPU_LIMIT], "It leaves 1 more pod unschedulable"),
         (
             [node_group_dumps.protected_node("a"), UNPRICED],
             ["--delete=node/b"],
-            "saving unknown (no price)",
+            "an unknown amount",
         ),
-        (FULL, ["--delete=node/b", "--steps=1"], "is truncated"),
+        (FULL, ["--delete=node/b", "--steps=1"], "is cut short"),
         (FULL, ["--at=+1h", "--delete=pod/default/b-0"], "unverified"),
     ],
 )
 def test_what_if_effect_discloses_caveats(
     tmp_path: Path, objects: list[Any], options: list[str], expected: str
 ) -> None:
-    assert effect_row(
+    assert expected in effect_row(
         random_dumps.run_plan(node_group_dumps.write_dump(tmp_path, *objects), *options)
-    ).endswith(expected)
+    )
 
 
 def test_set_takes_v1_fields_in_a_cluster_that_unmoor_manages() -> None:

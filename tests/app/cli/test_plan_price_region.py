@@ -10,7 +10,7 @@ from unmoor.app.cli import main
 
 IRELAND = encode_list(pool(), *node_with_claim("a"))
 VIRGINIA = IRELAND.replace(b"eu-west-1", b"us-east-1")
-CAVEAT = "Uses us-east-1 prices"
+CAVEAT = "The prices are those of us-east-1, not of the cluster's region."
 
 
 def plan(dump, *arguments):
@@ -20,8 +20,8 @@ def plan(dump, *arguments):
 
 
 def test_the_headline_names_the_region_in_text_html_and_json():
-    assert f"unverified. {CAVEAT}" in plan(IRELAND)
-    assert f"unverified. {CAVEAT}" in plan(IRELAND, "-o", "html")
+    assert CAVEAT in plan(IRELAND).partition(" ! ")[0]
+    assert CAVEAT in plan(IRELAND, "-o", "html")
     assert json.loads(plan(IRELAND, "-o", "json"))["substitutePriceRegion"] == "us-east-1"
 
 

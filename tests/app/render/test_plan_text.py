@@ -1,14 +1,25 @@
-"""The text output of a plan. An e2e test opens the HTML page in a browser."""
+"""The text and Markdown output of a plan. An e2e test opens the HTML page in a browser."""
 
 import io
+import re
 
 import pytest
+from markdown_it import MarkdownIt
 from msgspec.structs import replace
 from rich.console import Console
 
 from tests.support.app.sample_plans import halving_plan, plan_with_injection
-from unmoor.analysis.plan.schema import PlanDocument, PlanReplacement, PlanTotals
-from unmoor.app.render import page, plan_text
+from unmoor.analysis.plan.schema import (
+    BudgetUse,
+    PlanDocument,
+    PlanOutcome,
+    PlanReplacement,
+    PlanRisk,
+    PlanTotals,
+    RiskKind,
+)
+from unmoor.app.render import page, plan_text, plan_wording
+from unmoor.app.render.plan_markdown import render_markdown
 
 
 def render_text(plan: PlanDocument, *, is_verbose: bool = False, encoding: str = "utf-8") -> str:
@@ -19,31 +30,34 @@ def render_text(plan: PlanDocument, *, is_verbose: bool = False, encoding: str =
         return file.read()
 
 
-def render_flat(plan: PlanDocument) -> str:
-    return " ".join(render_text(plan).split())
+def render_flat(plan: PlanDocument, *, is_verbose: bool = True) -> str:
+    return " ".join(render_text(plan, is_verbose=is_verbose).split())
+
+
+def with_risks(plan: PlanDocument, *risks: PlanRisk) -> PlanDocument:
+    return replace(plan, commands=(replace(plan.commands[0], risks=risks), *plan.commands[1:]))
 
 
 def test_summary_precedes_details() -> None:
     remaining = render_flat(halving_plan(4))
 
     for part in (
-        "2 commands, from 4 to 2 nodes (estimate): saves 292 USD a month (50.0%).",
-        "First node-0 (consolidation)",
-        "Top blocker PDB shop/b3: the fix saves 219 USD a month",
-        "Before 4 0.8000 584 After 2 0.4000 292",
-        "234 USD a month, from total resource requests. The plan ends 58 USD a month above it.",
+        "This plan saves 292 USD a month (50.0%).",
+        "Now 4 584 After this plan 2 292 4",
+        "unmoor removes 2 nodes, in 2 commands over about 1 h 20 min. It moves 4 of 8 pods.",
+        "No workload loses its last ready pod. - Other risks: long grace period (2 pods).",
+        "1. PDB shop/b3 blocks 1 node. The fix saves about 219 USD a month: relax it.",
         "1. consolidation: delete 1 node nodes node-0",
-        "saves 146 USD a month (0.2000 USD/h)",
-        "disruption cost 2.0",
+        "saves 146 USD a month",
         "long grace period: shop/web-0-0",
         "PDB shop/web: 2 disruptions needed, 1 allowed at a time, so in batches",
         "shop/web-0-1 -> node-1",
         "2. consolidation: delete 1 node (estimate)",
+        "1. PDB shop/b3: the fix saves about 219 USD a month",
+        "2. PDB shop/b1: the fix saves at most 73 USD a month",
+        "2 nodes, because no replacement is cheaper - node-1, node-3: can't replace",
         "node-0 m5.xlarge 146 ████······ 40% removed in #1",
         "node-1 m5.xlarge 146 ████······ 40% ████▒▒▒▒·· 80%",
-        "1. PDB shop/b3: 219 USD a month (estimated with --wait 1h)",
-        "2. PDB shop/b1: at most 73 USD a month (not simulated: the price of its nodes)",
-        "not-cheaper (2 nodes) - node-1, node-3: can't replace with a cheaper node",
     ):
         assert part in remaining
         remaining = remaining.partition(part)[2]
@@ -68,9 +82,9 @@ def test_rollout_shows_order_duration_replacements_and_cost() -> None:
 
     output = render_flat(replace(plan, commands=commands))
 
-    assert "Drift rollout 2 nodes in about 1 h 20 min, in this order: node-0, node-2" in output
-    assert "now node-0 after about 40 min node-2" in output
-    assert "replacement-0: a, spot, z, 0.3000 USD/h (or b)" in output
+    assert "Drift removes 2 nodes in about 1 h 20 min, starting with node-0" in output
+    assert "- now: node-0 - after about 40 min: node-2" in output
+    assert "replacement-0 in pool general: a, spot, z, 219 USD a month (or b)" in output
     assert "costs an extra 146 USD a month" in output
     assert "the first 2 nodes" in render_flat(replace(plan, commands=commands, is_complete=False))
 
@@ -82,19 +96,23 @@ def test_a_spot_node_is_marked() -> None:
     assert "node-0 m5.xlarge spot 146" in render_flat(replace(plan, nodes=nodes))
 
 
-def test_long_node_names_leave_room_for_the_bars() -> None:
+def test_long_node_names_are_not_cut_beside_the_bars() -> None:
     plan = halving_plan(2)
     plan = replace(
         plan, nodes=tuple(replace(node, name="x" * 57 + node.name) for node in plan.nodes)
     )
 
-    assert max(map(len, render_text(plan).splitlines())) <= 80
+    assert f"{'x' * 57}node-0 ████······ 40% removed in #1" in render_flat(plan)
 
 
 def test_no_saving_is_presented_as_safe_when_input_is_missing() -> None:
     plan = replace(halving_plan(20), is_safe=False)
 
-    for output in (render_flat(plan), page.render_page(plan)):
+    for output in (
+        render_flat(plan),
+        render_markdown(plan, is_verbose=True),
+        page.render_page(plan),
+    ):
         assert "NOT SAFE TO ACT ON" in output
         assert "saves" not in output
 
@@ -108,20 +126,139 @@ def test_an_unknown_price_is_not_shown_as_zero() -> None:
         replace(plan, commands=commands, blockers=blockers, before=totals, after=totals, bound=None)
     )
 
-    assert "Price unknown for 2 of 2 nodes" in output
-    assert "USD a month" not in output
+    assert "The price of 2 of 2 nodes is unknown" in output
+    assert not re.search("[0-9] USD a month", output)
 
 
 def test_empty_cluster_has_no_commands() -> None:
-    assert "No command" in render_flat(halving_plan(0))
+    assert "removes no nodes" in render_flat(halving_plan(0))
 
 
-def test_output_for_5000_nodes_is_bounded() -> None:
-    lines = render_text(halving_plan(5000, pods=5)).splitlines()
+@pytest.mark.parametrize("name_length", [10, 63, 253])
+def test_the_summary_of_a_large_plan_fits_on_one_screen(name_length: int) -> None:
+    plan, name = halving_plan(1000, pods=5), "n" * name_length
+    risks = [
+        PlanRisk(kind, f"shop/{name}{kind}{n}", "", f"Deployment shop/{name}{kind}{n}")
+        for kind in RiskKind
+        for n in range(20)
+    ]
+    plan = replace(
+        with_risks(plan, *risks),
+        blockers=tuple(replace(b, name=name, remedy="relax it " * 50) for b in plan.blockers),
+        warnings=("a long warning " * 20,) * 30,
+        what_if=(f"--delete node/{name}",) * 9,
+    )
 
-    assert len(lines) < 250
+    lines = render_text(plan).splitlines()
+
+    assert len(lines) <= plan_text.SCREEN_LINES
     assert max(map(len, lines)) <= 80
-    assert "  ... and 2,477 more commands (--verbose shows all)" in lines
+    assert lines[-1].endswith("warnings.")
+
+
+def test_workloads_that_go_down_are_named_once() -> None:
+    risks = (
+        PlanRisk(RiskKind.SINGLE_REPLICA, "shop/db-0", "", "StatefulSet shop/db"),
+        PlanRisk(RiskKind.SINGLE_REPLICA, "shop/job-1", "", "Job shop/job"),
+        PlanRisk(RiskKind.JOB_FAILS, "shop/job-1", "", "Job shop/job"),
+    )
+
+    output = render_flat(with_risks(halving_plan(2), *risks), is_verbose=False)
+
+    assert "StatefulSet shop/db goes down while its only ready pod moves." in output
+    assert output.count("Job shop/job") == 1
+    assert "No workload" not in output
+
+
+def test_only_three_fixes_are_shown_and_each_saves_something() -> None:
+    plan = halving_plan(10)
+    useless = replace(plan.blockers[0], name="useless", saving_per_hour=0, saving_per_month=0)
+
+    output = render_flat(replace(plan, blockers=(useless, *plan.blockers)), is_verbose=False)
+
+    assert output.count("The fix saves") == 3
+    assert "useless" not in output
+
+
+@pytest.mark.parametrize(
+    ("price", "expected"),
+    [(0.5, "an estimated 73 USD a month more"), (0.3, "73 USD a month less"), (0.4, "the same")],
+)
+def test_the_estimate_for_karpenter_is_labelled_whoever_is_cheaper(price, expected) -> None:
+    estimate = PlanOutcome(PlanTotals(3, 0, price, price * 730), 7, is_complete=True)
+
+    output = render_flat(replace(halving_plan(4), karpenter_estimate=estimate))
+
+    assert expected in output
+    assert f"With Karpenter's rules (estimate) 3 {price * 730:.0f} 7" in output
+
+
+def test_the_lower_bound_is_left_out_if_a_fix_would_end_below_it() -> None:
+    plan = halving_plan(4)
+
+    assert "can end below" not in render_flat(plan)
+    assert "can end below 234 USD a month" in render_flat(replace(plan, blockers=()))
+
+
+def test_a_command_that_drains_most_of_a_pool_gets_a_caution() -> None:
+    plan = halving_plan(12)
+    command = replace(
+        plan.commands[0],
+        nodes=tuple(name for command in plan.commands for name in command.nodes),
+        moves=tuple(move for command in plan.commands for move in command.moves),
+        budgets=(BudgetUse("NodePool", "general", 6, 12),),
+    )
+
+    assert "at once" not in render_flat(plan)
+    assert (
+        "6 of the 12 nodes of pool general at once, because its disruption budget allows 100%"
+        in (render_flat(replace(plan, commands=(command,)), is_verbose=False))
+    )
+
+
+def test_every_risk_has_a_phrase() -> None:
+    assert set(plan_wording.RISK_PHRASES) == set(RiskKind)
+
+
+def test_markdown_and_the_page_follow_the_order_of_the_text() -> None:
+    plan = halving_plan(4)
+    parts = ("this plan saves", "after this plan", "what happens", "would go down", "fixes worth")
+
+    for output in (
+        render_flat(plan),
+        render_markdown(plan, is_verbose=False),
+        page.render_page(plan),
+    ):
+        positions = [output.lower().index(part) for part in parts]
+        assert positions == sorted(positions)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "[a](http://x.example) ![b](c) <img src=x> <http://x.example> www.x.example",
+        "`a` `` ``` *b* __c__ ~~d~~ a|b \\ &amp; \\`",
+        "# a\n\n- b\n> c \u202e\x1b[2J",
+        "1. @team #12 :smile: $a$",
+        "---",
+    ],
+)
+def test_names_stay_text_in_markdown(text: str) -> None:
+    def parse(name: str) -> list:
+        plan = replace(halving_plan(2), source=name, warnings=(name,), prices=name)
+        plan = with_risks(plan, PlanRisk(RiskKind.SINGLE_REPLICA, name, name, name))
+        markdown = render_markdown(plan, is_verbose=True)
+        assert markdown.replace("\n", "").isprintable()
+        return MarkdownIt().enable(["table", "strikethrough"]).parse(markdown)
+
+    tokens = parse(text)
+    spans = [span for token in tokens for span in token.children or ()]
+    lines = ["".join(span.content for span in token.children or ()) for token in tokens]
+
+    assert [token.type for token in tokens] == [token.type for token in parse("name")]
+    assert {span.type for span in spans} == {"text", "code_inline", "strong_open", "strong_close"}
+    assert plan_wording.escape_unprintable(text) in lines
+    assert not any(set(span.content) & set("@#$") for span in spans if span.type == "text")
 
 
 def test_verbose_output_is_not_truncated() -> None:
@@ -135,7 +272,8 @@ def test_verbose_output_is_not_truncated() -> None:
 
 @pytest.mark.parametrize("encoding", ["utf-8", "ascii"])
 def test_control_characters_in_names_are_escaped(encoding: str) -> None:
-    output = render_text(replace(plan_with_injection(), source="größe.json"), encoding=encoding)
+    plan = replace(plan_with_injection(), source="größe.json")
+    output = render_text(plan, is_verbose=True, encoding=encoding)
 
     assert output.replace("\n", "").isprintable()
     assert r"[/x][red]\x1b[2J\x9b\u202e\n</script>" in output
@@ -147,10 +285,17 @@ def test_names_cannot_inject_markup_into_page() -> None:
     ).count("<")
 
 
-def test_cooldown_caused_by_plan_is_not_top_blocker() -> None:
+def test_the_page_spells_out_characters_that_reverse_text() -> None:
+    html = page.render_page(plan_with_injection())
+
+    assert html.count("\\u202e") == html.count("\\\\u202e") > 0
+
+
+def test_a_cooldown_is_not_offered_as_a_fix() -> None:
     plan = halving_plan(4)
     cooldown = replace(plan.blockers[0], kind="Setting", name="unmoor.workloadMoveCooldown")
-    assert "Top blocker PDB shop/b3" in render_flat(
-        replace(plan, blockers=(cooldown, *plan.blockers))
-    )
-    assert "Top blocker" not in render_flat(replace(plan, blockers=(cooldown,)))
+
+    output = render_flat(replace(plan, blockers=(cooldown, *plan.blockers)), is_verbose=False)
+
+    assert "1. PDB shop/b3" in output
+    assert "Cooldown" not in output

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from unmoor.analysis.plan.commands import round_hourly, to_monthly
 from unmoor.analysis.plan.planner import Planner
 from unmoor.analysis.plan.projection import TIME_BASED_CONDITIONS, Projection
-from unmoor.analysis.plan.schema import PlanBlocker
+from unmoor.analysis.plan.schema import PlanBlocker, PlanDocument
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import SETTINGS
 from unmoor.model.core.meta import Object
@@ -64,9 +64,9 @@ BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
     ),
     cooldown.WORKLOAD_SETTING: (
         0.0,
-        "none needed: the cooldown expires; raise --wait to plan past it",
+        "wait until the cooldown expires, or raise --wait to plan past it",
     ),
-    cooldown.INSTANCE_TYPE_SETTING: (0.0, "none needed: the cooldown expires"),
+    cooldown.INSTANCE_TYPE_SETTING: (0.0, "wait until the cooldown expires"),
     budget_accounting.NODE_POOL_LIMIT_KEY: (None, "raise it"),
     budget_accounting.CLUSTER_LIMIT_KEY: (None, "raise it"),
     unsimulated.SETTING: (
@@ -120,7 +120,7 @@ def rank_blockers(
             f"{cause.name}"
         )
         exact = None if saving is None else _get_replanned_saving(initial, planner, edits[cause])
-        remedy, is_approximate = cause.remedy, bool(saving and excess)
+        obstacle, is_approximate = "", bool(saving and excess)
         if is_approximate:
             saving = sum(excess[name] for name in unblocked[cause])
         # Prices do not show whether the rules for spot allow any replacement, but one pass does.
@@ -140,13 +140,32 @@ def rank_blockers(
             if is_complete:
                 saving, is_simulated, is_approximate = sum_usd(savings), True, False
             if continuation.is_final and not savings and unblocked[cause] == [*blocked[cause]]:
-                remedy = _describe_next_obstacle(continuation.verdicts, unblocked[cause][0])
+                obstacle = _describe_next_obstacle(continuation.verdicts, unblocked[cause][0])
         if exact is not None:
             saving, is_simulated = exact, True
         amounts = round_hourly(saving), to_monthly(saving)
         flags = is_simulated, exact is not None, is_approximate
-        described = cause._replace(remedy=remedy)
-        blockers.append(PlanBlocker(*described, tuple(blocked[cause]), *amounts, *flags))
+        blockers.append(PlanBlocker(*cause, tuple(blocked[cause]), *amounts, *flags, obstacle))
+    return tuple(sorted(blockers, key=_sort_key))
+
+
+def apply_consolidation_saving(plan: PlanDocument, usd_per_h: float) -> tuple[PlanBlocker, ...]:
+    """Return the blockers, corrected by the replanned saving of turning consolidation on.
+
+    That saving is exact for a single pool. With several pools, it caps the estimate for each.
+    """
+    disabled = [blocker for blocker in plan.blockers if blocker.reason == Reason.NOT_CONFIGURED]
+    blockers = [blocker for blocker in plan.blockers if blocker.reason != Reason.NOT_CONFIGURED]
+    hourly, monthly = round_hourly(usd_per_h), to_monthly(usd_per_h)
+    for blocker in disabled:
+        corrected = replace(blocker, saving_per_hour=hourly, saving_per_month=monthly)
+        if len(disabled) == 1:
+            blockers.append(
+                replace(corrected, is_simulated=True, is_replanned=True, is_approximate=False)
+            )
+        else:
+            is_too_high = (blocker.saving_per_hour or 0.0) > usd_per_h and not blocker.is_replanned
+            blockers.append(corrected if is_too_high else blocker)
     return tuple(sorted(blockers, key=_sort_key))
 
 
@@ -176,13 +195,13 @@ def _collect_savings(continuation: Planner) -> tuple[list[float | None], bool]:
 
 
 def _describe_next_obstacle(verdicts: tuple[Verdict, ...], node: str) -> str:
-    """Return the text that replaces the remedy of a blocker whose removal changes nothing."""
+    """Return why a node would stay even without the blocker."""
     messages = (
         f": {verdict.cause or verdict.message}"
         for verdict in verdicts
         if verdict.subject.name == node and verdict.reason in STRANDED_POD_REASONS
     )
-    return f"none, since {node} would stay anyway{next(messages, '')}"
+    return f"node {node} would stay anyway{next(messages, '')}"
 
 
 def _find_unblocked_nodes(blocked: Mapping[_Cause, Collection[str]]) -> dict[_Cause, list[str]]:

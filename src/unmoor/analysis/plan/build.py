@@ -17,16 +17,18 @@ from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.repack_options import read_repack_settings
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
+from unmoor.model.core.meta import parse_key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, pluralize
-from unmoor.model.kinds import NODES
+from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.methods.registry import select_methods
+from unmoor.policy.pods import get_workload
 from unmoor.policy.provisioning import pending_pods
 from unmoor.policy.verdict import Reason
 
@@ -45,12 +47,12 @@ def build_plan(
     """
     initial = Projection(view, moment)
     planner = Planner(Projection(initial, moment), scope)
-    consolidates = _includes_consolidation(scope)
+    consolidates = includes_consolidation(scope)
     repack = read_repack_settings(planner.new_context()) if consolidates else None
     commands: list[schema.PlanCommand] = []
     progress("searching for the first command")
     for command in planner:
-        commands.append(command)
+        commands.append(name_workloads(initial, command))
         progress(
             f"planned command {len(commands)}: {command.method} of "
             f"{pluralize(len(command.nodes), 'node')}"
@@ -60,7 +62,7 @@ def build_plan(
         progress("planning without the what-if")
         baseline = _build_baseline(without_what_if, planner, commands)
     progress("computing the lower bound")
-    before, after = _build_totals(initial), _build_totals(planner.projection)
+    before, after = build_totals(initial), build_totals(planner.projection)
     return schema.PlanDocument(
         at=moment.wall,
         commands=tuple(commands),
@@ -78,6 +80,18 @@ def build_plan(
     )
 
 
+def name_workloads(initial: View, command: schema.PlanCommand) -> schema.PlanCommand:
+    """Return the command with the workload of each risk's pod filled in."""
+    all_pods = initial.all(PODS)
+    risks = (
+        replace(risk, workload=" ".join(get_workload(initial, pod)))
+        if (pod := all_pods.get(parse_key(risk.pod)))
+        else risk
+        for risk in command.risks
+    )
+    return replace(command, risks=tuple(risks))
+
+
 def _build_baseline(
     without_what_if: Projection, what_if: Planner, commands: list[schema.PlanCommand]
 ) -> schema.PlanBaseline | None:
@@ -88,7 +102,7 @@ def _build_baseline(
     if not baseline.is_complete:
         return None
     return schema.PlanBaseline(
-        _build_totals(baseline.projection), extra_pods, baseline.is_final and what_if.is_final
+        build_totals(baseline.projection), extra_pods, baseline.is_final and what_if.is_final
     )
 
 
@@ -100,7 +114,7 @@ def _count_unscheduled_pods(planner: Planner, commands: list[schema.PlanCommand]
     )
 
 
-def _build_totals(projection: Projection) -> schema.PlanTotals:
+def build_totals(projection: Projection) -> schema.PlanTotals:
     prices = [projection.get_price(node) for node in projection.sorted(NODES)]
     is_known = any(prices) or None not in prices
     known_price = sum(filter(None, prices), 0.0) if is_known else None
@@ -109,7 +123,7 @@ def _build_totals(projection: Projection) -> schema.PlanTotals:
     )
 
 
-def _includes_consolidation(scope: PlanScope) -> bool:
+def includes_consolidation(scope: PlanScope) -> bool:
     return any(method_spec.is_cost_driven for method_spec in select_methods(scope.methods))
 
 
@@ -207,8 +221,8 @@ def _build_node(
 def _build_warnings(initial: Projection, commands: list[schema.PlanCommand]) -> Iterator[str]:
     if deleting := tuple(node.name for node in initial.sorted(NODES) if node.is_deleting):
         yield (
-            f"already being deleted, but counted both before and after: {format_names(deleting)}; "
-            "capacity is reserved for their pods"
+            "these nodes are already being deleted, but count in the totals before and after, and "
+            f"capacity is reserved for their pods: {format_names(deleting)}"
         )
     if pending := pending_pods.get_pending_pods(initial, initial.moment).unschedulable:
         yield (

@@ -17,7 +17,7 @@ from unmoor.engine.pods.requests import pod_requests
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.model import kinds, names, resources
 from unmoor.model.cloudprovider import capacity_reservations
-from unmoor.model.core.meta import Key, parse_key
+from unmoor.model.core.meta import Key, OwnerReference, parse_key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
@@ -299,10 +299,8 @@ def _find_risks(
             RiskKind.UNSCHEDULABLE,
             "it fits on no existing or new node, so its replacement stays Pending",
         )
-    elif not _has_ready_sibling(view, pod, owner.uid):
-        workload = f"{owner.qualified_kind} {owner.name}"
-        message = f"the only ready pod of {workload}, which is down while the pod moves"
-        yield RiskKind.SINGLE_REPLICA, message
+    else:
+        yield from _find_downtime(view, command, pod, owner)
     yield from ((RiskKind.NOT_SIMULATED, gap) for gap in unsimulated.list_gaps(view, pod))
     if (grace_s := _get_effective_grace_s(view, node, pod)) < pod.grace_s:
         requested, available = format_duration(pod.grace_s), format_duration(grace_s)
@@ -339,6 +337,23 @@ def _describe_deadlocks(projection: Projection, command: Command, bare_pod: Pod)
         )
 
 
-def _has_ready_sibling(projection: Projection, pod: Pod, owner: str) -> bool:
-    others = (other for other in projection.pods_owned_by(owner) if other is not pod)
-    return not pod.is_ready or any(other.is_ready and not other.is_deleting for other in others)
+def _find_downtime(
+    view: Projection, command: Command, pod: Pod, owner: OwnerReference
+) -> Iterator[tuple[RiskKind, str]]:
+    """Yield a risk if the pod's workload has no ready pod while the command moves it."""
+    if not pod.is_ready:
+        return
+    workload = f"{owner.qualified_kind} {owner.name}"
+    owned = view.pods_owned_by(owner.uid)
+    others = (p for p in owned if p is not pod and p.is_ready and not p.is_deleting)
+    if (sibling := next(others, None)) is None:
+        message = f"the only ready pod of {workload}, which is down while the pod moves"
+        yield RiskKind.SINGLE_REPLICA, message
+    elif view.settings.last_replica_wait_s is None and not drain.get_pdbs(view, pod):
+        nodes = {ref.name for ref in command.nodes}
+        if sibling.node_name in nodes and all(other.node_name in nodes for other in others):
+            message = (
+                f"all ready pods of {workload} are evicted together, because no PDB selects them "
+                f"and {last_replica.SETTING} is off"
+            )
+            yield RiskKind.ALL_REPLICAS, message

@@ -28,7 +28,7 @@ from unmoor.model.moment import rfc3339
 from unmoor.policy.disruption import budget_accounting, candidates, circuit_breakers
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.cooldown import get_workload_cooldowns
-from unmoor.policy.disruption.types import Command
+from unmoor.policy.disruption.types import Command, Proposal
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -143,6 +143,9 @@ class Planner:
         ctx.candidate_cache.restrict(self.scope.includes)
         return ctx
 
+    def _propose(self, ctx: DisruptionContext) -> Proposal:
+        return methods_registry.propose(ctx, self.scope.methods)
+
     def _next_command(self, index: int) -> Command | None:
         if open_breakers := circuit_breakers.list_open_breakers(
             self.projection, -inf, self.projection.moment
@@ -157,7 +160,7 @@ class Planner:
             if not is_first:
                 self.scale_up.sync(index)
             ctx = self.new_context()
-            proposal = methods_registry.propose(ctx, self.scope.methods)
+            proposal = self._propose(ctx)
             if proposal.command is not None:
                 self._nominations = _get_nominations(ctx)
                 return self._predictor.predict(proposal.command, ctx)

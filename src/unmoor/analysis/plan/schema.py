@@ -93,6 +93,7 @@ class RiskKind(StrEnum):
     """A risk to review before a command runs."""
 
     SINGLE_REPLICA = "single-replica"
+    ALL_REPLICAS = "all-replicas"
     JOB_FAILS = "job-fails"
     BARE_POD = "naked-pod"
     LONG_GRACE = "long-grace"
@@ -108,11 +109,12 @@ class RiskKind(StrEnum):
 
 
 class PlanRisk(ReportStruct):
-    """One risk for one pod."""
+    """One risk for one pod. workload is the kind and name of the pod's top-level owner."""
 
     kind: RiskKind
     pod: str
     message: str
+    workload: str = ""
 
 
 class PlanCommand(ReportStruct):
@@ -176,6 +178,26 @@ class PlanBaseline(ReportStruct):
     is_final: bool
 
 
+class PlanOutcome(ReportStruct):
+    """The result of a further plan for comparison. Unless isComplete, it was cut short."""
+
+    after: PlanTotals
+    pod_moves: int
+    is_complete: bool
+
+
+class PlanWithConsolidation(ReportStruct):
+    """The result of the same plan if consolidation were turned on in nodePools.
+
+    karpenterEstimate is present only if no pool consolidates now.
+    """
+
+    node_pools: tuple[str, ...]
+    outcome: PlanOutcome
+    risks: tuple[PlanRisk, ...]
+    karpenter_estimate: PlanOutcome | msgspec.UnsetType = msgspec.UNSET
+
+
 class PlanLowerBound(ReportStruct):
     """The plan cannot end below this price. Computed by linear-program or resources."""
 
@@ -214,6 +236,7 @@ class PlanBlocker(ReportStruct):
     the blocker, and may be negative. Otherwise it is an estimate for removing the blocker after the
     last command, once workload cooldowns have expired. With isApproximate, it is neither simulated
     nor a bound: it is the price of those nodes less the cost of their pods on well-filled nodes.
+    nextObstacle says what would keep the nodes even without this blocker.
     """
 
     kind: str
@@ -226,6 +249,7 @@ class PlanBlocker(ReportStruct):
     is_simulated: bool
     is_replanned: bool = False
     is_approximate: bool = False
+    next_obstacle: str = ""
 
 
 class PlanPod(ReportStruct):
@@ -293,7 +317,7 @@ class PlanDocument(ReportStruct):
     is for an edited cluster and has a baseline, unless either plan is cut short. controller names
     what manages the cluster now. With substitutePriceRegion, prices are from that region instead of
     the cluster's. digest is a checksum of the other fields, which lets unmoor apply reject an
-    edited plan.
+    edited plan. karpenterEstimate is what Karpenter's own consolidation rules would reach.
     """
 
     at: datetime
@@ -309,6 +333,8 @@ class PlanDocument(ReportStruct):
     what_if: tuple[str, ...] = ()
     baseline: PlanBaseline | msgspec.UnsetType = msgspec.UNSET
     repack: PlanRepack | msgspec.UnsetType = msgspec.UNSET
+    karpenter_estimate: PlanOutcome | msgspec.UnsetType = msgspec.UNSET
+    with_consolidation: PlanWithConsolidation | msgspec.UnsetType = msgspec.UNSET
     source: str = ""
     controller: str = "unmoor"
     prices: str = "unknown"
@@ -320,6 +346,14 @@ class PlanDocument(ReportStruct):
     api_version: str = API_VERSION
     kind: str = "Plan"
     digest: str = ""
+
+    @property
+    def consolidation_saving(self) -> float | None:
+        """What turning consolidation on saves in addition to the plan, in USD per hour."""
+        if not isinstance(enabled := self.with_consolidation, PlanWithConsolidation):
+            return None
+        old, new = self.after.price_per_hour, enabled.outcome.after.price_per_hour
+        return None if old is None or new is None else old - new
 
 
 def with_digest(plan: PlanDocument) -> PlanDocument:

@@ -17,7 +17,7 @@ import msgspec
 from msgspec import inspect
 from msgspec.structs import replace
 
-from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.plan.projection import TIME_BASED_CONDITIONS, Projection
 from unmoor.lifecycle import conditions
 from unmoor.lifecycle.node_claim import disruption_conditions
 from unmoor.model import duration, kinds, names
@@ -139,6 +139,15 @@ def set_fields(projection: Projection, texts: Collection[str]) -> None:
             projection.put(_recompute_pdb_status(projection, obj))
     if texts:
         projection.update_conditions(disruption_conditions.CHECKS)
+
+
+def enable_consolidation(projection: Projection, pools: Collection[str] = ()) -> None:
+    """Turn consolidation on in the named pools, or in all that could consolidate and do not."""
+    for pool in projection.sorted(kinds.NODE_POOLS):
+        is_off = not (pool.is_consolidation_enabled or pool.is_static)
+        if is_off and (not pools or pool.name in pools):
+            projection.put(node_pool.with_consolidation(pool))
+    projection.update_conditions(TIME_BASED_CONDITIONS)
 
 
 def _recompute_pdb_status(view: Projection, pdb: PodDisruptionBudget) -> PodDisruptionBudget:

@@ -12,6 +12,7 @@ import msgspec
 
 from unmoor.analysis.plan import what_if
 from unmoor.analysis.plan.build import build_plan
+from unmoor.analysis.plan.comparisons import add_comparisons
 from unmoor.analysis.plan.planner import DEFAULT_WAIT_S, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanDocument, PlanIgnoredInput, with_digest
@@ -24,7 +25,7 @@ from unmoor.app.cli.source_options import (
     status_line,
 )
 from unmoor.app.snapshot import overrides
-from unmoor.app.snapshot.loader import controller_note, with_rare_gc, without_gc
+from unmoor.app.snapshot.loader import consolidation_hint, controller_note, with_rare_gc, without_gc
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds
 from unmoor.model.duration import format_duration
@@ -38,6 +39,7 @@ class _PlanOptions(NamedTuple):
     nodes: tuple[str, ...]
     wait_s: float
     all_blockers: bool
+    consolidate: bool
     edits: tuple[str, ...]
     deletions: tuple[str, ...]
     images: tuple[str, ...]
@@ -55,6 +57,7 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     examples=(
         "unmoor plan",
         "unmoor plan --cloud aws",
+        "unmoor plan -v -o markdown > plan.md",
         "unmoor plan --sample -o html > plan.html",
         "unmoor plan --from dump.json --image ami-new --method drift",
         "unmoor plan --set nodepool/default.spec.template.spec.expireAfter=24h --at +2d",
@@ -100,6 +103,9 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     is_flag=True,
     help="Replan without each blocker to compute its exact saving. Slower.",
 )
+@click.option(
+    "--consolidate", is_flag=True, help="Simulate turning consolidation on wherever it is off."
+)
 @set_option
 @_repeatable_option(
     "--delete", "deletions", "KIND/NAME", "Simulate deleting node/X, pod/NS/X or pdb/NS/X."
@@ -108,14 +114,19 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
 @click.option(
     "--at", default="", metavar="TIME", help="Plan at a later time: RFC 3339, +36h or +2d."
 )
-@click.option("-v", "--verbose", is_flag=True, help="List every command, move, risk and node.")
+@click.option(
+    "-v",
+    "--verbose",
+    is_flag=True,
+    help="Follow the summary with every command, blocker and node. For text and markdown.",
+)
 @click.option(
     "-o",
     "--output",
-    type=click.Choice(["text", "json", "html"]),
+    type=click.Choice(["text", "markdown", "json", "html"]),
     default="text",
     show_default=True,
-    help="Output format; html is a self-contained page.",
+    help="Output format. markdown suits a pull request or a chat, and html is a single page.",
 )
 def plan(source: SourceOptions, output: str, *, verbose: bool, **kwargs: Any) -> None:
     """Show which nodes would be removed, the savings, and what blocks further savings.
@@ -136,6 +147,10 @@ def plan(source: SourceOptions, output: str, *, verbose: bool, **kwargs: Any) ->
         from unmoor.app.render import page  # noqa: PLC0415 - only for this output
 
         click.echo(page.render_page(result).encode())
+    elif output == "markdown":
+        from unmoor.app.render import plan_markdown  # noqa: PLC0415 - only for this output
+
+        click.echo(plan_markdown.render_markdown(result, is_verbose=verbose).encode())
     else:
         from unmoor.app.render import plan_text  # noqa: PLC0415 - rich is slow to import
 
@@ -154,6 +169,8 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
     projection = Projection(snapshot.store, snapshot.moment)
     with _as_bad_parameter("--set"):
         overrides.set_fields(projection, snapshot, options.edits)
+    if options.consolidate:
+        what_if.enable_consolidation(projection)
     with _as_bad_parameter("--image"):
         warnings = [
             line for image in options.images for line in what_if.set_image(projection, image)
@@ -166,21 +183,17 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
         result = build_plan(
             projection, projection.moment, scope, progress, _baseline_projection(snapshot, options)
         )
+        result = add_comparisons(result, projection, scope, progress)
+    # The plan has fields of its own for these notes.
+    redundant = {controller_note(snapshot.controller)}
+    if result.with_consolidation:
+        redundant.update(map(consolidation_hint, result.with_consolidation.node_pools))
     notes = overrides.remaining_notes(snapshot, projection)
-    redundant_note = controller_note(snapshot.controller)  # the plan has its own field for this
-    kept = tuple(line for line in notes if line != redundant_note)
+    kept = tuple(line for line in notes if line not in redundant)
     input_warnings = msgspec.structs.replace(snapshot, notes=kept).warnings(with_skipped=False)
-    edits = {
-        "set": options.edits,
-        "delete": options.deletions,
-        "image": options.images,
-        "at": (options.at,),
-    }
     return msgspec.structs.replace(
         result,
-        what_if=tuple(
-            f"--{flag} {value}" for flag, values in edits.items() for value in values if value
-        ),
+        what_if=_list_what_if_flags(options),
         source=snapshot.source,
         controller=str(snapshot.controller),
         prices=snapshot.prices,
@@ -195,8 +208,19 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
     )
 
 
+def _list_what_if_flags(options: _PlanOptions) -> tuple[str, ...]:
+    edits = {
+        "set": options.edits,
+        "delete": options.deletions,
+        "image": options.images,
+        "at": (options.at,),
+    }
+    flags = [f"--{flag} {value}" for flag, values in edits.items() for value in values if value]
+    return (*flags, "--consolidate") if options.consolidate else tuple(flags)
+
+
 def _baseline_projection(snapshot: ClusterSnapshot, options: _PlanOptions) -> Projection | None:
-    if not (options.edits or options.deletions or options.images):
+    if not (options.edits or options.deletions or options.images or options.consolidate):
         return None
     projection = Projection(snapshot.store, snapshot.moment)
     if options.at:

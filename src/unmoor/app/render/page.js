@@ -44,9 +44,10 @@ function bar(filled) {
 }
 
 const muted = (text) => element("span", "muted", text);
-// A line should not break at the hyphens of a name.
-const keepNamesWhole = (text) => text.split(/( )/).map((word) => (word.includes("-") ? element("span", "name", word) : word));
-const definitions = (rows) => rows.flatMap(([label, text]) => [element("dt", "", label), element("dd", "", ...keepNamesWhole(text))]);
+// A line should not break at the hyphens of a name, and a right-to-left name must not reorder its neighbors.
+const keepNamesWhole = (text) => text.split(/( )/).map((word) => (/-|[^ -~]/.test(word) ? element("span", "name", word) : word));
+const prose = (tag, className, text) => element(tag, className, ...keepNamesWhole(text));
+const definitions = (rows) => rows.flatMap(([label, text]) => [element("dt", "", label), prose("dd", "", text)]);
 
 function list(into, items, draw, from = 0) {
   const end = from + PAGE_SIZE;
@@ -149,8 +150,8 @@ function caption(node) {
   return `${percent(utilization(node))} \u00b7 ${node.price === null ? "no price" : `${formatInteger(node.price)} USD`}`;
 }
 
-// Names in one cluster differ at the end of their first DNS label.
-const shortName = (name) => name.replace(/\.[a-z].*/, "").replace(/^.{3,}(.{13})$/, "\u2026$1");
+// A node's name rarely fits on a tile, and says less than its type and zone.
+const describeInstance = (node) => (node.type ? `${node.type}${node.capacityType === "spot" ? " spot" : ""}` : node.name);
 
 function drawTile(node, className, isDense) {
   const text = caption(node);
@@ -161,7 +162,9 @@ function drawTile(node, className, isDense) {
   node.tile.title = `${node.name}, ${node.type}, ${text}`;
   node.tile.tabIndex = isDense ? -1 : 0; // on a dense map, keyboard users search first
   node.tile.replaceChildren();
-  if (!isDense) node.tile.append(element("span", "", shortName(node.name)), element("span", "", text), bar(utilization(node)));
+  if (isDense) return;
+  const lines = [element("b", "", describeInstance(node)), element("span", "", node.zone), element("span", "", text)];
+  node.tile.append(...lines, bar(utilization(node)));
 }
 
 function drawMap() {
@@ -227,8 +230,8 @@ function drawNode() {
   );
 }
 
-function blockerRow(blocker) {
-  const blocked = new Set(blocker.nodes);
+function blockerRow([title, rows, nodeNames]) {
+  const blocked = new Set(nodeNames);
   const toggle = () => {
     state.blocker = state.blocker === blocked ? null : blocked;
     for (const other of byId("blockers").querySelectorAll(".row")) {
@@ -237,40 +240,44 @@ function blockerRow(blocker) {
     drawMap();
     byId("matches").scrollIntoView({ block: "center" });
   };
-  const row = button(
-    "row",
-    toggle,
-    element("b", "", `${blocker.name}: ${blocker.saving}`),
-    element("span", "", `Blocks ${pluralize(blocked.size, "node")} (${blocker.reason})`),
-    muted(`Fix: ${blocker.remedy}`),
-  );
+  const lines = rows.map(([label, text]) => prose("span", "muted", `${label}: ${text}`));
+  const row = button("row", toggle, prose("b", "", title), ...lines);
   row.setAttribute("aria-pressed", false);
   return row;
 }
 
 // Static content
 
+function drawCosts() {
+  const highest = Math.max(...plan.costs.map(([, price]) => price ?? 0));
+  const row = (tag, cells) => element("tr", "", ...cells.map((cell) => element(tag, "", cell)));
+  const rows = plan.costs.map(([cells, price]) => row("td", [...cells, bar(ratio(price, highest))]));
+  byId("costs").append(row("th", [...plan.costHeaders, ""]), ...rows);
+}
+
+function sectionCard([heading, text, entries, isNumbered]) {
+  const items = element(isNumbered ? "ol" : "ul", "", ...entries.map((entry) => prose("li", "", entry)));
+  return element("section", "card", element("h2", "", heading), prose("p", "", text), items);
+}
+
 function drawSummary() {
-  document.title = byId("title").textContent = plan.title;
-  byId("headline").textContent = plan.headline;
-  byId("bound").textContent = plan.boundNote;
-  byId("summary").append(...definitions(plan.summary));
+  document.title = plan.title;
+  byId("title").append(...keepNamesWhole(plan.title));
+  byId("headline").append(...keepNamesWhole(plan.headline));
   const warningNote = plan.warnings.length ? [`See ${pluralize(plan.warnings.length, "warning")} at the end.`] : [];
-  list(byId("cautions"), [...plan.cautions, ...warningNote], (text) => element("p", "caution", text));
-  const totals = [["Before", plan.before], [plan.isSafe ? "After" : "After (unverified)", plan.after]];
-  if (plan.bound !== null) totals.push(["Lower bound", plan.bound]);
-  for (const [label, usd] of totals) {
-    const filled = ratio(usd, Math.max(plan.before, plan.after));
-    byId("totals").append(muted(label), bar(filled), element("span", "", monthly(usd)));
-  }
-  list(byId("blockers"), plan.blockers, blockerRow).append(plan.blockers.length ? "" : "None.");
-  list(byId("warnings"), plan.warnings, (text) => element("p", "row", text));
+  list(byId("cautions"), [...plan.cautions, ...warningNote], (text) => prose("p", "caution", text));
+  drawCosts();
+  byId("summary").append(...plan.sections.map(sectionCard));
+  byId("notes").append(...plan.notes.map((note) => prose("p", "", note)));
+  byId("blockers-note").append(...keepNamesWhole(plan.blockersNote));
+  list(byId("blockers"), plan.blockers, blockerRow);
+  list(byId("warnings"), plan.warnings, (text) => element("p", "row", prose("span", "", text)));
   byId("warnings").parentElement.hidden = !plan.warnings.length;
 }
 
 function addGroup(name) {
   const group = { nodes: [], summary: muted(""), tiles: element("div", "tiles") };
-  group.box = element("div", "", element("h2", "", `${name || "no pool"} `, group.summary), group.tiles);
+  group.box = element("div", "", element("h2", "", element("bdi", "", name || "no pool"), " ", group.summary), group.tiles);
   groups.set(name, group);
   return group;
 }

@@ -1,7 +1,8 @@
 """Renders a plan as one self-contained HTML page.
 
 Input strings never reach the markup: the plan is embedded as JSON, and the script inserts it as
-text. A content security policy allows only the page's own script and style sheet, by hash.
+text. Control characters are spelled out first, since a browser obeys those that reverse text. A
+content security policy allows only the page's own script and style sheet, by hash.
 """
 
 from __future__ import annotations
@@ -13,9 +14,11 @@ from importlib.resources import files
 from string import Template
 
 from unmoor.analysis.plan.schema import PlanCommand, PlanDocument, PlanNode
-from unmoor.app.render import plan_summary
+from unmoor.app.render import plan_details, plan_summary, plan_wording
 from unmoor.model.formatting import HOURS_PER_MONTH
 
+MAX_LISTED = 10
+"""The most names in each list of the summary."""
 MAX_DETAILS = 50
 """The most entries in each list of a command's details. Every move is also shown with its node."""
 
@@ -27,14 +30,13 @@ def render_page(plan: PlanDocument) -> str:
         for suffix in ("html", "css", "js")
     )
     # Without "<" nothing in the data can end its script element or open a comment.
-    data = json.dumps(_page_data(plan), separators=(",", ":")).replace("<", "\\u003c")
+    data = json.dumps(_escape(_page_data(plan)), separators=(",", ":")).replace("<", "\\u003c")
     return Template(template).substitute(
         style=style,
         script=script,
         data=data,
         style_hash=_csp_hash(style),
         script_hash=_csp_hash(script),
-        about_blockers=plan_summary.describe_blocker_estimates(plan),
     )
 
 
@@ -42,34 +44,37 @@ def _csp_hash(text: str) -> str:
     return "sha256-" + base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()
 
 
+def _escape(value: object) -> object:
+    if isinstance(value, str):
+        return plan_wording.escape_unprintable(value)
+    if isinstance(value, dict):
+        return {key: _escape(item) for key, item in value.items()}
+    return [_escape(item) for item in value] if isinstance(value, list | tuple) else value
+
+
 def _page_data(plan: PlanDocument) -> dict[str, object]:
+    summary = plan_summary.summarize(plan, MAX_LISTED)
     return {
-        "title": plan_summary.format_title(plan),
-        "headline": plan_summary.format_headline(plan),
-        "cautions": plan_summary.list_cautions(plan),
-        "summary": plan_summary.summarize(plan),
-        "estimatesNote": plan_summary.ESTIMATES_NOTE,
+        "title": summary.title,
+        "headline": summary.headline,
+        "cautions": summary.cautions,
+        "costHeaders": plan_summary.COST_HEADERS,
+        "costs": [(row.cells, row.totals.price_per_hour) for row in summary.costs],
+        "sections": [
+            (section.heading, section.text, [e.text for e in section.entries], section.is_numbered)
+            for section in summary.sections
+        ],
+        "notes": [summary.footer, *plan_details.list_figure_notes(plan)],
+        "estimatesNote": plan_details.ESTIMATES_NOTE,
         "isSafe": plan.is_safe,
-        "before": plan.before.price_per_month,
-        "after": plan.after.price_per_month,
-        "bound": _per_month(plan.bound.price_per_hour) if plan.bound else None,
-        "boundNote": plan_summary.describe_bound(plan),
         "commands": [_command_data(plan, command) for command in plan.commands],
         "nodes": [_node_data(node) for node in plan.nodes],
+        "blockersNote": plan_details.describe_blocker_estimates(plan) if plan.blockers else "None.",
         "blockers": [
-            {
-                "name": f"{blocker.kind} {blocker.name}",
-                "saving": plan_summary.describe_blocker_saving(plan, blocker),
-                "reason": plan_summary.BLOCKER_PHRASES.get(blocker.reason, blocker.reason),
-                "remedy": blocker.remedy,
-                "nodes": blocker.nodes,
-            }
+            (*plan_details.describe_blocker(plan, blocker, 1), blocker.nodes)
             for blocker in plan.blockers
         ],
-        "warnings": [
-            *plan.warnings,
-            *(f"Skipped: {plan_summary.describe_skipped_input(item)}" for item in plan.left_out),
-        ],
+        "warnings": plan_wording.list_warnings(plan),
     }
 
 
@@ -79,9 +84,9 @@ def _per_month(usd_per_h: float | None) -> float | None:
 
 def _command_data(plan: PlanDocument, command: PlanCommand) -> dict[str, object]:
     return {
-        "action": plan_summary.describe_action(command),
-        "saving": plan_summary.format_saving(plan, command.saving_per_hour),
-        "details": plan_summary.describe_command(plan, command, MAX_DETAILS),
+        "action": plan_details.describe_action(command),
+        "saving": plan_wording.format_saving(plan, command.saving_per_hour),
+        "details": plan_details.describe_command(plan, command, MAX_DETAILS),
         "isEstimate": command.is_estimate,
         "moves": [(m.pod, m.source, m.to, m.cpu, m.memory) for m in command.moves],
     }
@@ -107,7 +112,10 @@ def _node_data(node: PlanNode) -> dict[str, object]:
         "pods": [(pod.name, pod.cpu, pod.memory) for pod in node.pods],
         "addedIn": _first_step(node),
         "removedIn": None if node.removed_by is None else node.removed_by + 1,
-        "keepReason": ": ".join(plan_summary.pick_stay_reason(node))
-        if node.removed_by is None
-        else "",
+        "keepReason": _describe_stay(node) if node.removed_by is None else "",
     }
+
+
+def _describe_stay(node: PlanNode) -> str:
+    skip = plan_wording.pick_stay_reason(node)
+    return f"because {plan_wording.describe_reason(skip.reason)}: {skip.message}"

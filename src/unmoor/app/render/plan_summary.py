@@ -1,53 +1,77 @@
-"""The wording of a plan, shared by the terminal and HTML renderers.
+"""The summary of a plan, which the terminal, Markdown and the page all show in the same order.
 
-Commands are numbered from 1. The strings are plain text and may contain anything from the input, so
-renderers must escape them.
+It gives the cost now and afterwards, what happens, which workloads would go down, and the fixes
+that are worth most.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC
+from math import isclose
+from typing import NamedTuple
 
-from unmoor.analysis.plan.blockers import BLOCKING_SETTINGS, is_cooldown
+from unmoor.analysis.plan.blockers import is_cooldown
 from unmoor.analysis.plan.schema import (
-    BudgetUse,
-    PlanBaseline,
     PlanBlocker,
     PlanCommand,
     PlanDocument,
-    PlanIgnoredInput,
-    PlanNode,
-    PlanReplacement,
+    PlanOutcome,
     PlanRisk,
+    PlanTotals,
     RiskKind,
+)
+from unmoor.app.render import plan_cautions
+from unmoor.app.render.plan_wording import (
+    RISK_PHRASES,
+    ROLLING_METHODS,
+    Entry,
+    Section,
+    describe_reason,
+    format_approx_duration,
+    format_blocker_saving,
+    format_saving,
+    group_rollouts,
+    join_names,
+    name_blocker,
+    pick_stay_reason,
+    subtract_prices,
 )
 from unmoor.model.config.aliases import IGNORED_KEYS
 from unmoor.model.formatting import (
     HOURS_PER_MONTH,
+    format_dollars,
     format_monthly,
     format_names,
     format_price_book,
     pluralize,
 )
 from unmoor.policy.disruption.savings import sum_usd
-from unmoor.policy.methods.registry import METHODS
-from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Method, Reason
+from unmoor.policy.verdict import Reason
 
-LabeledText = tuple[str, str]
-"""A label and its text."""
-
-COMMANDS_NOTE = "A command removes one or more nodes together, after launching any replacements."
-ESTIMATES_NOTE = (
-    "Commands after the first are estimates: the cluster's own scheduler places the evicted pods."
-)
-UNSAFE_WARNING = (
-    "NOT SAFE TO ACT ON: the input lacks data that could block these commands, so every saving is "
-    "unverified."
-)
-ROLLOUT_LABELS = {
-    spec.method: f"{spec.method.capitalize()} rollout" for spec in METHODS if spec.is_rolling
+MAX_FIXES = 3
+SIMILAR_PRICE_SHARE = 0.02
+"""A smaller difference from the estimate for Karpenter, as a share of the price, is noise."""
+COST_HEADERS = ("", "nodes", "USD a month", "pod moves")
+OUTAGES: dict[str, tuple[str, str]] = {
+    RiskKind.BARE_POD: (
+        "has no controller, so it is not recreated",
+        "have no controller, so they are not recreated",
+    ),
+    RiskKind.JOB_FAILS: ("fails when its pod is evicted", "fail when their pods are evicted"),
+    RiskKind.UNSCHEDULABLE: ("has a pod that stays Pending", "have pods that stay Pending"),
+    RiskKind.FORCED: (
+        "loses a pod despite its PDB or annotation",
+        "lose pods despite their PDBs or annotations",
+    ),
+    RiskKind.ALL_REPLICAS: ("loses all replicas at once", "lose all their replicas at once"),
+    RiskKind.SINGLE_REPLICA: (
+        "goes down while its only ready pod moves",
+        "go down while their only ready pods move",
+    ),
 }
+"""The risks that take a workload down, worst first, each worded for one and for several."""
 BLOCKING_REASONS = {
     Reason.PDB_BLOCKED,
     Reason.MULTIPLE_PDBS,
@@ -62,376 +86,305 @@ BLOCKING_REASONS = {
     Reason.PODS_UNSCHEDULABLE,
 }
 """Reasons for which a budget, an annotation or a pod blocks an otherwise eligible node."""
-BLOCKER_PHRASES: dict[str, str] = {
-    Reason.PDB_BLOCKED: "the PDB does not allow the evictions",
-    Reason.MULTIPLE_PDBS: "more than one PDB selects a pod",
-    Reason.BUDGET_EXHAUSTED: "the node disruption budget is used up",
-    Reason.OTHER_SCHEDULER: "a pod uses a scheduler that is not simulated",
-    Reason.REPLICAS_LOST: "pods that were evicted earlier have not come back",
-    Reason.NOT_CONFIGURED: "consolidation is disabled",
-    Reason.LOW_SAVINGS_OR_COOLDOWN: "a cooldown or a minimum saving applies",
-}
-"""Phrases for the reason codes that are unclear on their own."""
-REASON_LABELS: dict[str, str] = {Reason.PDB_BLOCKED: "PDB", Reason.MULTIPLE_PDBS: "multiple PDBs"}
-"""Shown in place of the codes that a reader would take for a node disruption budget."""
-RISK_PHRASES: dict[str, str] = {
-    RiskKind.SINGLE_REPLICA: "downtime of a single replica",
-    RiskKind.JOB_FAILS: "Job fails",
-    RiskKind.BARE_POD: "pod is not recreated",
-    RiskKind.LONG_GRACE: "long grace period",
-    RiskKind.CUT_OFF: "cut off by the drain deadline",
-    RiskKind.FORCED: "deleted despite its PDB or annotation",
-    RiskKind.VOLUME_MOVES: "volume is reattached",
-    RiskKind.PREFERENCE_RELAXED: "scheduling preference not met",
-    RiskKind.MAY_RETURN: "pod may return to the node",
-    RiskKind.UNSCHEDULABLE: "unschedulable pod",
-    RiskKind.MAY_STAY_PENDING: "pod may stay Pending",
-    RiskKind.NOT_SIMULATED: "placement is not fully simulated",
-    RiskKind.IDLE_RESERVATION: "capacity reservation becomes idle",
-}
-BOUND_METHODS = {"linear-program": "a linear program", "resources": "total resource requests"}
 
 
-def join_names(names: Sequence[str], limit: int | None) -> str:
-    """Join the first ``limit`` names, or all of them for None, and count the rest."""
-    shown = names[:limit]
-    omitted = len(names) - len(shown)
-    return ", ".join(shown) + (f" and {omitted:,} more" if omitted else "")
+class CostRow(NamedTuple):
+    """The cluster in one state, and the pod moves that lead to it."""
+
+    label: str
+    totals: PlanTotals
+    pod_moves: int | None = None
+
+    @property
+    def cells(self) -> tuple[str, str, str, str]:
+        price = self.totals.price_per_hour
+        return (
+            self.label,
+            f"{self.totals.nodes:,}",
+            "unknown" if price is None else format_dollars(price * HOURS_PER_MONTH),
+            "" if self.pod_moves is None else f"{self.pod_moves:,}",
+        )
 
 
-def format_approx_duration(seconds: int) -> str:
-    """Format a duration no more precisely than a plan can predict it."""
-    hours, minutes = divmod(max(1, round(seconds / 60)), 60)
-    days, hours = divmod(hours, 24)
-    parts = [(days, "d"), (hours, "h"), (0 if days else minutes, "min")]
-    return "about " + " ".join(f"{number} {unit}" for number, unit in parts if number)
+class Summary(NamedTuple):
+    """The parts of a summary, in the order in which they are shown."""
+
+    title: str
+    headline: str
+    cautions: list[str]
+    costs: list[CostRow]
+    sections: list[Section]
+    footer: str
 
 
-def format_title(plan: PlanDocument) -> str:
-    return (
-        f"Plan for {plan.source or 'the cluster'} at {plan.at.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
+def summarize(plan: PlanDocument, limit: int | None = None) -> Summary:
+    """Summarize a plan. ``limit`` shortens the lists of names and cautions."""
+    time = f"{plan.at.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
+    events = (*_describe_commands(plan), *_describe_rollouts(plan), _describe_end(plan))
+    sections = (
+        Section("What if", describe_what_if(plan)),
+        Section("What happens", " ".join(filter(None, events))),
+        _build_outages(plan, limit),
+        _build_fixes(plan),
+    )
+    manager = "No autoscaler" if plan.controller == "none" else plan.controller.capitalize()
+    managed = f"{manager} manages this cluster. This plan shows what unmoor would do. "
+    return Summary(
+        f"Plan for {plan.source or 'the cluster'} at {time}",
+        format_headline(plan),
+        plan_cautions.list_cautions(plan, limit),
+        list_costs(plan),
+        [section for section in sections if section.text or section.entries],
+        f"{managed * (plan.controller != 'unmoor')}Prices: {format_price_book(plan.prices)}.",
     )
 
 
-def format_saving(
-    plan: PlanDocument, usd_per_h: float | None, total_usd_per_h: float | None = None
-) -> str:
-    """Format a saving, or a cost if negative; with ``total_usd_per_h``, also as a share."""
-    if usd_per_h is None:
-        return "saving unknown (no price)"
-    if not round(usd_per_h, 5):
-        return "no change in cost"
-    change = abs(usd_per_h)
-    detail = f"{change / total_usd_per_h:.1%}" if total_usd_per_h else f"{change:,.4f} USD/h"
-    amount = f"{format_monthly(change * HOURS_PER_MONTH)} ({detail})"
-    if usd_per_h < 0:
-        return f"costs an extra {amount}"
-    return f"saves {amount}" if plan.is_safe else f"might save {amount}, unverified"
-
-
 def format_headline(plan: PlanDocument) -> str:
-    """Summarize the plan in one sentence, and flag prices from another region."""
-    if isinstance(region := plan.substitute_price_region, str):
-        return f"{_format_outcome(plan)} Uses {region} prices, not those of the cluster's region."
-    return _format_outcome(plan)
-
-
-def _format_outcome(plan: PlanDocument) -> str:
-    before, after = plan.before, plan.after
-    if not plan.commands:
-        growth = f" and adds {after.nodes - before.nodes:,}" * (after.nodes > before.nodes)
-        return f"No commands: the cluster keeps its {pluralize(before.nodes, 'node')}{growth}."
-    savings = [c.saving_per_hour for c in plan.commands if c.saving_per_hour is not None]
-    text = format_saving(plan, sum(savings) if savings else None, before.price_per_hour)
-    if savings and len(savings) < len(plan.commands):
-        text += (
-            f", excluding {pluralize(len(plan.commands) - len(savings), 'command')} without a price"
-        )
-    estimate = " (estimate)" * any(c.is_estimate for c in plan.commands)
-    nodes = f"from {before.nodes:,} to {pluralize(after.nodes, 'node')}"
-    return f"{pluralize(len(plan.commands), 'command')}, {nodes}{estimate}: {text}."
-
-
-def summarize(plan: PlanDocument) -> list[LabeledText]:
-    """Return the summary rows: the first command, rollouts and the top blocker."""
-    rows = [("What if", "; ".join(plan.what_if))] if plan.what_if else []
-    rows += _what_if_rows(plan)
+    """Say what the plan saves, compare it, and flag prices from another region."""
     if plan.commands:
-        first = plan.commands[0]
-        moves = sum(len(command.moves) for command in plan.commands)
-        risks = sum(len(command.risks) for command in plan.commands)
-        effort = f"{pluralize(moves, 'pod move')}, {pluralize(risks, 'risk')}"
-        rows.append(("First", f"{format_names(first.nodes)} ({first.method})"))
-        rows.append(("Duration", f"{format_approx_duration(_span_s(plan.commands))}, {effort}"))
-    for label, commands in group_rollouts(plan).items():
-        nodes = tuple(name for command in commands for name in command.nodes)
-        size = f"{pluralize(len(nodes), 'node')} in {format_approx_duration(_span_s(commands))}"
-        if not plan.is_complete and commands[-1] is plan.commands[-1]:
-            size = f"the first {size}"
-        rows.append((label, f"{size}, in this order: {format_names(nodes)}"))
-    if not group_rollouts(plan) and any(flag.startswith("--image") for flag in plan.what_if):
-        rows.append(("Rollout", "no node is replaced in this plan"))
-    rows += _blocked_rollout_rows(plan)
-    rows += _scale_up_rows(plan)
-    if top := next((blocker for blocker in plan.blockers if not is_cooldown(blocker)), None):
-        verb = "the fix saves " if plan.is_safe else "the fix might save "
-        verb *= (top.saving_per_month or 0) > 0
-        saving = describe_blocker_saving(plan, top)
-        part = "the budgets of " if top.reason == Reason.BUDGET_EXHAUSTED else ""
-        rows.append(("Top blocker", f"{part}{top.kind} {top.name}: {verb}{saving}"))
-        rows.append(("Fix", top.remedy))
-    rows.append(("End" if plan.is_complete else "Truncated", plan.end))
+        sentences = [_describe_saving(plan)]
+    else:
+        added = plan.after.nodes - plan.before.nodes
+        sentences = [f"This plan removes no nodes{f' and adds {added:,}' * (added > 0)}."]
+    sentences.append(_compare_with_karpenter(plan.after, plan.karpenter_estimate or None))
+    if not plan.commands and (enabled := plan.with_consolidation):
+        saving = _format_consolidation_saving(plan, plan.before.price_per_hour)
+        if saving:
+            sentences.append(f"Consolidation is off, and turning it on {saving}.")
+            estimate = enabled.karpenter_estimate or None
+            sentences.append(_compare_with_karpenter(enabled.outcome.after, estimate))
+    if isinstance(region := plan.substitute_price_region, str):
+        sentences.append(f"The prices are those of {region}, not of the cluster's region.")
+    return " ".join(filter(None, sentences))
+
+
+def _describe_saving(plan: PlanDocument) -> str:
+    savings = [c.saving_per_hour for c in plan.commands if c.saving_per_hour is not None]
+    before, after = plan.before.price_per_hour, plan.after.price_per_hour
+    saving = sum(savings) if savings else None
+    if saving and before and after is not None and isclose(before - after, saving, abs_tol=1e-3):
+        saving = subtract_prices(before, after)
+    text = f"This plan {format_saving(plan, saving, before)}"
+    if savings and (unpriced := len(plan.commands) - len(savings)):
+        text += f", not counting {pluralize(unpriced, 'command')} without a price"
+    return f"{text}."
+
+
+def _compare_with_karpenter(after: PlanTotals, estimate: PlanOutcome | None) -> str:
+    if estimate is None or not estimate.is_complete:
+        return ""
+    own, other = after.price_per_hour, estimate.after.price_per_hour
+    if own is None or other is None or after.unpriced_nodes != estimate.after.unpriced_nodes:
+        return ""
+    if abs(other - own) <= SIMILAR_PRICE_SHARE * own:
+        return "Under Karpenter's own rules the cluster would cost about the same (an estimate)."
+    amount = format_monthly(abs(subtract_prices(other, own)) * HOURS_PER_MONTH)
+    direction = "more" if other > own else "less"
+    return f"Under Karpenter's own rules the cluster would cost an estimated {amount} {direction}."
+
+
+def _format_consolidation_saving(plan: PlanDocument, total: float | None = None) -> str:
+    """Return what turning consolidation on saves, as a predicate, or "" if it saves nothing."""
+    if not (enabled := plan.with_consolidation):
+        return ""
+    saving, after = plan.consolidation_saving, plan.after.price_per_hour
+    fewer_nodes = plan.after.nodes - enabled.outcome.after.nodes
+    if saving is not None and after is not None and round(saving, 5) > 0:
+        text = format_saving(plan, subtract_prices(after, after - saving), total)
+    elif plan.after.unpriced_nodes and fewer_nodes > 0:
+        text = f"{'saves' if plan.is_safe else 'might save'} {pluralize(fewer_nodes, 'node')}"
+    else:
+        return ""
+    return text if enabled.outcome.is_complete else f"{text} or more"
+
+
+def list_costs(plan: PlanDocument) -> list[CostRow]:
+    """List the cluster's cost now, after the plan, and in each comparison."""
+    moves = sum(len(command.moves) for command in plan.commands)
+    after = "After this plan" if plan.is_safe else "After this plan (unverified)"
+    rows = [CostRow("Now", plan.before)]
+    if plan.commands or plan.scale_ups:
+        rows.append(CostRow(after, plan.after, moves))
+    outcomes = [("With Karpenter's rules", plan.karpenter_estimate, ["estimate"])]
+    if (enabled := plan.with_consolidation) and _format_consolidation_saving(plan):
+        outcomes.append(("This plan with consolidation on", enabled.outcome, []))
+        outcomes.append(
+            ("The same with Karpenter's rules", enabled.karpenter_estimate, ["estimate"])
+        )
+    for label, outcome, remarks in outcomes:
+        if isinstance(outcome, PlanOutcome):
+            remark = ", ".join(remarks if outcome.is_complete else [*remarks, "cut short"])
+            text = f"{label} ({remark})" if remark else label
+            rows.append(CostRow(text, outcome.after, outcome.pod_moves))
     return rows
 
 
-def _what_if_rows(plan: PlanDocument) -> Iterator[LabeledText]:
-    """Yield rows that compare a what-if plan with the plan without its edits.
+def describe_what_if(plan: PlanDocument) -> str:
+    """Name a what-if plan's edits, and compare it with the plan without them.
 
     ``--at`` does not count as an edit.
     """
+    if not plan.what_if:
+        return ""
     keys = [flag.removeprefix("--set settings.").partition("=")[0] for flag in plan.what_if]
-    if ignored := tuple(key for key in keys if key in IGNORED_KEYS):
-        yield "No effect", f"unmoor ignores {format_names(ignored)}"
-        if len(ignored) == len(keys):
-            return
-    if not isinstance(base := plan.baseline, PlanBaseline):
-        if any(not flag.startswith("--at") for flag in plan.what_if):
-            yield "Effect", "unknown, because this plan or its baseline is truncated"
-        return
+    ignored = tuple(key for key in keys if key in IGNORED_KEYS)
+    sentences = []
+    if ignored:
+        sentences.append(f"unmoor ignores {format_names(ignored)}, so that has no effect.")
+    if len(ignored) < len(keys) and any(not flag.startswith("--at") for flag in plan.what_if):
+        sentences.append(_describe_effect(plan))
+    # The flags come last, because they can be long enough to be cut off.
+    return " ".join((*sentences, f"The plan assumes: {' '.join(plan.what_if)}"))
+
+
+def _describe_effect(plan: PlanDocument) -> str:
+    if not (base := plan.baseline):
+        return "The effect of the edit is unknown, because a plan is cut short."
     old, new = base.after.price_per_hour, plan.after.price_per_hour
     if old is None or new is None or base.after.unpriced_nodes != plan.after.unpriced_nodes:
         baseline_end, change = pluralize(base.after.nodes, "node"), None
     else:
-        baseline_end, change = format_monthly(old * HOURS_PER_MONTH), old - new
+        baseline_end, change = format_monthly(old * HOURS_PER_MONTH), subtract_prices(old, new)
     text = (
-        f"compared with the plan without the edit, which ends at {baseline_end}: "
-        f"{format_saving(plan, change)}"
+        f"Without the edit the plan ends at {baseline_end}, so the edit "
+        f"{format_saving(plan, change)}."
     )
     if extra_pods := base.more_pods_without_node:
         pods = pluralize(abs(extra_pods), "more pod" if extra_pods > 0 else "fewer pod")
-        text += f"; leaves {pods} unschedulable"
-    yield "Effect", text + "; a longer --wait may change that" * (not base.is_final)
+        text += f" It leaves {pods} unschedulable."
+    return text + " A longer --wait may change that." * (not base.is_final)
 
 
-def _scale_up_rows(plan: PlanDocument) -> Iterator[LabeledText]:
-    if launched := [m for scale_up in plan.scale_ups for m in scale_up.launched]:
-        price = format_saving(
-            plan, sum_usd(m.price_per_hour and -m.price_per_hour for m in launched)
+def _describe_commands(plan: PlanDocument) -> Iterator[str]:
+    if commands := plan.commands:
+        removed = pluralize(sum(len(command.nodes) for command in commands), "node")
+        launched = sum(len(command.replacements) for command in commands)
+        yield (
+            f"unmoor removes {removed}{f' and launches {launched:,}' * bool(launched)}, in "
+            f"{pluralize(len(commands), 'command')} over {_format_span(commands)}."
         )
-        description = f"{pluralize(len(launched), 'node')}, in flight or needed by pending pods"
-        yield "Scale-up", f"{description}: {price}; included in the final total, not in the saving"
+        moves = Counter(move.pod for command in commands for move in command.moves)
+        total = sum(not pod.is_fixed for node in plan.nodes for pod in node.pods)
+        repeated = sum(count > 1 for count in moves.values())
+        again = f", {repeated:,} of them more than once" * bool(repeated)
+        moved = f"It moves {len(moves):,} of {pluralize(total, 'pod')}{again}."
+        yield moved if moves else "No pod moves."
+    else:
+        yield from _describe_stays(plan)
+    if new := [node for scale_up in plan.scale_ups for node in scale_up.launched]:
+        price = format_saving(plan, sum_usd(n.price_per_hour and -n.price_per_hour for n in new))
+        yield (
+            f"A scale-up adds {pluralize(len(new), 'node')}, in flight or needed by pending pods. "
+            f"It {price}, which counts in the final cost but not in the saving."
+        )
 
 
-def _blocked_rollout_rows(plan: PlanDocument) -> Iterator[LabeledText]:
-    for method in ROLLOUT_LABELS:
+def _describe_stays(plan: PlanDocument) -> Iterator[str]:
+    """Give the two most common reasons why nodes stay, and the cause on one of those nodes."""
+    stays = {node.name: pick_stay_reason(node) for node in plan.nodes if not node.is_new}
+    common = Counter(skip.reason for skip in stays.values()).most_common(2)
+    for reason, count in common:
+        verb = "stays" if count == 1 else "stay"
+        yield f"{pluralize(count, 'node')} {verb} because {describe_reason(reason)}."
+    if common and not _format_consolidation_saving(plan):
+        name = next(name for name, skip in stays.items() if skip.reason == common[0][0])
+        yield f"The cause on node {name} is: {stays[name].message.partition('; ')[0]}."
+
+
+def _describe_rollouts(plan: PlanDocument) -> Iterator[str]:
+    rollouts = group_rollouts(plan)
+    for method, commands in rollouts.items():
+        nodes = [name for command in commands for name in command.nodes]
+        is_partial = not plan.is_complete and commands[-1] is plan.commands[-1]
+        yield (
+            f"{method.capitalize()} removes {'the first ' * is_partial}"
+            f"{pluralize(len(nodes), 'node')} in {_format_span(commands)}, starting with "
+            f"{nodes[0]}."
+        )
+    if not rollouts and any(flag.startswith("--image") for flag in plan.what_if):
+        yield "The new image replaces no node in this plan."
+    for rolling_method in ROLLING_METHODS:
         blocked = {
-            node.name: f"{node.name} ({REASON_LABELS.get(skip.reason, skip.reason)})"
+            node.name: skip.reason
             for node in plan.nodes
             for skip in node.skip_reasons
-            if skip.method == method and skip.reason in BLOCKING_REASONS
+            if skip.method == rolling_method and skip.reason in BLOCKING_REASONS
         }
         if blocked:
-            due = f"{pluralize(len(blocked), 'node')} eligible for {method}"
-            yield "Blocked", f"{due}: {format_names(tuple(blocked.values()))}"
-
-
-def group_rollouts(plan: PlanDocument) -> dict[str, list[PlanCommand]]:
-    """Group the rolling replacement commands, in order, by their label."""
-    groups = {
-        label: [command for command in plan.commands if command.method == method]
-        for method, label in ROLLOUT_LABELS.items()
-    }
-    return {label: commands for label, commands in groups.items() if commands}
-
-
-def _span_s(commands: Sequence[PlanCommand]) -> int:
-    end_s = max(command.start_seconds + command.duration_seconds for command in commands)
-    return end_s - min(command.start_seconds for command in commands)
-
-
-def list_cautions(plan: PlanDocument) -> list[str]:
-    """List the caveats that qualify the headline."""
-    messages = [] if plan.is_safe else [UNSAFE_WARNING]
-    if plan.unsafe_cause:
-        messages.insert(0, f"Incomplete input: {plan.unsafe_cause}")
-    if plan.controller != "unmoor":
-        suffix = "No autoscaler" if plan.controller == "none" else plan.controller.capitalize()
-        messages.append(f"{suffix} manages this cluster. This plan shows what unmoor would do.")
-    for number, command in enumerate(plan.commands, 1):
-        exhausted = tuple(budget.name for budget in command.budgets if budget.allowed <= 0)
-        if exhausted and command.method == Method.TERMINATION:
-            messages.append(
-                f"Command {number} is blocked until {format_names(exhausted)} allows an eviction; "
-                "its duration and saving assume no delay."
+            name, reason = next(iter(blocked.items()))
+            yield (
+                f"{rolling_method.capitalize()} is blocked on {pluralize(len(blocked), 'node')}"
+                f"{', such as' if len(blocked) > 1 else ','} {name}, where "
+                f"{describe_reason(reason)}."
             )
-    if unpriced := plan.before.unpriced_nodes:
-        messages.append(
-            f"Price unknown for {unpriced:,} of {pluralize(plan.before.nodes, 'node')}: they are "
-            "excluded from the totals. Provide prices with --prices FILE."
-        )
-    return messages
 
 
-def describe_bound(plan: PlanDocument) -> str:
-    if plan.bound is None:
-        return f"No lower bound is available. Prices: {format_price_book(plan.prices)}."
-    monthly_bound = plan.bound.price_per_hour * HOURS_PER_MONTH
-    text = (
-        f"Lower bound: {format_monthly(monthly_bound)}, from "
-        f"{BOUND_METHODS.get(plan.bound.how, plan.bound.how)}."
-    )
-    if (after := plan.after.price_per_month) is not None and after >= monthly_bound:
-        text += f" The plan ends {format_monthly(after - monthly_bound)} above it."
-    if plan.blockers:
-        text += " Removing a blocker may lower the bound."
-    if note := plan.bound.note.rstrip("."):
-        text += f" {note[0].upper()}{note[1:]}."
-    return f"{text} Prices: {format_price_book(plan.prices)}."
+def _describe_end(plan: PlanDocument) -> str:
+    """Say why a complete plan ends. One that is cut short has a caution instead."""
+    if not plan.is_complete or (not plan.commands and plan.end == "no further savings"):
+        return ""
+    return f"{'After that there' if plan.commands else 'There'} are {plan.end}."
 
 
-def describe_action(command: PlanCommand) -> str:
-    """Describe a command without naming its nodes."""
-    nodes, new = pluralize(len(command.nodes), "node"), len(command.replacements)
-    change = f"replace {nodes} with {pluralize(new, 'new node')}" if new else f"delete {nodes}"
-    stage = f" {command.stage}" if command.stage else ""
-    return f"{command.method}{stage}: {change}{' (estimate)' * command.is_estimate}"
+def _format_span(commands: Sequence[PlanCommand]) -> str:
+    end_s = max(command.start_seconds + command.duration_seconds for command in commands)
+    return format_approx_duration(end_s - min(command.start_seconds for command in commands))
 
 
-def describe_start(command: PlanCommand) -> str:
-    return (
-        f"after {format_approx_duration(command.start_seconds)}" if command.start_seconds else "now"
-    )
-
-
-def describe_bake(command: PlanCommand) -> str:
-    bake_s = command.bake_seconds
-    return f", then bakes for {format_approx_duration(bake_s)}" if bake_s else ""
-
-
-def describe_command(
-    plan: PlanDocument, command: PlanCommand, limit: int | None
-) -> list[LabeledText]:
-    """Describe a command in full, with at most ``limit`` entries per list (None: all)."""
-    cost = f"{pluralize(len(command.moves), 'pod')}, disruption cost {command.disruption_cost:,.1f}"
-    rows = [
-        ("nodes", join_names(command.nodes, limit and limit * 4)),
-        ("why", command.reason),
-        ("price", format_saving(plan, command.saving_per_hour)),
-        *_worst_case_rows(plan, command),
-        (
-            "time",
-            (
-                f"starts {describe_start(command)}, takes "
-                f"{format_approx_duration(command.duration_seconds)}{describe_bake(command)}"
-            ),
-        ),
-        ("disrupts", cost),
+def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
+    heading = "Workloads that would go down"
+    risks: Sequence[PlanRisk] = [risk for command in plan.commands for risk in command.risks]
+    if not plan.commands:
+        if not (plan.with_consolidation and _format_consolidation_saving(plan)):
+            return Section(heading)
+        heading, risks = f"{heading} with consolidation on", plan.with_consolidation.risks
+    entries, listed = [], set[str]()
+    for kind, (singular, plural) in OUTAGES.items():
+        if names := [name for name in _list_workloads(risks, kind) if name not in listed]:
+            listed.update(names)
+            several = f"{len(names):,} workloads {plural}: {join_names(names, limit)}."
+            entries.append(Entry(several if names[1:] else f"{names[0]} {singular}."))
+    others = [
+        f"{phrase} ({pluralize(count, 'pod')})"
+        for kind, phrase in RISK_PHRASES.items()
+        if kind not in OUTAGES and (count := len({r.pod for r in risks if r.kind == kind}))
     ]
-    lists = {
-        "launches": [_describe_replacement(r, limit) for r in command.replacements],
-        "evicts first": [f"{o.kind} {o.namespace}/{o.name}" for o in command.evict_first],
-        "risks": [
-            f"{RISK_PHRASES[risk.kind]}: {risk.pod}: {risk.message}" for risk in command.risks
-        ],
-        "budgets": [_describe_budget(budget) for budget in command.budgets],
-        "moves": [f"{move.pod} -> {move.to}" for move in command.moves],
-    }
-    for label, texts in lists.items():
-        shown = texts[:limit]
-        rows += [("" if index else label, text) for index, text in enumerate(shown)]
-        if omitted := len(texts) - len(shown):
-            kinds = f": {describe_risk_kinds(command.risks[limit:])}" if label == "risks" else ""
-            rows.append(("", f"and {omitted:,} more{kinds}"))
-    return rows
+    if others:
+        entries.append(Entry(f"Other risks: {join_names(others, limit)}."))
+    return Section(heading, "" if listed else "No workload loses its last ready pod.", entries)
 
 
-def describe_risk_kinds(risks: Sequence[PlanRisk]) -> str:
-    return ", ".join(sorted({RISK_PHRASES[risk.kind] for risk in risks}))
+def _list_workloads(risks: Iterable[PlanRisk], kind: str) -> list[str]:
+    return sorted({risk.workload or f"Pod {risk.pod}" for risk in risks if risk.kind == kind})
 
 
-def _worst_case_rows(plan: PlanDocument, command: PlanCommand) -> Iterator[LabeledText]:
-    amount = command.worst_case_saving_per_hour
-    if amount is not None and (text := format_saving(plan, amount)) != format_saving(
-        plan, command.saving_per_hour
-    ):
-        yield "", f"in the most expensive zone, as explain and history assume: {text}"
-
-
-def _describe_replacement(new: PlanReplacement, limit: int | None) -> str:
-    price = "price unknown" if new.price_per_hour is None else f"{new.price_per_hour:.4f} USD/h"
-    attributes = ", ".join(
-        filter(None, (*new.instance_types[:1], new.capacity_type, new.zone, price))
-    )
-    alternatives = join_names(new.instance_types[1:], limit)
-    return f"{new.name}: {attributes}" + (f" (or {alternatives})" if alternatives else "")
-
-
-def _describe_budget(budget: BudgetUse) -> str:
-    suffix = ", so in batches" * (budget.used > budget.allowed > 0)
-    return (
-        f"{budget.kind} {budget.name}: {pluralize(budget.used, 'disruption')} needed, "
-        f"{budget.allowed:,} allowed at a time{suffix}"
-    )
-
-
-def describe_blocker_estimates(plan: PlanDocument) -> str:
-    """Explain the assumptions behind the blockers' savings."""
-    text = "The additional saving from removing each blocker on its own"
-    if any(map(is_cooldown, plan.blockers)):
-        text = f"Cooldowns expire by themselves, so they rank below other savings. {text}"
-    if all(blocker.is_replanned for blocker in plan.blockers):
-        return f"{text}: the difference from a full plan without it, with the same --wait."
-    if any(blocker.is_approximate for blocker in plan.blockers):
-        return (
-            f"{text}. Estimated as the price of its nodes less the cost of their pods on "
-            "well-filled nodes. Unless the plan is truncated, --all-blockers gives the exact "
-            "figure for removing it now."
+def _build_fixes(plan: PlanDocument) -> Section:
+    """List the blockers whose removal saves most. A cooldown ends by itself, so it needs no fix."""
+    fixes = [
+        (blocker.saving_per_hour or 0.0, _describe_fix(plan, blocker))
+        for blocker in plan.blockers
+        if (blocker.saving_per_month is None or blocker.saving_per_month > 0)
+        and not is_cooldown(blocker)
+        and not (plan.with_consolidation and blocker.reason == Reason.NOT_CONFIGURED)
+    ]
+    if saving := _format_consolidation_saving(plan):
+        pools = [blocker for blocker in plan.blockers if blocker.reason == Reason.NOT_CONFIGURED]
+        text = (
+            f"Consolidation is off in {format_names([name_blocker(pool) for pool in pools])}. "
+            f"Turning it on {saving}. To see that plan, add --consolidate."
         )
+        amount = plan.consolidation_saving or 0.0
+        position = next((i for i, fix in enumerate(fixes) if fix[0] < amount), len(fixes))
+        fixes.insert(position, (amount, text))
+    entries = [Entry(text) for _, text in fixes[:MAX_FIXES]]
+    note = "Each saving is on top of this plan, for that fix alone." if entries[1:] else ""
+    if not entries and any(not is_cooldown(blocker) for blocker in plan.blockers):
+        note = "Removing any one blocker would save nothing more."
+    return Section("Fixes worth most", note, entries, is_numbered=True)
+
+
+def _describe_fix(plan: PlanDocument, blocker: PlanBlocker) -> str:
     return (
-        f"{text}. Estimated by removing it after the last command, once workload cooldowns have "
-        "expired, as with --wait 1h; a shorter wait may show less. Unless the plan is truncated, "
-        "--all-blockers gives the exact figure for removing it now."
-    )
-
-
-def describe_blocker_saving(plan: PlanDocument, blocker: PlanBlocker) -> str:
-    """Describe the additional saving from removing only this blocker."""
-    if blocker.saving_per_month is None:
-        return "saving unknown (no price)"
-    if blocker.saving_per_month < 0:
-        return (
-            f"no saving: without it the plan ends {format_monthly(-blocker.saving_per_month)} "
-            "higher"
-        )
-    if blocker.saving_per_month == 0:
-        return f"{'probably ' if blocker.is_approximate else ''}no saving by itself"
-    bound = "about " if blocker.is_approximate else "" if blocker.is_simulated else "at most "
-    amount = f"{bound}{format_monthly(blocker.saving_per_month)}"
-    if blocker.is_approximate:
-        amount += " (estimated from prices)"
-    elif blocker.is_simulated and not blocker.is_replanned:
-        amount += " (estimated with --wait 1h)"
-    elif not blocker.is_simulated:
-        amount += " (not simulated: the price of its nodes)"
-    return amount if plan.is_safe else f"{amount} (unverified)"
-
-
-def pick_stay_reason(node: PlanNode) -> LabeledText:
-    """Return the most informative reason why a node is kept, and its message.
-
-    If the message names a blocking setting, that setting is appended to the reason.
-    """
-    relevant = [
-        s for s in node.skip_reasons if s.reason not in NOT_APPLICABLE_REASONS
-    ] or node.skip_reasons[-1:]
-    if not relevant:
-        return "not-reached", "the plan ended before this node was evaluated"
-    reason, message = relevant[0].reason, relevant[0].message
-    setting = next((f", {key}" for key in BLOCKING_SETTINGS if key in message), "")
-    return REASON_LABELS.get(reason, reason) + setting, message
-
-
-def describe_skipped_input(skipped: PlanIgnoredInput) -> str:
-    return ": ".join(
-        filter(None, (skipped.file, skipped.position, skipped.object, skipped.problem))
+        f"{name_blocker(blocker)} blocks {pluralize(len(blocker.nodes), 'node')}. The fix "
+        f"{format_blocker_saving(plan, blocker)}: {blocker.remedy}."
     )

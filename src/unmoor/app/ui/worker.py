@@ -71,6 +71,8 @@ def main() -> None:
     """Plan the view on stdin."""
     # The controller imports this module too, and does not need the planner.
     from unmoor.analysis.plan.build import build_plan  # noqa: PLC0415
+    from unmoor.analysis.plan.comparisons import add_comparisons  # noqa: PLC0415
+    from unmoor.analysis.plan.projection import Projection  # noqa: PLC0415
     from unmoor.app.render.page import render_page  # noqa: PLC0415
     from unmoor.app.snapshot.loader import with_rare_gc  # noqa: PLC0415
 
@@ -80,6 +82,7 @@ def main() -> None:
     with with_rare_gc():
         view, moment, prices = decode_input(sys.stdin.buffer)
         plan = build_plan(view, moment, progress=report)
+        plan = add_comparisons(plan, Projection(view, moment), progress=report)
     source = f"cluster {view.identity.cluster}" if view.identity.cluster else "the live cluster"
     sys.stdout.write(render_page(replace(plan, source=source, prices=prices)))
 

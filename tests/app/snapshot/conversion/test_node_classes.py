@@ -115,16 +115,16 @@ ONE_NODE_ONE_POD = (*node_with_claim("a"), pod("p", "a"))
 @pytest.mark.parametrize(
     ("edits", "code", "expected"),
     [
-        ("amiSelector.aws-ids=ami-1", 0, "a (consolidation)"),
-        ('subnetSelector={"net":"b"}', 0, "a (consolidation)"),
-        ("securityGroupSelector.team=x", 0, "a (consolidation)"),
-        ("amiFamily=AL2023", 0, "a (consolidation)"),
-        ("amiFamily=Bottlerocket", 0, "a (drift)"),
-        ("amiFamily=Ubuntu", 0, "a (drift)"),
-        ("launchTemplate=own amiFamily=null securityGroupSelector=null", 0, "a (drift)"),
-        ("instanceProfile=own", 0, "a (drift)"),
-        ("tags.team=x", 0, "a (drift)"),
-        ("amiSelectorTerms[0].alias=al2023@v20260101", 0, "a (consolidation)"),
+        ("amiSelector.aws-ids=ami-1", 0, "1. consolidation: "),
+        ('subnetSelector={"net":"b"}', 0, "1. consolidation: "),
+        ("securityGroupSelector.team=x", 0, "1. consolidation: "),
+        ("amiFamily=AL2023", 0, "1. consolidation: "),
+        ("amiFamily=Bottlerocket", 0, "1. drift"),
+        ("amiFamily=Ubuntu", 0, "1. drift"),
+        ("launchTemplate=own amiFamily=null securityGroupSelector=null", 0, "1. drift"),
+        ("instanceProfile=own", 0, "1. drift"),
+        ("tags.team=x", 0, "1. drift"),
+        ("amiSelectorTerms[0].alias=al2023@v20260101", 0, "1. consolidation: "),
         ("amiFamily=AL7", 2, "spec.amiFamily"),
         ("subnetSelector=null", 2, "spec.subnetSelectorTerms"),
     ],
@@ -133,7 +133,7 @@ def test_ec2_node_class_is_edited_by_the_fields_of_either_version(edits, code, e
     flags = [f"--set=ec2nodeclass/class.spec.{edit}" for edit in edits.split()]
     dump = encode_list(pool(TWO_FAMILIES), node_class(), *ONE_NODE_ONE_POD)
 
-    result = CliRunner().invoke(main, ["plan", "--from", "-", "--steps=1", *flags], dump)
+    result = CliRunner().invoke(main, ["plan", "--from", "-", "--steps=1", "-v", *flags], dump)
 
     assert result.exit_code == code, result.output
     assert expected in result.output

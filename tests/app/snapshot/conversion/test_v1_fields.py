@@ -37,7 +37,7 @@ def test_static_pool_keeps_its_size_and_cost(pods, conditions, expiry):
 
     assert (len(result["commands"]), get_sizes(result)) == (1, (2, 2))
     assert result["after"] == result["before"]
-    assert "consolidationPolicy" not in read_report([*items, *pods], "plan")
+    assert "consolidationPolicy" not in read_report([*items, *pods], "plan", "-v")
 
 
 @pytest.mark.parametrize(
@@ -171,9 +171,9 @@ def test_only_a_ready_pool_and_class_launch(kind, status, replicas):
 def test_what_is_not_applied_is_reported_also_after_a_dump(item, warning):
     items = [item, *member("a")] + [node_pool()] * (item["kind"] != "NodePool")
 
-    assert warning in read_report(items, "plan")
+    assert warning in read_report(items, "plan", "-v")
     assert warning in read_report(items, "check")
-    assert warning in read_report(run(items, "dump", "-"), "plan")
+    assert warning in read_report(run(items, "dump", "-"), "plan", "-v")
 
 
 def test_ignored_values_are_reported_in_a_cluster_that_unmoor_manages():
@@ -229,4 +229,6 @@ def test_node_limit_is_explained():
 def test_drifted_node_whose_pod_fits_nowhere_is_in_the_summary():
     items = [node_pool(), *member("a", "Drifted"), pod("p", "a", nodeSelector={"disk": "ssd"})]
 
-    assert "1 node eligible for drift: a (no-place)" in read_report(items, "plan")
+    assert "Drift is blocked on 1 node, a, where a pod would fit nowhere" in read_report(
+        items, "plan"
+    )

@@ -1,0 +1,67 @@
+"""The caveats that a reader must see before acting on a plan's headline."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from unmoor.analysis.plan.schema import PlanDocument
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.kinds import PDBS
+from unmoor.policy.verdict import Method
+
+UNSAFE_WARNING = (
+    "NOT SAFE TO ACT ON: the input lacks data that could block these commands, so every saving is "
+    "unverified."
+)
+LARGE_COMMAND_NODES = 5
+LARGE_COMMAND_SHARE = 0.25
+"""A command is large if it drains ``LARGE_COMMAND_NODES`` nodes and over this share of a pool."""
+
+
+def list_cautions(plan: PlanDocument, limit: int | None = None) -> list[str]:
+    """List the cautions, worst first. Those about single commands are cut to ``limit``."""
+    messages = [f"Incomplete input: {plan.unsafe_cause}"] if plan.unsafe_cause else []
+    if not plan.is_safe:
+        messages.append(UNSAFE_WARNING)
+    if unpriced := plan.before.unpriced_nodes:
+        messages.append(
+            f"The price of {unpriced:,} of {pluralize(plan.before.nodes, 'node')} is unknown, so "
+            "the totals leave them out. Provide prices with --prices FILE."
+        )
+    if not plan.is_complete:
+        messages.append(f"The plan is cut short: {plan.end}.")
+    return [*messages, *[*_describe_blocked_drains(plan), *_describe_large_commands(plan)][:limit]]
+
+
+def _describe_blocked_drains(plan: PlanDocument) -> Iterator[str]:
+    for number, command in enumerate(plan.commands, 1):
+        exhausted = tuple(budget.name for budget in command.budgets if budget.allowed <= 0)
+        if exhausted and command.method == Method.TERMINATION:
+            yield (
+                f"Command {number} is blocked until {format_names(exhausted)} allows an eviction; "
+                "its duration and saving assume no delay."
+            )
+
+
+def _describe_large_commands(plan: PlanDocument) -> Iterator[str]:
+    """Yield a caution for the first large command of each pool. Empty nodes do not count."""
+    pools = {node.name: node.node_pool for node in plan.nodes}
+    sizes = Counter(node.node_pool for node in plan.nodes if node.added_by is None)
+    reported = set()
+    for number, command in enumerate(plan.commands, 1):
+        removed = Counter(pools.get(name, "") for name in command.nodes)
+        drained = Counter(pools.get(name, "") for name in {move.source for move in command.moves})
+        allowed = {b.name: b.allowed for b in command.budgets if b.kind != PDBS.kind}
+        for pool, count in sorted(drained.items()) if command.method != Method.TERMINATION else ():
+            is_large = count >= LARGE_COMMAND_NODES and count > LARGE_COMMAND_SHARE * sizes[pool]
+            if is_large and pool not in reported:
+                reported.add(pool)
+                share = min(allowed.get(pool, 0) / max(sizes[pool], 1), 1)
+                cause = f"its disruption budget allows {share:.0%}" if share else "it has no budget"
+                yield (
+                    f"Command {number} removes {removed[pool]:,} of the {sizes[pool]:,} nodes of "
+                    f"pool {pool} at once, because {cause}. Karpenter's default budget is 10%."
+                )
+        sizes.subtract(removed)
+        sizes.update(new.node_pool for new in command.replacements)

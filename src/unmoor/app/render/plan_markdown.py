@@ -1,0 +1,84 @@
+"""Renders a plan as Markdown, for a pull request or a chat.
+
+Every word that is not a plain word or number goes into a code span. Backslashes would not be
+enough, because GitHub and chat tools also turn unformatted text into links, mentions and emoji.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from unmoor.analysis.plan.schema import PlanDocument
+from unmoor.app.render import plan_details, plan_summary
+from unmoor.app.render.plan_wording import Section, escape_unprintable, list_warnings
+from unmoor.model.formatting import pluralize
+
+MAX_LISTED = 10
+"""The most names and warnings in a list, unless the output is verbose."""
+_WORD = re.compile(r'([("]?)(.+?)([.,:;)"]{0,3})')
+_PLAIN = re.compile(r"[A-Za-z]+(['-][A-Za-z]+)*|[0-9][0-9,.:-]*[%a-z]?|USD/h")
+_LIST_MARKER = re.compile(r"^([0-9]+)([.)])(?= |$)")
+
+
+def render_markdown(plan: PlanDocument, *, is_verbose: bool) -> str:
+    """Return the summary, followed by the details if ``is_verbose``."""
+    summary = plan_summary.summarize(plan, None if is_verbose else MAX_LISTED)
+    header, *rows = plan_summary.COST_HEADERS, *(row.cells for row in summary.costs)
+    table = (header, ("---", "--:", "--:", "--:"), *rows)
+    blocks = [
+        f"## {_quote(summary.title)}",
+        f"**{_quote(summary.headline)}**",
+        *(f"> **Caution:** {_quote(caution)}" for caution in summary.cautions),
+        "\n".join(f"| {' | '.join(cells)} |" for cells in table),
+        *(block for section in summary.sections for block in _render_section(section)),
+        _quote(summary.footer),
+    ]
+    if is_verbose:
+        blocks += (
+            b for section in plan_details.list_details(plan) for b in _render_section(section)
+        )
+    elif warnings := list_warnings(plan):
+        blocks += _render_warnings(warnings)
+    return "\n\n".join(blocks)
+
+
+def _render_warnings(warnings: Sequence[str]) -> Iterator[str]:
+    yield "### Warnings"
+    yield "\n".join(f"- {_quote(warning)}" for warning in warnings[:MAX_LISTED])
+    if omitted := warnings[MAX_LISTED:]:
+        yield _quote(f"Add -v for {pluralize(len(omitted), 'more warning')}.")
+
+
+def _render_section(section: Section) -> Iterator[str]:
+    yield f"### {_quote(section.heading)}"
+    if section.text:
+        yield _quote(section.text)
+    lines = []
+    for number, entry in enumerate(section.entries, 1):
+        marker = f"{number}. " if section.is_numbered else "- "
+        lines.append(marker + _quote(entry.text))
+        last_label = ""
+        for label, text in entry.rows:
+            last_label = label or last_label
+            prefix = f"{last_label}: " if last_label else ""
+            lines.append(f"{' ' * len(marker)}- {prefix}{_quote(text)}")
+    if lines:
+        yield "\n".join(lines)
+
+
+def _quote(text: str) -> str:
+    """Return Markdown for one line that displays ``text`` literally."""
+    quoted = " ".join(map(_quote_word, escape_unprintable(text).split()))
+    return _LIST_MARKER.sub(r"\1\\\2", quoted)
+
+
+def _quote_word(word: str) -> str:
+    match = _WORD.fullmatch(word)
+    assert match is not None
+    before, core, after = match.groups()
+    if _PLAIN.fullmatch(core):
+        return word
+    fence = "`" * (1 + max(map(len, re.findall("`+", core)), default=0))
+    padding = " " * ("`" in core)
+    return f"{before}{fence}{padding}{core}{padding}{fence}{after}"

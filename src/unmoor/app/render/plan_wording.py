@@ -1,0 +1,191 @@
+"""The building blocks and phrases that a plan's summary and details share.
+
+Commands are numbered from 1. The strings are plain text and may contain anything from the input, so
+renderers must escape them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from unmoor.analysis.plan.schema import (
+    PlanBlocker,
+    PlanCommand,
+    PlanDocument,
+    PlanNode,
+    PlanSkipReason,
+    RiskKind,
+)
+from unmoor.model.formatting import CENTS_BELOW_USD, HOURS_PER_MONTH, format_monthly
+from unmoor.policy.methods.registry import METHODS
+from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Reason
+
+LabeledText = tuple[str, str]
+"""A label and its text."""
+
+
+class Entry(NamedTuple):
+    """An item of a list, with labeled rows below it."""
+
+    text: str
+    rows: Sequence[LabeledText] = ()
+
+
+class Section(NamedTuple):
+    """A heading, a paragraph and a list, which every renderer draws in that order."""
+
+    heading: str
+    text: str = ""
+    entries: Sequence[Entry] = ()
+    is_numbered: bool = False
+
+
+REASON_PHRASES: dict[str, str] = {
+    Reason.NOT_MANAGED: "the node is not managed by a pool",
+    Reason.NO_NODE_CLAIM: "the node has no NodeClaim",
+    Reason.NOT_INITIALIZED: "the node is not initialized",
+    Reason.BEING_DELETED: "the node is already being deleted",
+    Reason.IN_DISRUPTION: "the node is already being disrupted",
+    Reason.LABEL_MISSING: "the node lacks a required label",
+    Reason.NODE_POOL_MISSING: "the node's pool does not exist",
+    Reason.NODE_POOL_INVALID: "the node's pool is invalid",
+    Reason.SHUTTING_DOWN: "the node is shutting down",
+    Reason.ZONAL_SHIFT: "a zonal shift is in progress",
+    Reason.NOMINATED: "pending pods are about to be scheduled there",
+    Reason.DO_NOT_DISRUPT: "an annotation protects the node",
+    Reason.DO_NOT_CONSOLIDATE: "an annotation forbids consolidation",
+    Reason.DO_NOT_EVICT: "an annotation protects a pod",
+    Reason.PDB_BLOCKED: "a PDB does not allow the evictions",
+    Reason.MULTIPLE_PDBS: "more than one PDB selects a pod",
+    Reason.BUDGET_EXHAUSTED: "the node disruption budget is used up",
+    Reason.CONCURRENCY_LIMIT: "a limit on concurrent disruptions is reached",
+    Reason.CIRCUIT_BREAKER_OPEN: "a circuit breaker is open",
+    Reason.PAUSED: "disruption is paused",
+    Reason.OBSERVED: "unmoor only observes",
+    Reason.OTHER_SCHEDULER: "a pod uses a scheduler that is not simulated",
+    Reason.UNREADABLE_POD: "a pod cannot be read",
+    Reason.REPLICAS_LOST: "pods that were evicted earlier have not come back",
+    Reason.NODE_POOL_CONSTRAINT: "a limit of the pool would be broken",
+    Reason.CAPACITY_BUFFER: "a CapacityBuffer needs the room",
+    Reason.NOT_CONFIGURED: "consolidation is off",
+    Reason.TTL_NOT_EXPIRED: "the delay before consolidation has not passed",
+    Reason.ROLLOUT_WAITING: "a rollout is waiting",
+    Reason.ROLLOUT_HALTED: "a rollout has halted",
+    Reason.PODS_UNSCHEDULABLE: "a pod would fit nowhere else",
+    Reason.TOO_MANY_REPLACEMENTS: "the pods would need several new nodes",
+    Reason.NOT_CHEAPER: "no replacement is cheaper",
+    Reason.PRICE_UNKNOWN: "the price is unknown",
+    Reason.SPOT_TO_SPOT: "the rules for replacing spot nodes are not met",
+    Reason.LOW_SAVINGS_OR_COOLDOWN: "the saving is too small, or the pods have just moved",
+    Reason.AWAITING_NEXT_COMMAND: "the plan ends too early",
+}
+"""Why a node stays, as a clause that can follow "because". Only JSON has the reason codes."""
+RISK_PHRASES: dict[str, str] = {
+    RiskKind.SINGLE_REPLICA: "downtime of a single replica",
+    RiskKind.ALL_REPLICAS: "downtime of all replicas",
+    RiskKind.JOB_FAILS: "Job fails",
+    RiskKind.BARE_POD: "pod is not recreated",
+    RiskKind.LONG_GRACE: "long grace period",
+    RiskKind.CUT_OFF: "cut off by the drain deadline",
+    RiskKind.FORCED: "deleted despite its PDB or annotation",
+    RiskKind.VOLUME_MOVES: "volume is reattached",
+    RiskKind.PREFERENCE_RELAXED: "scheduling preference not met",
+    RiskKind.MAY_RETURN: "pod may return to the node",
+    RiskKind.UNSCHEDULABLE: "unschedulable pod",
+    RiskKind.MAY_STAY_PENDING: "pod may stay Pending",
+    RiskKind.NOT_SIMULATED: "placement is not fully simulated",
+    RiskKind.IDLE_RESERVATION: "capacity reservation becomes idle",
+}
+ROLLING_METHODS = tuple(spec.method for spec in METHODS if spec.is_rolling)
+
+
+def escape_unprintable(text: str) -> str:
+    """Spell out control characters, which could move the cursor or reverse the following text."""
+    if text.isprintable():
+        return text
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+
+
+def join_names(names: Sequence[str], limit: int | None) -> str:
+    """Join the first ``limit`` names, or all of them for None, and count the rest."""
+    shown = names[:limit]
+    omitted = len(names) - len(shown)
+    return ", ".join(shown) + (f" and {omitted:,} more" if omitted else "")
+
+
+def format_approx_duration(seconds: int) -> str:
+    """Format a duration no more precisely than a plan can predict it."""
+    hours, minutes = divmod(max(1, round(seconds / 60)), 60)
+    days, hours = divmod(hours, 24)
+    parts = [(days, "d"), (hours, "h"), (0 if days else minutes, "min")]
+    return "about " + " ".join(f"{number} {unit}" for number, unit in parts if number)
+
+
+def subtract_prices(old_usd_per_h: float, new_usd_per_h: float) -> float:
+    """Return the difference in USD per hour, such that the printed monthly figures add up."""
+    old, new = old_usd_per_h * HOURS_PER_MONTH, new_usd_per_h * HOURS_PER_MONTH
+    is_in_cents = min(abs(old - new), new or old) < CENTS_BELOW_USD
+    return (old - new if is_in_cents else round(old) - round(new)) / HOURS_PER_MONTH
+
+
+def format_saving(
+    plan: PlanDocument, usd_per_h: float | None, total_usd_per_h: float | None = None
+) -> str:
+    """Format a saving, or a cost if negative, as a predicate; with a total, also as its share."""
+    if usd_per_h is None:
+        return "saves an unknown amount" if plan.is_safe else "might save an unknown amount"
+    if not round(usd_per_h, 5):
+        return "does not change the cost"
+    change = abs(usd_per_h)
+    share = f" ({change / total_usd_per_h:.1%})" if total_usd_per_h else ""
+    amount = f"{format_monthly(change * HOURS_PER_MONTH)}{share}"
+    if usd_per_h < 0:
+        return f"costs an extra {amount}"
+    return f"saves {amount}" if plan.is_safe else f"might save {amount}, unverified"
+
+
+def describe_reason(reason: str) -> str:
+    return REASON_PHRASES.get(reason, "another rule applies")
+
+
+def name_blocker(blocker: PlanBlocker) -> str:
+    part = "The budget of " if blocker.reason == Reason.BUDGET_EXHAUSTED else ""
+    return f"{part}{blocker.kind} {blocker.name}"
+
+
+def format_blocker_saving(plan: PlanDocument, blocker: PlanBlocker) -> str:
+    """Format the additional saving from removing only this blocker, as a predicate."""
+    saving = blocker.saving_per_hour
+    if blocker.is_replanned and saving and (after := plan.after.price_per_hour):
+        return format_saving(plan, subtract_prices(after, after - saving))
+    if saving is None or blocker.saving_per_month is None:
+        return format_saving(plan, None)
+    if blocker.saving_per_month <= 0:
+        return f"would {'probably ' * blocker.is_approximate}save nothing by itself"
+    precision = "about" if blocker.is_approximate or blocker.is_simulated else "at most"
+    amount = f"{precision} {format_monthly(blocker.saving_per_month)}"
+    return f"saves {amount}" if plan.is_safe else f"might save {amount}, unverified"
+
+
+def pick_stay_reason(node: PlanNode) -> PlanSkipReason:
+    """Return the most informative reason why a node is kept."""
+    relevant = [skip for skip in node.skip_reasons if skip.reason not in NOT_APPLICABLE_REASONS]
+    message = "the plan ended before this node was evaluated"
+    not_reached = PlanSkipReason("", Reason.AWAITING_NEXT_COMMAND, message)
+    return (*relevant, *node.skip_reasons[-1:], not_reached)[0]
+
+
+def group_rollouts(plan: PlanDocument) -> dict[str, list[PlanCommand]]:
+    """Group the rolling replacement commands, in order, by their method."""
+    groups = {m: [c for c in plan.commands if c.method == m] for m in map(str, ROLLING_METHODS)}
+    return {method: commands for method, commands in groups.items() if commands}
+
+
+def list_warnings(plan: PlanDocument) -> list[str]:
+    """List the warnings about the input, and the parts of it that were skipped."""
+    skipped = (
+        ": ".join(filter(None, ("Skipped", part.file, part.position, part.object, part.problem)))
+        for part in plan.left_out
+    )
+    return [*plan.warnings, *skipped]
