@@ -134,7 +134,7 @@ def test_invalid_what_if_suggests_fix(arguments: str, expected: str) -> None:
 
 
 def test_ignored_setting_is_reported_as_having_no_effect() -> None:
-    result = run("--set", "settings.cadence.nodeMetrics=x")
+    result = run("--set", "settings.cadence.nodeMetrics=x", "--steps=1")
 
     assert result.exit_code == 0
     assert "WHAT IF unmoor ignores cadence.nodeMetrics" in " ".join(result.stdout.split())
