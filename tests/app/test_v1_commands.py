@@ -26,7 +26,7 @@ async def running_fleet(*replicas):
     """Scale a Deployment of one-core pods to each size in turn, while unmoor only provisions."""
     features = ServerFeatures(karpenter_api="v1")
     async with Environment(
-        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, manners=features
+        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, features=features
     ) as env:
         server, unmoor = env.server, ControllerProcess(env, OperatorOptions())
         server.create(*objects.namespace("karpenter"))

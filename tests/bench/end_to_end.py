@@ -129,7 +129,7 @@ async def build_environment(
         1,
         cloud=lambda api: SimulatedCloud(api, offers),
         types=types,
-        manners=LENIENT_ALL_KINDS,
+        features=LENIENT_ALL_KINDS,
         delays=delays,
         epoch=epoch,
     )

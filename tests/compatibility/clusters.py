@@ -35,7 +35,7 @@ class StandaloneCluster:
     def __init__(self, api) -> None:
         types = {instance_type.name: instance_type for instance_type in ec2_types()}
         features = ServerFeatures(karpenter_api=api)
-        self.env = Environment(1, cloud=SimulatedCloud, types=types, manners=features)
+        self.env = Environment(1, cloud=SimulatedCloud, types=types, features=features)
         self.server = self.env.server
         self.process = ControllerProcess(self.env, OperatorOptions(lease=None))
 

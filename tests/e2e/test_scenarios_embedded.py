@@ -68,7 +68,7 @@ def _load_client_config(http_server: HttpApiServer, file: Path) -> RestConfig:
 @asynccontextmanager
 async def _scenario_env(kubeconfig: Path) -> AsyncIterator[ScenarioCluster]:
     types = {instance_type.name: instance_type for instance_type in ec2_types()}
-    env = Environment(0, cloud=SimulatedCloud, types=types, delays=FAST_DELAYS, manners=CONFORMANT)
+    env = Environment(0, cloud=SimulatedCloud, types=types, delays=FAST_DELAYS, features=CONFORMANT)
     async with HttpApiServer(
         env.server, clock=env.clock, settings=ServingOptions(pace=SPEED)
     ) as http_server:

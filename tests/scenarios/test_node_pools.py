@@ -58,7 +58,7 @@ class Cluster:
 async def running_cluster():
     features = ServerFeatures(karpenter_api="v1", evaluates_cel=True)
     env = Environment(
-        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, manners=features
+        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, features=features
     )
     async with env:
         cluster = Cluster(env)

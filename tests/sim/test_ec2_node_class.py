@@ -24,7 +24,7 @@ def test_a_class_becomes_ready_sizes_a_node_and_outlives_its_claim():
 def environment():
     features = ServerFeatures(karpenter_api="v1", evaluates_cel=True)
     return Environment(
-        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, manners=features
+        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, features=features
     )
 
 

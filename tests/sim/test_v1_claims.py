@@ -27,7 +27,7 @@ async def running_pool(claim_spec=None, delays=FAST_DELAYS, **spec):
     claim = v1_manifests.node_claim(requirements=[ON_DEMAND, SIZES], **(claim_spec or {}))
     features = ServerFeatures(karpenter_api="v1")
     async with Environment(
-        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=delays, manners=features
+        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=delays, features=features
     ) as env:
         process = ControllerProcess(env, OperatorOptions(cluster="demo", settings=NO_CANARY))
         await env.api.create(*objects.namespace("karpenter"))

@@ -21,7 +21,7 @@ def build_environment(*, serves_overlays):
     """A server that holds core objects serves every kind, and prunes no field."""
     features = ServerFeatures(karpenter_api="v1", holds_core_objects=serves_overlays)
     return Environment(
-        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, manners=features
+        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, features=features
     )
 
 

@@ -64,18 +64,18 @@ class Environment:
         cloud: Callable[[Api], Cloud],
         types: Mapping[str, InstanceType],
         delays: SimDelays = SimDelays(),
-        manners: ServerFeatures = LENIENT,
+        features: ServerFeatures = LENIENT,
         epoch: datetime = EPOCH,
     ) -> None:
-        """``manners`` selects the API server's optional features."""
+        """``features`` selects the API server's optional features."""
         self.rng = Random(f"world/{seed}")
         self.epoch = epoch
         self.clock = VirtualClock(epoch)
-        self.server = ApiServer(clock=self.clock.wall, seed=seed, features=manners)
+        self.server = ApiServer(clock=self.clock.wall, seed=seed, features=features)
         self.api = DirectApi(self.server)
         self.cloud = cloud(self.api)
         self.ctx = ControllerContext(self.api, self.clock, Random(f"cast/{seed}"))
-        self.ctx.store.identity = OperatorIdentity(api=KarpenterApi(manners.karpenter_api))
+        self.ctx.store.identity = OperatorIdentity(api=KarpenterApi(features.karpenter_api))
         self.kubelets = HollowKubelets(self.ctx, types, delays.kubelet)
         self.machines = InstanceController(self.ctx, delays.machine)
         self.components: Sequence[SimController] = ()

@@ -26,7 +26,9 @@ SETTLED_S = 30.0
 
 def run_in_environment(scenario: Any) -> None:
     async def main() -> None:
-        async with Environment(1, cloud=SimulatedCloud, types={}, manners=LENIENT_ALL_KINDS) as env:
+        async with Environment(
+            1, cloud=SimulatedCloud, types={}, features=LENIENT_ALL_KINDS
+        ) as env:
             await scenario(env)
 
     virtual_time.run(main())

@@ -109,7 +109,7 @@ async def running_fleet(*others, pod_spec=None, **settings):
         cloud=lambda api: SimulatedCloud(api, tuple(types.values())),
         types=types,
         delays=FAST_DELAYS,
-        manners=ServerFeatures(karpenter_api="v1"),
+        features=ServerFeatures(karpenter_api="v1"),
     ) as env:
         unmoor = ControllerProcess(env, OperatorOptions(namespace=NAMESPACE, lease=None))
         cluster = ScenarioCluster(env.api, env.clock, env.cloud, unmoor, None)

@@ -54,7 +54,7 @@ class BesideCluster:
     def __init__(self, directory) -> None:
         features = ServerFeatures(karpenter_api="v1")
         self.env = Environment(
-            0, cloud=SimulatedCloud, types=TYPES, delays=FAST_DELAYS, manners=features
+            0, cloud=SimulatedCloud, types=TYPES, delays=FAST_DELAYS, features=features
         )
         self.server = self.env.server
         self.is_up = self.launches = True

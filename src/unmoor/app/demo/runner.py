@@ -121,7 +121,7 @@ class Demo:
             seed,
             cloud=lambda api: SimulatedCloud(api, catalog.types),
             types=catalog.types_by_name,
-            manners=msgspec.structs.replace(LENIENT_ALL_KINDS, karpenter_api=infer_api(objects)),
+            features=msgspec.structs.replace(LENIENT_ALL_KINDS, karpenter_api=infer_api(objects)),
         )
         self._terms = infer_api(objects).terms
         self._store = Store()

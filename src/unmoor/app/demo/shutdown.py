@@ -57,7 +57,7 @@ class ShutdownDemo:
             seed,
             cloud=lambda api: SimulatedCloud(api, tuple(types.values())),
             types=types,
-            manners=msgspec.structs.replace(LENIENT_ALL_KINDS, karpenter_api=KarpenterApi.V1),
+            features=msgspec.structs.replace(LENIENT_ALL_KINDS, karpenter_api=KarpenterApi.V1),
         )
         self._on_entry, self._on_stage = on_entry, on_stage
         self._view = self._env.ctx.store

@@ -59,7 +59,7 @@ async def provision(trace: Trace, seed: int, inventory: Inventory) -> None:
         cloud=lambda api: SimulatedCloud(api, types),
         types={instance_type.name: instance_type for instance_type in types},
         delays=SETUP_DELAYS,
-        manners=ServerFeatures(karpenter_api=KarpenterApi.V1),
+        features=ServerFeatures(karpenter_api=KarpenterApi.V1),
     )
     config = {"aws.clusterName": CLUSTER}
     pool = objects.build_node_pool(trace, CLASS_REF, {})

@@ -99,7 +99,7 @@ class Restored(Environment):
             cloud=lambda api: _PermissiveCloud(api, survey.types, lambda: self.ctx.store),
             types={instance_type.name: instance_type for instance_type in survey.types},
             delays=delays,
-            manners=ServerFeatures(karpenter_api=choose_api(survey), holds_core_objects=True),
+            features=ServerFeatures(karpenter_api=choose_api(survey), holds_core_objects=True),
             epoch=survey.moment.wall,
         )
         self.survey = survey

@@ -171,7 +171,7 @@ class Sandbox:
             options.seed,
             cloud=lambda api: SimulatedCloud(api, options.catalog.types),
             types=options.catalog.types_by_name,
-            manners=msgspec.structs.replace(CONFORMANT, karpenter_api=options.api),
+            features=msgspec.structs.replace(CONFORMANT, karpenter_api=options.api),
             epoch=self._host_clock.now().wall - timedelta(seconds=WARMUP_S),
         )
         self._env.ctx.options = options.controller_manager

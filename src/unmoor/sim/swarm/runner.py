@@ -125,7 +125,7 @@ class SwarmRun:
         delays = SWARM_DELAYS if boot_s is None else _with_boot_time(boot_s)
         features = replace(self._server_features, karpenter_api=scenario.karpenter_api)
         self._env = Environment(
-            scenario.seed, cloud=cloud, types=types, delays=delays, manners=features
+            scenario.seed, cloud=cloud, types=types, delays=delays, features=features
         )
         self._audit_log = AuditLog(self._time_s)
         self._truth = GroundTruth(
