@@ -32,7 +32,8 @@ async def connect(kubeconfig: str, context: str, clock: Clock) -> AsyncIterator[
         try:
             yield api
         except CredentialsUnavailable as error:
-            raise Failure(str(error)) from None  # the error already names the source and the remedy
+            # The error already names the source and the remedy.
+            raise Failure(str(error)) from None
         except Unreachable as error:
             raise Failure(
                 f"{rest_config.server}: {error}; check the server address in {rest_config.origin}"
@@ -54,7 +55,7 @@ async def detect_api(api: Api) -> KarpenterApi:
 
 
 async def _has_objects(api: Api, resource: Resource[Any]) -> bool | None:
-    """Return whether an object of this kind exists; None if it is not served to this user."""
+    """Return whether an object of this kind exists, or None if it is not served to this user."""
     try:
         return bool((await api.list(resource.raw(), limit=1)).items)
     except ApiError as error:

@@ -21,5 +21,5 @@ class Failure(click.ClickException):
 
     def show(self, file: Any = None) -> None:
         for prefix, text in (("unmoor: ", self.message), *(("  ", line) for line in self.details)):
-            line = " ".join(text.splitlines())  # server errors can span several lines
+            line = " ".join(text.splitlines())  # Server errors can span several lines.
             click.echo(prefix + escape_unprintable(line), file=file or sys.stderr)

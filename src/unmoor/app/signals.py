@@ -55,7 +55,7 @@ async def run_until_signal(
         return None
     finally:
         signal_task.cancel()
-        if stop.is_received:  # a duplicate signal may still arrive
+        if stop.is_received:  # A duplicate signal may still arrive.
             atexit.register(_ignore_signals, tuple(previous))
         else:
             for signum, handler in previous.items():
@@ -102,7 +102,7 @@ class _SignalHandler:
     def handle(self, signum: int, _frame: FrameType | None) -> None:
         if self._received_at is None:
             self._on_stop()
-            self._received_at = self._event_loop.time()  # time() also works on a closed loop
+            self._received_at = self._event_loop.time()  # time() also works on a closed loop.
             self._event_loop.call_soon_threadsafe(self.received.set)
         elif self._event_loop.time() >= self._received_at + DUPLICATE_SIGNAL_WINDOW_S:
             self.force_exit(128 + signum)

@@ -95,7 +95,7 @@ class _Threaded:
         self._busy.add(target)
         try:
             threading.Thread(target=self._call, args=(target, future), daemon=True).start()
-        except RuntimeError as error:  # the system has no more threads
+        except RuntimeError as error:  # The system has no more threads.
             future.set_exception(error)
         return await asyncio.wrap_future(future)
 

@@ -70,13 +70,12 @@ STATIC_HOLD = NodePoolHold("it is static: spec.replicas sets its size, not pendi
 class Exclusions(msgspec.Struct, frozen=True):
     """Nodes, offerings and NodePools that a simulation must not rely on.
 
-    ``overdue_taint_nodes``: nodes whose ephemeral taints have stayed too long to be ignored.
-    ``externally_drained``: deleting nodes that something else drains; their pods stay on them in
-    the simulation.
-    ``avoided``: by NodePool, the offering names that it must not launch, and until when.
-    ``unavailable``: offerings without capacity, and until when; used only in messages.
-    ``holds``: by NodePool, why it launches nothing now.
-    ``shifted_zones``: zones in a zonal shift, in which nothing is launched.
+    ``overdue_taint_nodes`` are nodes whose ephemeral taints have stayed too long to be ignored.
+    ``externally_drained`` are deleting nodes that something else drains, so their pods stay on them
+    in the simulation. ``avoided`` maps each NodePool to the offering names that it must not launch,
+    and until when. ``unavailable`` tells until when an offering has no capacity, and is used only
+    in messages. ``holds`` tells why a NodePool launches nothing now. Nothing is launched in
+    ``shifted_zones``, which are in a zonal shift.
     """
 
     overdue_taint_nodes: frozenset[str] = frozenset()
@@ -90,14 +89,12 @@ class Exclusions(msgspec.Struct, frozen=True):
 class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """A node, or a launched NodeClaim without one, with its pods.
 
-    ``name``: the node's, or else the NodeClaim's (:func:`to_state_name`).
-    ``allocatable``: in the units of ``model.resources``.
-    ``pods``: bound and not terminal, without those that are being rescheduled.
-    ``nominated``: pending pods whose ``status.nominatedNodeName`` is this node.
-    ``daemon_reserved``, ``exclusive_resources``: for DaemonSet pods that do not exist yet.
-    ``volume_limits``: the attach limit by CSI driver.
-    ``capacity``: what counts against the NodePool's limits.
-    ``is_marked_for_deletion``: the node accepts no pods.
+    ``name`` is the node's, or else the NodeClaim's (:func:`to_state_name`). ``allocatable`` is in
+    the units of ``model.resources``. ``pods`` are bound and not terminal, and exclude those that
+    are being rescheduled. ``nominated`` are the pending pods whose ``status.nominatedNodeName`` is
+    this node. ``daemon_reserved`` and ``exclusive_resources`` are set aside for DaemonSet pods that
+    do not exist yet. ``volume_limits`` has the attach limit by CSI driver. ``capacity`` is what
+    counts against the NodePool's limits. With ``is_marked_for_deletion``, the node accepts no pods.
     """
 
     name: str
@@ -138,17 +135,15 @@ class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 class NodeClaimTemplate(msgspec.Struct, frozen=True, kw_only=True):
     """Describes the NodeClaims that a NodePool can launch.
 
-    ``requirements``: the NodePool's requirements, labels and name.
-    ``types``: the compatible, available instance types.
-    ``daemon_overhead``, ``exclusive_resources``: what DaemonSet pods will use on every type.
-    ``extra_overhead``: what they use beyond that, by type name; already subtracted from the
-    allocatable of ``types`` and ``excluded_types``.
-    ``limits``, ``remaining``: the NodePool's limits, and what is left of them.
-    ``problem``: why the NodePool is unusable, or "".
-    ``is_config_valid``: the problem is not caused by the NodePool's spec.
-    ``hold``: why the NodePool launches nothing for now.
-    ``defaults``: the label keys whose requirements come from defaults.
-    ``excluded_types``: the types that only those defaults exclude.
+    ``requirements`` combine the NodePool's requirements, labels and name. ``types`` are the
+    compatible, available instance types. ``daemon_overhead`` and ``exclusive_resources`` are what
+    DaemonSet pods will use on every type. ``extra_overhead`` is what they use beyond that, by type
+    name, and it is already subtracted from the allocatable of ``types`` and ``excluded_types``.
+    ``limits`` are the NodePool's limits, and ``remaining`` is what is left of them. ``problem``
+    tells why the NodePool is unusable, or is "". ``is_config_valid`` means that the problem is not
+    caused by the NodePool's spec. ``hold`` tells why the NodePool launches nothing for now.
+    ``defaults`` are the label keys whose requirements come from defaults. ``excluded_types`` are
+    the types that only those defaults exclude.
     """
 
     node_pool: str
@@ -167,7 +162,7 @@ class NodeClaimTemplate(msgspec.Struct, frozen=True, kw_only=True):
     is_config_valid: bool = False
     hold: NodePoolHold | None = None
     cause: str = ""
-    """``problem`` without the NodePool's name or the remedy; "" for a validation error."""
+    """``problem`` without the NodePool's name or the remedy, or "" for a validation error."""
     remedy: str = ""
     """How to fix the problem; set only when the problem is in the node class."""
     retry_at: str = ""

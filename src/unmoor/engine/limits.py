@@ -32,9 +32,9 @@ def get_usage(capacity: Resources) -> Resources:
 class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
     """What remains of a NodePool's limits.
 
-    ``amounts``: by limited resource, in the units of ``model.resources``; negative if exceeded.
-    ``has_in_flight``: the usage includes NodeClaims that are not launched yet.
-    ``problem``: the field, value and fix if the limits are invalid, otherwise "".
+    ``amounts`` has each limited resource in the units of ``model.resources``, and is negative where
+    the limit is exceeded. ``has_in_flight`` means that the usage includes NodeClaims that are not
+    launched yet. If the limits are invalid, ``problem`` names the field, the value and the fix.
     """
 
     node_pool: str

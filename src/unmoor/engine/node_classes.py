@@ -78,7 +78,7 @@ class ResolvedNodeClass(msgspec.Struct, frozen=True):
 class VolumeLimits(msgspec.Struct, frozen=True):
     """How many volumes a new node of a pool can attach.
 
-    ``reported``: by instance type and CSI driver, the lowest limit in the pool's own CSINodes.
+    ``reported`` has the lowest limit in the pool's own CSINodes, by instance type and CSI driver.
     """
 
     ebs_driver: str = names.EBS_DRIVER

@@ -57,7 +57,9 @@ class NodePrices:
         self._overlays: dict[str, tuple[Overlay, ...]] = {}
 
     def get(self, labels: Mapping[str, str]) -> float | None:
-        """Return the USD per hour that removing a node with these labels saves; None if unknown.
+        """Return the USD per hour that removing a node with these labels saves.
+
+        Return None if unknown.
 
         That is 0 for a reserved node, because its reservation is billed anyway. Any other price of
         0 is unknown.

@@ -75,10 +75,10 @@ UNRESOLVABLE = frozenset(
 class FilterFailure(msgspec.Struct, frozen=True):
     """One reason why a pod does not fit.
 
-    ``subject``: the taint, label, resource, port, claim or topology key.
-    ``shortfall``: in the resource's unit, or in pods for topology spread; otherwise 0.
-    ``destination``: the node, NodeClaim or NodePool; "" if the pod itself is the cause.
-    ``summary``: the message without its list of requirements, if it has one.
+    ``subject`` is the taint, label, resource, port, claim or topology key. ``shortfall`` is in the
+    resource's unit, in pods for topology spread, and otherwise 0. ``destination`` is the node,
+    NodeClaim or NodePool, or "" if the pod itself is the cause. ``summary`` is the message without
+    its list of requirements, if it has one.
     """
 
     constraint: Constraint

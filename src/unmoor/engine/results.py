@@ -63,7 +63,7 @@ class SchedulingResult(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def price_usd_per_h(self) -> float | None:
-        """The total price of the new NodeClaims; None if any price is unknown."""
+        """The total price of the new NodeClaims, or None if any price is unknown."""
         prices = [node_claim.price_usd_per_h for node_claim in self.node_claims]
         known_prices = [price for price in prices if price is not None]
         return sum(known_prices) if len(known_prices) == len(prices) else None

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Solver:
-    """Solves scheduling problems and caches the last result. Not thread-safe."""
+    """Solves scheduling problems and caches the last result. It is not thread-safe."""
 
     def __init__(self, usage_cache: PodUsageCache | None = None) -> None:
         self._usage_cache = usage_cache or PodUsageCache()

@@ -54,7 +54,7 @@ class LimitAssignment(msgspec.Struct, frozen=True, rename="camel"):
 
 
 def parse_timespan_s(text: str) -> float | None:
-    """Parse a systemd time span such as ``90`` or ``1min 30s``; None if it is invalid."""
+    """Parse a systemd time span such as ``90`` or ``1min 30s``, or return None if it is invalid."""
     if text == "infinity":
         return INFINITY_S
     if not re.fullmatch(f"(?:{_TERM})+", text):
@@ -85,7 +85,7 @@ class DropIns:
     """logind's configuration files. ``ours`` is the path of unmoor's drop-in."""
 
     def __init__(self, root: Path = Path("/")) -> None:
-        """``root``: where the node's file system is mounted."""
+        """``root`` is where the node's file system is mounted."""
         self._directories = [root / directory for directory in DIRECTORIES]
         self.ours = self._directories[0] / "logind.conf.d" / NAME
 
@@ -117,7 +117,10 @@ class DropIns:
         return next((entry for entry in reversed(self.assignments()) if entry.is_after_ours), None)
 
     def conflict(self, wanted_s: int) -> str:
-        """Describe the file that keeps the limit below ``wanted_s`` and the fix; "" if none."""
+        """Describe the file that keeps the limit below ``wanted_s`` and the fix.
+
+        Return "" if there is no such file.
+        """
         other = self.overriding()
         if other is None or other.limit_s >= wanted_s:
             return ""

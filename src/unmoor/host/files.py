@@ -39,6 +39,6 @@ def write_atomically(path: Path, content: bytes) -> None:
         Path(name).unlink(missing_ok=True)
     descriptor = os.open(path.parent, os.O_RDONLY)
     try:
-        os.fsync(descriptor)  # makes the rename durable
+        os.fsync(descriptor)  # This makes the rename durable.
     finally:
         os.close(descriptor)

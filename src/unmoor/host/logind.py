@@ -59,7 +59,7 @@ class _Connection:
             os.close(self.descriptors.pop())
 
     async def _close_on_disconnect(self) -> None:
-        with suppress(Exception):  # any connection error
+        with suppress(Exception):  # Any connection error is ignored.
             await self.bus.wait_for_disconnect()  # type: ignore[no-untyped-call]
         self.close()
 
@@ -75,7 +75,7 @@ class _Connection:
         if origin == (self.owner, *_LOGIND[1:], "PrepareForShutdown"):
             self.signals.put_nowait(message.body[0] if message.signature == "b" else message.body)
         elif origin == (*_BUS, "NameOwnerChanged") and message.body[1] == self.owner:
-            self.signals.put_nowait(_END)  # a restarted logind may have another limit and state
+            self.signals.put_nowait(_END)  # A restarted logind may have another limit and state.
 
     async def stream(self) -> AsyncIterator[object]:
         while (value := await self.signals.get()) is not _END:
@@ -159,7 +159,7 @@ class DbusLogind:
         if lock not in received:
             raise LogindError("Inhibit: the reply has no file descriptor")
         received.remove(lock)
-        os.set_inheritable(lock, False)  # a credential plugin must not hold it
+        os.set_inheritable(lock, False)  # A credential plugin must not hold it.
         return lock
 
     def release(self, lock: int) -> None:

@@ -72,7 +72,7 @@ class SystemdNotifier:
 
 
 def _parse_address(text: str) -> str:
-    """Convert to a Python socket address; "" for unsupported kinds (vsock)."""
+    """Convert to a Python socket address, or return "" for unsupported kinds (vsock)."""
     if text.startswith("@"):
         return "\0" + text[1:]
     return text if text.startswith("/") else ""

@@ -48,7 +48,7 @@ class _Stream:
         self._pending, self._position = io.BytesIO(self.head), 0
 
     def read(self, size: int) -> bytes:
-        if not 0 <= size <= CHUNK_BYTES:  # tarfile reads an extended header in one piece
+        if not 0 <= size <= CHUNK_BYTES:  # tarfile reads an extended header in one piece.
             raise tarfile.ReadError("an oversize header")
         size = min(size, self._size - self._position)
         data = bytearray(self._pending.read(size))
@@ -182,6 +182,6 @@ class Unpacker:
             # tarfile also stops at a corrupt header; the end marker has a second empty block.
             if stream.read(tarfile.BLOCKSIZE) != bytes(tarfile.BLOCKSIZE):
                 self._report(name, InputError("the archive has no end marker: copy it again"))
-            stream.seek(sys.maxsize)  # gzip verifies its checksum at the end
+            stream.seek(sys.maxsize)  # gzip verifies its checksum at the end.
         except _CORRUPTION_ERRORS as error:
             self._report(name, InputError(f"corrupt archive ({error}): copy it again"))

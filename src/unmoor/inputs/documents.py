@@ -18,7 +18,7 @@ _GAP = re.compile(rf"(?:{files.KUBECTL_NOISE.decode()}|[\s\ufeff]++|---|\.\.\.)*
 def load_documents(text: str, *, splits_objects: bool = False) -> list[Any]:
     """Return the documents that are not empty. Raises InputError.
 
-    ``splits_objects``: see :class:`yaml_stream.JsonWriter`.
+    For ``splits_objects``, see :class:`yaml_stream.JsonWriter`.
     """
     try:
         documents = _load_json(text)
@@ -69,7 +69,7 @@ def _load_json(text: str) -> list[Any]:
         while (gap := _GAP.match(text, offset)) and gap.end() < len(text):
             document, offset = decoder.raw_decode(text, gap.end())
             documents.append(document)
-        msgspec.json.encode(documents)  # rejects half a surrogate pair
+        msgspec.json.encode(documents)  # Encoding rejects half a surrogate pair.
     except RecursionError:
         raise LimitError(yaml_stream.TOO_DEEP) from None
     except (json.JSONDecodeError, InputError):

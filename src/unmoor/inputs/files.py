@@ -76,7 +76,7 @@ def is_special(path: Path) -> bool:
 
 
 def known_size(stream: IO[bytes]) -> int:
-    """The size of a regular file; 0 for any other stream."""
+    """The size of a regular file, or 0 for any other stream."""
     with suppress(OSError):
         return os.fstat(stream.fileno()).st_size
     return 0
@@ -90,7 +90,8 @@ def get_memory_limit() -> int:
 
 def read_bytes(read: Callable[[int], bytes], limit: int, remedy: str = _SIZE_REMEDY) -> bytes:
     """Read to the end. Raises LimitError as soon as ``limit`` is exceeded."""
-    with io.BytesIO() as buffer:  # grows in place and returns its content without a copy
+    # The buffer grows in place and returns its content without a copy.
+    with io.BytesIO() as buffer:
         while chunk := read(CHUNK_BYTES):
             if buffer.tell() + len(chunk) > limit:
                 raise too_large(limit, remedy)

@@ -188,7 +188,7 @@ def _locate(error: Exception, event: Any, text: str, line: int) -> InputError:
     if isinstance(error, LimitError):
         return LimitError(error.problem, position)
     problem = getattr(error, "problem", None) or str(error).partition("\n")[0]
-    if "maximum nesting depth" in problem:  # libyaml looks ahead
+    if "maximum nesting depth" in problem:  # libyaml looks ahead.
         return LimitError(TOO_DEEP, position)
     if mark and is_syntax:
         near = text[max(mark.index - 100, 0) : mark.index + 1]

@@ -220,7 +220,7 @@ class KubeApi:
             request_path = object_path(ref, subresource)
         else:
             request_path = collection_path(KINDS[ref.kind], ref.namespace)
-            name = body.get("metadata", {}).get("name", "")  # empty with generateName
+            name = body.get("metadata", {}).get("name", "")  # The name is empty with generateName.
             ref = msgspec.structs.replace(ref, name=name)
         return await self._request_object(
             ref,

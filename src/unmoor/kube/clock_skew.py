@@ -27,7 +27,7 @@ class ClockSkewDetector:
         try:
             server_time = parsedate_to_datetime(date)
         except (TypeError, ValueError):
-            return  # proxies and broken servers may omit or garble the header
+            return  # Proxies and broken servers may omit or garble the header.
         ahead_s = estimate_min_skew_s(sent_at, received_at, server_time)
         was_skewed, self._is_skewed = self._is_skewed, abs(ahead_s) >= SKEW_THRESHOLD_S
         if self._is_skewed and not was_skewed:

@@ -126,7 +126,7 @@ class Codec(Generic[T]):
             event = _RAW_EVENT.decode(line)
             kind = _KIND.decode(event.object).kind
         except _DECODE_ERRORS:
-            return  # decode_event reports the error
+            return  # decode_event reports the error.
         if event.type != "ERROR" and kind not in {"", self._kind}:
             raise MalformedResponseError(f"expected {self._kind} watch events, got {kind[:40]}")
 

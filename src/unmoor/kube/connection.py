@@ -97,7 +97,7 @@ class ConnectionPool(aiohttp.TCPConnector):
         await super().close(abort_ssl=abort_ssl)
         for sock in self._sockets:
             with suppress(OSError):
-                sock.shutdown(socket.SHUT_RDWR)  # the transport reads EOF and closes it
+                sock.shutdown(socket.SHUT_RDWR)  # The transport reads EOF and closes it.
         for _ in range(MAX_CLOSE_ITERATIONS):
             if all(sock.fileno() < 0 for sock in self._sockets):
                 break
@@ -145,7 +145,7 @@ async def iter_lines(
     """Stream the body's lines. Raises LineTooLongError, or TimeoutError at ``deadline``."""
     splitter = LineSplitter(max_bytes)
     while True:
-        async with asyncio.timeout_at(deadline):  # must not span the yield
+        async with asyncio.timeout_at(deadline):  # The timeout must not span the yield.
             chunk = await response.content.readany()
         if not chunk:
             break
@@ -160,7 +160,7 @@ def release_response(response: aiohttp.ClientResponse) -> None:
     if not response.content.at_eof():
         connection = response.connection
         if connection is not None and connection.transport is not None:
-            connection.transport.abort()  # a clean TLS shutdown would wait for the peer
+            connection.transport.abort()  # A clean TLS shutdown would wait for the peer.
         response.close()
     response.release()
 

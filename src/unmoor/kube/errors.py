@@ -133,7 +133,7 @@ def _truncate(text: str, max_chars: int) -> str:
 
 
 def _parse_retry_after_s(value: str, now: datetime) -> float | None:
-    """Parse a Retry-After header (seconds or an HTTP date); None if it is invalid."""
+    """Parse a Retry-After header (seconds or an HTTP date), or return None if it is invalid."""
     value = value.strip()
     if value.isascii() and value.isdigit():
         return min(float(value[:12]), MAX_RETRY_AFTER_S)

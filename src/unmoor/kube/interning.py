@@ -53,7 +53,7 @@ class ObjectInterner:
                     continue
                 try:
                     key = value if is_string else _encode_key(value)
-                except OverflowError:  # an integer beyond 64 bits, possible only in files
+                except OverflowError:  # Only a file can hold an integer beyond 64 bits.
                     continue
                 existing = interned.get(key)
                 if existing is not None:

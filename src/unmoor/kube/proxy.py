@@ -32,7 +32,7 @@ def is_valid_host(text: str) -> bool:
         return False
     try:
         text.encode("idna")
-    except UnicodeError:  # a label is empty, too long, or invalid under IDNA
+    except UnicodeError:  # A label is empty, too long, or invalid under IDNA.
         return False
     return True
 
@@ -57,7 +57,7 @@ class Proxy(msgspec.Struct, frozen=True):
         if self.username:
             pair = f"{self.username}:{self.password.reveal()}"
             auth_headers["Proxy-Authorization"] = f"Basic {b64encode(pair.encode()).decode()}"
-        if target.startswith("https:"):  # the proxy cannot see inside a CONNECT tunnel
+        if target.startswith("https:"):  # The proxy cannot see inside a CONNECT tunnel.
             return {"proxy": self.url, "proxy_headers": auth_headers, "headers": headers}
         return {"proxy": self.url, "headers": {**headers, **auth_headers}}
 
@@ -134,7 +134,7 @@ def _matches_no_proxy_entry(entry: str, host: str, address: IpAddress | None, po
 
 def _split_port(entry: str) -> tuple[str, str]:
     if entry.count(":") > 1 and not entry.startswith("["):
-        return entry, ""  # an IPv6 address
+        return entry, ""  # The entry is an IPv6 address.
     name, colon, port = entry.rpartition(":")
     return (name, port) if colon and not port.endswith("]") else (entry, "")
 

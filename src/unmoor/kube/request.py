@@ -43,7 +43,7 @@ def object_path(ref: Ref, subresource: str = "") -> str:
     resource = KINDS[ref.kind]
     # The 404 for an invalid name has the same details as the 404 for a missing object.
     status: JSON = {"details": {"kind": resource.plural, "name": ref.name}}
-    if not ref.name:  # an empty name would address the whole collection
+    if not ref.name:  # An empty name would address the whole collection.
         text = f"{ref.kind.lower()} name must not be empty"
         raise ApiError(404, "NotFound", text, status=status)
     namespace, name = (_escape_segment(ref.namespace, status), _escape_segment(ref.name, status))

@@ -48,7 +48,7 @@ def update(
 
 
 def describe_changes(before: Iterable[Condition], after: Iterable[Condition]) -> str:
-    """Describe the changed and removed conditions; "" if there are none."""
+    """Describe the changed and removed conditions, or return "" if there are none."""
     old, new = ({c.type: c for c in group} for group in (before, after))
     changes = [_format(c) for kind, c in new.items() if kind not in old or _differs(c, old[kind])]
     changes += [f"{kind} was removed" for kind in old if kind not in new]

@@ -130,7 +130,9 @@ class Publish(Effect, frozen=True, kw_only=True):
 
 
 class Nominate(Effect, frozen=True, kw_only=True):
-    """Record pod nominations in the view, so that their capacity stays reserved. Not persisted.
+    """Record pod nominations in the view, so that their capacity stays reserved.
+
+    This is kept in memory only.
 
     ``nominations`` maps the string form of a Node or NodeClaim Ref to pod keys. ``destinations``
     maps the UID of each pod that a spot warning displaces to its new Node or NodeClaim.
@@ -141,7 +143,7 @@ class Nominate(Effect, frozen=True, kw_only=True):
 
 
 class MarkUnavailable(Effect, frozen=True, kw_only=True, tag="Avoid"):
-    """Mark an offering as unavailable in the view. Not persisted.
+    """Mark an offering as unavailable in the view. This is kept in memory only.
 
     ``kind`` distinguishes a NodePool's failed launches or registrations from insufficient capacity.
     ``subject`` is the key of that observation, ``count`` the number of consecutive failures.

@@ -71,7 +71,7 @@ def _latest_launch_time(node_claim: NodeClaim) -> datetime | None:
         return node_claim.metadata.creation_timestamp
     if node_claim.provider_id:
         return node_claim.since(CLAIM_LAUNCHED) or node_claim.metadata.creation_timestamp
-    return node_claim.metadata.deletion_timestamp  # a deleted NodeClaim is never launched
+    return node_claim.metadata.deletion_timestamp  # A deleted NodeClaim is never launched.
 
 
 def _is_in_window(view: View, obs: Observation[Any], launched_at: datetime | None) -> bool:
@@ -112,7 +112,7 @@ def is_terminating_or_gone(
 
 
 def termination_retry_at(view: View, provider_id: str) -> float | None:
-    """Return when to retry a terminate call that failed or timed out; None if none did."""
+    """Return when to retry a terminate call that failed or timed out, or None if none did."""
     observation = view.observation(QueryKind.TERMINATION, provider_id)
     if observation is None or observation.problem is None:
         return None

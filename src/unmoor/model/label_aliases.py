@@ -25,7 +25,8 @@ R = TypeVar("R", bound=NodeSelectorRequirement)
 class LabelAlias(NamedTuple):
     """A label that repeats ``target``. ``renamed`` maps its values to those that differ there.
 
-    ``has_same_domains``: as a ``topologyKey``, it divides the nodes exactly as ``target`` does.
+    ``has_same_domains`` means that, as a ``topologyKey``, it divides the nodes exactly as
+    ``target`` does.
     """
 
     target: str

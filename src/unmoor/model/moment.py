@@ -45,13 +45,13 @@ class Moment(msgspec.Struct, frozen=True):
         return (ticks * period - now) / 1e6
 
     def since_s(self, wall: datetime | None) -> float:
-        """Seconds from ``wall`` until now; 0 when ``wall`` is unknown or in the future."""
+        """Seconds from ``wall`` until now, or 0 when ``wall`` is unknown or in the future."""
         if wall is None:
             return 0.0
         return max((self.wall - wall).total_seconds(), 0.0)
 
     def is_recent(self, wall: datetime | None, within_s: float) -> bool:
-        """True when less than ``within_s`` seconds have passed since ``wall``.
+        """Return whether less than ``within_s`` seconds have passed since ``wall``.
 
         A future time, which a skewed clock may have written, also counts as recent unless it is
         ``within_s`` or more ahead.

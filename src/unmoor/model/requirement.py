@@ -125,7 +125,7 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
         return next(iter(self.values))
 
     def allows(self, value: str | None) -> bool:
-        """True when a label with this value (None: no such label) satisfies the requirement."""
+        """Return whether this label value satisfies the requirement. None is an absent label."""
         if value is None:
             return self.may_be_absent
         if not self.is_complement:
@@ -310,7 +310,7 @@ class Requirements(msgspec.Struct, frozen=True, gc=False):
         return Requirements.all_of((*self, *other))
 
     def first_conflict(self, required: Requirements) -> RequirementConflict | None:
-        """Return the first label, by name, with an empty intersection; None if there is none.
+        """Return the first label, by name, with an empty intersection, or None if there is none.
 
         A label that only one side defines is not a conflict.
         """

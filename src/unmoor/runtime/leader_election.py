@@ -165,7 +165,7 @@ class LeaderElector:
         return await self._try_write(lambda: self._write(lease, acquisition))
 
     def _is_expired(self, version: str, duration_s: float) -> bool:
-        """True if this version has been unchanged for ``duration_s`` on the local clock."""
+        """Return whether this version has been unchanged for ``duration_s`` on the local clock."""
         now = self._clock.now().mono
         if self._observed[0] != version:
             self._observed = (version, now)
@@ -175,7 +175,7 @@ class LeaderElector:
         try:
             await write()
         except ApiError as error:
-            if error.code == _CONFLICT:  # another candidate won
+            if error.code == _CONFLICT:  # Another candidate won.
                 return False
             raise
         return True

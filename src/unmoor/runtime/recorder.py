@@ -220,7 +220,7 @@ class EventRecorder:
 
     def _drop(self, series: _Series, error: PortError) -> None:
         self.dropped["refused" if _is_permanent(error) else "failed"] += 1
-        series.last_queued = None  # not delivered, so a repeat need not be suppressed
+        series.last_queued = None  # It was not delivered, so a repeat need not be suppressed.
         now_s = self._clock.now().mono
         if self._logged_at is not None and now_s < self._logged_at + ERROR_LOG_INTERVAL_S:
             self._unlogged += 1
@@ -241,7 +241,7 @@ class EventRecorder:
             except ApiError as error:
                 if error.reason != "NotFound":
                     raise
-                series.count = 0  # events expire after an hour
+                series.count = 0  # Events expire after an hour.
             else:
                 return
         ref = self._ref(series)
@@ -299,7 +299,7 @@ def _evict_oldest(cache: OrderedDict[Any, Any], max_size: int) -> None:
 
 
 def _is_permanent(error: PortError) -> bool:
-    """True if a retry would fail the same way: forbidden, missing namespace or invalid."""
+    """Return whether a retry would fail the same way: forbidden, missing namespace or invalid."""
     if not isinstance(error, ApiError):
         return False
     return 400 <= error.code < 500 and error.code not in {408, 409, 429}  # noqa: PLR2004

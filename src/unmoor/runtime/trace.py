@@ -104,7 +104,7 @@ class Trace:
 
 
 def _is_significant(record: StepRecord, last: StepRecord | None) -> bool:
-    """True if the verdicts changed, an effect was applied, or the failure is a new one."""
+    """Return whether the verdicts changed, an effect was applied, or the failure is a new one."""
     if record.crash:
         return last is None or record.crash != last.crash
     verdicts, outcomes = ((), ()) if last is None else (last.step.verdicts, last.outcomes)

@@ -188,7 +188,7 @@ class FaultInjector:
             try:
                 self._periodic_counts[name] += await _HANDLERS[name](self, rng)
             except PortError:
-                continue  # the target is gone
+                continue  # The target is gone.
 
     # Handlers. Each returns True if it injected the fault.
 

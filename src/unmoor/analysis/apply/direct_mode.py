@@ -129,7 +129,7 @@ def build_cleanup_patch(view: View, node: Node) -> JSON:
     if node.is_cordoned or node.is_deleting:
         return {}
     stale = [names.CORDONED] if is_cordoned_by_apply(node) else []
-    with suppress(PreconditionError):  # reported when a command includes this node
+    with suppress(PreconditionError):  # The error is reported when a command includes this node.
         if (moved := read_moved_owners(node)) and not workload_recovery.find_unrecovered(
             view, moved
         ):

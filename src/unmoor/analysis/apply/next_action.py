@@ -231,7 +231,7 @@ def _start_directly(
     if plan.commands[progress.command_index].replacements:
         raise PreconditionError(NEEDS_CONTROLLER)
     direct_mode.check_not_forced(plan.commands[progress.command_index])
-    state = Projection(view, moment)  # no controller writes the NodeClaim conditions
+    state = Projection(view, moment)  # No controller writes the NodeClaim conditions.
     command = preconditions.validate_command(state, plan, progress.command_index, nodes, moment)
     ctx = DisruptionContext(state, moment)
     node = direct_mode.select_first_node(ctx, nodes)

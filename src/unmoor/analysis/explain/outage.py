@@ -121,7 +121,7 @@ def _build_gates(node: Node, state: OutageState, status: LostNodeStatus) -> tupl
         since = ready.last_transition_time
     first = GateCheck("state", GateResult.INFO, message, remedy=state.remedy, since=since)
     if state.outcome in {SHUTTING_DOWN.outcome, NOT_READY.outcome}:
-        return (first,)  # a running kubelet stops its pods and unmounts their volumes
+        return (first,)  # A running kubelet stops its pods and unmounts their volumes.
     next_steps = list(describe_next_steps(status))
     if not status.taint_effects and any(pod.deleted_at for pod in status.pods):
         next_steps.append(

@@ -15,7 +15,10 @@ from unmoor.policy.verdict import NOT_APPLICABLE_REASONS
 
 
 class GateResult(StrEnum):
-    """The result of a gate. ``skip``: not evaluated, because an earlier gate failed."""
+    """The result of a gate.
+
+    ``skip`` means that it was not evaluated, because an earlier gate failed.
+    """
 
     PASS = "pass"  # noqa: S105 - no password
     REFUSE = "refuse"

@@ -144,7 +144,8 @@ class ScaleUpSimulator:
         view, plan = projection.freeze(), None
         state = build_cluster_state(view, pending_set, self._types, self._memory, projection.moment)
         ready_nodes = {state_node.name for state_node in state.nodes if state_node.is_up}
-        if len(ready_nodes) > MAX_FULLY_SCORED_NODES:  # too many to score for every pod
+        # There are too many nodes to score for every pod.
+        if len(ready_nodes) > MAX_FULLY_SCORED_NODES:
             plan = self._plan_provisioning()
             pending = tuple(pod for pod in pending if plan.placements.get(pod.key) in ready_nodes)
         bound = self._bind(pending, state) if pending else []

@@ -178,7 +178,7 @@ async def _withdraw(options: AgentOptions) -> None:
 
 
 async def _list_lock_holders(options: AgentOptions) -> list[str]:
-    with suppress(LogindError):  # the next logind call reports the error
+    with suppress(LogindError):  # The next logind call reports the error.
         async with connect_logind(options) as logind:
             return await logind.lock_holders()
     return []

@@ -124,7 +124,7 @@ class NodeRemover:
             )
         wait_s = None if view is None else view.settings.last_replica_wait_s
         await self._drain(node, node_claim, moved, wait_s)
-        if moved:  # keep the node as a fallback until the moved pods are ready
+        if moved:  # Keep the node as a fallback until the moved pods are ready.
             await self.wait_for_recovery(moved, direct_mode.describe_skip_remedy(node))
             await self._record_moved_owners(node, ())
         await self._delete(node, node_claim)

@@ -63,7 +63,7 @@ class ApplyResult(msgspec.Struct):
 
     @property
     def has_stopped(self) -> bool:
-        """True when no later command may run."""
+        """Return whether the later commands must not run."""
         return self.state in {ApplyState.REFUSED, ApplyState.FAILED, ApplyState.INTERRUPTED}
 
 

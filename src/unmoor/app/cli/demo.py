@@ -161,7 +161,7 @@ class _DemoPrinter:
             timeline_format.print_entry(self.console, entry)
 
     def make_pacer(self) -> Callable[[float], object] | None:
-        """Return a callback that sleeps in proportion to simulated time; None for full speed."""
+        """Return a callback that sleeps in proportion to simulated time, or None for full speed."""
         if self._pace <= 0:
             return None
         never_set = threading.Event()

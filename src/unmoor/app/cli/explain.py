@@ -93,7 +93,7 @@ def explain(
         subject = _resolve_object(view, kind, kind_arg, parts, snapshot.warnings())
         explanation = explain_subject(view, moment, subject, *extra_args)
         reports.print_explanation(snapshot, output, explanation)
-        gc.freeze()  # avoids a full collection just before exit
+        gc.freeze()  # This avoids a full collection just before exit.
 
 
 def _resolve_object(

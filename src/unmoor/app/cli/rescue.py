@@ -141,7 +141,7 @@ async def _run(options: RescueOptions) -> RescueRunner:
     def print_progress(update: RescueCheck | str) -> None:
         if isinstance(update, str):
             line = f"{'note':<8} {update}"
-        elif update.result == "failed":  # the error that follows has the details
+        elif update.result == "failed":  # The error that follows has the details.
             line = f"{update.result:<8} {update.name}"
         else:
             line = f"{update.result:<8} {update.name:<17} {update.detail}"

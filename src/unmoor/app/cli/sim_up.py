@@ -204,7 +204,7 @@ def _serve(options: SandboxOptions, printer: SandboxPrinter, kubeconfig: Path) -
         loop = paced_time.get_running_loop()
 
         def reset_speed() -> None:
-            loop.speed = 1.0  # the shutdown timeout is in real time
+            loop.speed = 1.0  # The shutdown timeout is in real time.
 
         await signals.run_until_signal(serve(file), on_stop=reset_speed, on_force_exit=file.remove)
 

@@ -30,7 +30,7 @@ class CostSum(msgspec.Struct, frozen=True):
 
     @property
     def known_usd(self) -> float | None:
-        """A lower bound on the total; None if no price is known."""
+        """A lower bound on the total, or None if no price is known."""
         return None if self.unpriced and not self.usd else round_usd(self.usd)
 
     def describe(self, unit: str) -> str:

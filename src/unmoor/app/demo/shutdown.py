@@ -92,7 +92,8 @@ class ShutdownDemo:
     async def _reboot(self) -> list[DemoCheck]:
         host = self._env.host(self._database_node())
         host.configure(CONFIG)
-        await self._env.clock.sleep(POLL_INTERVAL_S)  # until the kubelet has its inhibitor lock
+        # Wait until the kubelet has its inhibitor lock.
+        await self._env.clock.sleep(POLL_INTERVAL_S)
         running = sorted(map(get_priority, self._view.pods_on(host.name)))
         regular, critical = (bucket.period_s for bucket in CONFIG.buckets)
         self._begin_stage("Graceful reboot")

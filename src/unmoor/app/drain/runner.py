@@ -75,7 +75,7 @@ class DrainResult(msgspec.Struct, frozen=True, kw_only=True):
     """None if unknown."""
     moved: int
     remaining: tuple[str, ...] | None = msgspec.field(default=(), name="left")
-    """Pods that the drain was still waiting for; None if pods were never listed."""
+    """Pods that the drain was still waiting for, or None if pods were never listed."""
     abandoned: tuple[str, ...] = msgspec.field(default=(), name="given_up")
     """Pods that are still on the node and that the drain stopped waiting for."""
     blockers: tuple[str, ...] = ()
@@ -210,7 +210,7 @@ class NodeDrainer:
         return Reconciler(name="drain", step=step, watches=watches)
 
     def _on_watch_error(self, resource: Resource[Any], problem: str) -> None:
-        if problem != self._monitored_api.last_error:  # report an outage once, not per kind
+        if problem != self._monitored_api.last_error:  # Report an outage once, not per kind.
             self._emit_note_once(resource.kind, f"cannot watch {resource.plural}: {problem}")
 
     # Progress reporting.

@@ -62,7 +62,8 @@ def encode_dump(inventory: Inventory, anonymizer: Anonymizer | None = None) -> b
             if annotations.get(key) in hashes:
                 annotations[key] = hashes[annotations[key]]
         if hashes:
-            annotations.pop(names.STATIC_FIELDS, None)  # records the fields that were just removed
+            # The annotation repeats the fields that were just removed.
+            annotations.pop(names.STATIC_FIELDS, None)
         lines.append(msgspec.json.encode(body, order="sorted"))
     header = msgspec.json.encode(_build_header(inventory, anonymizer))
     prefix = b'{"apiVersion":"v1","kind":"List","unmoor":%b,"items":[\n' % header

@@ -19,7 +19,7 @@ from unmoor.model.core.meta import JSON, Ref
 from unmoor.policy.managed_by import get_scheme
 
 FALLBACK_ZONE = "nowhere"
-"""Used for a NodeClaim without a zone label, because a provider ID must contain a zone."""
+"""It is used for a NodeClaim without a zone label, because a provider ID must contain a zone."""
 UNKNOWN_CLOUD = "an unknown cloud"
 
 

@@ -53,7 +53,7 @@ async def seed_cluster(
         sorted(all_objects, key=lambda item: item[0].kind not in INFRASTRUCTURE_KINDS)
     ):
         if index % BATCH_SIZE == 0:
-            await asyncio.sleep(0)  # let a cancellation through
+            await asyncio.sleep(0)  # Let a cancellation through.
         lacks_instance = ref.kind == kinds.NODES.kind and ref.name not in instance_names
         _store_object(server, ref, _label_hollow(body) if lacks_instance else body, report)
     default_settings = settings_config_map(CONFIG_MAP_NAME, NAMESPACE, {"aws.clusterName": cluster})

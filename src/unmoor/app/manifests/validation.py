@@ -116,14 +116,14 @@ def _check_object(schema: JSON, value: JSON, parent: str) -> Iterator[str]:
                 f"{_describe_field_type(properties or {}, field)}"
             )
     if properties is None and additional is None:
-        return  # a free-form object
+        return  # The object may have any fields.
     for field, inner in value.items():
         field_schema = (properties or {}).get(field, additional)
         path = f"{parent}.{field}"
         if field_schema is None:
             yield _unknown_field_error(path, field, properties or {})
         elif field in (properties or {}) and inner is None:
-            continue  # null counts as absent
+            continue  # null counts as absent.
         elif isinstance(field_schema, dict):
             yield from _check(field_schema, inner, path)
 

@@ -245,7 +245,7 @@ class Sandbox:
         try:
             return await stack.enter_async_context(server)
         except OSError as error:
-            code = error.errno or 0  # name resolution errors are negative
+            code = error.errno or 0  # Name resolution errors are negative.
             reason = os.strerror(code) if code > 0 else error.strerror
             flag, remedy = (
                 ("--port", PORT_REMEDY) if code in PORT_ERRNOS else ("--host", HOST_REMEDY)

@@ -108,7 +108,7 @@ class PlanCache:
             result = await cloud.instance_types()
             found.append((query.kind, query.subject, Observation(moment, result)))
         for query in discoveries_due(view, moment):
-            with suppress(PortError):  # the plan then uses the status of the node class
+            with suppress(PortError):  # The plan then uses the status of the node class.
                 result = await cloud.discover(decode_selectors(query.subject))
                 found.append((query.kind, query.subject, Observation(moment, result)))
         return found
@@ -119,7 +119,7 @@ class PlanCache:
 
 
 async def _send(stream: asyncio.StreamWriter, pieces: Iterable[bytes]) -> None:
-    with suppress(ConnectionError):  # the child has exited, and its exit code is reported
+    with suppress(ConnectionError):  # The child has exited, and its exit code is reported.
         for piece in pieces:
             stream.write(piece)
             await stream.drain()

@@ -186,7 +186,7 @@ class Discovery:
         return await images.find_by_family(self._client, family, cluster.version, release)
 
     async def _find_profiles(self, role: str) -> tuple[str, ...]:
-        """Return the role's default profile, then its existing ones; () if it does not exist."""
+        """Return the role's default profile, then its existing ones, or () if it does not exist."""
         existing = await instance_profiles.list_for_role(self._client, role)
         if existing is None:
             return ()

@@ -131,7 +131,7 @@ class InstanceTypeProvider:
             types = self._build()
             if types and types != self._types:
                 self._types = types
-        if self._types:  # otherwise list() raises the error
+        if self._types:  # Otherwise list() raises the error.
             for table in tables:
                 self._log_failure(table)
 

@@ -115,7 +115,8 @@ class InstanceTypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=Tru
             if device is not None:
                 values[f"{kind}-name"] = device.name
                 values[f"{kind}-manufacturer"] = device.manufacturer
-                values[f"{kind}-count"] = str(device.count)  # "0" for a fraction of a GPU
+                # The count is "0" for a fraction of a GPU.
+                values[f"{kind}-count"] = str(device.count)
         if self.gpu is not None:
             values["gpu-memory"] = self.gpu.memory_mib
         return {
@@ -152,7 +153,9 @@ class InstanceTypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=Tru
 def parse_description(
     info: Mapping[str, Any], branch_interfaces: int = 0
 ) -> InstanceTypeSpec | None:
-    """Convert one item of DescribeInstanceTypes; None if it cannot be a node or is incomplete.
+    """Convert one item of DescribeInstanceTypes.
+
+    Return None if it cannot be a node or is incomplete.
 
     ``branch_interfaces`` is passed in because no EC2 API reports it.
     """
@@ -187,7 +190,7 @@ def _parse(info: Mapping[str, Any], branch_interfaces: int) -> InstanceTypeSpec:
         interfaces=default_card["MaximumNetworkInterfaces"],
         addresses_per_interface=network["Ipv4AddressesPerInterface"],
         branch_interfaces=branch_interfaces,
-        max_volumes=attachments - 1 if attachments else None,  # one is the root volume
+        max_volumes=attachments - 1 if attachments else None,  # One attachment is the root volume.
         hypervisor=info.get("Hypervisor", ""),
         cpu_manufacturer=_label_value(processor.get("Manufacturer", "")),
         clock_speed_mhz=round(processor.get("SustainedClockSpeedInGhz", 0) * 1000),
@@ -204,7 +207,8 @@ def _parse(info: Mapping[str, Any], branch_interfaces: int) -> InstanceTypeSpec:
 def _device(info: Mapping[str, Any]) -> AcceleratorSpec:
     return AcceleratorSpec(
         name=_label_value(info["Name"]),
-        manufacturer=_label_value(info.get("Manufacturer", "aws")),  # unset for Neuron
+        # EC2 reports no manufacturer for Neuron.
+        manufacturer=_label_value(info.get("Manufacturer", "aws")),
         count=info["Count"],
         memory_mib=info.get("MemoryInfo", {}).get("SizeInMiB", 0),
     )

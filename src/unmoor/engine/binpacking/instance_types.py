@@ -45,7 +45,10 @@ class InstanceTypeTable:
     """Instance types as arrays: resources, labels, offerings and prices."""
 
     def __init__(self, groups: Iterable[tuple[InstanceType, ...]], columns: Sequence[str]) -> None:
-        """Index the types of ``groups`` by identity. ``columns``: the resource names, in order."""
+        """Index the types of ``groups`` by identity.
+
+        ``columns`` are the resource names, in order.
+        """
         self._groups = {id(group): group for group in groups}
         self.columns = tuple(columns)
         by_id: dict[int, InstanceType] = {}

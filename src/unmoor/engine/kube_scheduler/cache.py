@@ -170,7 +170,10 @@ class Cache:
         return self._node_sets
 
     def get_pod_info(self, pod: Pod, relaxation: int | None = None) -> PodInfo:
-        """Return a cached PodInfo. Only for ``from_nodes`` caches, whose view is immutable."""
+        """Return a cached PodInfo.
+
+        It is only for ``from_nodes`` caches, whose view is immutable.
+        """
         return self.usage.get_pod_info(pod, self.view, relaxation)
 
     def invalidate(self, node: str) -> None:
@@ -319,7 +322,7 @@ class Cache:
     ) -> Mapping[str, str]:
         """Return the domain of each node that counts for a spread constraint, by node name.
 
-        ``keys``: other labels without which a node does not count.
+        A node counts only if it also has the labels ``keys``.
         """
         required = frozenset((spread.key, *keys))
         # The cache key must hold everything that ``is_node_eligible`` reads of the pod.

@@ -30,7 +30,7 @@ NodeColumn: TypeAlias = Sequence[Hashable]
 
 
 def filter_all_nodes(info: PodInfo, cache: Cache) -> list[tuple[FilterFailure, ...]]:
-    """Return the failures of each node in cache order; () if the pod fits.
+    """Return the failures of each node in cache order, or () if the pod fits.
 
     Constraints and resource names are exact. The message may be that of an equivalent node.
     """
@@ -105,7 +105,7 @@ def _list_counts(topology: Topology) -> list[tuple[str, DomainCounts]]:
 
 
 def _topology_columns(topology: Topology, nodes: Sequence[NodeInfo]) -> Iterator[NodeColumn]:
-    """Yield, per constraint, the pod count in each node's domain; None without the label."""
+    """Yield, per constraint, the pod count in each node's domain, or None without the label."""
     for key, count in _list_counts(topology):
         pods = count.certain
         domains = [node.labels.get(key) for node in nodes]
@@ -166,7 +166,7 @@ def count_pods_by_domain(
 ) -> dict[str, int]:
     """Return how many pods a spread constraint counts in each domain that has some.
 
-    ``keys``: other labels without which a node does not count.
+    A node counts only if it also has the labels ``keys``.
     """
     selector = spread.pod_selector.selector
     if selector is None or selector.is_empty:

@@ -166,14 +166,13 @@ class SpreadConstraint(msgspec.Struct, frozen=True, gc=False):
 class PodInfo(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """A pod's requests and constraints at one relaxation level.
 
-    ``alternatives``: the requirement sets, one of which a new node must satisfy.
-    ``new_node_failures``: why there are no alternatives.
-    ``strict_alternatives``: the alternatives without ``preferred_term``.
-    ``spread_alternatives``: also without volumes, as kube-scheduler selects nodes for spreading.
-    ``required_terms``: required node affinity for existing nodes, or None; one must match.
-    ``preferred_term``: the preferred node affinity term in effect.
-    ``pod_affinity``: groups of terms; a single pod must match all terms of a group.
-    ``relaxed``: descriptions of the dropped preferences.
+    A new node must satisfy one of the requirement sets in ``alternatives``. If there are none,
+    ``new_node_failures`` tells why. ``strict_alternatives`` leave out ``preferred_term``.
+    ``spread_alternatives`` also leave out volumes, as kube-scheduler does when it selects nodes for
+    spreading. An existing node must match one of ``required_terms``, the required node affinity,
+    unless that is None. ``preferred_term`` is the preferred node affinity term in effect.
+    ``pod_affinity`` has groups of terms, and a single pod must match all terms of a group.
+    ``relaxed`` describes the dropped preferences.
     """
 
     pod: Pod

@@ -56,11 +56,10 @@ _TOPOLOGY_LABELS = (
 class VolumeRequirement(msgspec.Struct, frozen=True, gc=False):
     """What one PVC or inline disk requires of a node.
 
-    ``problem``: why no node can use the volume, or "".
-    ``topologies``: lists of terms; one term of each list must match the node.
-    ``driver``: the CSI driver whose attach limit applies, or "" for none.
-    ``handle``: identifies the volume, so that a shared one counts once.
-    ``is_exclusive``: the PVC is ReadWriteOncePod.
+    ``problem`` tells why no node can use the volume, or is "". ``topologies`` are lists of terms,
+    and one term of each list must match the node. ``driver`` is the CSI driver whose attach limit
+    applies, or "" for none. ``handle`` identifies the volume, so that a shared one counts once.
+    ``is_exclusive`` means that the PVC is ReadWriteOncePod.
     """
 
     claim: str

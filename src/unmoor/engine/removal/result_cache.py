@@ -31,7 +31,7 @@ from unmoor.model.core.pod import Pod
 
 
 def find_changed_nodes(previous: ClusterState, current: ClusterState) -> list[int] | None:
-    """Return the indices of the nodes whose pods changed; None if anything else changed."""
+    """Return the indices of the nodes whose pods changed, or None if anything else changed."""
     if (
         len(previous.nodes) != len(current.nodes)
         or previous.in_flight != current.in_flight
@@ -152,10 +152,9 @@ def apply_deltas(packer: BinPacker, state: ClusterState, deltas: Iterable[PodDel
 class CacheEntry(NamedTuple):
     """A result and what it depends on.
 
-    ``removed``: the indices of the removed nodes.
-    ``attempts``: each class that searched for a node, with the index that it got.
-    ``group_ids``: the topology groups that were read.
-    ``anti_affinity_count``: the number of known anti-affinity terms.
+    ``removed`` has the indices of the removed nodes. ``attempts`` has each class that searched for
+    a node, with the index that it got. ``group_ids`` are the topology groups that were read.
+    ``anti_affinity_count`` is the number of known anti-affinity terms.
     """
 
     result: SchedulingResult

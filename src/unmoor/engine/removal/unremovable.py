@@ -45,11 +45,10 @@ class BlockingPod(msgspec.Struct, frozen=True):
 class _ClassState(msgspec.Struct, gc=False):
     """A class of reschedulable pods and its cached evaluation.
 
-    ``pods_by_node``: the first such pod on each node.
-    ``blocked``: by node index, why the pod cannot leave that node; None if not evaluated.
-    ``pod_class``: the class at the relaxation level that was evaluated last.
-    ``feasible``: a few nodes with capacity in each spread domain.
-    ``group_ids``: the topology groups that were read.
+    ``pods_by_node`` has the first such pod on each node. ``blocked`` tells by node index why the
+    pod cannot leave that node, and is None until it is evaluated. ``pod_class`` is the class at the
+    relaxation level that was evaluated last. ``feasible`` has a few nodes with capacity in each
+    spread domain. ``group_ids`` are the topology groups that were read.
 
     A pod that is not blocked needs no new evaluation until those groups or the capacity of those
     nodes change.

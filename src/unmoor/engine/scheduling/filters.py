@@ -183,7 +183,7 @@ def _filter_volume_topology(
 
 
 def _describe_mismatch(terms: tuple[NodeSelectorTerm, ...], node: StateNode) -> str | None:
-    """Describe the terms if none matches the node; None if one does."""
+    """Describe the terms if none matches the node, or return None if one does."""
     problem = ""
     for term in terms:
         try:
@@ -211,10 +211,10 @@ class NodeFilter(msgspec.Struct, frozen=True, kw_only=True):
 
     Equal inputs give equal results, so the bin packer runs ``check`` once per group.
 
-    ``pod_inputs``: what it reads of the pod.
-    ``node_inputs``: what it reads of the node, except labels and name.
-    ``label_keys``: the node labels that it reads; FIELD_NAME for the name.
-    ``check_node_claim``: the same filter for a pending NodeClaim, beyond its requirements.
+    ``pod_inputs`` is what it reads of the pod. ``node_inputs`` is what it reads of the node, except
+    labels and name. ``label_keys`` are the node labels that it reads, where FIELD_NAME stands for
+    the name. ``check_node_claim`` is the same filter for a pending NodeClaim, beyond its
+    requirements.
     """
 
     check: Callable[[PodInfo, StateNode], Iterable[FilterFailure]]

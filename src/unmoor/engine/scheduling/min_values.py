@@ -1,4 +1,4 @@
-"""``minValues``: how many values of a label the instance types of a new NodeClaim must offer."""
+"""Checks that the instance types of a new NodeClaim offer ``minValues`` values of a label."""
 
 from __future__ import annotations
 

@@ -271,7 +271,7 @@ def custom_label_values(requirement: Requirement) -> frozenset[str]:
 
 
 def pick_label_value(requirement: Requirement) -> str:
-    """Return the first allowed value of a custom label; "" if the label may be absent."""
+    """Return the first allowed value of a custom label, or "" if the label may be absent."""
     is_custom = requirement.key not in names.PROVIDER_LABELS
     if not is_custom or requirement.may_be_absent or names.check_restricted_label(requirement.key):
         return ""

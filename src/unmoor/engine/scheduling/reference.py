@@ -106,7 +106,7 @@ def queue_key(pod: Pod, info: PodInfo) -> tuple[int, int, datetime, Key, str]:
 
 
 def filter_existing_node(info: PodInfo, topo: Topology, node: ExistingNode) -> FilterFailures:
-    """Return all failures of a pod on an existing node; () if it fits."""
+    """Return all failures of a pod on an existing node, or () if it fits."""
     failures = (*filter_ignoring_topology(info, node), *topology.filter_topology(topo, node))
     return failures or filter_nominated(info, node)
 

@@ -64,7 +64,7 @@ def build_cluster_state(
 
 
 class ClusterStateBuilder:
-    """Builds states, reusing what has not changed since the last one. Not thread-safe.
+    """Builds states, reusing what has not changed since the last one. It is not thread-safe.
 
     It keeps the last view, to diff it against a later view of the same store.
     """

@@ -27,7 +27,7 @@ class StateNodeCache:
         self.entries: dict[StateNodeKey, CachedStateNode] = {}
         self._daemons: tuple[DaemonSetInfo, ...] = ()
         self._positions: dict[StateNodeKey, int] = {}
-        """Indices into ``_sorted``; empty if it must be sorted again."""
+        """Indices into ``_sorted``, or empty if it must be sorted again."""
         self._sorted: list[StateNode] = []
         self._capacity: Mapping[str, Resources] | None = None
         self._volume_limits: ReportedLimits | None = None

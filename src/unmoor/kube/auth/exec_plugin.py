@@ -186,7 +186,7 @@ async def _kill_process(process: asyncio.subprocess.Process, *, has_process_grou
         else:
             process.kill()
     await process.wait()
-    with suppress(TimeoutError):  # a child outside the group may keep stdout open
+    with suppress(TimeoutError):  # A child outside the group may keep stdout open.
         async with asyncio.timeout(DRAIN_TIMEOUT_S):
             while await _read_stdout(process):
                 pass

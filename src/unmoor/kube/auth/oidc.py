@@ -157,7 +157,8 @@ class OidcTokenSource:
         self._clock = clock
         self._id_token = auth.id_token
         self._refresh_token = auth.refresh_token
-        self._stored_tokens = auth.id_token, auth.refresh_token  # last seen in the kubeconfig
+        # These are the tokens that the kubeconfig last held.
+        self._stored_tokens = auth.id_token, auth.refresh_token
         self._ca = ReloadingFiles(
             [auth.ca_data],
             [auth.ca_file] if auth.ca_file else [],
@@ -197,7 +198,7 @@ class OidcTokenSource:
         stored = read_stored_tokens(self._auth.file, self._auth.user)
         tokens = Secret(stored.get("id-token", "")), Secret(stored.get("refresh-token", ""))
         if not any(tokens) or tokens == self._stored_tokens:
-            return None  # the in-memory tokens may be newer if saving failed
+            return None  # The in-memory tokens may be newer if saving failed.
         self._stored_tokens = tokens
         self._refresh_token = tokens[1] or self._refresh_token
         issued = _credentials_from_token(tokens[0])

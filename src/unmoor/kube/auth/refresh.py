@@ -96,7 +96,7 @@ class RefreshingSource:
             self._fetch_task = asyncio.create_task(self._run_fetch())
             self._fetch_task.add_done_callback(_consume_exception)
         task = self._fetch_task
-        await asyncio.wait({task})  # cancelling one waiter must not cancel the fetch
+        await asyncio.wait({task})  # Cancelling one waiter must not cancel the fetch.
         if task.cancelled():
             raise AuthError("the client was closed; create a new one")
         return task.result()

@@ -198,7 +198,7 @@ def _parse_exec(
             reader.fail(
                 f"exec.env[{index}].name", "invalid environment variable", "set a valid name", name
             )
-    cluster = msgspec.json.encode(cluster_info, enc_hook=str).decode()  # str handles YAML dates
+    cluster = msgspec.json.encode(cluster_info, enc_hook=str).decode()  # str handles YAML dates.
     return ExecAuth(
         origin=reader.origin,
         command=_resolve_command(plugin, reader, environ),

@@ -86,7 +86,7 @@ def _validate_server_url(server: str, reader: EntryReader) -> str:
     remedy = "use https://host:port"
     if not server:
         reader.fail("server", "not set", remedy)
-    if "@" in server:  # urlsplit finds no userinfo if the scheme is missing
+    if "@" in server:  # urlsplit finds no userinfo if the scheme is missing.
         reader.fail("server", "URL contains credentials", "move them to the user entry")
     try:
         parts = urlsplit(server)

@@ -156,7 +156,7 @@ def format_public_value(field: str, value: object) -> str:
         return ""
     text = repr(value)
     if "@" in text and "://" in text:
-        return ""  # a URL with userinfo
+        return ""  # The value is a URL with userinfo.
     return text if len(text) <= MAX_VALUE_CHARS else text[:MAX_VALUE_CHARS] + "..."
 
 

@@ -103,7 +103,7 @@ def _parse_file(path: Path) -> dict[str, Any]:
         problem, _, remedy = error.problem.partition(": ")
         raise ConfigError(str(path), "kubeconfig", problem, remedy) from None
     try:
-        document: object = next(iter(load_documents(text)), {})  # kubectl reads only the first
+        document: object = next(iter(load_documents(text)), {})  # kubectl reads only the first.
     except InputError as error:
         # The parser's message may quote a token.
         problem = error.problem if isinstance(error, LimitError) else "not YAML"

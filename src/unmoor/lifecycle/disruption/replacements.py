@@ -49,8 +49,8 @@ class ReplacementsFailed(msgspec.Struct, frozen=True):
     """Some replacements failed.
 
     ``errors`` maps each one's name to its error. ``reason`` is recorded in the Disruption's status.
-    ``never_ready``: they exist but timed out, which points to the template rather than to capacity.
-    ``capacity_errors`` has the errors of those that found no capacity.
+    ``never_ready`` means that they exist but timed out, which points to the template rather than to
+    capacity. ``capacity_errors`` has the errors of those that found no capacity.
     """
 
     errors: dict[str, str]
@@ -193,7 +193,7 @@ def _failure_cause(
 
 
 def describe_lost(view: View, command: Disruption) -> str:
-    """Describe a once-ready replacement that is being deleted; "" if there is none."""
+    """Describe a once-ready replacement that is being deleted, or return "" if there is none."""
     for replacement in command.replacements:
         node_claim = view.node_claim(replacement.name)
         if node_claim is None or node_claim.is_deleting:
@@ -240,7 +240,7 @@ def _create_error(view: View, command: Disruption, node_pool: NodePool) -> str:
 
 
 def describe_not_ready(view: View, node_claim: NodeClaim) -> str:
-    """Describe what keeps a NodeClaim from running pods; "" if it is ready."""
+    """Describe what keeps a NodeClaim from running pods, or return "" if it is ready."""
     for condition_type in LIFECYCLE_CONDITIONS:
         condition = node_claim.condition(condition_type)
         if condition is None or not condition.is_true:
@@ -309,7 +309,7 @@ def create(
 def replaced_types(view: View, command: Disruption) -> tuple[str, ...]:
     """Return the instance types that the command replaces to save money.
 
-    Empty for other methods, such as drift, which may launch the same type again.
+    The result is empty for other methods, such as drift, which may launch the same type again.
     """
     method_spec = get_method_spec(command)
     if method_spec is None or not method_spec.is_cost_driven:

@@ -108,7 +108,7 @@ def determine_phase(view: View, node_claim: NodeClaim) -> Phase:
 
 
 def _describe_ambiguous_node(view: View, node_claim: NodeClaim) -> str:
-    """Describe a node that may be this NodeClaim's and run pods; "" if there is none.
+    """Describe a node that may be this NodeClaim's and run pods, or return "" if there is none.
 
     A re-registered kubelet may not have its providerID yet. If the NodeClaim never had a node, any
     undecodable node may be its own.

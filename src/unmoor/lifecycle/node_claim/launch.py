@@ -199,7 +199,7 @@ def reconcile(view: View, node_claim: NodeClaim, lost_responses: int, moment: Mo
 
 
 def _wait_for_node_class(view: View, claim: NodeClaim, moment: Moment) -> Step[int] | None:
-    """Hold back a NodeClaim while its node class cannot launch; None if it can."""
+    """Hold back a NodeClaim while its node class cannot launch, or return None if it can."""
     if claim.api is not KarpenterApi.V1:
         return None
     resolved = node_classes.for_node_claim(view, claim)

@@ -231,7 +231,7 @@ def build_cluster_state(
 class NodeClaimBatch:
     """The Create effects for a plan's NodeClaims, under their final names.
 
-    ``is_truncated``: the plan has more NodeClaims than one step may create.
+    ``is_truncated`` means that the plan has more NodeClaims than one step may create.
     """
 
     def __init__(

@@ -37,7 +37,7 @@ def update_backoffs(
 ) -> tuple[dict[str, CreateBackoff], tuple[Verdict, ...]]:
     """Return the backoffs by NodePool name, and their verdicts.
 
-    ``previous``: the backoffs that the last pass returned.
+    ``previous`` are the backoffs that the last pass returned.
     """
     backoffs = {}
     for node_pool in view.sorted(NODE_POOLS):

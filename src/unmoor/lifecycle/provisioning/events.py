@@ -181,7 +181,10 @@ class _OverdueTaints:
         self._taints: dict[str, tuple[Taint, ...]] = {}
 
     def describe(self, pod: Pod, target: Ref) -> str:
-        """Describe the overdue taint that keeps the pod off its target; "" if there is none."""
+        """Describe the overdue taint that keeps the pod off its target.
+
+        Return "" if there is none.
+        """
         if target.kind != NODES.kind:
             return ""
         taints = self._taints.get(target.name)

@@ -47,8 +47,8 @@ _OMITTED_KEYS = frozenset((names.INSTANCE_TYPE, names.HOSTNAME))
 class NodeClaimPurpose(msgspec.Struct, frozen=True):
     """Why a NodeClaim is created.
 
-    ``reason``: the metric label. ``command``: the Disruption that it is a replacement for.
-    ``replaced_types``: the instance types that it replaces.
+    ``reason`` is the metric label. ``command`` is the Disruption that it is a replacement for.
+    ``replaced_types`` are the instance types that it replaces.
     """
 
     reason: str = PROVISIONING_REASON

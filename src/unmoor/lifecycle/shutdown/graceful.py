@@ -305,7 +305,7 @@ def _handle_logind_result(
         return replace(_cancel(state, moment, out), logind=inhibitor.acquire(logind, out))
     if state.run is None:
         state = _begin(state, moment, out)
-    return replace(state, logind=inhibitor.watch(logind))  # logind would refuse a lock now
+    return replace(state, logind=inhibitor.watch(logind))  # logind would refuse a lock now.
 
 
 def _log_effects(outcome: CallDone | CallFailed) -> list[Effect]:

@@ -40,7 +40,7 @@ START_FAILED = "Failed to start node shutdown manager"
 
 
 class LogindInactive(FrozenValue):
-    """Not started, or the feature is inactive."""
+    """The inhibitor has not started, or the feature is inactive."""
 
 
 class CallingLogind(FrozenValue):

@@ -27,8 +27,9 @@ class FrozenValue(msgspec.Struct, frozen=True):
 
 
 class Record(FrozenValue):
-    """The last shutdown's start and end, as in the state file and the gauges. None until they
-    happen.
+    """The last shutdown's start and end, as in the state file and the gauges.
+
+    Each is None until it happens.
     """
 
     start_time: datetime | None = None

@@ -81,7 +81,7 @@ def assess(
     heartbeat: power_state.LeaseHeartbeat,
     moment: Moment,
 ) -> RescueProgress:
-    """Run the checks that are due. ``heartbeat``: the observed renewals of the node's Lease."""
+    """Run the checks that are due. ``heartbeat`` has the observed renewals of the node's Lease."""
     effects = {taint.effect for taint in out_of_service_taint.get_out_of_service_taints(node)}
     if request.removes_taint and not effects:
         check = RescueCheck("taint-removed", "ok", "the node has no out-of-service taint")
@@ -201,7 +201,7 @@ def _check_still_off(
 def _check_pods_moved(
     view: View, node: Node, lost: LostNodeStatus, *, is_back: bool
 ) -> list[RescueCheck]:
-    """Stops at the first check that does not pass."""
+    """Run the checks in order, up to the first that does not pass."""
     record = out_of_service_taint.read_taint_record(node)
     workloads = [
         view.get_by_ref(Ref(kind=kind, name=name, namespace=namespace))

@@ -59,7 +59,7 @@ def add(
     by: Literal["controller", "rescue"],
     effect: str = NO_EXECUTE,
 ) -> Patch:
-    at = moment.wall.replace(microsecond=0)  # the API keeps whole seconds
+    at = moment.wall.replace(microsecond=0)  # The API keeps whole seconds.
     to_delete = get_lost_node_status(view, node, moment).pods_left
     workloads = {
         (owner.qualified_kind, pod.namespace, owner.name)

@@ -101,7 +101,7 @@ Phase: TypeAlias = Cordoning | AwaitingLoadBalancers | Evicting | AwaitingSchedu
 class DrainProgress(msgspec.Struct, frozen=True):
     """A step of a drain, and whether the node is drained.
 
-    ``summary``: for a drained node, a message that names any remaining pods.
+    For a drained node, ``summary`` names any remaining pods.
     """
 
     step: Step[Memory]

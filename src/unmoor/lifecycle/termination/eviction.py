@@ -116,7 +116,7 @@ def record_results(
 ) -> EvictionUpdate:
     """Record eviction results. Each accepted eviction is published and counted once.
 
-    ``is_cordoned``: the cordon and any load balancer label are in place.
+    ``is_cordoned`` means that the cordon and any load balancer label are in place.
     """
     terminating = {
         pod.uid: memory.terminating.get(pod.uid, moment.mono)

@@ -50,7 +50,7 @@ class NetworkLimits(msgspec.Struct, frozen=True):
     addresses_each: int
 
     def max_pods(self, reserved: int) -> int:
-        """Return the ENI-limited pod count; 0 if all interfaces are reserved."""
+        """Return the ENI-limited pod count, or 0 if all interfaces are reserved."""
         usable = max(self.count - max(reserved, 0), 0)
         return usable * (self.addresses_each - 1) + PODS_ON_HOST_NETWORK if usable else 0
 
@@ -181,7 +181,7 @@ class CapacityModel:
         """Apply ``maxPods`` and ``podsPerCore`` to a type's default number of pods."""
         max_pods = self._kubelet.max_pods
         pods = max_pods if max_pods is not None and max_pods >= 0 else default
-        per_core = self._kubelet.pods_per_core or 0  # 0 means no limit to the kubelet
+        per_core = self._kubelet.pods_per_core or 0  # 0 means no limit to the kubelet.
         if per_core > 0 and self._family.has_pods_per_core:
             pods = min(pods, per_core * vcpus)
         return min(pods, resources.MAX_AMOUNT)
@@ -231,7 +231,7 @@ def _eviction_thresholds(
 
 
 def _parse_threshold(text: str, name: str, capacity: int) -> int | None:
-    """Parse ``5%`` or ``100Mi``; None if invalid. ``100%`` disables the threshold."""
+    """Parse ``5%`` or ``100Mi``, or return None if invalid. ``100%`` disables the threshold."""
     if not text.endswith("%"):
         return _parse_reserved({name: text}).get(name)
     if not is_percentage(text):

@@ -129,7 +129,7 @@ def _build_inputs(node_class: LaunchConfig, selection: Selection, aws: AWSSettin
     if imported.is_auto_mode:
         family = "Bottlerocket"
     elif node_class.is_windows and family not in WINDOWS_BUILDS:
-        family = "Windows2022"  # for its capacity rules only
+        family = "Windows2022"  # Only the family's capacity rules are used.
     zone_ids = {subnet.zone: subnet.zone_id for subnet in selection.subnets}
     return _Inputs(
         ami_family=family,

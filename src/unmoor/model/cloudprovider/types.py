@@ -104,7 +104,7 @@ class Offering(msgspec.Struct, frozen=True, kw_only=True):
     zone_id: str = ""
     """The account-independent name of the zone, "" when it is unknown."""
     size: int = 0
-    """How many instances a capacity reservation is known to hold; 0 for other capacity types."""
+    """How many instances a capacity reservation is known to hold, or 0 for other capacity types."""
 
     def __post_init__(self) -> None:
         _drop_invalid_price(self)

@@ -67,7 +67,10 @@ class LabelSelector(Struct):
         return not self.match_labels and not self.match_expressions
 
     def matches(self, labels: Mapping[str, str]) -> bool:
-        """True when ``labels`` satisfy every part. Raises SelectorError for an invalid part."""
+        """Return whether ``labels`` satisfy every part.
+
+        Raises SelectorError for an invalid part.
+        """
         # Plain loops for speed: a drain evaluates this for every pod and PDB.
         is_match = True
         for expression in self.match_expressions:

@@ -59,7 +59,7 @@ class PodDisruptionBudget(Object):
 
     @property
     def needs_all_pods(self) -> bool:
-        """True if it would allow no disruption even with all its pods healthy."""
+        """Return whether it would allow no disruption even with all its pods healthy."""
         return self.status.desired_healthy >= self.status.expected_pods or bool(self.sync_error)
 
     @property

@@ -134,7 +134,7 @@ class Pod(Object):
         """A per-node pod: it exists only as long as its node, and new nodes get their own."""
         return self.is_daemon or self.is_static
 
-    is_of_its_node = is_daemon_or_static  # the name in release 0.1.0
+    is_of_its_node = is_daemon_or_static  # Release 0.1.0 used this name.
 
     @property
     def is_terminal(self) -> bool:
@@ -145,7 +145,7 @@ class Pod(Object):
         """A bare pod: no controller will create a replacement."""
         return self.metadata.controller is None and not self.is_static
 
-    is_naked = is_unmanaged  # the name in release 0.1.0
+    is_naked = is_unmanaged  # Release 0.1.0 used this name.
 
     @property
     def has_empty_dir(self) -> bool:

@@ -61,8 +61,8 @@ class ContainerState(Struct):
 class ContainerStatus(Struct):
     """A container's actual resources, which may differ from its spec during a resize.
 
-    ``resources``: what it runs with. ``allocated_resources``: the requests that the kubelet has
-    admitted.
+    ``resources`` are what it runs with. ``allocated_resources`` are the requests that the kubelet
+    has admitted.
     """
 
     name: str = ""

@@ -85,7 +85,7 @@ def is_drain_signal(taint: Taint) -> bool:
 
 
 def tolerates(toleration: Toleration, taint: Taint) -> bool:
-    """True when the toleration matches the taint, ignoring ``toleration_seconds``.
+    """Return whether the toleration matches the taint, ignoring ``toleration_seconds``.
 
     An empty key or effect matches all. Gt and Lt compare the taint's value with the toleration's as
     64-bit integers; a non-integer is not tolerated. These operators need the feature gate

@@ -73,7 +73,10 @@ class Selection(msgspec.Struct, frozen=True, kw_only=True):
     role_profiles: tuple[str, ...] = ()
     """The existing instance profiles that hold the role."""
     default_profile: str = ""
-    """The provider's profile for the role, which it creates if needed; "" if there is no role."""
+    """The provider's profile for the role, which it creates if needed.
+
+    It is "" if there is no role.
+    """
 
     def choose_profile(self, current: str) -> str:
         """Return the instance profile for the role. The current one stays while it holds it."""

@@ -70,7 +70,7 @@ class ImportedNodeClass(
     Nodes launched during a simulated replay report the same limits.
     """
     reservations: dict[str, int] = {}
-    """The size of each capacity reservation by offering name; 0 if the class cannot use it."""
+    """The size of each capacity reservation by offering name, or 0 if the class cannot use it."""
     sizing: str = ""
     """The value of ``LaunchConfig.sizing`` at the time that ``allocatable`` was read from the
     nodes.
@@ -190,7 +190,7 @@ def from_node_pool(node_pool: NodePool, node_class: NodeClass | None) -> LaunchC
 
 
 def inline_node_class(node_pool: NodePool) -> NodeClass | None:
-    """Return ``spec.provider`` as a class named after the pool; None if absent or malformed."""
+    """Return ``spec.provider`` as a class named after the pool, or None if absent or malformed."""
     if node_pool.inline_provider is None:
         return None
     try:

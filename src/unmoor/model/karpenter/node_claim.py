@@ -43,7 +43,7 @@ NEVER = "Never"
 
 @lru_cache(1_024)
 def parse_seconds(text: str) -> int | None:
-    """Return a duration field in whole seconds; None for "Never", "" or a malformed value."""
+    """Return a duration field in whole seconds, or None for "Never", "" or a malformed value."""
     if re.fullmatch(r"-?[0-9]{1,400}s", text):
         return int(text[:-1])  # Also if out of range, so that validation can report it.
     try:
@@ -124,7 +124,7 @@ class NodeClaim(Object):
         return condition is not None and condition.is_true
 
     def since(self, kind: str) -> datetime | None:
-        """Return when the condition of this type became True; None if it is not True."""
+        """Return when the condition of this type became True, or None if it is not True."""
         condition = self.condition(kind)
         return condition.last_transition_time if condition and condition.is_true else None
 
@@ -207,7 +207,7 @@ class NodeClaim(Object):
 
     @property
     def reclaim_at(self) -> datetime | None:
-        """When the cloud reclaims its instance; None without a readable spot warning."""
+        """When the cloud reclaims its instance, or None without a readable spot warning."""
         text = self.metadata.annotations.get(names.RECLAIM_AT)
         try:
             time = datetime.fromisoformat(text) if text else None
@@ -217,5 +217,5 @@ class NodeClaim(Object):
 
     @property
     def managed_by(self) -> str:
-        """The cluster whose unmoor manages it; "" for an unmanaged claim."""
+        """The cluster whose unmoor manages it, or "" for an unmanaged claim."""
         return self.metadata.annotations.get(names.MANAGED_BY, "")

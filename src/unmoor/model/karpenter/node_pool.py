@@ -142,7 +142,7 @@ class NodePool(Object):
 
     @property
     def consolidate_after_s(self) -> int | None:
-        """How long a node must stay unchanged to be removed; None if it never is."""
+        """How long a node must stay unchanged to be removed, or None if it never is."""
         if self.is_static:
             return None
         return parse_seconds(self.spec.disruption.consolidate_after)
@@ -164,7 +164,7 @@ class NodePool(Object):
 
     @property
     def expire_after_s(self) -> int | None:
-        """The lifetime of a new node; None if it never expires."""
+        """The lifetime of a new node, or None if it never expires."""
         return parse_seconds(self.expire_after)
 
     @property

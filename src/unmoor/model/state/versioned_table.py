@@ -73,7 +73,7 @@ class TableSnapshot(Mapping[K, V], Generic[K, V]):
     ) -> Collection[K] | None:
         """Return the keys that may differ in a later state of the same table.
 
-        None if ``later`` is neither the table nor one of its snapshots.
+        Return None if ``later`` is neither the table nor one of its snapshots.
         """
         if later is self._table or (
             isinstance(later, TableSnapshot) and later.is_backed_by(self._table)

@@ -33,7 +33,7 @@ UNSET_VALUE = "unset"
 
 
 class StaticFieldRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The static fields of the NodePool and the NodeClass as text; None if unknown."""
+    """The static fields of the NodePool and the NodeClass as text, or None if unknown."""
 
     node_pool: dict[str, str] | None = msgspec.field(default=None, name="provisioner")
     template: dict[str, str] | None = None
@@ -48,7 +48,7 @@ def is_drift_enabled(settings: Settings, node_claim: NodeClaim) -> bool:
     if settings.drift_enabled is not None:
         return settings.drift_enabled
     if node_claim.origin is Origin.NODE_POOL:
-        return True  # v1 has no gate
+        return True  # v1 has no gate.
     return names.LAUNCH_ATTEMPT in node_claim.metadata.annotations and not node_claim.linked_to
 
 

@@ -49,7 +49,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
         return reject_candidate(candidate, Method.EMPTINESS, Reason.NOT_EMPTY, message)
     ttl = format_duration(ttl_s)
     left_s = (add_seconds(since, ttl_s) - moment.wall).total_seconds()
-    if moment.is_recent(since, ttl_s):  # expires at exactly the TTL
+    if moment.is_recent(since, ttl_s):  # The wait ends at exactly the TTL.
         left = format_duration(round(left_s))
         message = f"node {node.name} is empty; removing it in {left} (its TTL is {ttl})"
         evidence = {"left_s": round(left_s, 1), "ttl_s": ttl_s}

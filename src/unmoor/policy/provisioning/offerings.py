@@ -44,7 +44,7 @@ class RegistrationFailure(msgspec.Struct, frozen=True):
 
 
 def get_launched_offering(node_claim: NodeClaim, node_pool: NodePool) -> OfferingName | None:
-    """Return a NodeClaim's offering; None if it is unknown or the NodePool has changed since."""
+    """Return a NodeClaim's offering, or None if it is unknown or the NodePool has changed since."""
     labels = node_claim.metadata.labels
     parts = [labels.get(key, "") for key in (names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)]
     is_known = node_claim.provider_id and all(parts) and _is_launched_by(node_claim, node_pool)

@@ -55,7 +55,7 @@ def to_attachable(volume: PersistentVolume | None) -> AttachableVolume | None:
 
 
 def from_unique_name(text: str) -> AttachableVolume | None:
-    """Read an entry of a node's status; None if it is not a CSI volume."""
+    """Read an entry of a node's status, or return None if it is not a CSI volume."""
     driver, _, handle = text.removeprefix(_CSI).partition("^")
     return AttachableVolume(handle, driver, handle) if text.startswith(_CSI) and handle else None
 
@@ -167,7 +167,8 @@ def decide_detach(
 def format_multi_attach_error(volume: str, namespace: str, users: Collection[Key]) -> str:
     """Return the text of ``FailedAttachVolume`` for a pod in ``namespace``.
 
-    ``users``: the pods that have the volume elsewhere. Those of other namespaces are only counted.
+    ``users`` are the pods that have the volume elsewhere. Those of other namespaces are only
+    counted.
     """
     local = sorted(name for pod_namespace, name in users if pod_namespace == namespace)
     parts = [f"pod(s) {', '.join(local)}"] if local else []

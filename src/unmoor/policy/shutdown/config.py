@@ -143,7 +143,7 @@ def _unwrap(document: object) -> object:
 
 
 def _describe_mismatch(document: object) -> str:
-    """Say why a document is not a KubeletConfiguration; "" if it is one."""
+    """Say why a document is not a KubeletConfiguration, or return "" if it is one."""
     if not isinstance(document, dict):
         return "not a mapping"
     if "kind" in document:

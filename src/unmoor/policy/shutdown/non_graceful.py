@@ -36,7 +36,7 @@ class StuckPodState(StrEnum):
     TERMINATING = "terminating"
     """The pod was deleted, but no kubelet has confirmed that it stopped."""
     BOUND = "bound"
-    """Not deleted yet; an out-of-service taint with effect NoExecute deletes it."""
+    """The pod is not deleted yet. An out-of-service taint with effect NoExecute deletes it."""
     TOLERATING = "tolerating"
     """The pod tolerates the out-of-service taint without a time limit."""
 
@@ -139,7 +139,7 @@ def is_mounted(view: View, node: Node, volume: str, attachment: str) -> bool:
     if csi_volume is not None:
         return csi_volume.unique_name in in_use
     if not attachment.startswith("csi-"):
-        return bool(in_use)  # it may be any of them
+        return bool(in_use)  # It may be any of them.
     listed = map(from_unique_name, in_use)
     return any(v is None or v.get_attachment_name(node.name) == attachment for v in listed)
 

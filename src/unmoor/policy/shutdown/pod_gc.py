@@ -30,7 +30,7 @@ class GCReason(StrEnum):
 
 
 def is_blocked_on_finalizers(pod: Pod) -> bool:
-    """True if only finalizers keep the pod, so that deleting it again would change nothing."""
+    """Return whether only finalizers keep the pod, so that deleting it again changes nothing."""
     meta = pod.metadata
     is_forced = pod.is_deleting and meta.deletion_grace_period_seconds == 0
     return is_forced and pod.is_terminal and bool(meta.finalizers)

@@ -316,14 +316,14 @@ class Store(View):
             touched.update((key, uid) if uid else (key,))
 
     def _is_superseded(self, kind: str, key: Key, uid: str = "") -> bool:
-        """True if a running list overrides the cached object, whatever their versions."""
+        """Return whether a running list overrides the cached object, whatever their versions."""
         touched = self._touched.get(kind)
         if touched is None or key in touched or uid in touched:
             return False
         return key not in self._listed.get(kind, ())
 
     def _predates_list(self, kind: str, obj: Any, as_of: float) -> bool:
-        """True if a list as of this version would include the object if it still existed."""
+        """Return whether a list as of this version would include the object if it still existed."""
         return resource_version(obj) <= as_of or self._is_superseded(kind, obj.key, obj.uid)
 
     def _is_stale(self, uid: str, version: float, cached: Any | None) -> bool:

@@ -61,7 +61,7 @@ class ThreadExecutor:
                     value = work()
             except BaseException as raised:  # noqa: BLE001  # re-raised in the caller
                 error = raised
-            with suppress(RuntimeError):  # the event loop is closed
+            with suppress(RuntimeError):  # The event loop is closed.
                 event_loop.call_soon_threadsafe(_deliver, result, value, error)
             # Otherwise the last pass's View would stay alive until the next pass.
             del work, result, event_loop, value, error

@@ -356,7 +356,7 @@ class _Worker:
                 self.memories.popitem(last=False)
 
     def _next_resync(self, key: Key, now: float) -> float | None:
-        """Return the time of the key's periodic resync; None if no object maps to it."""
+        """Return the time of the key's periodic resync, or None if no object maps to it."""
         period_fn = self.reconciler.resync_s
         if period_fn is None:
             return None
@@ -377,12 +377,12 @@ class _Worker:
 
 
 def _is_query(outcome: EffectOutcome) -> bool:
-    """True if the effect's result is stored as an observation for the same key to read."""
+    """Return whether the effect's result is stored as an observation for the same key to read."""
     return isinstance(outcome.effect, Evict | Launch | Observe | Terminate)
 
 
 def _has_failed(outcome: EffectOutcome) -> bool:
-    """True if the effect failed and the key needs backoff, because the step cannot handle it."""
+    """Return whether the effect failed in a way that the step cannot handle."""
     if outcome.problem is None or isinstance(outcome.effect, Publish):
         return False
     if _is_query(outcome):

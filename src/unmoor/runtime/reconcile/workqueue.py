@@ -117,7 +117,7 @@ class WorkQueue:
         return delay_s
 
     def next_at(self) -> float | None:
-        """When the next delayed key is due; None if there is none."""
+        """When the next delayed key is due, or None if there is none."""
         while self._heap and self._is_stale(self._heap[0]):
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else None

@@ -35,7 +35,7 @@ class ApiNode:
     def __init__(
         self, api: Api, clock: Clock, name: str, *, log: Callable[[Log], None], own_pod: str = ""
     ) -> None:
-        """``own_pod``: ``namespace/name`` of the agent's own pod, which is never terminated."""
+        """``own_pod`` is the ``namespace/name`` of the agent's pod, which is never terminated."""
         self._api, self._clock, self._log = api, clock, log
         self._name, self._own_pod = name, own_pod
         self._recorder = EventRecorder(api, clock, component="unmoor-agent", instance=name)
@@ -139,7 +139,7 @@ class ApiNode:
     async def kill(self, pod: Pod, grace_s: int) -> None:
         """Record the reason, delete the pod, and wait until it has stopped. Raises ApiError."""
         if (current := self._current(pod)) is not None and current.is_terminal:
-            return  # it stopped while lower-priority pods were being terminated
+            return  # It stopped while lower-priority pods were being terminated.
         timing, request = pod_deletion.begin(pod, grace_s, self._clock.now()), None
         self._killing.add(pod.uid)
         try:
@@ -168,7 +168,7 @@ class ApiNode:
         except ApiError as error:
             if error.is_not_found(ref):
                 self._store.forget(PODS.kind, pod.key, pod.uid)
-            elif self._current(pod) is not None:  # otherwise the name was reused
+            elif self._current(pod) is not None:  # Otherwise the name was reused.
                 raise
 
     async def _record_reason(self, pod: Pod, until: float) -> None:
@@ -276,7 +276,7 @@ class ApiNode:
         self._log(Log("warning", "A watch failed", f"{resource.plural}: {problem}"))
 
     async def _read_node(self) -> JSON:
-        """Read the Node live; {} if it does not exist."""
+        """Read the Node live, or return {} if it does not exist."""
         ref = NODES.ref(self._name)
         try:
             return await self._api.get(ref)

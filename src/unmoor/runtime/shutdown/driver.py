@@ -218,7 +218,7 @@ class ShutdownDriver:
             self._spawn(self._listen(signals), protocol.LogindCall("subscribe"))
 
     async def _listen(self, signals: AsyncIterator[object]) -> None:
-        with suppress(Exception, asyncio.CancelledError):  # any end means that the bus is lost
+        with suppress(Exception, asyncio.CancelledError):  # Any end means that the bus is lost.
             async for value in signals:
                 self._report(protocol.ShutdownSignal(value))
         self._report(protocol.BusLost())

@@ -121,7 +121,7 @@ class Telemetry(Protocol):
     """Writes metrics and log lines. Its methods must not block."""
 
     def set_gauges(self, start_s: int, end_s: int) -> None:
-        """Set start and end of the last shutdown in Unix seconds; 0 if unset."""
+        """Set the start and end of the last shutdown in Unix seconds. An unset time is 0."""
         ...
 
     def log(self, line: Log) -> None:

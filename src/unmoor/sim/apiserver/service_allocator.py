@@ -36,7 +36,7 @@ def allocate(table: ResourceTable, obj: JSON, old: JSON | None = None) -> JSON:
     )
     families, policy = ["IPv4"], "SingleStack"
     if address == HEADLESS and not spec.get("selector"):
-        families, policy = ["IPv4", "IPv6"], "RequireDualStack"  # endpoints are user-managed
+        families, policy = ["IPv4", "IPv6"], "RequireDualStack"  # Endpoints are user-managed.
     spec = {
         **spec,
         "clusterIP": address,

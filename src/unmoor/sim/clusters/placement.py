@@ -303,7 +303,7 @@ def _place_at_peak(
                 continue
             unplaced.append((index, ordinal))
             if not placer.apps[index].volumes:
-                unschedulable_apps.add(index)  # its pods are identical and no capacity is freed
+                unschedulable_apps.add(index)  # Its pods are identical and no capacity is freed.
         queue = unplaced
     return assignments
 

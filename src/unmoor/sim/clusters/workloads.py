@@ -71,7 +71,7 @@ class GeneratedApp(msgspec.Struct, kw_only=True):
 
     @property
     def is_always_pending(self) -> bool:
-        """True if its pods are gated or wait for a volume that is never provisioned."""
+        """Return whether its pods are gated or wait for a volume that is never provisioned."""
         return bool(
             {ClusterFeature.SCHEDULING_GATE, ClusterFeature.VOLUME_IMMEDIATE} & {*self.features}
         )

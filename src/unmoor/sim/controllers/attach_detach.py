@@ -5,7 +5,8 @@ sync, so all volumes of a lost node take one status patch. It never reports a vo
 before the attacher does. A restarted controller rebuilds its state from the API; only the force
 detach timers are reset.
 
-Not simulated: non-CSI plugins, CSIDriver objects, and waiting for a pending attach before a detach.
+It does not simulate non-CSI plugins, CSIDriver objects, and waiting for a pending attach before a
+detach.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ It keeps a finalizer on each VolumeAttachment until the volume is detached. It d
 whether a volume is mounted or attached elsewhere, and ignores attachments that the attach/detach
 controller did not create.
 
-Not simulated: driver errors and the finalizer on the PersistentVolume.
+It does not simulate driver errors and the finalizer on the PersistentVolume.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Pod names are never reused. A new template gets a new ReplicaSet, which grows within ``maxSurge``
 while the old ones shrink within ``maxUnavailable``, unready pods first. Each sync takes one step.
 
-Not simulated: minReadySeconds, progress deadlines and proportional scaling.
+It does not simulate minReadySeconds, progress deadlines and proportional scaling.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def resolve_bounds(strategy: JSON, desired: int) -> RolloutBounds:
     surge = _resolve_bound(rolling.get("maxSurge"), desired, round_up=True)
     unavailable = _resolve_bound(rolling.get("maxUnavailable"), desired, round_up=False)
     if not surge and not unavailable:
-        unavailable = 1  # otherwise the rollout cannot progress
+        unavailable = 1  # Otherwise the rollout cannot progress.
     return RolloutBounds(surge, min(unavailable, desired))
 
 

@@ -219,7 +219,7 @@ class GarbageCollector:
         await self._api.delete(item.ref, options)
 
     async def _resolve_owner(self, item: _GraphNode, reference: JSON) -> _GraphNode | None:
-        """Look the owner up in the graph, then on the server; None if it is gone."""
+        """Look the owner up in the graph, then on the server, or return None if it is gone."""
         cached = self._items.get(reference["uid"])
         if cached is not None:
             return cached

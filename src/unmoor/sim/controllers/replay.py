@@ -4,7 +4,7 @@ A dump can lack owners and templates, and no operators run. A deleted pod is the
 copy of itself, whatever its controller, with the changes that a known template implies. It is not
 replaced once that controller is gone. Restored pods and running nodes are never modified.
 
-Not simulated: rollouts, Job completion, owner status and volume attachment.
+It does not simulate rollouts, Job completion, owner status and volume attachment.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ immediately. An unschedulable pod is retried after a relevant change, at most on
 WaitForFirstConsumer PVC, the selected node is written to the PVC, and the pod is bound once the PVC
 is. Pods with another ``schedulerName`` are ignored.
 
-Not simulated: preemption, volumes still attached after their pods are gone, default spreading for
-Services and ReplicationControllers, image locality, and percentageOfNodesToScore.
+It does not simulate preemption, volumes still attached after their pods are gone, default spreading
+for Services and ReplicationControllers, image locality, and percentageOfNodesToScore.
 """
 
 from __future__ import annotations

@@ -5,7 +5,8 @@ blocks its replacement. With OrderedReady, each ordinal waits for the previous o
 After a template change, pods are replaced one at a time from the highest ordinal. Missing claims
 are created from the claim templates before the pod.
 
-Not simulated: the claim retention policy. A deleted claim is only recreated with the next pod.
+It does not simulate the claim retention policy. A deleted claim is only recreated with the next
+pod.
 """
 
 from __future__ import annotations

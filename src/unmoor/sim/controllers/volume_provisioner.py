@@ -6,8 +6,9 @@ get an unrestricted volume. If the selected node is gone, the annotation is remo
 scheduler picks again. A claim with ``volumeName`` is bound once that volume exists. An unclaimed
 volume becomes Available.
 
-Not simulated: ``allowedTopologies`` of Immediate classes, size checks, matching of pre-provisioned
-volumes, two claims for one volume, classes without a provisioner, and volume deletion.
+It does not simulate ``allowedTopologies`` of Immediate classes, size checks, matching of
+pre-provisioned volumes, two claims for one volume, classes without a provisioner, and volume
+deletion.
 """
 
 from __future__ import annotations

@@ -3,8 +3,9 @@
 ``HttpApiServer`` handles paths, parameters, content types, tables, discovery and OpenAPI. Object
 semantics stay in ``ApiServer``.
 
-Not supported: CBOR, protobuf responses (protobuf requests are accepted), and anything that needs a
-running container (logs, exec, attach, port-forward, metrics). These get an explanatory error.
+It does not support CBOR, protobuf responses (protobuf requests are accepted), and anything that
+needs a running container (logs, exec, attach, port-forward, metrics). These get an explanatory
+error.
 """
 
 from unmoor.sim.http.request_info import RequestInfo

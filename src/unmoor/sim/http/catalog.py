@@ -75,8 +75,9 @@ class ServedResource(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_alias(self) -> bool:
-        """True if this is a second API group for objects stored under another. Only Events in
-        ``events.k8s.io`` are served this way.
+        """Return whether this is a second API group for objects stored under another.
+
+        Only Events in ``events.k8s.io`` are served this way.
         """
         return self.group != self.resource.group
 

@@ -463,7 +463,7 @@ def is_active(disruption: JSON) -> bool:
 
 
 def get_status(obj: JSON | None) -> JSON:
-    """Return the object's status; {} if it has none or is gone."""
+    """Return the object's status, or {} if it has none or is gone."""
     return (obj or {}).get("status") or {}
 
 

@@ -38,7 +38,7 @@ class MethodContract(msgspec.Struct, frozen=True, kw_only=True):
     overdue_reason: Callable[[GroundTruth, JSON, JSON], str]
     """Returns why a node should be gone by now, or "".
 
-    Not called for starting, terminating or protected nodes.
+    It is not called for starting, terminating or protected nodes.
     """
     budget_reason: str = ""
     """The budget reason; "" means Empty or Underutilized, depending on the node."""

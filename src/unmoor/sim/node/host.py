@@ -219,7 +219,7 @@ class SimHost:
             await self._ctx.patch(node, body, subresource="status")
             self.boots += 1
             self._boots_at = None
-            self._kubelets.crash(self.name, 0.0)  # resync everything, as after a kubelet restart
+            self._kubelets.crash(self.name, 0.0)  # Resync everything, as after a kubelet restart.
 
     async def _has_power(self) -> bool:
         instance = self._ctx.store.get(INSTANCES, self.name)

@@ -263,7 +263,7 @@ class HollowKubelets(SimController):
                 ready.status == "False" and ready.message == kubelet_status.STARTING_MESSAGE
             )
             if ready.status == "False" and not is_starting:
-                return None  # set by another writer, such as a shutdown agent; leave it
+                return None  # Another writer, such as a shutdown agent, has set it.
             ready_s = self.ctx.random_delay_s("ready", node.uid, self.delays.ready_s)
             waited_s = moment.since_s(ready.last_transition_time)
             if is_starting and waited_s < ready_s:
@@ -383,7 +383,7 @@ class HollowKubelets(SimController):
 
 
 def _numeric_annotation(pod: Pod, annotation: str) -> float | None:
-    """Return an annotation as a non-negative number; None if missing or malformed."""
+    """Return an annotation as a non-negative number, or None if missing or malformed."""
     try:
         return max(float(pod.metadata.annotations[annotation]), 0.0)
     except (KeyError, ValueError):

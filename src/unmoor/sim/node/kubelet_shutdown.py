@@ -167,12 +167,12 @@ class KubeletShutdown:
             containers = kubelet_status.terminated_pod_status(pod, code, moment.wall)["status"][
                 "containerStatuses"
             ]
-            for container in containers:  # `kubectl get` prefers a container's reason to the pod's
+            for container in containers:  # `kubectl get` prefers a container's reason to the pod's.
                 container["state"]["terminated"]["reason"] = status.TERMINATED_REASON
             body["status"]["containerStatuses"] = containers
         await self._patch_status(pod, body)
         self.forget(pod)
-        return moment.mono  # it may also be waiting for deletion
+        return moment.mono  # It may also be waiting for deletion.
 
     def forget(self, pod: Pod) -> None:
         """Drop the state of a pod that has finished or is gone."""

@@ -114,7 +114,8 @@ def _strip_logs(data: bytes) -> bytes:
         end = data.find(_LOGS_END, start)
         offset = data.find(b"\n", end) if end >= 0 else -1
         if offset < 0:
-            return b"".join(parts) if end >= 0 else b"".join([*parts, b"\n{"])  # still truncated
+            # The open brace keeps the result truncated.
+            return b"".join(parts) if end >= 0 else b"".join([*parts, b"\n{"])
         parts.append(b"\n" * data.count(b"\n", start, offset))
     return b"".join([*parts, data[offset:]]) if parts else data
 

@@ -91,7 +91,8 @@ async def _list_all(
             page = await api.list(undecoded, query, limit=limit, continue_token=continue_token)
         except Unreachable:
             failures += 1
-            if failures > MAX_RETRIES or not (inventory.listed or items):  # never connected
+            # A server that never answered is not retried.
+            if failures > MAX_RETRIES or not (inventory.listed or items):
                 raise
             await clock.sleep(1.0)
             continue

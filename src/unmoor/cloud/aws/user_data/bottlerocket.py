@@ -38,7 +38,7 @@ def _merge(document: dict[str, Any], config: JoinConfig) -> dict[str, Any]:
     _ensure_table(document, "settings", "kubernetes", "node-labels").update(config.labels)
     if config.uses_raid0:
         commands = _ensure_table(document, "settings", "bootstrap-commands")
-        commands["000-instance-store"] = _RAID0_COMMAND  # commands run in the order of their names
+        commands["000-instance-store"] = _RAID0_COMMAND  # Commands run in the order of their names.
     return document
 
 

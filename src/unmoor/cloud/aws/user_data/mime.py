@@ -42,7 +42,7 @@ def split(user_data: str, *, allow_node_config: bool) -> list[str]:
         return [make_part(SHELL_SCRIPT, f"#!/bin/bash\n{text}")]
     if not allow_node_config:
         raise UserDataError("spec.userData is a NodeConfig; set spec.amiFamily to AL2023")
-    text = user_data.replace("\r\n", "\n").lstrip("\ufeff")  # indentation matters in YAML
+    text = user_data.replace("\r\n", "\n").lstrip("\ufeff")  # Indentation matters in YAML.
     _check_yaml(text)
     return [make_part(NODE_CONFIG, text)]
 

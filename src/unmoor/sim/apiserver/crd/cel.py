@@ -103,7 +103,7 @@ class CelProgram(msgspec.Struct, frozen=True):
             activation["oldSelf"] = old
         try:
             return self.run(activation)
-        except Exception as error:  # any failure is an evaluation error of the rule
+        except Exception as error:  # Any failure is an evaluation error of the rule.
             raise CelError(_format_runtime_error(error)) from error
 
 

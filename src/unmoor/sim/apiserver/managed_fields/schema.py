@@ -78,7 +78,7 @@ class Schema:
 
     @cached_property
     def element(self) -> Schema | None:
-        """The schema of list items or additional properties; None if none are allowed."""
+        """The schema of list items or additional properties, or None if none are allowed."""
         raw = self.raw
         element_raw = raw.get("items")
         if element_raw is None:
@@ -91,7 +91,7 @@ class Schema:
 
     @cached_property
     def is_atomic(self) -> bool:
-        """True if the list or map is owned as a whole."""
+        """Return whether the list or map is owned as a whole."""
         raw = self.raw
         if self.kind == "list":
             return bool(raw.get("x-kubernetes-list-type", "atomic") == "atomic")
@@ -99,7 +99,7 @@ class Schema:
 
     @cached_property
     def keys(self) -> tuple[str, ...]:
-        """The merge keys of a list; empty for a set."""
+        """The merge keys of a list, or empty for a set."""
         if self.raw.get("x-kubernetes-list-type") != "map":
             return ()
         return tuple(sorted(self.raw.get("x-kubernetes-list-map-keys") or ()))

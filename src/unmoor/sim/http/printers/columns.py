@@ -362,7 +362,7 @@ def _print_default(obj: JSON, _: datetime) -> list[Any]:
 
 
 DEFAULT_PRINTER = TablePrinter((NAME, TableColumn("Created At", type="date")), _print_default)
-"""Used for kinds that have no printer."""
+"""The printer for kinds that have no printer."""
 
 PRINTERS: dict[str, TablePrinter] = {
     "Node": TablePrinter(

@@ -113,7 +113,7 @@ class OutageInjector:
 
     async def power_off(self, name: str) -> None:
         self._log_event(name, "power cut")
-        with suppress(ApiError):  # the Instance is gone
+        with suppress(ApiError):  # The Instance is gone.
             await self._env.machines.power_off(name)
 
     async def _power_cut(self, name: str) -> None:
@@ -198,7 +198,7 @@ class OutageInjector:
             self._start(self._stay_off(name))
         if self._rng.randrange(3):
             await self._pause(1.0, 10.0, 30.0)
-        else:  # the lock is released, and the machine has not halted yet
+        else:  # The lock is released, and the machine has not halted yet.
             await host.logind.going_down.wait()
         if self._rng.randrange(3) == 0:
             await self._disrupt_manager(name)
@@ -227,7 +227,7 @@ class OutageInjector:
         if event == "force deletion":
             await self._force_delete(name)
             return
-        if event == "taint":  # as `kubectl taint --overwrite` does
+        if event == "taint":  # This is what `kubectl taint --overwrite` does.
             effect = self._rng.choice(("NoExecute", "NoExecute", "NoSchedule"))
             taint = {"key": names.OUT_OF_SERVICE, "value": "nodeshutdown", "effect": effect}
             same = [t for t in get_taints(self._node(name)) if t["effect"] == effect]
