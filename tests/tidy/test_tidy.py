@@ -111,7 +111,7 @@ def test_every_enum_member_is_used(module: str, values: type[StrEnum]) -> None:
 STILL_CITING_CODES = {
     f"src/unmoor/policy/{module}.py"
     for module in (
-        *("consolidation/method", "disruption/concurrency", "disruption/cost"),
+        *("consolidation/method", "disruption/cost"),
         *("disruption/removal", "repack/eviction_batches", "repack/replacements", "repack/search"),
     )
 }

@@ -18,7 +18,7 @@ from unmoor.model.state.snapshot import View
 
 
 def find_liveness_evidence(view: View, provider_id: str, moment: Moment) -> str:
-    """Return a phrase that says why the NodeClaim is known to be running, or "" if nothing shows
+    """Return a phrase that says why the machine is known to be running, or "" if nothing shows
     that.
     """
     for node in view.nodes_by_provider_id(provider_id):

@@ -177,6 +177,7 @@ def _config() -> AioConfig:
 
 def _port_error(action: str, error: Exception) -> PortError:
     if isinstance(error, exceptions.ClientError):
+        # Credentials are fetched during the call, so the action that failed may be that of STS.
         if error.operation_name.startswith("AssumeRole"):
             action = f"sts:{error.operation_name}"
         details = error.response.get("Error", {})
@@ -187,6 +188,7 @@ def _port_error(action: str, error: Exception) -> PortError:
     if isinstance(error, _CREDENTIAL_ERRORS):
         return CloudError("failed", f"{action}: {error}; {errors.CREDENTIALS_REMEDY}")
     if isinstance(error, exceptions.ParamValidationError):
+        # The rejected values are cut off, because they may be long or secret, as user data is.
         fields = "; ".join(line.partition(", value:")[0] for line in str(error).splitlines()[1:])
         return CloudError("invalid", f"{action}: {fields}")
     if isinstance(error, exceptions.BotoCoreError | aiohttp.ClientError | OSError):

@@ -86,6 +86,8 @@ class ClusterInfoProvider:
         except PortError as error:
             is_configured = settings.aws.cluster_endpoint and settings.aws.cluster_ca_bundle
             is_permanent = isinstance(error, CloudError) and error.kind != "rate-limited"
+            # An older description is better than none. Without one, the settings can stand in for
+            # it, but only if a retry would fail too.
             if last is None and not (is_configured and is_permanent):
                 raise
             self._described = last or ClusterInfo(name=name)

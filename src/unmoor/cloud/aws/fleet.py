@@ -95,6 +95,7 @@ def _select(inputs: LaunchInputs) -> list[OfferingChoice]:
             f"and has an image and a subnet in {request.node_class.subject}; "
             "widen the requirements or the selectors",
         )
+    # Both filters are preferences: each is dropped if it would leave nothing to launch.
     avoided = frozenset(request.avoid)
     choices = [option for option in choices if option.name not in avoided] or choices
     choices = [option for option in choices if not is_exotic(option.type)] or choices
@@ -122,6 +123,7 @@ def _build(inputs: LaunchInputs, choices: Sequence[OfferingChoice]) -> FleetRequ
         if template is not None:
             templates[name] = template
             override["ImageId"] = template.data["ImageId"]
+        # EC2 knows only its own prices, so any other order must be given as priorities.
         if inputs.has_own_prices:
             override["Priority"] = float(rank)
         overrides[option.name] = override

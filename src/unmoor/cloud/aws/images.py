@@ -87,6 +87,7 @@ async def find_by_family(
         )
     variants = FAMILY_PARAMETERS[family]
     image_ids: dict[str, str] = {}
+    # Several variants can share a parameter, which is then read only once.
     for parameter in dict.fromkeys(parameter for _, _, parameter in variants):
         name = _pin_release(parameter.format(version=version), version, release)
         if image_id := await _get_parameter(client, name):

@@ -220,11 +220,15 @@ class SwapGroup:
         order = [np.argsort(costs, kind="stable").tolist() for costs in deltas]
         touched: set[int] = set()
         pairs: list[tuple[int, int]] = []
+        # Both sides are sorted by their change in cost, so the first pair without a gain ends the
+        # search.
         for first, second in zip(*order, strict=False):
             if deltas[0][first] + deltas[1][second] > -MIN_GAIN_USD_PER_H:
                 break
             source, target = int(firsts[first]), int(seconds[second])
             pairing = {self._slots[source].node_claim, self._slots[target].node_claim}
+            # A cost delta assumes that nothing else changes on its NodeClaim, so each NodeClaim
+            # takes part in one swap at most.
             if touched & pairing or len(pairing) == 1:
                 continue
             touched |= pairing

@@ -228,6 +228,8 @@ class ExistingNodes:
                 for pod in state_node.pods:
                     for claim_name in get_claim_names(pod) if pod.spec.volumes else ():
                         self._claims.setdefault((pod.namespace, claim_name), set()).add(index)
+        # The index holds only the pods that were bound at the start, so the nodes that this solve
+        # has changed are searched as well.
         if any(index not in self.removed for index in self._claims.get((namespace, claim), ())):
             return True
         return any(

@@ -79,6 +79,7 @@ class NodeClaimFitter:
             fitting &= self._types.can_attach(node_claim.base.volume_limits, counts)
         if not np.count_nonzero(fitting):
             return None
+        # The terms of a node affinity are ORed, so the first alternative that fits is enough.
         for number, alternative in self.get_alternatives(pod_class):
             req_group = self._req_groups.intersect(node_claim.req_group, number, alternative)
             if req_group is None:
@@ -119,6 +120,7 @@ class NodeClaimFitter:
         if not kept:
             return None
         must_pin = topology.must_pin(key)
+        # A new node is its own hostname domain, so there is nothing to narrow for that key.
         if is_host or (len(kept) == len(numbers) and not must_pin):
             return current
         kept.sort(key=lambda domain: topology.rank(key, domain, domains.names[domain]))

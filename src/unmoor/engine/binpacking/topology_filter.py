@@ -142,6 +142,8 @@ class TopologyFilter:
         if domain < 0:
             return not self.requires_label(domains.key)
         self._grow(domains)
+        # A pod on a NodeClaim that may still launch in several domains counts against spread and
+        # anti-affinity in all of them, but satisfies affinity only where it is certain to be.
         for index, spread in enumerate(self.spreads):
             group = spread.group
             is_same_key = group.domains is domains

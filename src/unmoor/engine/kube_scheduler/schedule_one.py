@@ -169,6 +169,8 @@ def _score_topology_spread(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cach
         for spread in explicit or _default_constraints(pod, cache.view)
         if spread.when_unsatisfiable == SCHEDULE_ANYWAY and spread.topology_key
     ]
+    # kube-scheduler ignores a node that lacks a topology key only for the pod's own constraints.
+    # With the default constraints, such a node is still scored on the other keys.
     keys = {spread.key for spread in spreads if explicit}
     labeled = [node for node in nodes if keys <= node.labels.keys()] if keys else nodes
     if not spreads or not labeled:
@@ -195,6 +197,7 @@ def _score_topology_spread(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cach
         domains = [node.labels.get(spread.key) for node in nodes]
         columns.append([None if domain is None else pods.get(domain, 0) for domain in domains])
     rows = list(zip(*columns, strict=True))
+    # Many nodes have the same counts, so each distinct row is scored once.
     raw_scores = {counts: raw_score(counts) for counts in dict.fromkeys(rows)}
     return kube_scheduler_score.normalize_spread([raw_scores[counts] for counts in rows])
 

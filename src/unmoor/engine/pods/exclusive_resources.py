@@ -108,6 +108,8 @@ def get_host_ports(pod: Pod) -> tuple[HostPort, ...]:
     host_ports = set()
     for container in running:
         for port in container.ports:
+            # On the host network, the API server defaults hostPort to containerPort. It does not do
+            # so in a template.
             number = port.host_port or (port.container_port if pod.spec.host_network else 0)
             if number > 0:
                 host_ports.add(HostPort(number, port.protocol or "TCP", port.host_ip))

@@ -80,6 +80,8 @@ def build_alternatives(
         for key, value in selector.items()
         for req in _parse(NodeSelectorRequirement(key=key, operator=IN, values=(value,)), aliases)
     ]
+    # A node must match one term of the node affinity and one term of each volume's topology. Every
+    # combination of those terms is an alternative.
     choices = [
         (None,) if terms is None else terms,
         *(topology for need in needs for topology in need.topologies),
@@ -387,6 +389,8 @@ def _build_affinity_terms(
     required = [pod_affinity.required] if pod_affinity.required else []
     kept_affinity = sorted(p.index for p in kept if p.kind == _POD_AFFINITY)
     kept_anti_affinity = sorted(p.index for p in kept if p.kind == _POD_ANTI_AFFINITY)
+    # As in kube-scheduler, one pod must match all required affinity terms together. Each preferred
+    # term can be met by a different pod, so it is a group of its own.
     groups = (*required, *((pod_affinity.preferred[i].pod_affinity_term,) for i in kept_affinity))
     anti_terms = (
         *pod_anti_affinity.required,

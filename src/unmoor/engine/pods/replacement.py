@@ -241,6 +241,8 @@ def _merge_node_terms(running: NodeSelector | None, template: NodeSelector) -> N
     old_terms, new_terms = running.node_selector_terms, template.node_selector_terms
     if all(any(_includes(old, new) for new in new_terms) for old in old_terms):
         return running
+    # Admission may have added expressions to the running pod, and would add them to its replacement
+    # too. On a label that the template names, the template wins.
     keys = {e.key for new in new_terms for e in new.match_expressions}
     terms: list[NodeSelectorTerm] = []
     for old in old_terms:

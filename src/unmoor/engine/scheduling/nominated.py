@@ -54,6 +54,7 @@ def filter_nominated(info: PodInfo, node: ExistingNode) -> FilterFailures:
 
 
 def _filter_pair(info: PodInfo, nominee: PodInfo, node: ExistingNode) -> Iterator[FilterFailure]:
+    # Anti-affinity is symmetric: a term of either pod keeps the two apart.
     for owner, other in ((info, nominee), (nominee, info)):
         for term in owner.pod_anti_affinity:
             if node.domains(term.key) and term.pod_selector.matches_pod(other.pod):

@@ -213,6 +213,7 @@ def _narrow_to_domains(
     if not allowed:
         return topo.filter_domains(key, *ranked)
     must_pin = topo.must_pin(key)
+    # A new node is its own hostname domain, so there is nothing to narrow for that key.
     if is_host or (len(allowed) == len(domains) and not must_pin):
         return current
     for choice in [(domain,) for domain in allowed] if must_pin else [tuple(allowed)]:
@@ -252,6 +253,8 @@ class ReferenceScheduler:
         self.watched = topology.collect_watched_terms(queue)
         self._place_nominated(queue)
         failed = 0
+        # A pod that fails is queued again, because a later pod may satisfy its affinity or even out
+        # its spread. The loop ends once every queued pod has failed with no progress in between.
         while queue and failed < len(queue):
             info = queue.popleft()
             if self._place(info):

@@ -213,6 +213,9 @@ class OverheadCalculator:
     def _compute_largest(
         self, choices: _Choices, requirements: Requirements, taints: tuple[Taint, ...]
     ) -> tuple[Resources, tuple[ExclusiveResource, ...]]:
+        # DaemonSets for different label values never share a node, so the largest sum over the
+        # combinations is exact. With too many combinations, all of them are counted together, which
+        # can only overestimate.
         is_split = prod(len(values) or 1 for _, values in choices) <= MAX_LABEL_COMBINATIONS
         options = [
             [Requirement.parse(key, IN, (value,)) for value in sorted(values)]

@@ -124,6 +124,8 @@ def determine_state(
             else CreatingReplacements(pending)
         )
     node_claims = [node_claim for _, node_claim in pairs if node_claim is not None]
+    # The UIDs are stored before any waiting, so that after a restart a deleted replacement is not
+    # mistaken for one that was never created.
     if unrecorded := tuple(m for m in node_claims if m.name not in command.status.launched):
         return RecordingReplacements(unrecorded)
     not_ready = tuple(

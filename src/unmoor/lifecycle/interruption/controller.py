@@ -97,6 +97,8 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         steps.append(Step(wake_at=moment.after(UNMATCHED_POLL_S)))
     if steps:
         return reduce(join, steps, Step(memory=memory, metrics=metrics))
+    # The message is acknowledged only when nothing is left to do. After a crash before this point,
+    # the queue delivers it again.
     done = Step[Memory](effects=(_acknowledge(notice, memory, moment),), metrics=metrics)
     return reduce(join, _report(view, notice, node_claims), done)
 

@@ -258,6 +258,7 @@ def _check_instance(
             return Step(verdicts=(_other_api_verdict(view, instance),))
         if view.node_pool(node_pool) is None:
             return Step(verdicts=(_unknown_node_pool_verdict(view, instance, node_pool),))
+    # The list may be stale, and terminating cannot be undone, so the instance is read again.
     query = Observe(
         kind=QueryKind.INSTANCE,
         subject=instance.provider_id,
@@ -372,6 +373,7 @@ def _collect_instance(view: View, instance: CloudInstance, moment: Moment) -> St
         msg += f", but is kept because node {unmanaged[0].name} is not managed by unmoor"
         return Step(verdicts=(_skipped_verdict(view, instance, Reason.NOT_MANAGED, msg),))
     cluster = view.identity.cluster
+    # Deleting the node drains it first. Its finalizer then terminates the instance.
     deletes = tuple(delete_node(n, cluster, cause=msg) for n in nodes if not n.is_deleting)
     return Step(effects=deletes, verdicts=(_instance_verdict(instance, Reason.NO_NODE_CLAIM, msg),))
 

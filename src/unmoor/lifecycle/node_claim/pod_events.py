@@ -42,6 +42,8 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         for pod in view.pods_on(node.name)
         if not (pod.is_daemon_or_static or pod.is_terminal or pod.is_deleting)
     )
+    # The first sight of the pods is not an event, or every restart would begin the wait for
+    # consolidateAfter again.
     if memory is None or memory.pods != pods:
         memory = Memory(pods, None if memory is None else moment.wall.replace(microsecond=0))
     if not claim.is_initialized:

@@ -57,6 +57,8 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     attached = {(v.name, v.attachment): v for v in volumes if not v.is_detaching}
     mounted: dict[tuple[str, str], float | None] = {}
     pending, forced = [], []
+    # A volume that is detached by force is no longer attached, so the volumes remembered from the
+    # last step are checked too.
     for pair, since in (dict.fromkeys(attached) | previous.mounted).items():
         if not is_mounted(view, node, *pair):
             continue

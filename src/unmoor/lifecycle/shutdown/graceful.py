@@ -155,6 +155,7 @@ def reconcile(state: ShutdownState, event: Input, moment: Moment) -> Transition:
     marks = _sync_marks(marks, moment, out)
     if run is not None:
         run = phases.proceed(run, moment, out, is_announced=marks.written is True)
+        # Releasing the inhibitor lock lets logind go on with the shutdown.
         if isinstance(run.stage, phases.ShutdownFinished):
             logind = inhibitor.release(logind, out)
     after = _update_exit(replace(state, logind=logind, marks=marks, run=run), moment)

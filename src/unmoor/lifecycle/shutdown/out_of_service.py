@@ -143,6 +143,9 @@ def _reconcile_own_taint(
     is_clean = lost.is_clean
     waiting = Step[Memory](wake_at=moment.after(view.settings.timing.power_poll_interval_s))
     heartbeat, reason = state.heartbeat, ""
+    # The taint lets Kubernetes detach volumes by force, which is safe only while the machine is
+    # off. A node has no tracked heartbeat while it is Ready: it then gets a limited time to finish
+    # the cleanup. A machine that runs without being Ready gets no such time.
     if heartbeat is None:
         assert state.ready_at is not None
         is_expired = moment.mono >= state.ready_at + view.settings.timing.volume_detach_timeout_s

@@ -263,6 +263,7 @@ def add_late(run: ShutdownRun, pod: Pod, moment: Moment, out: list[Effect]) -> S
 def proceed(
     run: ShutdownRun, moment: Moment, out: list[Effect], *, is_announced: bool
 ) -> ShutdownRun:
+    # Several stages can be due at once, so the loop goes on until one of them has to wait.
     while not isinstance(stage := run.stage, ShutdownFinished):
         if isinstance(stage, KillingPods) and run.killing.isdisjoint(pod.uid for pod in stage.pods):
             check = CheckVolumes(run.number, stage.pods)

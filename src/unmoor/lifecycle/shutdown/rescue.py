@@ -214,6 +214,8 @@ def _check_pods_moved(
         if workload is not None and workload.status.ready_replicas < workload.spec.desired
     )
     detail = "all replicas are ready" if record else "not checked: the taint was set by hand"
+    # The taint keeps pods off the recovered node, so waiting for a workload that needs this node
+    # would never end.
     if unready and is_back:
         unready, detail = ((), f"skipped: {format_items(unready, 'workload')} may need this node")
     checks = []

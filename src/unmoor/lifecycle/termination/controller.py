@@ -132,6 +132,8 @@ def determine_phase(view: View, key: str, memory: Memory | None, moment: Moment)
         return NodeIgnored()
     if not is_managed_node(view, node):
         return UnmanagedNode(node)
+    # The cloud can be wrong about a missing instance. A node that still sends heartbeats runs pods,
+    # so it is drained like any other.
     is_alive = instance_status.is_missing_but_alive(view, node.provider_id, moment)
     if instance_status.is_gone(view, node.provider_id) and not is_alive:
         return _out_of_service_phase(view, node, memory, moment) or InstanceGone(node)

@@ -185,6 +185,7 @@ def eviction_error_verdict(
     method: Method,
     idle_s: float,
 ) -> Verdict:
+    # The eviction API refuses a pod that several PDBs select, whatever they allow.
     if len(pdbs) > 1 and is_blocked_by_pdbs(pod, pdbs):
         reason, message = Reason.MULTIPLE_PDBS, describe_pdb_block(pod, pdbs)
     elif problem.kind is ProblemKind.TOO_MANY_REQUESTS and is_blocked_by_pdbs(pod, pdbs):
@@ -204,6 +205,7 @@ def eviction_error_verdict(
         budgets=", ".join(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs),
         code=problem.code,
     )
+    # A refusal by a PDB is normal during a drain, and is worth a warning only once it lasts.
     stalled_s = STRICT_PDB_STALLED_S if any(pdb.needs_all_pods for pdb in pdbs) else STALLED_S
     is_wait = problem.kind is ProblemKind.TOO_MANY_REQUESTS and reason is not Reason.MULTIPLE_PDBS
     return msgspec.structs.replace(

@@ -159,6 +159,9 @@ def _detect_cloud_drift(
     differing = [
         reason for reason, result in results.items() if isinstance(result, DriftDifference)
     ]
+    # One wrong answer from the cloud would otherwise drift every node of the class. A difference
+    # counts only if the previous result shows it too, and the current one is not older than the
+    # node.
     if differing:
         before = _compare(
             node_claim,

@@ -81,6 +81,7 @@ def get_workload(view: View, pod: Pod) -> Workload | None:
     if parent is None or isinstance(controller, StatefulSet):
         replicas = controller.spec.desired
         return Workload(owner.qualified_kind, pod.namespace, owner.name, (owner.uid,), replicas)
+    # During a rollout, the replicas of one Deployment are spread over several ReplicaSets.
     revisions = view.replica_sets_owned_by(parent.uid)
     uids = tuple(revision.uid for revision in revisions)
     replicas = sum(revision.spec.desired for revision in revisions)

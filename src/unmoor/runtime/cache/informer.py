@@ -173,6 +173,7 @@ class Informer:
             try:
                 await self._list_and_watch(versions[0], query, cursor)
             except PortError as error:
+                # The server may offer the kind only in another API version.
                 if isinstance(error, ApiError) and error.code == _NOT_FOUND and versions[1:]:
                     cursor, versions = _Cursor(), versions[1:]
                     continue
@@ -183,12 +184,14 @@ class Informer:
                 problem = str(error)
                 if isinstance(error, ApiError):
                     cursor.retry_after_s = error.retry_after_s or 0.0
+                    # The server no longer has the history since this version, so list again.
                     if error.code == _GONE:
                         cursor.version = ""
                     elif error.code == _FORBIDDEN:
                         self.forbidden.add(resource.plural)
                         problem += f"; grant list and watch on {resource.plural}"
                 self._report(resource, problem)
+            # The resource version itself may be why the watch keeps failing, so start from a list.
             if cursor.failures and cursor.failures % MAX_WATCH_FAILURES == 0:
                 cursor.version = ""
             await self._back_off(cursor)

@@ -335,6 +335,7 @@ class _Worker:
             self.queue.failed(key, now, max((p.retry_after_s or 0.0 for p in problems), default=0))
         else:
             self.queue.done(key, earliest(record.step.wake_at, self._next_resync(key, now)))
+            # The step has yet to read the result of its query.
             if has_queried:
                 self.queue.add(key)
         self.in_flight -= 1

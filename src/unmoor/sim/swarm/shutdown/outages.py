@@ -72,7 +72,7 @@ class OutageInjector:
                     self._start(rng.choices(outages, weights)[0](name))
 
     def disable_faults(self) -> None:
-        """End partitions and the faults of agents and fencing. NodeClaims that are off stay off."""
+        """End partitions and the faults of agents and fencing. Machines that are off stay off."""
         self.fencing.faults_disabled = True
         for name, manager in self.managers.items():
             manager.api.disable_faults()
