@@ -59,10 +59,8 @@ class NodePrices:
     def get(self, labels: Mapping[str, str]) -> float | None:
         """Return the USD per hour that removing a node with these labels saves.
 
-        Return None if unknown.
-
-        That is 0 for a reserved node, because its reservation is billed anyway. Any other price of
-        0 is unknown.
+        That is 0 for a reserved node, because its reservation is billed anyway. It is None if the
+        price is unknown, which includes any other price of 0.
         """
         if names.is_reserved(labels):
             return 0.0

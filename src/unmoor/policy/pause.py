@@ -56,7 +56,7 @@ def parse_pause(text: str) -> Pause | None:
         key, separator, value = part.strip().partition("=")
         if not separator or key not in _KEYS:
             break
-        if key == "reason":  # takes the rest of the text, including commas
+        if key == "reason":  # The reason takes the rest of the text, including commas.
             value, after = remainder.strip().partition("=")[2], ""
         fields[key], remainder = truncate_text(value.strip()), after
     reason = fields.get(

@@ -39,9 +39,9 @@ class PortError(Exception):
 class ApiError(PortError):
     """The API server returned a failure Status.
 
-    ``code``: HTTP code. ``reason``: the Status reason ("Conflict", "NotFound", "AlreadyExists",
-    "Invalid", "TooManyRequests", "Expired", ...). ``status``: the whole Status object.
-    ``retry_after_s``: the Retry-After, None if absent.
+    ``code`` is the HTTP code. ``reason`` is the Status reason ("Conflict", "NotFound",
+    "AlreadyExists", "Invalid", "TooManyRequests", "Expired", ...). ``status`` is the whole Status
+    object. ``retry_after_s`` is the Retry-After header, or None if there is none.
     """
 
     def __init__(
@@ -67,7 +67,7 @@ class ApiError(PortError):
         return self.code == HTTPStatus.NOT_FOUND and kind == "namespaces"
 
     def is_not_found(self, ref: Ref) -> bool:
-        """True when the Status reports that this very object does not exist.
+        """Return whether the Status reports that this very object does not exist.
 
         A 404 alone is not enough: it may also refer to an unserved path or kind, or to another
         object such as a namespace or PDB.
@@ -124,8 +124,8 @@ class Query(msgspec.Struct, frozen=True):
 class Undecodable(msgspec.Struct, frozen=True, gc=False):
     """An object that fails to decode. It is skipped and reported, and never stops an informer.
 
-    ``is_deleted``: it came in a DELETED event. ``node``: its ``spec.nodeName``, "" if that is
-    absent or unreadable too.
+    ``is_deleted`` means that it came in a DELETED event. ``node`` is its ``spec.nodeName``, or ""
+    if that is absent or unreadable too.
     """
 
     ref: Ref
@@ -136,7 +136,7 @@ class Undecodable(msgspec.Struct, frozen=True, gc=False):
 
 
 class ListPage(msgspec.Struct, Generic[T], frozen=True, gc=False):
-    """One page of a list. ``next``: token of the next page, "" on the last."""
+    """One page of a list. ``next`` is the token of the next page, or "" on the last."""
 
     items: tuple[T, ...]
     undecodable: tuple[Undecodable, ...] = ()
@@ -236,7 +236,7 @@ class Api(Protocol):
 class Cloud(Protocol):
     """A cloud provider. Methods raise CloudError or Unreachable and nothing else.
 
-    ``scheme``: the prefix of its provider ids, as in ``aws:///zone/i-123``.
+    ``scheme`` is the prefix of its provider ids, as in ``aws:///zone/i-123``.
     """
 
     scheme: str

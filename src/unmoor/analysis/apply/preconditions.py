@@ -101,7 +101,7 @@ def get_remaining_nodes(view: View, plan: PlanDocument, index: int) -> list[Node
             continue
         if node.uid == ref.uid:
             nodes.append(node)
-        elif ref.uid not in removed:  # a new node can reuse an IP-based name
+        elif ref.uid not in removed:  # A new node can reuse an IP-based name.
             raise PreconditionError(
                 f"node {ref.name} was recreated: its UID is {node.uid}, not {ref.uid}"
             )
@@ -298,7 +298,7 @@ def _simulate_placement(
         if spec.is_rolling
         else ()
     ):
-        with suppress(PreconditionError):  # the method also falls back to the next outcome
+        with suppress(PreconditionError):  # The method also falls back to the next outcome.
             return _match_planned_replacements(ctx.simulation, alternative, planned)
     return _match_planned_replacements(ctx.simulation, outcome, planned)
 

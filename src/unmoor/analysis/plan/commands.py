@@ -168,7 +168,7 @@ def _describe_moves(
     view: Projection, command: Command, evicted: Mapping[Key, Pod], launched: Mapping[str, Node]
 ) -> Iterator[PlanMove]:
     for key, to in command.plan.placements.items():
-        if key in evicted:  # the others are pending pods nominated to these nodes
+        if key in evicted:  # The others are pending pods nominated to these nodes.
             destination = launched[to].name if to in launched else to
             size = pod_requests(predict_replacement(view, evicted[key]))
             cpu, memory = size.get(resources.CPU, 0), size.get(resources.MEMORY, 0)
@@ -197,7 +197,7 @@ def describe_replacement(
     requirements: Requirements,
     requests: Resources,
 ) -> schema.PlanReplacement:
-    """Describe a launched node. ``types``: the other types that the cloud could pick."""
+    """Describe a launched node. ``types`` are the other types that the cloud could pick."""
     labels = node.metadata.labels
     return schema.PlanReplacement(
         name=node.name,

@@ -84,7 +84,7 @@ class PlacementPredictor:
             launched[m.name].name: _build_variants(projection, simulation, m, launched[m.name])
             for m in command.replacements
         }
-        method_specs = select_methods({command.method})  # empty for a manual node deletion
+        method_specs = select_methods({command.method})  # It is empty for a manual node deletion.
         request = Drain(
             node_names,
             command.plan,

@@ -46,9 +46,10 @@ ROUNDING_S = 0.05
 class PlanScope(msgspec.Struct, frozen=True, kw_only=True):
     """What a plan covers. An empty set means all.
 
-    ``steps``: the command limit; None derives it from the cluster size. ``wait_s``: the longest
-    idle time to plan across, such as an empty node's TTL. ``deleted``: nodes that the user deletes
-    first. ``price_all_blockers``: simulate every blocker, however long that takes.
+    ``steps`` limits the number of commands, and None derives it from the cluster size. ``wait_s``
+    is the longest idle time to plan across, such as an empty node's TTL. ``deleted`` names the
+    nodes that the user deletes first. With ``price_all_blockers``, every blocker is simulated,
+    however long that takes.
     """
 
     steps: int | None = None

@@ -190,7 +190,8 @@ class Projection(View):
             self._drop(kinds.NODES.kind, ("", ref.name))
             self._drop(kinds.NODE_CLAIMS.kind, ("", ref.node_claim))
         for node_pool in self.sorted(kinds.NODE_POOLS):
-            if node_pool.status.resources:  # now stale; the scheduler computes usage itself
+            # The status is now stale, and the scheduler computes the usage itself.
+            if node_pool.status.resources:
                 self.put(replace(node_pool, status=replace(node_pool.status, resources={})))
         self.advance_time(duration_s)
         if disruption.spec.revisions:  # A rollout judges the replacements, so it must find them.

@@ -241,7 +241,7 @@ def handle_expected_errors() -> Iterator[None]:
     except ExceptionGroup as group:
         leaves = list(_flatten(group))
         if all(isinstance(leaf, BrokenPipeError) for leaf in leaves):
-            raise leaves[0] from None  # click exits quietly on a closed pipe
+            raise leaves[0] from None  # click exits quietly on a closed pipe.
         if not all(_is_expected(leaf) for leaf in leaves):
             raise
         raise _to_failure(leaves[0]) from None

@@ -285,7 +285,7 @@ class LogObserver:
         grouped: dict[Hashable, dict[str, Verdict]] = {}
         for verdict in record.step.verdicts:
             if verdict.reason is Reason.SETTINGS_INVALID:
-                continue  # every replica already logs this when it applies the settings
+                continue  # Every replica already logs this when it applies the settings.
             # A wait that stops being routine is logged again, as a warning.
             key = (
                 record.reconciler,

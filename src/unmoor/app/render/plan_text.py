@@ -48,7 +48,7 @@ def moved_pods_by_node(plan: PlanDocument) -> dict[str, list[PlanPod]]:
 
 
 def compute_utilization(node: PlanNode, pods: Sequence[PlanPod]) -> float:
-    """Return the larger of the requested CPU and memory shares; 0 if unknown."""
+    """Return the larger of the requested CPU and memory shares, or 0 if unknown."""
     return max(
         sum(pod.cpu for pod in pods) / node.cpu if node.cpu > 0 else 0,
         sum(pod.memory for pod in pods) / node.memory if node.memory > 0 else 0,

@@ -99,7 +99,7 @@ def report_inconsistencies(inventory: Inventory) -> None:
     for node in inventory.sorted(kinds.NODES):
         if problem := _quantity_problem(node.status.allocatable):
             inventory.report(node, f"status.allocatable: {problem}; no pod is moved to it")
-    problems: dict[int, str] = {}  # replicas share one tuple of containers
+    problems: dict[int, str] = {}  # Replicas share one tuple of containers.
     for pod in inventory.objects["Pod"].values():
         if nodes and pod.node_name and ("", pod.node_name) not in nodes and not pod.is_terminal:
             inventory.report(pod, f"its node {pod.node_name} is not in the input")

@@ -42,7 +42,8 @@ def _list_entries(view: View, extra: list[Observed]) -> Iterator[tuple[Any, ...]
         for node in view.nodes_with_unreadable_pods()
         for key, _ in view.unreadable_pods_on(node)
     }
-    for kind, resource in for_api(KarpenterApi.V1).items():  # the kinds as a view holds them
+    # A view holds every object as its v1 kind.
+    for kind, resource in for_api(KarpenterApi.V1).items():
         yield from ((kind, obj) for obj in view.all(resource).values())
         for key, problem in view.decode_errors(resource).items():
             node = pod_nodes.get(key, "") if resource is PODS else ""

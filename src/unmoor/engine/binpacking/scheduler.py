@@ -84,7 +84,7 @@ class Diagnoser:
         return self
 
     def estimate_cost(self, key: Key) -> int:
-        """Return the cost of diagnosing this pod; 0 if it is cached."""
+        """Return the cost of diagnosing this pod, or 0 if it is cached."""
         if key in self._invalid or self._get_class(key).number in self._by_class:
             return 0
         return _estimate_cost(self._reference, self._get_class(key))

@@ -73,7 +73,7 @@ def needs_rescheduling(pod: Pod) -> bool:
 
 
 class RemovalSimulator:
-    """Answers repeated removal queries on one state. Not thread-safe."""
+    """Answers repeated removal queries on one state. It is not thread-safe."""
 
     def __init__(
         self,
@@ -215,7 +215,9 @@ class RemovalSimulator:
         self, removed: Collection[str], batches: Mapping[str, int], seed: int
     ) -> SchedulingResult:
         """Like ``simulate_removal_with_scoring``, but place pods by the ``batches`` of their owners
-        and limit new NodeClaims to efficient types. ``seed`` orders equal pods. Not cached.
+        and limit new NodeClaims to efficient types.
+
+        ``seed`` orders equal pods. The result is not cached.
         """
         key = self._filter_known(removed)
         pods = self.pods_to_reschedule(key)
@@ -262,7 +264,7 @@ class RemovalSimulator:
         return {name: blocking for name, blocking in cached if blocking is not None}
 
     def find_refusals(self, removed: Collection[str], pod: Pod) -> Refusals | None:
-        """Return why no other node takes this pod of a removed node; None if that is unknown.
+        """Return why no other node takes this pod of a removed node, or None if that is unknown.
 
         The pod is tried alone first, then after the other pods that have to move.
         """

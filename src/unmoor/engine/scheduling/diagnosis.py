@@ -66,7 +66,7 @@ def explain_requirements(
     defaults: Collection[str],
     max_shown: int = MAX_LISTED_NAMES,
 ) -> str:
-    """Return why no offering satisfies the requirements; "" if one does, or without types.
+    """Return why no offering satisfies the requirements, or "" if one does, or without types.
 
     ``defaults`` are the label keys with defaulted requirements. ``max_shown`` caps the reported
     requirements with unknown values.
@@ -126,7 +126,10 @@ def filter_selected_templates(
 
 
 def describe_largest_type(types: Iterable[InstanceType], requests: Resources) -> str:
-    """Name the largest type for a resource that no type has enough of; "" if there is none."""
+    """Name the largest type for a resource that no type has enough of.
+
+    Return "" if there is none.
+    """
     candidates = list(types)
     for name, amount in requests.items():
         biggest = max(candidates, key=lambda it: it.allocatable.get(name, 0), default=None)
@@ -147,7 +150,7 @@ def _suggest(requested: Sequence[str], options: Collection[str]) -> list[str]:
 
 
 def closest_match(value: str, options: Collection[str]) -> str:
-    """Return the closest option; "" if none is close, or if several tie."""
+    """Return the closest option, or "" if none is close, or if several tie."""
     matches = get_close_matches(value, sorted(options)[:MAX_COMPARED_VALUES], 2, MIN_SIMILARITY)
     if len(matches) > 1 and _similarity(value, matches[0]) == _similarity(value, matches[1]):
         return ""
@@ -242,7 +245,7 @@ def no_instance_type_failure(
 
 
 def without_type_defaults(template: NodeClaimTemplate) -> NodeClaimTemplate | None:
-    """Return the template without the defaults that exclude types; None if none are excluded."""
+    """Return the template without the defaults that exclude types, or None if none are excluded."""
     if not template.excluded_types:
         return None
     return msgspec.structs.replace(
@@ -332,7 +335,10 @@ def _explain_excluded_types(
 
 
 def _explain_blocking_requirement(template: NodeClaimTemplate, info: PodInfo) -> str:
-    """Name the requirement that excludes all types regardless of size; "" if there is none."""
+    """Name the requirement that excludes all types regardless of size.
+
+    Return "" if there is none.
+    """
     combined = (template.requirements.intersection(alt) for alt in info.alternatives)
     messages = [explain_requirements(reqs, template.types, template.defaults) for reqs in combined]
     return messages[0] if messages and all(messages) else ""

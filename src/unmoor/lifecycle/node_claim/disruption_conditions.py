@@ -173,7 +173,7 @@ def reconcile(
 ) -> Step[dict[str, str]]:
     """Update the conditions of the NodeClaim named ``key`` in one patch.
 
-    ``memory``: in observe mode, the hash annotations that would have been written.
+    In observe mode, ``memory`` has the hash annotations that would have been written.
     """
     node_claim = view.node_claim(key)
     if (

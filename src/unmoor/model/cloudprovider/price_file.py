@@ -227,7 +227,7 @@ def _find_header(file: str, lines: Iterator[str]) -> tuple[int, str, list[str]]:
                 closest = found, number, line.strip()
             has_price |= len(cells) >= len(COLUMNS) and not set(cells).isdisjoint(CAPACITY_TYPES)
         if has_price:
-            break  # a row with a price must not be skipped as a title
+            break  # A row with a price must not be skipped as a title.
     remedy = "start with the line type,zone,capacity type,USD per hour"
     raise _error(file, f"row {closest[1] or 1}", closest[2], "invalid header", remedy)
 

@@ -419,7 +419,8 @@ class View:
     def changed_since(self, earlier: View, resource: Resource[T]) -> Collection[Key] | None:
         """Return the keys of a kind that may have changed since an earlier frozen View.
 
-        None if unknown: the views are of different stores, or ``earlier`` is newer.
+        Return None if that is unknown, because the views are of different stores, or ``earlier`` is
+        newer.
         """
         snapshot = earlier._objects[resource.kind]
         if not isinstance(snapshot, TableSnapshot) or earlier.version > self.version:

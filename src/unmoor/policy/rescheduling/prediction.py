@@ -181,7 +181,10 @@ class DrainPrediction:
 
     @property
     def nodes_to_omit(self) -> Collection[str]:
-        """The nodes without which a rejected drain may be accepted. Empty if none are known."""
+        """The nodes without which a rejected drain may be accepted.
+
+        It is empty if none are known.
+        """
         view = self._ctx.view
         if self._over_budget:
             return self._over_budget

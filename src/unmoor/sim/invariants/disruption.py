@@ -472,7 +472,7 @@ class BudgetInvariant:
 
 
 def _budget_node_pool(node: JSON) -> str:
-    """Return an initialized node's NodePool; "" for a node that does not count."""
+    """Return an initialized node's NodePool, or "" for a node that does not count."""
     labels = node["metadata"].get("labels") or {}
     is_initialized = labels.get(names.INITIALIZED) == names.TRUE
     return pool_name(node) if is_initialized else ""

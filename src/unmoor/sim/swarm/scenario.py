@@ -456,7 +456,7 @@ INVALID_SETTINGS = (
     {"no.such.key": "1"},
 )
 
-EDIT_NODE_POOL = "edit a provisioner"  # drawn separately, so other draws are unchanged
+EDIT_NODE_POOL = "edit a provisioner"  # It is drawn separately, so other draws are unchanged.
 BASE_ACTIONS = (
     "delete a node",
     "delete a machine",

@@ -247,7 +247,7 @@ def _convert_requirements(
         try:
             parsed = Requirement.parse(req.key, req.operator, req.values)
         except RequirementError:
-            parsed = None  # validation of the pool reports it
+            parsed = None  # Validation of the pool reports it.
         if (
             parsed is not None
             and parsed.allows(implied_labels.get(req.key))

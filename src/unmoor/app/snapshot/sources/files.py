@@ -44,7 +44,7 @@ def read_paths(paths: Sequence[str | Path], inventory: Inventory) -> None:
             f"{inventory.source} contains no nodes, pods or other usable objects: create a dump "
             "with `unmoor dump`, or `kubectl get nodes,pods,pdb,ds,rs,sts,pvc,pv -A -o json`"
         )
-        first, *rest = (*map(str, inventory.skipped[:5]), summary)  # the cause comes first
+        first, *rest = (*map(str, inventory.skipped[:5]), summary)  # The cause comes first.
         raise Failure(first, rest)
 
 
