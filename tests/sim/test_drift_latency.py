@@ -13,8 +13,8 @@ from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
 from unmoor.model.config.settings import Settings
+from unmoor.model.karpenter.ec2 import AMI, SecurityGroup, Subnet
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
-from unmoor.model.karpenter.node_template import AMI, SecurityGroup, Subnet
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.virtual_time import run

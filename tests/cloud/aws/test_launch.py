@@ -19,8 +19,8 @@ from unmoor.model.cloudprovider.pricing import PriceBook
 from unmoor.model.cloudprovider.types import OfferingName
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.discovery import SelectorTerms
+from unmoor.model.karpenter.ec2 import BlockDevice, BlockDeviceMapping, MetadataOptions
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
-from unmoor.model.karpenter.node_template import BlockDevice, BlockDeviceMapping, MetadataOptions
 from unmoor.runtime.ports import CloudError
 
 pytestmark = pytest.mark.slow

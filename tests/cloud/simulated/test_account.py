@@ -6,7 +6,7 @@ import pytest
 
 from unmoor.cloud.simulated.account import discover_resources
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms
-from unmoor.model.karpenter.node_template import SecurityGroup, Subnet
+from unmoor.model.karpenter.ec2 import SecurityGroup, Subnet
 
 ACCOUNT = {
     "images": (

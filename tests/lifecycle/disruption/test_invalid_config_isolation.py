@@ -24,10 +24,11 @@ from unmoor.model import names
 from unmoor.model.core.meta import Object
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.karpenter.ec2 import Subnet
 from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.karpenter.node_template import AWSNodeTemplate, Subnet
+from unmoor.model.karpenter.node_template import AWSNodeTemplate
 from unmoor.model.kinds import PODS
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.model.state.snapshot import View

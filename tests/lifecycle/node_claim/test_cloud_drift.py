@@ -20,9 +20,9 @@ from tests.support.lifecycle.pending_pods import provisioner
 from tests.support.lifecycle.reconcilers import CONDITIONS, NODE_TEMPLATE
 from tests.support.lifecycle.scenarios import get_node_claim
 from unmoor.model import names
+from unmoor.model.karpenter.ec2 import AMI, BlockDeviceMapping, SecurityGroup, Subnet
+from unmoor.model.karpenter.ec2 import MetadataOptions as Metadata
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED
-from unmoor.model.karpenter.node_template import AMI, BlockDeviceMapping, SecurityGroup, Subnet
-from unmoor.model.karpenter.node_template import MetadataOptions as Metadata
 from unmoor.model.moment import add_seconds
 
 GPU_COUNT = f"{names.INSTANCE_LABEL_PREFIX}gpu-count"

@@ -29,10 +29,10 @@ from unmoor.lifecycle.effects import Observe
 from unmoor.model import names
 from unmoor.model.core.meta import Condition
 from unmoor.model.karpenter.discovery import Selection
+from unmoor.model.karpenter.ec2 import AMI
 from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_LAUNCHED
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.karpenter.node_template import AMI
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import build_hash_annotations
 

@@ -25,9 +25,9 @@ from unmoor.lifecycle.effects import Create
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.model import names
 from unmoor.model.core.workload import DaemonSet
+from unmoor.model.karpenter.ec2 import Subnet
 from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.karpenter.node_template import Subnet
 from unmoor.model.kinds import MACHINES
 from unmoor.model.state.snapshot import DecodeFailure, View
 

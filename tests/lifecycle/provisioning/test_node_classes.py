@@ -19,7 +19,8 @@ from unmoor.lifecycle.effects import Create, Launch, Observe, Publish
 from unmoor.lifecycle.status import node_pool as status_node_pool
 from unmoor.model import names
 from unmoor.model.karpenter.discovery import Selection, get_selectors
-from unmoor.model.karpenter.node_template import AMI, AWSNodeTemplate, SecurityGroup, Subnet
+from unmoor.model.karpenter.ec2 import AMI, SecurityGroup, Subnet
+from unmoor.model.karpenter.node_template import AWSNodeTemplate
 from unmoor.model.kinds import to_core
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View

@@ -14,8 +14,8 @@ from tests.support.lifecycle.reconcilers import NODE_TEMPLATE
 from unmoor.lifecycle.effects import Observe, Patch
 from unmoor.model import names
 from unmoor.model.karpenter.discovery import Selection
+from unmoor.model.karpenter.ec2 import AMI, Subnet
 from unmoor.model.karpenter.hash import node_class_hash
-from unmoor.model.karpenter.node_template import AMI, Subnet
 from unmoor.model.kinds import to_core
 
 PROVISIONER = provisioner("default", providerRef={"name": "default"})

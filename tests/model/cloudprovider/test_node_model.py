@@ -9,10 +9,10 @@ from unmoor.model.cloudprovider.ec2_capacity import GIB
 from unmoor.model.cloudprovider.node_model import resolve_types
 from unmoor.model.config.settings import AWSSettings
 from unmoor.model.karpenter.discovery import Selection
+from unmoor.model.karpenter.ec2 import AMI, BlockDevice, BlockDeviceMapping, Subnet
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.karpenter.launch_config import ImportedNodeClass, LaunchConfig
 from unmoor.model.karpenter.node_class import RAID0
-from unmoor.model.karpenter.node_template import AMI, BlockDevice, BlockDeviceMapping, Subnet
 from unmoor.model.requirement import NodeSelectorRequirement
 
 NAMES = {"m5.large", "m5d.large", "m6g.large", "g5.xlarge", "t3.micro"}

@@ -17,10 +17,10 @@ from unmoor.model.cloudprovider.types import CloudInstance
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Condition, Object
 from unmoor.model.karpenter.discovery import Selection
+from unmoor.model.karpenter.ec2 import AMI
 from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_INITIALIZED, CLAIM_LAUNCHED
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.karpenter.node_template import AMI
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import build_hash_annotations
 

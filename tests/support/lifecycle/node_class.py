@@ -9,7 +9,8 @@ import msgspec
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.model.drift_fields import template as described
 from unmoor.model.karpenter.discovery import Selection
-from unmoor.model.karpenter.node_template import AMI, AWSNodeTemplate, SecurityGroup, Subnet
+from unmoor.model.karpenter.ec2 import AMI, SecurityGroup, Subnet
+from unmoor.model.karpenter.node_template import AWSNodeTemplate
 from unmoor.model.kinds import NODE_TEMPLATES, to_wire
 
 SELECTION = Selection(

@@ -29,10 +29,10 @@ from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.karpenter import node_class, node_pool, v1alpha1, v1alpha5
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.drift_fields import DriftReason
+from unmoor.model.karpenter.ec2 import CUSTOM_AMI_FAMILY
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY
 from unmoor.model.karpenter.provisioner import ProvisionerSpec
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339, to_utc

@@ -28,7 +28,7 @@ from unmoor.model.config.parsers import parse_names
 from unmoor.model.core.meta import JSON, ObjectMeta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod_spec import KUBELET_PLUGINS, HostPathSource
-from unmoor.model.karpenter.node_template import ID_FILTERS
+from unmoor.model.karpenter.ec2 import ID_FILTERS
 from unmoor.model.label_aliases import find_aliases
 from unmoor.model.moment import rfc3339
 from unmoor.model.validation import ONE_INTEGER

@@ -22,7 +22,7 @@ from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest, Offeri
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms
-from unmoor.model.karpenter.node_template import ID_FILTERS
+from unmoor.model.karpenter.ec2 import ID_FILTERS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions

@@ -33,8 +33,8 @@ from unmoor.model.cloudprovider.pricing import CAPACITY_TYPES, PriceBook
 from unmoor.model.cloudprovider.types import InstanceType, Offering
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.karpenter.ec2 import Subnet
 from unmoor.model.karpenter.node_class import NodeClass
-from unmoor.model.karpenter.node_template import Subnet
 from unmoor.model.quantity import QuantityError
 
 if TYPE_CHECKING:

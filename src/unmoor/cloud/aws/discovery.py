@@ -17,7 +17,7 @@ from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import JSON
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms
-from unmoor.model.karpenter.node_template import AMI, SecurityGroup, Subnet
+from unmoor.model.karpenter.ec2 import AMI, SecurityGroup, Subnet
 from unmoor.model.moment import HOUR
 from unmoor.runtime.ports import Clock, PortError, Unreachable
 

@@ -10,7 +10,7 @@ from unmoor.cloud.aws import tags
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.model.core.meta import JSON
 from unmoor.model.karpenter.discovery import NAME_KEY
-from unmoor.model.karpenter.node_template import ID_FILTERS
+from unmoor.model.karpenter.ec2 import ID_FILTERS
 
 WILDCARD = "*"
 PAGE_SIZE = 1000

@@ -23,8 +23,8 @@ from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest, Offeri
 from unmoor.model.config.settings import AWSSettings
 from unmoor.model.core.meta import JSON
 from unmoor.model.karpenter.discovery import Selection
+from unmoor.model.karpenter.ec2 import Subnet
 from unmoor.model.karpenter.node_class import EC2_NODE_CLASS
-from unmoor.model.karpenter.node_template import Subnet
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.runtime.ports import CloudError
 

@@ -12,7 +12,7 @@ from unmoor.cloud.catalog.ec2_specs import ARCHITECTURES
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.karpenter.discovery import LATEST, NAME_KEY, OWNERS_KEY, SSM_KEY
-from unmoor.model.karpenter.node_template import AMI
+from unmoor.model.karpenter.ec2 import AMI
 from unmoor.model.requirement import DOES_NOT_EXIST, EXISTS, IN, NodeSelectorRequirement
 from unmoor.runtime.ports import CloudError
 

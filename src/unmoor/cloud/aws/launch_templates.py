@@ -16,9 +16,9 @@ from unmoor.cloud.aws.errors import AwsError
 from unmoor.model import names, quantity
 from unmoor.model.cloudprovider.ec2_capacity import GIB, get_family
 from unmoor.model.core.meta import JSON, without_nulls
+from unmoor.model.karpenter.ec2 import CUSTOM_AMI_FAMILY, BlockDevice, BlockDeviceMapping
 from unmoor.model.karpenter.launch_config import LaunchConfig
 from unmoor.model.karpenter.node_class import Volume
-from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY, BlockDevice, BlockDeviceMapping
 from unmoor.model.moment import MINUTE
 from unmoor.runtime.ports import Clock
 

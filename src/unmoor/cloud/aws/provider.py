@@ -25,7 +25,7 @@ from unmoor.model.cloudprovider.overlays import apply_overlays
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceType, LaunchRequest
 from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms, find_empty_selectors
-from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY
+from unmoor.model.karpenter.ec2 import CUSTOM_AMI_FAMILY
 from unmoor.runtime.ports import Clock, CloudError, PortError
 
 log = structlog.get_logger()

@@ -23,7 +23,7 @@ from unmoor.model.karpenter.discovery import (
     Selection,
     SelectorTerms,
 )
-from unmoor.model.karpenter.node_template import AMI, ID_FILTERS, SecurityGroup, Subnet
+from unmoor.model.karpenter.ec2 import AMI, ID_FILTERS, SecurityGroup, Subnet
 from unmoor.model.requirement import IN, NodeSelectorRequirement
 
 IMAGES = "images"

@@ -37,10 +37,10 @@ from unmoor.model.karpenter.discovery import (
     get_selectors,
     selection_from_status,
 )
+from unmoor.model.karpenter.ec2 import Subnet
 from unmoor.model.karpenter.hash import node_class_hash
 from unmoor.model.karpenter.node_claim import READY
 from unmoor.model.karpenter.node_class import NodeClass, validate
-from unmoor.model.karpenter.node_template import Subnet
 from unmoor.model.kinds import NODE_CLAIMS, NODE_CLASSES, NODE_POOLS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, ProblemKind, QueryKind

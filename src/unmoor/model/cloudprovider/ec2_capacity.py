@@ -17,8 +17,8 @@ import msgspec
 
 from unmoor.model import quantity, resources
 from unmoor.model.config.settings import AWSSettings
+from unmoor.model.karpenter.ec2 import DEFAULT_AMI_FAMILY
 from unmoor.model.karpenter.kubelet import MAX_PERCENT, KubeletConfiguration, is_percentage
-from unmoor.model.karpenter.node_template import DEFAULT_AMI_FAMILY
 from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, Quantities
 
 MIB = 2**20

@@ -15,11 +15,11 @@ from unmoor.model.cloudprovider.ec2_capacity import GIB, MIB, CapacityModel, Dat
 from unmoor.model.cloudprovider.types import InstanceType, Offering
 from unmoor.model.config.settings import AWSSettings
 from unmoor.model.karpenter.discovery import Selection
+from unmoor.model.karpenter.ec2 import CUSTOM_AMI_FAMILY, BlockDeviceMapping
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.karpenter.kubelet_expressions import ExpressionError, apply_expressions
 from unmoor.model.karpenter.launch_config import WINDOWS_BUILDS, LaunchConfig
 from unmoor.model.karpenter.node_class import RAID0
-from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY, BlockDeviceMapping
 from unmoor.model.requirement import NodeSelectorRequirement, RequirementError, Requirements
 from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 

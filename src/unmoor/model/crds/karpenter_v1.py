@@ -12,7 +12,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.crds import schema
 from unmoor.model.crds import validation_rules as rules
 from unmoor.model.crds.validation_rules import cel_list, cel_rule, cel_string, set_rules
-from unmoor.model.karpenter import node_class, node_template
+from unmoor.model.karpenter import ec2, node_class
 
 MAX_BUDGETS = 50
 MAX_MIN_VALUES = 50
@@ -459,7 +459,7 @@ _CLASS_RULES = (
 
 def _node_class_spec() -> JSON:
     unsupported = "Only Karpenter supports this field."
-    families = [*node_class.ALIAS_FAMILIES.values(), node_template.CUSTOM_AMI_FAMILY]
+    families = [*node_class.ALIAS_FAMILIES.values(), ec2.CUSTOM_AMI_FAMILY]
     spec = schema.object_type(
         required=("subnetSelectorTerms", "securityGroupSelectorTerms", "amiSelectorTerms"),
         subnetSelectorTerms=_selector_terms("subnets", "subnet"),

@@ -12,7 +12,7 @@ from __future__ import annotations
 from unmoor.model import names, requirement, validation
 from unmoor.model.core import taint
 from unmoor.model.core.meta import JSON
-from unmoor.model.karpenter import kubelet, node_template
+from unmoor.model.karpenter import ec2, kubelet, node_template
 
 CODE_ONLY_CHECKS = (
     ("any", "a missing `spec`", "an existing object without one could no longer be deleted"),
@@ -290,7 +290,7 @@ _TEMPLATE_RULES = (
         at=".securityGroupSelector",
     ),
     cel_rule(
-        f"!has(self.amiFamily) || self.amiFamily != {cel_string(node_template.CUSTOM_AMI_FAMILY)}"
+        f"!has(self.amiFamily) || self.amiFamily != {cel_string(ec2.CUSTOM_AMI_FAMILY)}"
         " || has(self.amiSelector) && self.amiSelector.size() > 0",
         "amiFamily Custom has no default image",
         "set amiSelector",
@@ -319,7 +319,7 @@ _TAG_RULES = (
 
 
 def _add_selector_rules(schema: JSON, id_re: str) -> None:
-    ids = cel_list(node_template.ID_FILTERS)
+    ids = cel_list(ec2.ID_FILTERS)
     list_re = rf"^\s*{id_re}\s*(,\s*{id_re}\s*)*$"
     set_rules(
         schema,
@@ -344,11 +344,11 @@ def _add_selector_rules(schema: JSON, id_re: str) -> None:
 
 def add_metadata_rules(schema: JSON) -> None:
     options = schema["properties"]
-    options["httpEndpoint"]["enum"] = list(node_template.HTTP_ENDPOINT_STATES)
-    options["httpProtocolIPv6"]["enum"] = list(node_template.HTTP_ENDPOINT_STATES)
-    options["httpTokens"]["enum"] = list(node_template.HTTP_TOKENS_STATES)
+    options["httpEndpoint"]["enum"] = list(ec2.HTTP_ENDPOINT_STATES)
+    options["httpProtocolIPv6"]["enum"] = list(ec2.HTTP_ENDPOINT_STATES)
+    options["httpTokens"]["enum"] = list(ec2.HTTP_TOKENS_STATES)
     hops = options["httpPutResponseHopLimit"]
-    hops |= {"minimum": node_template.MIN_HOP_LIMIT, "maximum": node_template.MAX_HOP_LIMIT}
+    hops |= {"minimum": ec2.MIN_HOP_LIMIT, "maximum": ec2.MAX_HOP_LIMIT}
 
 
 def add_volume_rules(schema: JSON) -> None:
@@ -358,11 +358,10 @@ def add_volume_rules(schema: JSON) -> None:
     mapping["properties"]["deviceName"]["minLength"] = 1
     volume = mapping["properties"]["ebs"]
     fields = volume["properties"]
-    fields["volumeType"]["enum"] = list(node_template.VOLUME_TYPES)
+    fields["volumeType"]["enum"] = list(ec2.VOLUME_TYPES)
     fields["volumeSize"] |= {"pattern": AMOUNT, "maxLength": 64}
     min_size, max_size = (
-        f"quantity({cel_string(size)})"
-        for size in (node_template.MIN_VOLUME_SIZE, node_template.MAX_VOLUME_SIZE)
+        f"quantity({cel_string(size)})" for size in (ec2.MIN_VOLUME_SIZE, ec2.MAX_VOLUME_SIZE)
     )
     size = "quantity(string(self.volumeSize))"
     set_rules(
@@ -377,7 +376,7 @@ def add_volume_rules(schema: JSON) -> None:
             "!has(self.volumeSize) || !isQuantity(string(self.volumeSize))"
             f" || {size}.compareTo({min_size}) >= 0 && {size}.compareTo({max_size}) <= 0",
             "outside the EBS size range",
-            f"use {node_template.MIN_VOLUME_SIZE} to {node_template.MAX_VOLUME_SIZE}",
+            f"use {ec2.MIN_VOLUME_SIZE} to {ec2.MAX_VOLUME_SIZE}",
             at=".volumeSize",
         ),
     )

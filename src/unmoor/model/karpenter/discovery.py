@@ -6,13 +6,8 @@ from collections.abc import Sequence
 
 import msgspec
 
+from unmoor.model.karpenter.ec2 import AMI, ID_FILTERS, SecurityGroup, Subnet
 from unmoor.model.karpenter.node_class import EC2_NODE_CLASS, NodeClass, SelectorTerm
-from unmoor.model.karpenter.node_template import (
-    AMI,
-    ID_FILTERS,
-    SecurityGroup,
-    Subnet,
-)
 
 NAME_KEY = "aws::name"
 OWNERS_KEY = "aws::owners"

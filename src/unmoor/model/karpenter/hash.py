@@ -17,13 +17,10 @@ import msgspec
 
 from unmoor.model import duration, names, quantity
 from unmoor.model.core.taint import Taint
+from unmoor.model.karpenter.ec2 import BlockDeviceMapping, MetadataOptions
 from unmoor.model.karpenter.kubelet import KubeletConfiguration, is_percentage
 from unmoor.model.karpenter.node_class import NodeClass, parse_kubelet
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.karpenter.node_template import (
-    BlockDeviceMapping,
-    MetadataOptions,
-)
 from unmoor.model.resources import Quantities
 
 VERSION = "unmoor-3-"

@@ -15,6 +15,12 @@ from unmoor.model import names
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.karpenter import v1alpha1
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms, get_selectors
+from unmoor.model.karpenter.ec2 import (
+    CUSTOM_AMI_FAMILY,
+    DEFAULT_AMI_FAMILY,
+    BlockDeviceMapping,
+    MetadataOptions,
+)
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.karpenter.node_class import (
     NodeClass,
@@ -23,14 +29,7 @@ from unmoor.model.karpenter.node_class import (
     parse_kubelet,
 )
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.karpenter.node_template import (
-    CUSTOM_AMI_FAMILY,
-    DEFAULT_AMI_FAMILY,
-    AWSNodeTemplate,
-    AWSNodeTemplateSpec,
-    BlockDeviceMapping,
-    MetadataOptions,
-)
+from unmoor.model.karpenter.node_template import AWSNodeTemplate, AWSNodeTemplateSpec
 
 WINDOWS_BUILDS = {
     "Windows2019": "10.0.17763",

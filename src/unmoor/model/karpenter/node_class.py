@@ -11,18 +11,17 @@ from msgspec import field
 
 from unmoor.model import names, quantity
 from unmoor.model.core.meta import Condition, Object, Struct
-from unmoor.model.karpenter import kubelet, kubelet_expressions, node_template
+from unmoor.model.karpenter import ec2, kubelet, kubelet_expressions, node_template
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.model.karpenter.kubelet import KubeletConfiguration
-from unmoor.model.karpenter.node_template import (
+from unmoor.model.karpenter.ec2 import (
     CUSTOM_AMI_FAMILY,
     DEFAULT_AMI_FAMILY,
-    AWSNodeTemplateSpec,
-    AWSNodeTemplateStatus,
     BlockDevice,
     BlockDeviceMapping,
     MetadataOptions,
 )
+from unmoor.model.karpenter.kubelet import KubeletConfiguration
+from unmoor.model.karpenter.node_template import AWSNodeTemplateSpec, AWSNodeTemplateStatus
 from unmoor.model.validation import ErrorList, FieldError
 
 EC2_NODE_CLASS = "EC2NodeClass"
@@ -236,10 +235,10 @@ def validate(node_class: NodeClass) -> tuple[FieldError, ...]:
         errs.add("spec.role", spec.role or "", problem, "set one of them")
     errs.check_enum("spec.instanceStorePolicy", spec.instance_store_policy or None, (RAID0,))
     if spec.metadata_options is not None:
-        node_template.check_metadata_options(errs, "spec.metadataOptions", spec.metadata_options)
+        ec2.check_metadata_options(errs, "spec.metadataOptions", spec.metadata_options)
     for index, mapping in enumerate(spec.block_device_mappings):
-        node_template.check_mapping(errs, f"spec.blockDeviceMappings[{index}]", mapping)
-    node_template.check_tags(errs, "spec.tags", spec.tags, names.V1_RESTRICTED_TAGS)
+        ec2.check_mapping(errs, f"spec.blockDeviceMappings[{index}]", mapping)
+    ec2.check_tags(errs, "spec.tags", spec.tags, names.V1_RESTRICTED_TAGS)
     check_kubelet(errs, spec)
     return errs.errors
 

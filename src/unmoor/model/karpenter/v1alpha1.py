@@ -9,6 +9,7 @@ from msgspec.structs import asdict, replace
 
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.discovery import NAME_KEY, OWNERS_KEY
+from unmoor.model.karpenter.ec2 import ID_FILTERS
 from unmoor.model.karpenter.node_class import (
     NodeClass,
     NodeClassSpec,
@@ -18,7 +19,6 @@ from unmoor.model.karpenter.node_class import (
     VolumeMapping,
 )
 from unmoor.model.karpenter.node_template import (
-    ID_FILTERS,
     AWSNodeTemplate,
     AWSNodeTemplateSpec,
     AWSNodeTemplateStatus,

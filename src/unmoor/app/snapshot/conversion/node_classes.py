@@ -24,11 +24,12 @@ from unmoor.model.core.node import Node
 from unmoor.model.karpenter import launch_config
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.discovery import Selection
+from unmoor.model.karpenter.ec2 import Subnet
 from unmoor.model.karpenter.launch_config import WINDOWS_BUILDS, ImportedNodeClass, LaunchConfig
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, READY
 from unmoor.model.karpenter.node_class import NodeClass, check_kubelet
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.karpenter.node_template import AWSNodeTemplateStatus, Subnet
+from unmoor.model.karpenter.node_template import AWSNodeTemplateStatus
 from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import ErrorList, truncate_text

@@ -12,8 +12,8 @@ from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.cloud.aws.user_data import al2, al2023, bottlerocket, windows
 from unmoor.cloud.aws.user_data.config import JoinConfig, UserDataError, build_config
 from unmoor.model.core.taint import Taint
+from unmoor.model.karpenter.ec2 import CUSTOM_AMI_FAMILY
 from unmoor.model.karpenter.launch_config import LaunchConfig
-from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY
 from unmoor.model.karpenter.user_data import MAX_BYTES, SIZE_REMEDY
 from unmoor.runtime.ports import CloudError
 
