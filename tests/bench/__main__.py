@@ -22,7 +22,14 @@ from tests.bench.harness import ROOT, BenchSize, Figure
 
 RESULTS_FILE = ROOT / ".benchmarks" / "measured.json"
 """The latest results, by benchmark."""
-STATED_SIZES = ("real_nodes", "real_minutes", "sizing_nodes")
+STATED_SIZES = (
+    "real_nodes",
+    "real_minutes",
+    "sizing_nodes",
+    "trace_seeds",
+    "trace_minutes",
+    "trace_jobs",
+)
 """Results state these, so any value is saved. Other sizes must have their defaults."""
 
 

@@ -15,8 +15,10 @@ from tests.bench import (
     interruption,
     planning,
     repack,
+    replay,
     rollout,
     sizing,
+    trace_head_to_head,
     zone_outage,
 )
 from tests.bench.harness import GIB, Benchmark, BenchSize, Figure, run_client
@@ -253,7 +255,9 @@ BENCHMARKS = (
         run_recorded,
         read_recorded,
     ),
+    *replay.BENCHMARKS,
     repack.BENCHMARK,
+    trace_head_to_head.BENCHMARK,
     head_to_head.BENCHMARK,
     Benchmark(
         "churn",

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -40,8 +41,21 @@ class BenchSize(NamedTuple):
     real_nodes: int = 100
     real_minutes: int = 20
     """The size and duration of the head-to-head."""
+    trace: str = "services"
+    trace_seeds: str = "101,102,103"
+    """Tune on other seeds, so that the published figures are not fitted to these."""
+    trace_minutes: int = 30
+    trace_deployments: int = 120
+    trace_jobs: int = 1
+    """How many seeds run at the same time."""
     sizing_nodes: int = 5_000
     """The largest cluster in the sizing table."""
+
+    def map_seeds(self, measure: Callable[[str], dict[str, Any]]) -> dict[str, Any]:
+        """Return the measurements of each trace seed. ``measure`` should start a process."""
+        seeds = [*dict.fromkeys(str(int(seed)) for seed in self.trace_seeds.split(","))]
+        with ThreadPoolExecutor(self.trace_jobs) as pool:
+            return dict(zip(seeds, pool.map(measure, seeds), strict=True))
 
 
 class Figure(NamedTuple):

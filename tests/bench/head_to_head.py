@@ -16,7 +16,7 @@ import os
 import shutil
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from pathlib import Path
 from random import Random
@@ -30,6 +30,7 @@ from tests.support.e2e.beside import Beside, get_phase
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import (
     NO_LEADER_ELECTION,
+    TYPES,
     Karpenter,
     deployment,
     instance_types,
@@ -41,6 +42,7 @@ from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
 from unmoor.model import kinds, names
 from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import Resource
 from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.clock import SystemClock
@@ -94,7 +96,9 @@ def build_fixed_objects() -> Iterator[dict[str, Any]]:
 
 
 @contextmanager
-def run_cluster(directory: Path, *, database: Path | None = None) -> Iterator[Karpenter]:
+def run_cluster(
+    directory: Path, *, database: Path | None = None, types: Sequence[str] = TYPES, speed: int = 1
+) -> Iterator[Karpenter]:
     """Run a control plane with hollow kubelets, on a copy of ``database`` if one is given."""
     directory.mkdir(parents=True)
     if database is not None:
@@ -103,10 +107,10 @@ def run_cluster(directory: Path, *, database: Path | None = None) -> Iterator[Ka
     with ControlPlane(directory=directory, extra_args=limits, node_monitor=LONG_GRACE) as plane:
         karpenter = Karpenter(plane)
         if database is None:
-            karpenter.install()
+            karpenter.install(types)
         else:
-            karpenter.types_file.write_text(json.dumps(instance_types()))
-        command = [UNMOOR, "sim", "nodes", f"--kubeconfig={plane.kubeconfig}"]
+            karpenter.types_file.write_text(json.dumps(instance_types(types)))
+        command = [UNMOOR, "sim", "nodes", f"--kubeconfig={plane.kubeconfig}", f"--speed={speed}"]
         kubelets = plane.spawn(command, directory / "kubelets.log")
         try:
             yield karpenter
@@ -114,6 +118,59 @@ def run_cluster(directory: Path, *, database: Path | None = None) -> Iterator[Ka
             karpenter.stop()
             kubelets.kill()
             kubelets.wait()
+
+
+@contextmanager
+def run_copies(
+    database: Path, types: Sequence[str] = TYPES
+) -> Iterator[tuple[dict[str, Karpenter], Beside]]:
+    """Run two copies of a cluster, with unmoor beside Karpenter in one. Logs go next to them."""
+    with ExitStack() as stack:
+        clusters = {
+            name: stack.enter_context(
+                run_cluster(database.with_name(name), database=database, types=types)
+            )
+            for name in RUNS
+        }
+        clusters[ALONE].args.append(NO_LEADER_ELECTION)
+        for karpenter in clusters.values():
+            karpenter.start()
+        beside = Beside(clusters[BESIDE])
+        beside.cli("adopt", f"nodepool/{POOL}")
+        beside.start()
+        stack.callback(beside.kill)
+        time.sleep(SETTLE_S)
+        yield clusters, beside
+        assert beside.process.poll() is None, beside.log_tail()
+        commands = json.dumps(beside.plane.get("disruptions"))
+        (beside.plane.directory / "disruptions.json").write_text(commands)
+
+
+def save_database(karpenter: Karpenter, database: Path) -> None:
+    """Let the cluster settle, stop it, and copy etcd's data."""
+    time.sleep(SETTLE_S)
+    karpenter.stop()
+    karpenter.plane.stop_component("etcd")
+    shutil.copytree(karpenter.plane.directory / "etcd", database)
+
+
+async def watch(
+    stack: AsyncExitStack, plane: ControlPlane, store: Store, watched: Sequence[Resource[Any]]
+) -> KubeApi:
+    """Keep these kinds in the store. Return the client once they have been listed."""
+    access = config_loader.load(path=str(plane.kubeconfig))
+    api = await stack.enter_async_context(KubeApi(access, clock=SystemClock(), random=Random(1)))
+    informer = Informer(api, store, SystemClock(), jitter=Random(0).random)
+    stack.callback(asyncio.create_task(informer.run(watched)).cancel)
+    await informer.wait_synced()
+    return api
+
+
+def list_provisioned_claims(karpenter: Karpenter) -> list[str]:
+    """Return the names of the NodeClaims that Karpenter has created for pending pods."""
+    log = karpenter.log_file.read_text().splitlines()
+    created = (json.loads(line) for line in log if '"created nodeclaim"' in line)
+    return [entry["NodeClaim"]["name"] for entry in created if entry["controller"] == "provisioner"]
 
 
 def check_running(karpenter: Karpenter) -> None:
@@ -154,10 +211,7 @@ def prepare_database(nodes: int, database: Path) -> None:
         scaled = {"apiVersion": "v1", "kind": "List", "items": objects}
         plane.kubectl("apply", "--filename=-", input=json.dumps(scaled), timeout_s=SETUP_LIMIT_S)
         wait_for_workloads(plane, "readyReplicas")
-        time.sleep(SETTLE_S)
-        karpenter.stop()
-        plane.stop_component("etcd")
-        shutil.copytree(plane.directory / "etcd", database)
+        save_database(karpenter, database)
 
 
 class Recorder:
@@ -173,14 +227,7 @@ class Recorder:
 
     async def connect(self, stack: AsyncExitStack) -> None:
         """Start watching, and wait for the first lists."""
-        access = config_loader.load(path=str(self.karpenter.plane.kubeconfig))
-        api = await stack.enter_async_context(
-            KubeApi(access, clock=SystemClock(), random=Random(1))
-        )
-        informer = Informer(api, self.store, SystemClock(), jitter=Random(0).random)
-        stack.callback(asyncio.create_task(informer.run((kinds.NODES, kinds.PODS))).cancel)
-        while not (self.store.all(kinds.NODES) and self.store.all(kinds.PODS)):  # noqa: ASYNC110
-            await asyncio.sleep(POLL_S)
+        await watch(stack, self.karpenter.plane, self.store, (kinds.NODES, kinds.PODS))
         self.initial_pods = {pod.uid for pod in self._list_pods()}
         deployments = self.karpenter.plane.get("deployments")["items"]
         self._replicated = {d["metadata"]["name"] for d in deployments if d["spec"]["replicas"] > 1}
@@ -206,8 +253,6 @@ class Recorder:
         """Record the running totals."""
         check_running(self.karpenter)
         nodes = self.store.sorted(kinds.NODES)
-        log = self.karpenter.log_file.read_text().splitlines()
-        created = (json.loads(line) for line in log if '"created nodeclaim"' in line)
         row = {
             "usd_per_h": sum(get_node_price(self._types, node) for node in nodes),
             "nodes": len(nodes),
@@ -215,7 +260,7 @@ class Recorder:
             "moved_pods": len(self.evicted & self.initial_pods),
             "pending_pod_s": self.pending_pod_s,
             "workloads_down": len(self.down),
-            "unplanned_nodes": sum(entry["controller"] == "provisioner" for entry in created),
+            "unplanned_nodes": len(list_provisioned_claims(self.karpenter)),
             "load": os.getloadavg()[0],
         }
         for name, pid in self.pids.items():
@@ -250,26 +295,11 @@ def run(size: BenchSize) -> dict[str, Any]:
     shutil.rmtree(DIRECTORY, ignore_errors=True)
     database = DIRECTORY / "database"
     prepare_database(size.real_nodes, database)
-    with ExitStack() as stack:
-        clusters = {
-            name: stack.enter_context(run_cluster(DIRECTORY / name, database=database))
-            for name in RUNS
-        }
-        clusters[ALONE].args.append(NO_LEADER_ELECTION)
-        for karpenter in clusters.values():
-            karpenter.start()
-        beside = Beside(clusters[BESIDE])
-        beside.cli("adopt", f"nodepool/{POOL}")
-        beside.start()
-        stack.callback(beside.kill)
-        time.sleep(SETTLE_S)
+    with run_copies(database) as (clusters, beside):
         recorders = {name: Recorder(k, {ALONE: k.process.pid}) for name, k in clusters.items()}
         recorders[BESIDE].pids[BESIDE] = beside.process.pid
         asyncio.run(consolidate(recorders, size.real_minutes))
-        assert beside.process.poll() is None, beside.log_tail()
-        commands = beside.plane.get("disruptions")
-        (DIRECTORY / BESIDE / "disruptions.json").write_text(json.dumps(commands))
-    phases = [get_phase(command) for command in commands["items"]]
+        phases = [get_phase(command) for command in beside.plane.get("disruptions")["items"]]
     return {name: recorder.minutes for name, recorder in recorders.items()} | {"phases": phases}
 
 

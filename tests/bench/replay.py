@@ -1,0 +1,90 @@
+"""Runs ``unmoor sim replay`` with default settings and a budget of 10 %.
+
+make bench BENCH="trace recorded-budget"
+make bench BENCH="trace --trace-minutes 1440 --trace-seeds 101"
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Iterator
+from statistics import mean
+from typing import Any
+
+from tests.bench.harness import Benchmark, BenchSize, Figure
+from tests.support import karpenter_dump
+from tests.support.e2e.deployment import UNMOOR
+from unmoor.sim.traces.generator import PROFILES
+from unmoor.sim.traces.objects import CONSOLIDATION
+
+LIMIT_S = 6 * 3600
+TRACE_FIGURES = {
+    "pricePerHourBefore": ("price before", "USD/h", None),
+    "pricePerHourAfter": ("price after", "USD/h", None),
+    "spent": ("spend", "USD", None),
+    "evictions": ("evictions", "", None),
+    "singleReplicaDowntimeSeconds": ("single-replica downtime", "s", None),
+    "multiReplicaDowntimeSeconds": ("multi-replica downtime", "s", 0),
+    "unplannedNodes": ("unplanned nodes", "", 0),
+}
+"""The name, unit and goal of each figure of a replay."""
+RECORDED_GOALS = {"pricePerHourAfter": 21.6, "evictions": 620}
+
+
+def replay(*args: str) -> dict[str, Any]:
+    """Return the figures and the price series of one replay."""
+    command = [UNMOOR, "sim", "replay", "--output=json", *args]
+    report = json.loads(subprocess.check_output(command, timeout=LIMIT_S))
+    return report["figures"] | {"priceSeries": report["priceSeries"]}
+
+
+def run_traces(size: BenchSize) -> dict[str, Any]:
+    """Replay each trace with each seed."""
+    args = (f"--hours={size.trace_minutes / 60}", f"--deployments={size.trace_deployments}")
+
+    def measure(seed: str) -> dict[str, Any]:
+        return {name: replay(f"--trace={name}", f"--seed={seed}", *args) for name in PROFILES}
+
+    return {"minutes": size.trace_minutes, "seeds": size.map_seeds(measure)}
+
+
+def read_traces(raw: dict[str, Any]) -> Iterator[Figure]:
+    """Yield the means over the seeds."""
+    yield Figure("duration", raw["minutes"], "min")
+    yield Figure("seeds", len(raw["seeds"]), "")
+    for trace in PROFILES:
+        for key, (name, unit, goal) in TRACE_FIGURES.items():
+            value = mean(measured[trace][key] for measured in raw["seeds"].values())
+            yield Figure(f"{trace}: {name}", value, unit, goal)
+
+
+def run_recorded(_: BenchSize) -> dict[str, Any]:
+    """Replay the recorded cluster for 30 minutes, without churn."""
+    source = (f"--from={karpenter_dump.DUMP}", f"--prices={karpenter_dump.TYPES}")
+    edit = f"nodepool/default.spec.disruption={json.dumps(CONSOLIDATION)}"
+    return replay(*source, f"--set={edit}", "--hours=0.5", "--churn=0")
+
+
+def read_recorded(raw: dict[str, Any]) -> Iterator[Figure]:
+    """Yield the same figures as for a trace, with goals for the price and the evictions."""
+    for key, (name, unit, goal) in TRACE_FIGURES.items():
+        yield Figure(name, raw[key], unit, RECORDED_GOALS.get(key, goal))
+
+
+BENCHMARKS = (
+    Benchmark(
+        "recorded-budget",
+        "Consolidation within a budget",
+        "`unmoor sim replay` of the dump of 103 nodes for 30 minutes, with a budget of 10 %.",
+        run_recorded,
+        read_recorded,
+    ),
+    Benchmark(
+        "trace",
+        "Consolidation on a trace",
+        "`unmoor sim replay --trace` with 120 Deployments and a budget of 10 %. Means over seeds.",
+        run_traces,
+        read_traces,
+    ),
+)

@@ -1,0 +1,223 @@
+"""Plays a seeded trace on two real control planes: with Karpenter, and with unmoor beside it.
+
+make bench BENCH="head-to-head-trace --trace-seeds 101,102,103 --trace-minutes 30 --trace-jobs 1"
+
+Karpenter provisions the trace's workloads, and both runs start from a copy of that cluster. They
+get the same events at the same time, with default settings and a budget of 10 %. Each seed is a
+process with its own ports. Logs and ``price.svg`` stay in ``.benchmarks/head-to-head-trace``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import AsyncExitStack
+from pathlib import Path
+from statistics import mean
+from typing import Any
+
+from tests.bench import head_to_head
+from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure, run_client
+from tests.bench.head_to_head import ALONE, BESIDE, RUNS
+from tests.bench.price_chart import render_chart
+from tests.bench.projected_cluster import get_node_price
+from tests.support.e2e.karpenter import NO_LEADER_ELECTION, NODE_CLASS, Karpenter
+from unmoor.app.demo.cost_report import CostTracker
+from unmoor.app.replay.workload_meter import WorkloadMeter
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.model import kinds, names
+from unmoor.runtime.cache.store import Store
+from unmoor.runtime.clock import SystemClock
+from unmoor.runtime.ports import Api
+from unmoor.sim.node.kubelet import HOLLOW_LABEL
+from unmoor.sim.traces import objects
+from unmoor.sim.traces.generator import Trace, generate_trace
+
+NAME = "head-to-head-trace"
+DIRECTORY = ROOT / ".benchmarks" / NAME
+WATCHED = (kinds.NODES, kinds.PODS, kinds.REPLICA_SETS, kinds.DEPLOYMENTS)
+SAMPLES_PER_MINUTE = 6
+SETUP_SPEED, SETUP_LIMIT_S = 30, 3600
+TOTALS = {
+    "spent_usd": ("spend", "USD", None),
+    "evictions": ("evictions", "", None),
+    "single_replica_s": ("single-replica downtime", "s", None),
+    "multi_replica_s": ("multi-replica downtime", "s", None),
+    "multi_replica_workloads": ("multi-replica workloads down", "", 0),
+    "unplanned_nodes": ("unplanned nodes", "", 0),
+}
+"""The name and unit of each total, and unmoor's goal."""
+RATIO_GOALS = {"spent_usd": 0.9, "evictions": 1.0}
+
+
+def prepare_database(trace: Trace, database: Path) -> None:
+    """Let Karpenter provision the workloads batch by batch, and save etcd's data."""
+    directory, types = database.with_name("provisioning"), trace.profile.instance_types
+    with head_to_head.run_cluster(directory, types=types, speed=SETUP_SPEED) as karpenter:
+        plane = karpenter.plane
+        plane.wait_for_service_account()
+        karpenter.args.append(NO_LEADER_ELECTION)
+        karpenter.start()
+        _, pool = objects.build_node_pool(trace, NODE_CLASS, {HOLLOW_LABEL: names.TRUE})
+        karpenter.create_pool(pool)
+        for batch in objects.build_batches(trace):
+            plane.create(*(body for _, body in batch))
+            head_to_head.wait_for_workloads(plane, "readyReplicas")
+        head_to_head.save_database(karpenter, database)
+
+
+class Recorder:
+    """Bills the nodes of one cluster from now on, and measures its workloads."""
+
+    def __init__(self, karpenter: Karpenter, store: Store) -> None:
+        self._karpenter, self._store, self._clock = karpenter, store, SystemClock()
+        self._types = {instance_type.name: instance_type for instance_type in ec2_types()}
+        self._costs, self._meter = CostTracker(), WorkloadMeter(store, self._clock)
+        self._started_at = self._clock.now().mono
+        self._nodes_by_claim: dict[str, str] = {}
+        self._prices: list[tuple[float, float]] = []
+        for node in store.sorted(kinds.NODES):
+            self._on_change(kinds.NODES.kind, None, node)
+        self._before, self._nodes_before = self._costs.hourly_cost(), len(self._costs.running)
+        store.subscribe(self._on_change)
+
+    def _get_elapsed_s(self) -> float:
+        return self._clock.now().mono - self._started_at
+
+    def _on_change(self, kind: str, old: Any, new: Any) -> None:
+        if kind != kinds.NODES.kind:
+            return
+        if new is None:
+            self._costs.stop(old.name, self._get_elapsed_s())
+            return
+        self._costs.start(new.name, self._get_elapsed_s(), get_node_price(self._types, new))
+        self._nodes_by_claim |= {owner.name: new.name for owner in new.metadata.owner_references}
+
+    def take_sample(self) -> None:
+        head_to_head.check_running(self._karpenter)
+        self._prices.append((self._get_elapsed_s(), self._costs.hourly_cost().usd))
+
+    def get_totals(self) -> dict[str, float]:
+        """Return the running totals. A node without a price would falsify them, so it fails."""
+        cost = self._costs.report("", self._before, self._get_elapsed_s())
+        assert not cost.unpriced, f"nodes without a price: {cost.unpriced}"
+        claims = head_to_head.list_provisioned_claims(self._karpenter)
+        provisioned = {self._nodes_by_claim.get(claim) for claim in claims}
+        return self._meter.get_downtime()._asdict() | {
+            "nodes": len(self._costs.running),
+            "usd_per_h": cost.usd_per_h_after,
+            "spent_usd": cost.spent_usd,
+            "evictions": len(self._meter.evicted),
+            "provisioned_nodes": len(claims),
+            "unplanned_nodes": len(self._meter.first_used_by_replacement & provisioned),
+        }
+
+    def get_result(self) -> dict[str, Any]:
+        return self.get_totals() | {"nodes_before": self._nodes_before, "prices": self._prices}
+
+
+async def play(
+    trace: Trace, clusters: dict[str, Karpenter], minutes: int, label: str
+) -> dict[str, Any]:
+    """Switch consolidation on in every cluster, send the events, and return the results."""
+    stores = {name: Store() for name in clusters}
+    async with AsyncExitStack() as stack:
+        apis = [
+            await head_to_head.watch(stack, karpenter.plane, stores[name], WATCHED)
+            for name, karpenter in clusters.items()
+        ]
+        recorders = {name: Recorder(clusters[name], stores[name]) for name in clusters}
+        async with asyncio.TaskGroup() as tasks:
+            for api in apis:
+                tasks.create_task(_drive(trace, api))
+            return await _record(recorders, minutes, label)
+
+
+async def _record(recorders: dict[str, Recorder], minutes: int, label: str) -> dict[str, Any]:
+    clock, loads = SystemClock(), []
+    started_at = clock.now().mono
+    for sample in range(minutes * SAMPLES_PER_MINUTE + 1):
+        await clock.sleep(started_at + sample * 60 / SAMPLES_PER_MINUTE - clock.now().mono)
+        loads.append(os.getloadavg()[0])
+        minute, remainder = divmod(sample, SAMPLES_PER_MINUTE)
+        for name, recorder in recorders.items():
+            recorder.take_sample()
+            if not remainder:
+                row = {key: round(value, 2) for key, value in recorder.get_totals().items()}
+                print(f"{label}, minute {minute}, {name}: {row}", file=sys.stderr)
+    return {name: r.get_result() for name, r in recorders.items()} | {"load": mean(loads)}
+
+
+async def _drive(trace: Trace, api: Api) -> None:
+    patch = {"spec": {"disruption": objects.CONSOLIDATION}}
+    await api.patch(kinds.NODE_POOLS.ref(objects.POOL), patch)
+    await objects.send_events(trace, api, SystemClock())
+
+
+def measure(name: str, seed: int, minutes: int, deployments: int) -> dict[str, Any]:
+    """Measure one seed. The result is also saved, so that a failure of another seed keeps it."""
+    trace, directory = generate_trace(name, seed, minutes * 60, deployments), DIRECTORY / str(seed)
+    shutil.rmtree(directory, ignore_errors=True)
+    database = directory / "database"
+    print(f"seed {seed}: provisioning {deployments} Deployments", file=sys.stderr)
+    prepare_database(trace, database)
+    with head_to_head.run_copies(database, trace.profile.instance_types) as (clusters, _):
+        result = asyncio.run(play(trace, clusters, minutes, f"seed {seed}"))
+    (directory / "result.json").write_text(json.dumps(result))
+    return result
+
+
+def run(size: BenchSize) -> dict[str, Any]:
+    """Measure each seed in a process of its own, and draw the chart."""
+    sizes = (str(size.trace_minutes), str(size.trace_deployments))
+    limit_s = SETUP_LIMIT_S + size.trace_minutes * 60
+    seeds = size.map_seeds(
+        lambda seed: run_client(__name__, size.trace, seed, *sizes, limit_s=limit_s)
+    )
+    (DIRECTORY / "price.svg").write_text(render_chart(seeds))
+    return {"minutes": size.trace_minutes, "seeds": seeds}
+
+
+def read(raw: dict[str, Any]) -> Iterator[Figure]:
+    """Yield each controller's means, and the ratios of the totals with their range over seeds."""
+    seeds = raw["seeds"]
+    yield Figure("duration", raw["minutes"], "min")
+    yield Figure("seeds", len(seeds), "")
+    yield Figure("nodes before", mean(run[ALONE]["nodes_before"] for run in seeds.values()), "")
+    yield Figure("mean load", mean(run["load"] for run in seeds.values()), "")
+    means = {
+        (name, key): mean(run[name][key] for run in seeds.values())
+        for name in RUNS
+        for key in TOTALS
+    }
+    for (name, key), value in means.items():
+        label, unit, goal = TOTALS[key]
+        yield Figure(f"{name}: {label}", value, unit, goal if name == BESIDE else None)
+    for key, goal in RATIO_GOALS.items():
+        label = f"{TOTALS[key][0]} / Karpenter's"
+        ratios = {seed: _divide(run[BESIDE][key], run[ALONE][key]) for seed, run in seeds.items()}
+        yield Figure(label, _divide(means[BESIDE, key], means[ALONE, key]), "", goal)
+        yield Figure(f"{label}, lowest", min(ratios.values()), "")
+        yield Figure(f"{label}, highest", max(ratios.values()), "")
+        yield from (Figure(f"{label}, seed {seed}", ratio, "") for seed, ratio in ratios.items())
+
+
+def _divide(value: float, baseline: float) -> float:
+    """Count a baseline of 0 as 1, since Karpenter may evict nothing in a short run."""
+    return value / (baseline or 1)
+
+
+BENCHMARK = Benchmark(
+    NAME,
+    "Beside Karpenter, on a trace",
+    "Real Karpenter runs a cluster whose workloads scale and deploy, and unmoor a copy of it.",
+    run,
+    read,
+)
+
+if __name__ == "__main__":
+    print(json.dumps(measure(sys.argv[1], *map(int, sys.argv[2:]))))
