@@ -1,6 +1,6 @@
 """Runs the benchmarks and saves the results (``make bench``, ``make performance``).
 
-    python -m tests.bench              all benchmarks, over an hour
+    python -m tests.bench              all benchmarks, several hours
     python -m tests.bench sync watch   selected benchmarks
 
 A missed goal is reported but does not fail the run, since results depend on the machine.

@@ -142,6 +142,8 @@ def run_copies(
         time.sleep(SETTLE_S)
         yield clusters, beside
         assert beside.process.poll() is None, beside.log_tail()
+        log = beside.karpenter.log_file
+        assert "disrupting node" not in log.read_text(), f"Karpenter ignored the handover: {log}"
         commands = json.dumps(beside.plane.get("disruptions"))
         (beside.plane.directory / "disruptions.json").write_text(commands)
 

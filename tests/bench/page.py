@@ -11,14 +11,17 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from tests.bench import trace_head_to_head
 from tests.bench.__main__ import RESULTS_FILE, format_figure
 from tests.bench.consolidation import BENCHMARKS
 from tests.bench.harness import ROOT, Figure
+from tests.bench.price_chart import render_chart
 
 PAGE = ROOT / "docs/performance.md"
 INSTALL_PAGE = ROOT / "docs/install.md"
 SIZING_HEADER = "| cluster | CPU | peak memory | API calls | load average of the run |\n"
 TEMPLATE = Path(__file__).with_name("page.md.tmpl")
+CHART = "price-over-time.svg"
 KEY_FIGURES = {
     "sync": ("time to sync", "peak memory of the client"),
     "binpacking": (
@@ -39,6 +42,17 @@ KEY_FIGURES = {
         "evictions",
         "moves per moved pod",
         "unplanned nodes",
+    ),
+    "recorded-budget": ("price before", "price after", "evictions", "unplanned nodes"),
+    "trace": (
+        "duration",
+        "seeds",
+        "services: spend",
+        "services: evictions",
+        "services: single-replica downtime",
+        "services: multi-replica downtime",
+        "openb: spend",
+        "openb: evictions",
     ),
     "churn": ("controller CPU time per later minute",),
     "consolidation": (
@@ -172,17 +186,43 @@ def render_head_to_head(record: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
+def render_trace_head_to_head(record: dict[str, Any]) -> str:
+    """Return the head-to-head on the trace as a sentence, a table and the chart."""
+    text = {name: format_figure(figure)[0] for name, figure in load_figures(record).items()}
+    rows = []
+    for label, _, _ in trace_head_to_head.TOTALS.values():
+        name, ratio = f"{label} / Karpenter's", ""
+        if name in text:
+            ratio = f"{text[name]} ({text[f'{name}, lowest']} to {text[f'{name}, highest']})"
+        values = f"{text[f'Karpenter: {label}']} | {text[f'unmoor: {label}']}"
+        rows.append(f"| {label} | {values} | {ratio} |")
+    lines = (
+        (
+            f"These are the means of {text['seeds']} seeds of {text['duration']}, from "
+            f"{text['nodes before']} nodes, at a mean load of {text['mean load']}:\n"
+        ),
+        "| | Karpenter 1.14 | unmoor beside it | ratio (range over the seeds) |",
+        "| --- | ---: | ---: | ---: |",
+        *rows,
+        f"\n![The hourly price over time, with Karpenter and with unmoor]({CHART})",
+    )
+    return "\n".join(lines)
+
+
 def render_page(saved: dict[str, Any]) -> str:
     """Fill the template with the results."""
     figures = [figure for record in saved.values() for figure in load_figures(record).values()]
     goals = [figure for figure in figures if figure.goal is not None]
     machines = {"{processor}, {memory}, {python}".format(**r["machine"]) for r in saved.values()}
-    compared = saved.get("head-to-head")
+    compared, traced = saved.get("head-to-head"), saved.get(trace_head_to_head.NAME)
+    missing = ", ".join(f"`{b.name}`" for b in BENCHMARKS if b.name not in saved)
     return TEMPLATE.read_text().format(
         hardware="; ".join(sorted(machines)),
         met=sum(figure.is_met for figure in goals),
         goals=len(goals),
         rows="\n".join(render_rows(saved)),
+        unpublished=f" No run of {missing} has been published." if missing else "",
+        trace_head_to_head=render_trace_head_to_head(traced) if traced else NO_HEAD_TO_HEAD,
         head_to_head=render_head_to_head(compared) if compared else NO_HEAD_TO_HEAD,
     )
 
@@ -216,6 +256,8 @@ def write_page(measured: Path, to: Path) -> int:
     results = json.loads(measured.read_text()) if measured.exists() else {}
     saved = _merge_published(results, to.with_suffix(".json"))
     to.write_text(render_page(saved))
+    if traced := results.get(trace_head_to_head.NAME):
+        to.with_name(CHART).write_text(render_chart(traced["raw"]["seeds"]))
     if "sizing" in saved:
         install = to.with_name(INSTALL_PAGE.name)
         install.write_text(replace_sizing_table(install.read_text(), saved["sizing"]))

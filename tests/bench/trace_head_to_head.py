@@ -39,7 +39,7 @@ from unmoor.sim.traces.generator import Trace, generate_trace
 
 NAME = "head-to-head-trace"
 DIRECTORY = ROOT / ".benchmarks" / NAME
-WATCHED = (kinds.NODES, kinds.PODS, kinds.REPLICA_SETS, kinds.DEPLOYMENTS)
+WATCHED = (kinds.NODES, kinds.NODE_CLAIMS, kinds.PODS, kinds.REPLICA_SETS, kinds.DEPLOYMENTS)
 SAMPLES_PER_MINUTE = 6
 SETUP_SPEED, SETUP_LIMIT_S = 30, 3600
 TOTALS = {
@@ -78,7 +78,6 @@ class Recorder:
         self._types = {instance_type.name: instance_type for instance_type in ec2_types()}
         self._costs, self._meter = CostTracker(), WorkloadMeter(store, self._clock)
         self._started_at = self._clock.now().mono
-        self._nodes_by_claim: dict[str, str] = {}
         self._prices: list[tuple[float, float]] = []
         for node in store.sorted(kinds.NODES):
             self._on_change(kinds.NODES.kind, None, node)
@@ -93,9 +92,8 @@ class Recorder:
             return
         if new is None:
             self._costs.stop(old.name, self._get_elapsed_s())
-            return
-        self._costs.start(new.name, self._get_elapsed_s(), get_node_price(self._types, new))
-        self._nodes_by_claim |= {owner.name: new.name for owner in new.metadata.owner_references}
+        else:
+            self._costs.start(new.name, self._get_elapsed_s(), get_node_price(self._types, new))
 
     def take_sample(self) -> None:
         head_to_head.check_running(self._karpenter)
@@ -106,14 +104,13 @@ class Recorder:
         cost = self._costs.report("", self._before, self._get_elapsed_s())
         assert not cost.unpriced, f"nodes without a price: {cost.unpriced}"
         claims = head_to_head.list_provisioned_claims(self._karpenter)
-        provisioned = {self._nodes_by_claim.get(claim) for claim in claims}
         return self._meter.get_downtime()._asdict() | {
             "nodes": len(self._costs.running),
             "usd_per_h": cost.usd_per_h_after,
             "spent_usd": cost.spent_usd,
             "evictions": len(self._meter.evicted),
             "provisioned_nodes": len(claims),
-            "unplanned_nodes": len(self._meter.first_used_by_replacement & provisioned),
+            "unplanned_nodes": len(self._meter.launched_for_moves.intersection(claims)),
         }
 
     def get_result(self) -> dict[str, Any]:
@@ -153,7 +150,10 @@ async def _record(recorders: dict[str, Recorder], minutes: int, label: str) -> d
 
 
 async def _drive(trace: Trace, api: Api) -> None:
-    patch = {"spec": {"disruption": objects.CONSOLIDATION}}
+    # The budgets must stay as they are, since adopting the pool added one that stops Karpenter.
+    patch = {
+        "spec": {"disruption": {"consolidateAfter": objects.CONSOLIDATION["consolidateAfter"]}}
+    }
     await api.patch(kinds.NODE_POOLS.ref(objects.POOL), patch)
     await objects.send_events(trace, api, SystemClock())
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from xml.etree import ElementTree as ET
 
 import pytest
 import yaml
 
-from tests.bench import head_to_head, interruption, page
+from tests.bench import head_to_head, interruption, page, replay, trace_head_to_head
 from tests.bench.__main__ import format_figure, format_number
 from tests.bench.engine import BENCHMARKS
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
@@ -92,6 +93,7 @@ def test_page_counts_goals_and_explains_misses() -> None:
     assert "some, some, some" in text
     assert "| minor |" not in text
     assert "(`planning`" not in text
+    assert "`planning`" in text.partition("No run of")[2]
 
 
 def test_unexplained_missed_goal_fails(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -110,14 +112,12 @@ def test_key_figures_and_explained_misses_are_published() -> None:
     assert [
         (name, figure)
         for name, figure in (*named, *page.MISS_REASONS)
-        if figure not in page.load_figures(PUBLISHED[name])
+        if name in PUBLISHED and figure not in page.load_figures(PUBLISHED[name])
     ] == []
 
 
 def test_page_matches_published_results() -> None:
-    missing = {"head-to-head"} if page.NO_HEAD_TO_HEAD in page.PAGE.read_text() else set()
-
-    assert set(PUBLISHED) == {benchmark.name for benchmark in page.BENCHMARKS} - missing
+    assert {*PUBLISHED, *page.KEY_FIGURES} <= {benchmark.name for benchmark in page.BENCHMARKS}
     assert page.PAGE.read_text() == page.render_page(PUBLISHED), "run `make performance`"
     assert page.UNKNOWN not in page.PAGE.read_text()
 
@@ -157,3 +157,35 @@ def test_head_to_head_counts_from_the_start_and_has_a_column_for_each_controller
     assert "| unplanned nodes | 3 | 0 |" in text
     assert "| CPU time | 2 s | 3 s |" in text
     assert "unmoor: CPU time" in {figure.name for figure in figures if not figure.is_met}
+
+
+def test_trace_head_to_head_is_published_with_its_spread_and_chart(tmp_path: Path) -> None:
+    def totals(spent_usd, evictions):
+        measured = {"spent_usd": spent_usd, "evictions": evictions, "nodes_before": 46}
+        prices = [(0, 20), (900, 20), (1800.1, 2 * spent_usd)]
+        return dict.fromkeys(trace_head_to_head.TOTALS, 0) | measured | {"prices": prices}
+
+    seeds = {
+        "1": {"Karpenter": totals(10, 100), "unmoor": totals(8, 50), "load": 1},
+        "2": {"Karpenter": totals(10, 300), "unmoor": totals(9, 330), "load": 1},
+    }
+    raw = {"minutes": 30, "seeds": seeds}
+    record = make_record(*trace_head_to_head.read(raw)) | {"raw": raw}
+    (tmp_path / "measured.json").write_text(json.dumps({trace_head_to_head.NAME: record}))
+
+    assert page.write_page(tmp_path / "measured.json", tmp_path / "page.md") == 0
+    text = (tmp_path / "page.md").read_text()
+    assert "| spend | 10 USD | 8.5 USD | 0.85 (0.8 to 0.9) |" in text
+    assert "| evictions | 200 | 190 | 0.95 (0.5 to 1.1) |" in text
+    lines = ET.parse(tmp_path / page.CHART).findall(".//{*}polyline")  # noqa: S314 - own output
+    heights = [[float(p.split(",")[1]) for p in line.get("points").split()] for line in lines]
+    assert [last > first for first, _, last in heights] == [False, True, False, True]
+
+
+@pytest.mark.slow
+def test_trace_benchmark_has_its_key_figures() -> None:
+    size = BenchSize(trace_seeds="1", trace_minutes=1, trace_deployments=3)
+    figures = {figure.name: figure.value for figure in replay.read_traces(replay.run_traces(size))}
+
+    assert set(page.KEY_FIGURES["trace"]) <= set(figures)
+    assert figures["openb: spend"] > figures["services: spend"] > 0

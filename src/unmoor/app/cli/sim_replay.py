@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
 from math import ceil
@@ -142,6 +143,7 @@ def replay(
     else:
         scenario = run.ReplayScenario(**options | {"trace": ""})
         snapshot = read_snapshot(source, keeps_raw=True, edits=edits)
+    gc.freeze()  # The snapshot lives until exit, so collections need not visit it.
     with status_line() as progress:
         report = virtual_time.run(run.replay(snapshot, scenario, progress))
     unmet = list(expectations.find_unmet(expected, report, snapshot.store))

@@ -154,8 +154,8 @@ class _Recorder:
         origins = self._meter.origins if is_trace else env.successors.origin
         self.watcher = ViolationWatcher(env, origins)
         self.samples: list[PriceSample] = []
-        self._provisioned: dict[str, str] = {}
-        """The node of each NodeClaim that was created outside a command; "" until it registers."""
+        self._provisioned: set[str] = set()
+        """The names of the NodeClaims that were created outside a command."""
         self._commands: dict[str, ReplayedCommand] = {}
         self._last_command_end_s = 0
         self._crashes: dict[str, None] = {}
@@ -181,15 +181,11 @@ class _Recorder:
             PriceSample(round(now_s), nodes, cost.usd_per_h_after, cost.spent_usd, evictions)
         )
 
-    def _on_node_claim(self, old: NodeClaim | None, new: NodeClaim) -> None:
-        is_provisioned = old is None and names.REPLACEMENT_FOR not in new.metadata.annotations
-        if is_provisioned or new.uid in self._provisioned:
-            self._provisioned[new.uid] = new.node_name
-
     def _on_change(self, kind: str, old: Any, new: Any) -> None:
         """Bill a machine from its launch. A node and its instance have the same name."""
-        if kind == kinds.NODE_CLAIMS.kind and new is not None:
-            self._on_node_claim(old, new)
+        is_new_claim = old is None and isinstance(new, NodeClaim)
+        if is_new_claim and names.REPLACEMENT_FOR not in new.metadata.annotations:
+            self._provisioned.add(new.name)
         if kind not in {"Node", "Instance"}:
             return
         now_s = self._env.clock.now().mono
@@ -227,7 +223,6 @@ class _Recorder:
         violations = tuple(self.watcher.violations.values())
         stuck = sorted({*env.successors.errors.values()})
         downtime = self._meter.get_downtime()
-        unplanned = self._meter.first_used_by_replacement.intersection(self._provisioned.values())
         return ReplayReport(
             scenario=scenario,
             stats=ReplayStats(
@@ -251,7 +246,7 @@ class _Recorder:
                 single_replica_downtime_seconds=round(downtime.single_replica_s),
                 multi_replica_downtime_seconds=round(downtime.multi_replica_s),
                 provisioned_nodes=len(self._provisioned),
-                unplanned_nodes=len(unplanned),
+                unplanned_nodes=len(self._meter.launched_for_moves & self._provisioned),
             ),
             violation_counts={
                 kind: sum(v.kind is kind for v in violations) for kind in ViolationKind

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any, NamedTuple
 
-from unmoor.model import kinds
+from unmoor.model import kinds, names
 from unmoor.model.core.meta import Key, find_condition
 from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.policy.termination.last_replica import Workload, get_workload
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Clock
@@ -27,8 +28,8 @@ class Downtime(NamedTuple):
 class WorkloadMeter:
     """Follows evictions, replacement pods and outages. DaemonSet and static pods do not count.
 
-    The store must have the pods, ReplicaSets and Deployments. A workload that has no ready pod at
-    the start is not down until it has had one.
+    The store must have the nodes, NodeClaims, pods, ReplicaSets and Deployments. A workload that
+    has no ready pod at the start is not down until it has had one.
     """
 
     def __init__(self, store: Store, clock: Clock) -> None:
@@ -37,8 +38,13 @@ class WorkloadMeter:
         """The UIDs of the pods that the API server marked as evicted."""
         self.origins: dict[Key, Key] = {}
         """Maps each replacement pod to the first pod in its chain of evictions."""
-        self.first_used_by_replacement: set[str] = set()
-        """The new nodes whose first pod replaced an evicted one."""
+        self.launched_for_moves: set[str] = set()
+        """The names of the NodeClaims that evictions made necessary, rather than new demand.
+
+        Such a NodeClaim was created during a disruption while no other pod was waiting for a node,
+        or its first pod is a replacement that had been unschedulable.
+        """
+        self._unschedulable: set[str] = set()
         self._used_nodes = {name for _, name in store.all(kinds.NODES)}
         self._unreplaced: defaultdict[str, list[tuple[float, Key]]] = defaultdict(list)
         self._ready: defaultdict[str, set[str]] = defaultdict(set)
@@ -62,19 +68,36 @@ class WorkloadMeter:
         )
 
     def _on_change(self, kind: str, old: Any, new: Any) -> None:
+        if isinstance(new, NodeClaim) and old is None and self._are_only_moves_waiting():
+            self.launched_for_moves.add(new.name)
         if kind != kinds.PODS.kind or (pod := new or old).is_daemon_or_static:
             return
         if old is not None and new is not None and old.uid != new.uid:
             self._on_change(kind, old, None)
             old = None
         self._track_eviction(pod, is_new=old is None)
-        if pod.node_name and pod.node_name not in self._used_nodes:
-            self._used_nodes.add(pod.node_name)
-            if pod.key in self.origins:
-                self.first_used_by_replacement.add(pod.node_name)
+        self._track_binding(pod)
         self._track_readiness(
             pod, is_ready=new is not None and pod.is_ready and not pod.is_deleting
         )
+
+    def _are_only_moves_waiting(self) -> bool:
+        if waiting := [p for p in self._store.pods_without_node() if not p.is_daemon_or_static]:
+            return all(pod.key in self.origins for pod in waiting)
+        return any(
+            node.is_deleting or node.disruption or node.has_taint(names.KARPENTER_DISRUPTED)
+            for node in self._store.all(kinds.NODES).values()
+        )
+
+    def _track_binding(self, pod: Pod) -> None:
+        if pod.is_unschedulable and pod.key in self.origins:
+            self._unschedulable.add(pod.uid)
+        if pod.node_name and pod.node_name not in self._used_nodes:
+            self._used_nodes.add(pod.node_name)
+            node = self._store.node(pod.node_name)
+            node_claim = self._store.node_claim_for_node(node) if node else None
+            if node_claim and pod.uid in self._unschedulable:
+                self.launched_for_moves.add(node_claim.name)
 
     def _track_eviction(self, pod: Pod, *, is_new: bool) -> None:
         now_s, owner = self._clock.now().mono, pod.metadata.controller
