@@ -40,6 +40,7 @@ class HistoryEntry(ReportStruct):
     unplaced_pods: tuple[str, ...]
     message: str
     stalled: Stall | None = None
+    outcome: str = ""
 
 
 class HistoryTotals(ReportStruct):
@@ -59,8 +60,13 @@ class HistoryTotals(ReportStruct):
 
 def list_entries(view: View, since: datetime | None = None) -> tuple[HistoryEntry, ...]:
     """Return the commands, oldest first, except those that finished before ``since``."""
-    ordered = map(build_entry, sorted(view.sorted(DISRUPTIONS), key=lambda c: c.sort_key))
-    return tuple(e for e in ordered if since is None or (e.finished_at or since) >= since)
+    return tuple(map(build_entry, list_commands(view, since)))
+
+
+def list_commands(view: View, since: datetime | None = None) -> list[Disruption]:
+    """Return the Disruptions that ``list_entries`` describes."""
+    ordered = sorted(view.all(DISRUPTIONS).values(), key=lambda c: c.sort_key)
+    return [c for c in ordered if since is None or (c.status.finished_at or since) >= since]
 
 
 def sum_entries(entries: Iterable[HistoryEntry]) -> HistoryTotals:
@@ -106,6 +112,7 @@ def build_entry(command: Disruption) -> HistoryEntry:
         unplaced_pods=tuple(sorted(status.unschedulable.values())),
         message=status.message,
         stalled=command.stall,
+        outcome=command.status.outcome,
     )
 
 

@@ -28,8 +28,10 @@ def begin(argv: Sequence[str]) -> None:
     global _last_line  # noqa: PLW0603 - signal handlers belong to the whole process
     if not _starts_service(argv):
         return
-    is_text = "--log-format=text" in argv or ("--log-format", "text") in pairwise(argv)
-    _last_line = _TEXT_LINE if is_text else _JSON_LINE
+    words = [part for word in argv for part in word.split("=", 1)]
+    log_format = dict(pairwise(words)).get("--log-format", "auto")
+    is_json = log_format == "json" or (log_format == "auto" and not os.isatty(2))
+    _last_line = _JSON_LINE if is_json else _TEXT_LINE
     for signum in (signal.SIGTERM, signal.SIGINT):
         signal.signal(signum, lambda *_: exit_if_starting())
 

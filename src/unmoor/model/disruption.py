@@ -31,7 +31,9 @@ class DisruptionPhase(StrEnum):
     WORKLOAD_RECOVERY = "Settling"
     """The nodes are gone, but not all evicted workloads are ready again."""
     OBSERVED = "Observed"
-    """The command is only reported, not executed. It stays here while the decision is valid."""
+    """The command is only reported, not executed. It stays here while the decision is valid, and
+    also if it ends because something else removes its nodes.
+    """
     SUCCEEDED = "Succeeded"
     CANCELLED = "Cancelled"
 
@@ -47,6 +49,13 @@ class DisruptedNode(Struct):
     uid: str
     node_claim: str = field(default="", name="machine")
     node_claim_uid: str = field(default="", name="machineUID")
+
+
+class PoolShare(Struct):
+    """A command's nodes in one pool, with their total price ("" if unknown)."""
+
+    nodes: tuple[str, ...] = ()
+    price_usd_per_hour: str = field(default="", name="priceUSDPerHour")
 
 
 class MovedOwner(Struct):
@@ -100,6 +109,7 @@ class DisruptionSpec(Struct):
     truncated to limit the object's size.
     ``moved_pods``: the number of pods to evict, including those left out of ``moves``.
     ``revisions``: the template revision of each pool in whose rollout it takes part.
+    ``node_pools``: the nodes by pool, which the history needs after they are gone.
     """
 
     method: str = ""
@@ -116,6 +126,7 @@ class DisruptionSpec(Struct):
     moves: dict[str, tuple[str, ...]] = {}
     moved: tuple[MovedOwner, ...] = ()
     revisions: dict[str, str] = {}
+    node_pools: dict[str, PoolShare] = {}
 
 
 class ExclusionReason(StrEnum):
@@ -206,6 +217,17 @@ class Health(Struct):
         return self.result in {HealthResult.NODE_NOT_READY, HealthResult.POD_NOT_READY}
 
 
+class ObservedOutcome(StrEnum):
+    """How an observed command ended."""
+
+    MATCHED = "Matched"
+    """Something else, usually Karpenter, removed all of its nodes."""
+    PARTLY_MATCHED = "PartlyMatched"
+    """Something else removed some of its nodes."""
+    WITHDRAWN = "Withdrawn"
+    """The same decision would no longer be made."""
+
+
 class DisruptionStatus(Struct):
     """The progress of a Disruption.
 
@@ -219,6 +241,8 @@ class DisruptionStatus(Struct):
     ``evict_first``: the owners whose pods must be scheduled before other pods are evicted.
     ``health``: the result for each pool in ``spec.revisions``, once it is known.
     ``last_unready_at``: when a new node or a moved pod was last seen unready during the bake time.
+    ``outcome``: an ``ObservedOutcome``, once an observed command has ended.
+    ``matched_nodes``: the nodes of an observed command that something else removed.
     """
 
     phase: DisruptionPhase = DisruptionPhase.PENDING
@@ -237,6 +261,8 @@ class DisruptionStatus(Struct):
     stalled: Stall | None = None
     health: dict[str, Health] = {}
     last_unready_at: datetime | None = None
+    outcome: str = ""
+    matched_nodes: tuple[str, ...] = ()
 
 
 class Disruption(Object):
@@ -258,6 +284,18 @@ class Disruption(Object):
         return self.spec.is_observed or self.phase is DisruptionPhase.OBSERVED
 
     @property
+    def is_matched(self) -> bool:
+        """Whether an observed command ended because something else removed one of its nodes.
+
+        This does not read ``status.outcome``, which the API server drops if the CRD is outdated.
+        """
+        return self.phase is DisruptionPhase.OBSERVED and self.status.finished_at is not None
+
+    @property
+    def is_finished(self) -> bool:
+        return self.phase.is_final or self.is_matched
+
+    @property
     def is_running(self) -> bool:
         return not (self.phase.is_final or self.is_deleting or self.is_observed)
 
@@ -269,7 +307,7 @@ class Disruption(Object):
 
     @property
     def is_active_observation(self) -> bool:
-        return self.is_observed and not (self.phase.is_final or self.is_deleting)
+        return self.is_observed and not (self.is_finished or self.is_deleting)
 
     @property
     def sort_key(self) -> tuple[datetime, datetime, str]:

@@ -98,6 +98,8 @@ async def test_cleans_up_a_running_command_and_can_be_repeated(cluster):
     command = {"method": "consolidation", "nodes": [{"name": "a", "uid": "1"}]}
     await cluster.api.create(Ref("Disruption", "c1"), {"metadata": {"name": "c1"}, "spec": command})
 
+    assert cluster.get("Disruption", "c1")["status"] == {"phase": "Pending"}  # the CRD's default
+
     _, preview, _ = await cluster.run("uninstall", "--dry-run", "-o", "json")
     assert cluster.verbs == {"list"}
     code, out, _ = await cluster.run("uninstall", "--yes", "-o", "json")
@@ -116,6 +118,8 @@ async def test_cleans_up_a_running_command_and_can_be_repeated(cluster):
     _, again, _ = await cluster.run("uninstall", "--yes")
     assert "nodeclaim/spare is an unused replacement for c1; aws:///a/i-spare is billed" in again
     assert "No changes." in again
+    assert "the Disruption CRD and 1 Disruption remain" in again
+    assert "kubectl delete crd disruptions.unmoor.dev" in again
 
 
 async def test_beside_karpenter_releases_pools_and_keeps_its_finalizers(cluster):

@@ -20,7 +20,7 @@ from unmoor.app.snapshot.loader import from_files
 from unmoor.app.ui import worker
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
-from unmoor.model.kinds import PODS
+from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, PODS
 from unmoor.runtime.ports import Undecodable
 
 pytestmark = pytest.mark.slow
@@ -50,6 +50,22 @@ def test_worker_plans_the_view_that_it_was_sent() -> None:
     plan = build_plan(view, moment, scope)
     assert plan.commands
     assert replace(plan, bound=None) == replace(build_plan(store, moment, scope), bound=None)
+
+
+@pytest.mark.parametrize("is_beside", [False, True])
+def test_plan_of_an_observer_shows_what_it_would_do(*, is_beside: bool) -> None:
+    snapshot = from_files([find_example("sample-eks.json.gz")])
+    store = snapshot.store
+    store.identity = replace(store.identity, is_observing=True, is_beside=is_beside)
+    for pool in store.sorted(NODE_POOLS) if is_beside else ():
+        pool.metadata.annotations.update(dict.fromkeys(names.KARPENTER_POOL_HASHES, "1"))
+    for claim in store.sorted(NODE_CLAIMS) if is_beside else ():
+        del claim.metadata.annotations[names.MANAGED_BY]
+    sent = b"".join(worker.encode_input(store.freeze(), snapshot.moment, "catalog", []))
+
+    view, moment, _ = worker.decode_input(io.BytesIO(sent))
+
+    assert build_plan(view, moment, PlanScope(steps=1)).commands
 
 
 @pytest.mark.parametrize(
@@ -85,6 +101,24 @@ async def test_page_shows_why_a_node_is_blocked(
     assert data["nodes"][0]["price"] > 0
     assert "<b>audit</b>" in data["nodes"][0]["keepReason"]
     assert "<b>audit" not in page
+
+
+async def test_status_has_the_savings_of_each_pool(cluster: LoopbackCluster) -> None:
+    ref = Ref("Disruption", "c-1")
+    spec = {"nodes": [{"name": "a", "uid": "a"}], "nodePools": {"web": {"nodes": ["a"]}}}
+    actual = {"nodes": [{"name": "a", "priceUSDPerHour": "0.4"}]}
+    done = {"phase": "Succeeded", "finishedAt": "2020-01-01T00:30:00Z", "actual": actual}
+    await cluster.api.create(ref, {"metadata": {"name": ref.name}, "spec": spec})
+    await cluster.api.patch(ref, {"status": done}, subresource="status")
+
+    async with run_controller(cluster, "--ui-port=0") as unmoor:
+        await unmoor.wait_for_log(cluster, "read the cluster")
+        pools = (await get_status(unmoor))["pools"]
+
+    assert pools[0]["text"].startswith("In pool web, 1 command lowered the cost by 0.4 USD/h")
+    assert [(p["label"], p["totalPerHour"]) for p in pools[0]["periods"]] == [
+        ("2020-01-01 00:00", 0.4)
+    ]
 
 
 async def test_refuses_other_hosts_and_methods_and_stops_while_planning(

@@ -185,18 +185,45 @@ def test_command_is_cancelled_when_no_longer_valid() -> None:
     [command] = commands(env)
     assert command.phase is DisruptionPhase.CANCELLED
     assert command.status.message.startswith("observed only: ")
+    assert command.status.outcome == "Withdrawn"
     assert command.status.finished_at is not None
 
 
-def test_command_is_cancelled_when_its_node_is_gone() -> None:
+def test_command_is_matched_and_not_cancelled_when_its_node_is_gone() -> None:
     env = observing_env(BY_PROCESS, node("a", SMALL))
     env.run(DISRUPTION, for_s=30)
     env.drop(env.view.node("a"))
     env.run(DISRUPTION, for_s=30)
 
     [command] = commands(env)
-    assert command.status.message == "observed only: node a no longer exists"
-    assert phases(env) == ["Cancelled"]
+    assert command.status.message == "observed only: something else removed a too"
+    assert (command.phase, command.status.outcome) == ("Observed", "Matched")
+    assert not command.is_active_observation
+
+    env.view.settings = Settings(disruption_history_limit=0)
+    env.run(DISRUPTION, for_s=30)
+    assert commands(env) == []
+
+
+def test_nodes_that_a_match_leaves_are_proposed_again() -> None:
+    env = observing_env(BY_PROCESS, node("a", SMALL), node("b", SMALL))
+    env.run(DISRUPTION, for_s=30)
+    env.drop(env.view.node("a"))
+    env.run(DISRUPTION, for_s=30)
+
+    first, second = sorted(commands(env), key=lambda cmd: cmd.sort_key)
+    assert (first.status.outcome, first.status.matched_nodes) == ("PartlyMatched", ("a",))
+    assert second.is_active_observation
+    assert second.spec.node_pools["default"].nodes == ("b",)
+
+
+def test_first_command_waits_for_prices_even_if_it_needs_no_simulation() -> None:
+    pool = consolidating_pool(consolidation=None, ttlSecondsAfterEmpty=0)
+    env = make_env(pool, node("a", SMALL), **BY_PROCESS)
+    env.run(*OBSERVE_ONLY, for_s=30)
+
+    [command] = commands(env)
+    assert float(command.spec.saving_per_hour) > 0
 
 
 def test_restart_creates_no_duplicate() -> None:

@@ -12,7 +12,8 @@ from tests.support.lifecycle.replacements import RECONCILERS, deleted_nodes
 from tests.support.policy.priced_cluster import SMALL, node, pod
 from unmoor.analysis import history
 from unmoor.analysis.explain.disruption import explain_disruption
-from unmoor.app.render.reports import format_history
+from unmoor.analysis.pool_history import PoolHistory
+from unmoor.app.render.history_text import format_history
 from unmoor.lifecycle.disruption import record
 from unmoor.lifecycle.effects import Delete
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, StallReason
@@ -63,7 +64,7 @@ def test_an_exhausted_pdb_stalls_only_its_own_command() -> None:
     assert "is stalled: pod shop/web-1" in explain_disruption(env.view, env.moment, command).answer
     entries = history.list_entries(env.view)
     assert "stalled: pod shop/web-1" in " ".join(
-        format_history(entries, history.sum_entries(entries))
+        format_history(entries, history.sum_entries(entries), PoolHistory())
     )
 
     env.restart()

@@ -126,6 +126,7 @@ def test_disruption_printer_columns() -> None:
         "Replacements",
         "USD per hour saved",
         "Phase",
+        "Outcome",
         "Age",
         "Reason",
         "Message",

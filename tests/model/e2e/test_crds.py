@@ -118,11 +118,12 @@ def test_columns_are_readable(plane: ControlPlane) -> None:
     )  # fmt: skip
 
     shown = plane.kubectl("get", "disrupt").stdout.split()
-    assert shown[:11] == [
+    assert shown[:12] == [
         "NAME", "METHOD", "ACTION", "NODES", "REPLACEMENTS", "USD", "PER", "HOUR", "SAVED",
-        "PHASE", "AGE",
+        "PHASE", "OUTCOME", "AGE",
     ]  # fmt: skip
-    assert shown[11:17] == ["drift-n1", "drift", "replace", "n1", "m5.large", "0.0864"]
+    assert shown[12:18] == ["drift-n1", "drift", "replace", "n1", "m5.large", "0.0864"]
+    assert shown[18] == "Pending"
     header, row = plane.kubectl("get", "machines", "--output=wide").stdout.splitlines()
     assert header.split() == [
         "NAME", "TYPE", "ZONE", "NODE", "READY", "AGE", "CAPACITY", "PROVISIONER", "TEMPLATE",

@@ -72,6 +72,8 @@ def _is_draining(command: Disruption, node: Node) -> bool:
 
 
 def _describe_state(command: Disruption) -> str:
+    if command.is_matched:
+        return "was only observed, and ended when something else removed its nodes"
     if command.is_observed:
         return "was only observed: nothing was changed"
     if command.stall:

@@ -23,16 +23,30 @@ from unmoor.app.cli.source_options import SourceOptions, read_snapshot, source_o
 @source_options
 @output_option
 def history(since: float | None, node: str, source: SourceOptions, output: str) -> None:
-    """List past commands with predicted and actual savings, duration and pods moved.
+    """Sum up what unmoor saved, or would have saved, and list its commands.
 
-    Reads the Disruption objects that the controller keeps. Read-only.
+    For each observed pool it shows what unmoor would have saved, which nodes Karpenter removed too,
+    and what blocks the others. For each adopted pool it shows the savings over time. Reads the
+    Disruption objects that the controller keeps. Read-only.
     """
-    from unmoor.analysis.history import list_entries, sum_entries  # noqa: PLC0415
-    from unmoor.app.render import reports  # noqa: PLC0415 - heavy
+    from unmoor.analysis import pool_history  # noqa: PLC0415 - heavy
+    from unmoor.analysis.history import build_entry, list_commands, sum_entries  # noqa: PLC0415
+    from unmoor.app.render import history_text, reports  # noqa: PLC0415 - heavy
 
     snapshot = read_snapshot(source)
     start = None if since is None else snapshot.moment.plus(-since)
-    entries = [e for e in list_entries(snapshot.store, start) if not node or node in e.nodes]
+    view, moment = snapshot.store, snapshot.moment
+    commands = [
+        c
+        for c in list_commands(view, start)
+        if not node or any(n.name == node for n in c.spec.nodes)
+    ]
+    entries = [build_entry(command) for command in commands]
     totals = sum_entries(entries)
-    report = {"commands": entries, "totals": totals}
-    reports.print_report(snapshot, output, report, reports.format_history(entries, totals))
+    pools = pool_history.summarize(view, commands, moment, since=start)
+    if not node:
+        pools = pool_history.add_blockers(pools, view, moment)
+    report = {"commands": entries, "totals": totals, "pools": pools}
+    reports.print_report(
+        snapshot, output, report, history_text.format_history(entries, totals, pools)
+    )

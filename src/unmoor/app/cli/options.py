@@ -139,7 +139,14 @@ def cluster_options(function: F) -> F:
 
 def log_options(function: F) -> F:
     function = click.option(
-        "--log-format", type=click.Choice(["json", "text"]), default="json", show_default=True
+        "--log-format",
+        type=click.Choice(["auto", "json", "text", "terminal"]),
+        default="auto",
+        show_default=True,
+        help=(
+            "json and text write one line per entry, and terminal is laid out for reading. auto "
+            "chooses terminal if stderr is one, and json otherwise."
+        ),
     )(function)
     levels = click.Choice(["debug", "info", "warning", "error"])
     return click.option("--log-level", type=levels, default="info", show_default=True)(function)

@@ -63,7 +63,7 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
         "unmoor run --mode beside --observe --karpenter-metrics leader",
         "unmoor run --cluster-name shop",
         "unmoor run --cluster-name shop --cloud aws",
-        "unmoor run --context kind --cloud simulated --cluster-name shop --log-format text",
+        "unmoor run --context kind --cloud simulated --cluster-name shop --log-level debug",
         "unmoor run --cluster-name shop --cloud simulated --prices prices.csv --keep-rest",
         "unmoor run --cluster-name shop --cloud simulated --observe",
         "unmoor run --cluster-name shop --metrics-port 0 --health-port 0",

@@ -29,6 +29,8 @@ class ServiceOutput:
     def __init__(self, output: str, log_level: str, log_format: str) -> None:
         from unmoor.app.observability import logging  # noqa: PLC0415 - heavy
 
+        if log_format == "auto":
+            log_format = "terminal" if os.isatty(2) else "json"
         logging.configure_logging(level=log_level, log_format=log_format)
         logging.capture_library_output()
         self._output, self._log = output, logging.log

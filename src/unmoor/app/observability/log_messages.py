@@ -170,7 +170,8 @@ def _format_patch(effect: Patch, view: View | None) -> LogLine:
         if sample_name in sample_names:
             return "debug", f"{kind} {message}", fields
     if effect.ref.kind == DISRUPTIONS.kind and "finishedAt" in status:
-        return "info", "disruption ended", {**fields, "phase": str(status.get("phase", ""))}
+        ending = {key: str(status[key]) for key in ("phase", "outcome") if key in status}
+        return "info", "disruption ended", {**fields, **ending}
     if "unschedulable" in spec:
         verb = "cordoned" if spec["unschedulable"] else "uncordoned"
         return "info", f"{verb} {kind}", fields

@@ -1,8 +1,8 @@
 """Structured logging of the controller's steps, with deduplication.
 
-Output is JSON lines or text. An unchanged verdict, effect failure or crash is logged once per log
-deduplication interval (a day by default). A crash is logged with the recent steps for the same key.
-Object bodies are never logged, and effects carry no secrets.
+Output is JSON lines, text lines, or a layout for terminals. An unchanged verdict, effect failure or
+crash is logged once per log deduplication interval (a day by default). A crash is logged with the
+recent steps for the same key. Object bodies are never logged, and effects carry no secrets.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ import structlog
 
 from unmoor.app.observability import log_messages
 from unmoor.app.observability.log_messages import DISRUPTION_RECONCILER, Fields
+from unmoor.app.observability.terminal_log import render_entry
 from unmoor.lifecycle.effects import (
     Acknowledge,
     AnyEffect,
@@ -100,14 +101,16 @@ log = structlog.get_logger()
 
 
 def configure_logging(*, level: str, log_format: str, stream: TextIO | None = None) -> None:
-    """Set up structlog for this process. ``log_format`` is "json" or "text"."""
+    """Set up structlog for this process. ``log_format`` is "json", "text" or "terminal"."""
     shared: list[Any] = [
         structlog.processors.add_log_level,
         structlog.processors.TimeStamper(fmt="iso", utc=True, key="time"),
         structlog.processors.format_exc_info,
         _truncate_fields,
     ]
-    renderer: Any = _render_json if log_format == "json" else _render_text
+    renderer: Any = {"json": _render_json, "text": _render_text, "terminal": render_entry}[
+        log_format
+    ]
     structlog.configure(
         processors=[*shared, renderer],
         wrapper_class=structlog.make_filtering_bound_logger(getattr(logging, level.upper())),

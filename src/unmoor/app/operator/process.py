@@ -21,6 +21,7 @@ from unmoor.app.observability.cloud_metrics import MeteredCloud
 from unmoor.app.observability.logging import LogObserver
 from unmoor.app.observability.metrics import Metrics
 from unmoor.app.observability.pod_startup import PodStartupObserver
+from unmoor.app.observability.pool_log import PoolLog, log_pools
 from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog, check_crds, log_handover
 from unmoor.app.operator.permissions import WritePermissions, list_writes
 from unmoor.app.operator.probes import BoundPorts, ProbeHandlers, serve_probes
@@ -140,7 +141,7 @@ def import_deferred_modules() -> None:
 async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> None:
     """Run until cancelled. ``on_bound`` receives the bound ports."""
     clock, notifier = SystemClock(), SystemdNotifier()
-    metrics, log_observer = Metrics(clock), LogObserver(clock)
+    metrics, log_observer, pool_log = Metrics(clock), LogObserver(clock), PoolLog()
     async with AsyncExitStack() as stack:
         api = await stack.enter_async_context(connect(options.kubeconfig, options.context, clock))
         api.clock_skew.on_skew = log_observer.log_clock_skew
@@ -164,7 +165,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
                 jitter=Random().random,
             ),
             _build_operator_options(options, initial_settings),
-            observers=(log_observer, metrics),
+            observers=(log_observer, pool_log, metrics),
             report=log_observer.log_informer_error,
             on_leadership=_make_leadership_callback(
                 notifier, readiness, "observing" if options.observe else "leading"
@@ -173,7 +174,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         )
         if catalog is not None:
             catalog.attach(controller.store, controller.ports.executor)
-        live.view = log_observer.view = controller.store
+        live.view = log_observer.view = pool_log.view = controller.store
         log_observer.trace = controller.trace
         _attach_metrics(metrics, controller, clock)
         _log_startup(options, controller)
@@ -288,7 +289,7 @@ async def _run_controller(
             tasks.create_task(readiness.run(controller.ports.clock))
             tasks.create_task(notifier.keep_alive(controller.ports.clock))
             tasks.create_task(pause_gc_until_synced(controller.informer))
-            tasks.create_task(_warn_on_unmanaged_claims(controller, options))
+            tasks.create_task(_log_cluster_state(controller, options))
             await controller.run(reconcilers)
     except* Failure as failures:
         raise failures.exceptions[0] from None
@@ -347,8 +348,9 @@ def _log_startup(options: RunOptions, controller: Operator) -> None:
         log.warning("some prices were ignored", problem=options.price_warning)
 
 
-async def _warn_on_unmanaged_claims(controller: Operator, options: RunOptions) -> None:
+async def _log_cluster_state(controller: Operator, options: RunOptions) -> None:
     await controller.informer.wait_synced()
+    log_pools(controller.store)
     if options.beside:
         log_handover(controller.store)
         return

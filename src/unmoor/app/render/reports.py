@@ -1,4 +1,4 @@
-"""Renders explanations, findings and history as text, with the same content as the JSON."""
+"""Renders explanations and findings as text, with the same content as the JSON."""
 
 from __future__ import annotations
 
@@ -19,19 +19,15 @@ from unmoor.analysis.explain.schema import (
     UnschedulablePod,
 )
 from unmoor.analysis.explain.shutdown import ShutdownExplanation
-from unmoor.analysis.history import HistoryEntry, HistoryTotals
 from unmoor.app import terminal
 from unmoor.app.render import shutdown_timeline
 from unmoor.app.render.json_output import print_json
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model.core.meta import JSON
-from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import (
-    format_cost,
     format_names,
     format_price_book,
-    format_usd,
     join_limited,
     pluralize,
 )
@@ -66,11 +62,11 @@ def _print_text(source: JSON, lines: Iterable[str]) -> None:
     head = [] if source["isSafe"] else ["The input is incomplete: see the notes at the end.", ""]
     prices = f"; prices: {source['pricesText']}" if source["pricesText"] else ""
     origin = f"As of {source['at']}, from {source['source']}{prices}."
-    notes = [line for warning in source["warnings"] for line in _wrap("Note: ", warning)]
+    notes = [line for warning in source["warnings"] for line in wrap("Note: ", warning)]
     terminal.echo_lines((*head, *lines, "", origin, *notes))
 
 
-def _wrap(prefix: str, text: str) -> list[str]:
+def wrap(prefix: str, text: str) -> list[str]:
     return textwrap.wrap(
         text,
         WIDTH,
@@ -82,7 +78,7 @@ def _wrap(prefix: str, text: str) -> list[str]:
 
 
 def format_explanation(explanation: Explanation, now: datetime) -> Iterator[str]:
-    yield from _wrap("", explanation.answer)
+    yield from wrap("", explanation.answer)
     if isinstance(explanation, ShutdownExplanation) and explanation.schedule is not None:
         yield from ("", *shutdown_timeline.format_timeline(explanation.schedule))
     if explanation.because:
@@ -93,7 +89,7 @@ def format_explanation(explanation: Explanation, now: datetime) -> Iterator[str]
         yield from _format_unschedulable(pod)
     yield from ("", f"About {explanation.object}") if explanation.facts else ()
     for name, text in explanation.facts.items():
-        yield from _wrap(f"  {name:<13} ", text)
+        yield from wrap(f"  {name:<13} ", text)
     width = max((len(g.name) for s in explanation.sections for g in s.gates), default=0)
     for section in (section for section in explanation.sections if section.gates):
         yield from _format_section(section, width, now)
@@ -101,7 +97,7 @@ def format_explanation(explanation: Explanation, now: datetime) -> Iterator[str]
         yield from ("", "Planned pod destinations")
     for dest in sorted(set(explanation.moves.values())):
         yield f"  {dest}"
-        yield from _wrap(
+        yield from wrap(
             "    ", join_limited(pod for pod, target in explanation.moves.items() if target == dest)
         )
 
@@ -110,7 +106,7 @@ def _format_section(section: GateSection, width: int, now: datetime) -> Iterator
     yield from ("", section.title)
     for result, gates in groupby(section.gates, key=lambda gate: gate.result):
         if result is GateResult.SKIP:
-            yield from _wrap(
+            yield from wrap(
                 "  -       ", f"not evaluated: {join_limited(gate.name for gate in gates)}"
             )
         else:
@@ -121,14 +117,14 @@ def _format_section(section: GateSection, width: int, now: datetime) -> Iterator
 
 
 def _format_gate(prefix: str, text: str, gate: GateCheck, now: datetime) -> Iterator[str]:
-    yield from _wrap(prefix, text)
+    yield from wrap(prefix, text)
     indent = " " * len(prefix)
     for label, at in (("Since", gate.since), ("Until", gate.until)):
         if at is not None:
             days, rest_s = divmod(round(abs((at - now).total_seconds())), 86_400)
             span = f"{days}d{rest_s // 3600}h" if days else format_duration(rest_s)
             yield f"{indent}{label}: {rfc3339(at)} ({f'in {span}' if at > now else f'{span} ago'})"
-    yield from _wrap(f"{indent}Fix: ", gate.remedy)
+    yield from wrap(f"{indent}Fix: ", gate.remedy)
 
 
 def _format_unschedulable(pod: UnschedulablePod) -> Iterator[str]:
@@ -139,9 +135,9 @@ def _format_unschedulable(pod: UnschedulablePod) -> Iterator[str]:
     for option in pod.destinations:
         yield f"  {option.destination}"
         for missing in option.missing:
-            yield from _wrap("    - ", missing.message)
+            yield from wrap("    - ", missing.message)
     counts = (f"{count:,} by {name}" for name, count in pod.nodes_refusing.items())
-    yield from _wrap("  Nodes filtered out: ", join_limited(counts))
+    yield from wrap("  Nodes filtered out: ", join_limited(counts))
 
 
 def format_findings(findings: Sequence[Finding], *, show_all: bool) -> Iterator[str]:
@@ -161,64 +157,6 @@ def format_findings(findings: Sequence[Finding], *, show_all: bool) -> Iterator[
                 "Nodes:": format_names(finding.nodes),
             }
             for label, text in (parts | {"Fix:": finding.fix}).items():
-                yield from _wrap(f"  {label:<8}", text)
+                yield from wrap(f"  {label:<8}", text)
         if omitted := len(group) - len(shown):
             yield from ("", f"... and {omitted:,} more of {group[0].rule}; --all lists them.")
-
-
-def format_history(entries: Sequence[HistoryEntry], totals: HistoryTotals) -> Iterator[str]:
-    """Yield the totals, then a table of the commands."""
-    if not entries:
-        yield "No commands are recorded. A running unmoor keeps each as a Disruption object."
-        return
-    observed = sum(entry.phase == DisruptionPhase.OBSERVED for entry in entries)
-    if observed < len(entries):
-        yield (
-            f"{totals.succeeded} of {pluralize(len(entries) - observed, 'command')} succeeded: "
-            f"{pluralize(totals.nodes_removed, 'node')} removed, "
-            f"{pluralize(totals.pods_moved, 'pod')} moved."
-        )
-    if observed:
-        yield f"Observe mode recorded {pluralize(observed, 'command')} that did not run."
-    if totals.without_real_saving < totals.succeeded:
-        yield f"Actual saving: {format_cost(totals.real_saving_per_hour)}."
-    if totals.without_real_saving:
-        yield (
-            f"No actual saving is recorded for {pluralize(totals.without_real_saving, 'command')}."
-        )
-    if totals.compared:
-        yield (
-            f"Where a saving was predicted ({pluralize(totals.compared, 'command')}): "
-            f"{format_usd(totals.compared_predicted_per_hour)} USD/h predicted, "
-            f"{format_usd(totals.compared_real_per_hour)} USD/h actual."
-        )
-    header = ("STARTED", "NAME", "PHASE", "DURATION", "NODES", "PODS", "PREDICTED", "ACTUAL")
-    rows = [header, *map(_history_row, entries)]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    yield ""
-    yield from ("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
-    yield "PODS: moved (predicted). Savings in USD/h. More: unmoor explain disruption/NAME"
-    for entry in entries:
-        yield from _wrap(f"{entry.name}: ", entry.message)
-        if entry.stalled:
-            yield from _wrap(f"{entry.name}: ", f"stalled: {entry.stalled.message}")
-        if entry.unplaced_pods:
-            note = (
-                f"a node launched for {format_names(entry.unplaced_pods)} would not be counted in "
-                "ACTUAL"
-            )
-            yield from _wrap(f"{entry.name}: ", note)
-
-
-def _history_row(entry: HistoryEntry) -> tuple[str, ...]:
-    savings = (entry.predicted_saving_per_hour, entry.real_saving_per_hour)
-    nodes = len(entry.nodes)
-    return (
-        rfc3339(entry.started_at) if entry.started_at else "-",
-        entry.name,
-        entry.phase,
-        "-" if entry.duration_seconds is None else format_duration(round(entry.duration_seconds)),
-        f"{nodes - len(entry.left_out)} of {nodes}" if entry.left_out else str(nodes),
-        f"{'-' if entry.pods_moved is None else entry.pods_moved} ({entry.predicted_pods_moved})",
-        *("-" if amount is None else format_usd(amount) for amount in savings),
-    )

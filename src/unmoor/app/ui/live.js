@@ -7,7 +7,7 @@ const usd = (amount) => (amount === null ? "-" : amount.toFixed(3));
 const COLUMNS = {
   Started: (command) => command.startedAt ?? "-",
   Command: (command) => command.name,
-  Phase: (command) => command.phase,
+  Phase: (command) => (command.outcome ? `${command.phase}: ${command.outcome}` : command.phase),
   Nodes: (command) => command.nodes.join(", "),
   "Predicted USD/h": (command) => usd(command.predictedSavingPerHour),
   "Actual USD/h": (command) => usd(command.realSavingPerHour),
@@ -21,6 +21,8 @@ function element(tag, ...children) {
   return created;
 }
 
+const row = (tag, cells) => element("tr", ...cells.map((cell) => element(tag, cell)));
+
 // Redrawing unchanged content would lose the reader's selection and position.
 function hasChanged(id, value) {
   const before = drawn[id];
@@ -31,9 +33,25 @@ function hasChanged(id, value) {
 function drawCommands(id, label, commands) {
   byId(id).firstElementChild.textContent = label;
   if (!hasChanged(id, commands)) return;
-  const row = (tag, cells) => element("tr", ...cells.map((cell) => element(tag, cell)));
   const rows = commands.map((command) => row("td", Object.values(COLUMNS).map((cell) => cell(command))));
   byId(id).lastElementChild.replaceChildren(rows.length ? element("table", row("th", Object.keys(COLUMNS)), ...rows) : "");
+}
+
+function drawPeriods(periods) {
+  const highest = Math.max(...periods.map((period) => period.totalPerHour));
+  const rows = periods.map((period) => {
+    const bar = Object.assign(element("span"), { className: "bar" });
+    bar.style.setProperty("--share", `${highest > 0 ? (100 * Math.max(period.totalPerHour, 0)) / highest : 0}%`);
+    return row("td", [period.label, period.nodesRemoved, usd(period.savingPerHour), usd(period.totalPerHour), bar]);
+  });
+  return element("table", row("th", ["From (UTC)", "Nodes", "USD/h", "Total", ""]), ...rows);
+}
+
+function drawPools(pools) {
+  byId("pools").hidden = !pools.length;
+  if (!hasChanged("pools", pools)) return;
+  const draw = (pool) => element("section", element("p", pool.text), pool.periods.length ? drawPeriods(pool.periods) : "");
+  byId("pools").lastElementChild.replaceChildren(...pools.map(draw));
 }
 
 function showError(text) {
@@ -48,6 +66,7 @@ function draw(status) {
   const next = status.progress ? `Planning: ${status.progress}.` : "Reload for a new one, at most once a minute.";
   byId("status").textContent = `Read-only, from the ${status.role}. ${plan} ${next}`;
   showError(status.error && `Planning failed: ${status.error}`);
+  drawPools(status.pools);
   drawCommands("running", `Running commands: ${status.running.length}`, status.running);
   const older = status.omitted ? ` (${status.omitted} more in unmoor history)` : "";
   drawCommands("past", `Past and observed commands: ${status.past.length}${older}`, status.past);

@@ -1,4 +1,4 @@
-"""Serves the live page on loopback: the plan in a frame, below its age and the latest commands.
+"""Serves the live page on loopback: the plan in a frame, below the savings and latest commands.
 
 There is no authentication; any user who may use ``kubectl port-forward`` on the pod can read it.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 from heapq import nlargest
 from importlib.resources import files
@@ -15,8 +15,10 @@ from importlib.resources import files
 import msgspec
 from aiohttp import web
 
-from unmoor.analysis.history import build_entry
+from unmoor.analysis import pool_history
+from unmoor.analysis.history import build_entry, list_commands
 from unmoor.app.operator.probes import listen
+from unmoor.app.render import history_text
 from unmoor.app.ui.plan_cache import PlanCache
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.runtime.operator import Operator
@@ -72,11 +74,18 @@ async def serve_ui(controller: Operator, port: int, prices: str) -> AsyncIterato
             await asyncio.wait({task})
 
 
+def _encode_pool(
+    sentences: Iterable[str], periods: Sequence[pool_history.SavingsPeriod] = ()
+) -> dict[str, object]:
+    return {"text": " ".join(sentences), "periods": periods}
+
+
 def _encode_status(controller: Operator, plans: PlanCache) -> bytes:
     view, leader, planned_at = controller.store, controller.leader, plans.planned_at
     role = "leader" if leader is None or leader.may_act() else "standby"
     stored = view.all(DISRUPTIONS).values()
     latest = nlargest(MAX_COMMANDS, stored, key=lambda c: (c.is_running, c.sort_key))
+    pools = pool_history.summarize(view, list_commands(view), controller.ports.clock.now())
     return msgspec.json.encode(
         {
             "role": f"{role}, observe mode" if view.identity.is_observing else role,
@@ -86,6 +95,13 @@ def _encode_status(controller: Operator, plans: PlanCache) -> bytes:
             "error": plans.error,
             "running": [build_entry(c) for c in latest if c.is_running],
             "past": [build_entry(c) for c in latest if not c.is_running],
+            "pools": [
+                *(_encode_pool(history_text.describe_observed(pool)) for pool in pools.observed),
+                *(
+                    _encode_pool(history_text.describe_savings(pool), pool.periods)
+                    for pool in pools.savings
+                ),
+            ],
             "omitted": len(stored) - len(latest),
         }
     )

@@ -11,13 +11,20 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import IO, Any
 
+import msgspec
 from msgspec.structs import replace
 
+from unmoor.model import names
+from unmoor.model.core.meta import with_annotations
+from unmoor.model.handover import ZERO_BUDGET
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.model.kinds import KINDS, PODS, for_api
+from unmoor.model.karpenter.node_pool import Budget
+from unmoor.model.kinds import KINDS, NODE_POOLS, PODS, for_api
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.beside.permission import is_handed_over
+from unmoor.policy.modes import get_mode
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Undecodable
 
@@ -65,7 +72,23 @@ def decode_input(stream: IO[bytes]) -> tuple[View, Moment, str]:
                 store.mark_undecodable(KINDS[kind], values[0])
             else:
                 store.put(KINDS[kind], values[0])
+    if identity.is_observing:
+        _stop_observing(store)
     return store, moment, prices
+
+
+def _stop_observing(store: Store) -> None:
+    """Make the view that of a controller which acts on every pool, or its plan would be empty."""
+    store.identity = replace(store.identity, is_observing=False)
+    store.configure(replace(store.settings, require_karpenter_lease=False, apply_only=False))
+    for pool in store.sorted(NODE_POOLS):
+        if get_mode(store.identity).check_disruption(store, pool) and not is_handed_over(pool):
+            disruption = pool.spec.disruption
+            budgets = (*disruption.budgets, msgspec.convert(ZERO_BUDGET, Budget))
+            spec = replace(pool.spec, disruption=replace(disruption, budgets=budgets))
+            store.put(
+                NODE_POOLS, with_annotations(replace(pool, spec=spec), {names.ADOPTED: names.TRUE})
+            )
 
 
 def main() -> None:

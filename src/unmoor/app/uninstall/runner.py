@@ -14,6 +14,7 @@ from unmoor.app.uninstall.findings import Finding, Leftovers
 from unmoor.model import handover, kinds, names
 from unmoor.model.cluster import Lease
 from unmoor.model.core.meta import JSON
+from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import Resource
 from unmoor.policy.karpenter_lease import judge_leases
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
@@ -50,6 +51,8 @@ class Uninstaller:
         self._api, self._clock, self._progress = api, clock, progress
         self._leases: list[Lease] = []
         """The Leases as ``find_controller`` first read them."""
+        self._unserved: set[str] = set()
+        """The kinds whose CRD is not installed."""
 
     async def find_controller(self, *, watches: bool) -> str:
         """Describe the controller that holds a Lease in any namespace, or return "".
@@ -78,6 +81,12 @@ class Uninstaller:
         if status.state == "alive":
             self.notes.append(f"{status.message}, so all finalizers and owner references stay")
         leftovers = await self._read(keeps_finalizers=keeps_finalizers or status.state == "alive")
+        if kinds.DISRUPTIONS.kind not in self._unserved:
+            kept = pluralize(len(leftovers.objects[kinds.DISRUPTIONS.kind]), "Disruption")
+            self.notes.append(
+                f"the Disruption CRD and {kept} remain, for `unmoor history`; remove them with "
+                f"`kubectl delete crd {kinds.DISRUPTIONS.plural}.{kinds.DISRUPTIONS.group}`"
+            )
         for resource in ORDER:
             bodies = leftovers.objects[resource.kind]
             for count, body in enumerate(bodies, start=1):
@@ -161,7 +170,8 @@ class Uninstaller:
                 page = await self._api.list(resource.raw(), limit=PAGE_SIZE, continue_token=token)
             except ApiError as error:
                 if error.code == HTTPStatus.NOT_FOUND and resource.group:
-                    return []  # the CRD is not installed
+                    self._unserved.add(resource.kind)
+                    return []
                 raise
             items += page.items
             if not (token := page.next):

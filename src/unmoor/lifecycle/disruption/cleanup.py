@@ -89,7 +89,7 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     Observe-mode commands are counted separately. Commands that a cooldown, a backoff, a rollout, an
     unrecovered workload or the circuit breaker still depends on are kept regardless of the limit.
     """
-    finished = [command for command in view.sorted(DISRUPTIONS) if command.phase.is_final]
+    finished = [command for command in view.sorted(DISRUPTIONS) if command.is_finished]
     # A replacement NodeClaim's cleanup depends on the outcome of its command.
     referenced = {m.replacement_for for m in replacement_cleanup.find_replacements(view)}
     needed = {*rollout.find_needed_history(view), *LostReplicas(view).list_needed_history()}

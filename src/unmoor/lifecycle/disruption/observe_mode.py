@@ -2,7 +2,8 @@
 
 Each is a ``Disruption`` with ``observed: true``. It stays in phase Observed as long as it would
 still be proposed, assuming that the earlier ones had run, and is then Cancelled with a message. So
-each decision is recorded only once.
+each decision is recorded only once. If something else removes its nodes, that is agreement and no
+failure: the command ends, but keeps its phase.
 
 No node, pod or NodeClaim is written; :func:`drop_writes` enforces that for a whole process.
 """
@@ -33,7 +34,8 @@ from unmoor.lifecycle.effects import (
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.lifecycle.step import Step
 from unmoor.model.core.meta import Condition, Ref
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, ObservedOutcome
+from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter import v1alpha5
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, stored_kind
 from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment
@@ -43,6 +45,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.modes import get_mode
 from unmoor.policy.orchestration import validation
 
 M = TypeVar("M")
@@ -59,14 +62,54 @@ def reconcile(
     active = sorted(observe_mode.list_active_observed(view), key=_sort_key)
     new = [command for command in active if command.phase is not DisruptionPhase.OBSERVED]
     effects = [_patch_phase(command, DisruptionPhase.OBSERVED, moment) for command in new]
+    own_uids = _list_uids_of_real_commands(view) if active else set()
     start = offset if offset < len(active) else 0
     for i, command in enumerate(active[start : start + MAX_REVALIDATIONS_PER_PASS], start=start):
         if command in new:
             continue
         earlier_nodes = [node.name for earlier in active[:i] for node in earlier.nodes]
-        if cause := _revalidate(view, command, earlier_nodes, simulator, moment):
-            effects.append(_patch_phase(command, DisruptionPhase.CANCELLED, moment, cause))
+        if removed := [
+            n.name for n in command.nodes if n.uid not in own_uids and _is_removed(view, n)
+        ]:
+            effects.append(_patch_matched(view, command, removed, moment))
+        elif cause := _revalidate(view, command, earlier_nodes, simulator, moment):
+            ending = {"outcome": ObservedOutcome.WITHDRAWN}
+            effects.append(_patch_phase(command, DisruptionPhase.CANCELLED, moment, cause, ending))
     return Step(effects=tuple(effects)), start + MAX_REVALIDATIONS_PER_PASS
+
+
+def _list_uids_of_real_commands(view: View) -> set[str]:
+    """Return the nodes that unmoor itself removes or has removed, as after an adoption."""
+    return {
+        node.uid
+        for command in view.all(DISRUPTIONS).values()
+        if command.is_running or command.phase is DisruptionPhase.SUCCEEDED
+        for node in command.nodes
+    }
+
+
+def _is_removed(view: View, recorded: DisruptedNode) -> bool:
+    node = view.node(recorded.name)
+    if node is None or node.uid != recorded.uid or node.is_deleting:
+        return True
+    return not node.disruption and get_mode(view.identity).is_disrupted_by_another(view, node)
+
+
+def _patch_matched(view: View, command: Disruption, removed: list[str], moment: Moment) -> Patch:
+    is_whole = len(removed) == len(command.nodes)
+    remover = "something else" if get_mode(view.identity).launches_instances else "Karpenter"
+    others = (
+        ""
+        if is_whole
+        else f", but not {pluralize(len(command.nodes) - len(removed), 'other node')}"
+    )
+    ending = {
+        "outcome": ObservedOutcome.MATCHED if is_whole else ObservedOutcome.PARTLY_MATCHED,
+        "matchedNodes": removed,
+        "finishedAt": moment.wall,
+    }
+    message = f"{remover} removed {format_names(removed)} too{others}"
+    return _patch_phase(command, DisruptionPhase.OBSERVED, moment, message, ending)
 
 
 def observed_gauges(view: View) -> tuple[MetricSample, ...]:
@@ -168,10 +211,14 @@ def _revalidate(
 
 
 def _patch_phase(
-    command: Disruption, phase: DisruptionPhase, moment: Moment, message: str = ""
+    command: Disruption,
+    phase: DisruptionPhase,
+    moment: Moment,
+    message: str = "",
+    ending: dict[str, Any] | None = None,
 ) -> Patch:
-    status = phase_status(command, phase, moment)
-    if phase.is_final:
+    status = phase_status(command, phase, moment) | (ending or {})
+    if message:
         status["message"] = f"observed only: {message}"
     body = {"status": msgspec.to_builtins(status)}
     return patch_if_unchanged(

@@ -80,7 +80,9 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     result = _propose(view, memory, moment)
     proposal, command = result.proposal, result.proposal.command
     verdict_events, page = _next_events(proposal, memory.event_offset)
-    queries = live_reads.cloud_queries_due(view, moment) if result.is_simulated else ()
+    # An observed command is kept for its saving, so it needs prices even without a simulation.
+    needs_types = result.is_simulated or (result.is_observed and command is not None)
+    queries = live_reads.cloud_queries_due(view, moment) if needs_types else ()
     effects: tuple[AnyEffect, ...] = (*queries, *verdict_events)
     # Start no command before the cloud's first response: a higher-priority method may need it to
     # find a command of its own.

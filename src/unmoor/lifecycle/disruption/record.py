@@ -20,7 +20,14 @@ from unmoor.lifecycle.effects import Create, MetricSample
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.model import names, resources
 from unmoor.model.core.meta import Ref, parse_key
-from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionSpec, ReplacementSpec
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import (
+    DisruptedNode,
+    Disruption,
+    DisruptionSpec,
+    PoolShare,
+    ReplacementSpec,
+)
 from unmoor.model.formatting import format_usd
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
@@ -28,6 +35,7 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption import concurrency, rollout, workload_recovery
+from unmoor.policy.disruption.savings import NodePricer
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
 from unmoor.policy.provisioning.reservations import NODE_CLAIM_PREFIX
@@ -57,6 +65,7 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
         is_concurrent=all(_is_concurrent(view, node) for node in command.nodes),
         summary=command.summary,
         nodes=command.nodes,
+        node_pools=_group_by_pool(view, command),
         replacement_summary=_summarize_replacements(command.replacements),
         replacements=tuple(_to_replacement(m, renamed[m.name]) for m in command.replacements),
         saving_per_hour=_format_signed(command.saving_usd_per_h),
@@ -76,7 +85,9 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
     if is_observed:
         body["metadata"]["labels"] = {names.OBSERVED: names.TRUE}
         return Create(
-            ref=Ref("Disruption", name), body=body, cause=f"observed: {_describe(command, spec)}"
+            ref=Ref("Disruption", name),
+            body=body,
+            cause=f"observed only: would start {_describe(command, spec)}",
         )
     labels = {"action": command.action, "deprovisioner": str(command.method)}
     return Create(
@@ -85,6 +96,20 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
         cause=_describe(command, spec),
         metrics=(MetricSample("deprovisioning_actions_performed", labels),),
     )
+
+
+def _group_by_pool(view: View, command: Command) -> dict[str, PoolShare]:
+    by_pool: dict[str, list[Node]] = {}
+    for node in filter(None, (view.node(recorded.name) for recorded in command.nodes)):
+        by_pool.setdefault(node.node_pool_name, []).append(node)
+    pricer = NodePricer(view)
+    return {
+        pool: PoolShare(
+            nodes=tuple(node.name for node in nodes),
+            price_usd_per_hour=_format_signed(pricer.get_total_price(nodes)),
+        )
+        for pool, nodes in by_pool.items()
+    }
 
 
 def _is_observed(view: View, command: Command, recorded: DisruptedNode) -> bool:

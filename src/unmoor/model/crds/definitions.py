@@ -183,6 +183,10 @@ def _disruption_spec() -> JSON:
         priceUSDPerHour=schema.string("Expected hourly price; empty if unknown."),
         priceBook=schema.string("Name of the price book."),
     )
+    share = schema.object_type(
+        nodes=schema.array_type(schema.string(), "Names of the nodes."),
+        priceUSDPerHour=schema.string("Their total hourly price; empty if unknown."),
+    )
     return schema.object_type(
         "The decision. Immutable after creation.",
         method=schema.string("Disruption method: expiration, drift, emptiness and so on."),
@@ -209,6 +213,7 @@ def _disruption_spec() -> JSON:
         revisions=schema.map_type(
             schema.string(), "Template revision of each pool in whose rollout it takes part."
         ),
+        nodePools=schema.map_type(share, "The nodes to remove, by pool."),
     )
 
 
@@ -240,9 +245,10 @@ def _disruption_status() -> JSON:
         nodes=schema.array_type(priced, "The nodes to delete."),
         replacements=schema.array_type(priced, "The replacements, as the cloud launched them."),
     )
-    return schema.object_type(
+    phases = {"enum": [p.value for p in DisruptionPhase], "default": DisruptionPhase.PENDING.value}
+    status = schema.object_type(
         "Progress of the command.",
-        phase=schema.string("Current phase.") | {"enum": [p.value for p in DisruptionPhase]},
+        phase=schema.string("Current phase.") | phases,
         phaseSince=schema.time("When the current phase began."),
         message=schema.string("Human-readable explanation of the outcome."),
         leftOut=schema.map_type(exclusion, "Nodes that were dropped from the command, by name."),
@@ -274,7 +280,11 @@ def _disruption_status() -> JSON:
         ),
         startedAt=schema.time("When its nodes were first marked for disruption."),
         finishedAt=schema.time("When it finished."),
+        outcome=schema.string("How an observed command ended: Matched, PartlyMatched, Withdrawn."),
+        matchedNodes=schema.array_type(schema.string(), "Nodes that something else removed."),
     )
+    # A status cannot be created with its object, so without a default kubectl would show no phase.
+    return status | {"default": {}}
 
 
 def disruption_crd() -> JSON:
@@ -292,6 +302,7 @@ def disruption_crd() -> JSON:
             schema.column("Replacements", ".spec.replacementSummary"),
             schema.column("USD per hour saved", ".spec.savingPerHour"),
             schema.column("Phase", ".status.phase"),
+            schema.column("Outcome", ".status.outcome"),
             schema.column("Age", ".metadata.creationTimestamp", kind="date"),
             schema.column("Reason", ".spec.reason", wide=True),
             schema.column("Message", ".status.message", wide=True),

@@ -1,0 +1,54 @@
+"""Groups the verdicts of a disruption pass into the reasons why each pool's nodes are kept."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.model.kinds import NODES
+from unmoor.model.state.snapshot import View
+from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Method, Reason, Verdict
+
+NOT_BLOCKERS = frozenset(
+    {
+        *NOT_APPLICABLE_REASONS,
+        Reason.NOT_MANAGED,
+        Reason.BEING_DELETED,
+        Reason.IN_DISRUPTION,
+        Reason.OBSERVED,
+        Reason.TYPES_UNKNOWN,
+        Reason.AWAITING_NEXT_COMMAND,
+    }
+)
+"""With these reasons a node is not unmoor's to remove, is leaving, or is not evaluated yet."""
+
+
+class KeptNodes(ReportStruct):
+    """The number of nodes that are kept for one reason, and the verdict for one of them."""
+
+    reason: str
+    nodes: int
+    example: str
+
+
+def group_kept_nodes(view: View, verdicts: Iterable[Verdict]) -> dict[str, list[KeptNodes]]:
+    """Return the groups of each pool, largest first. A node counts for each of its reasons."""
+    groups: dict[tuple[str, Reason], dict[str, Verdict]] = {}
+    for verdict in filter(_is_blocker, verdicts):
+        if (node := view.node(verdict.subject.name)) is not None and node.node_pool_name:
+            groups.setdefault((node.node_pool_name, verdict.reason), {})[node.name] = verdict
+    by_pool: dict[str, list[KeptNodes]] = {}
+    for pool, reason in sorted(groups, key=lambda key: (key[0], -len(groups[key]), key[1])):
+        name = min(by_node := groups[pool, reason])
+        text = by_node[name].cause or by_node[name].message
+        example = text if name in text else f"node {name}: {text}"
+        by_pool.setdefault(pool, []).append(KeptNodes(str(reason), len(by_node), example))
+    return by_pool
+
+
+def _is_blocker(verdict: Verdict) -> bool:
+    if verdict.subject.kind != NODES.kind or not verdict.is_blocking:
+        return False
+    # Of all methods that are turned off, only consolidation explains why nothing is saved.
+    is_off = verdict.reason is Reason.NOT_CONFIGURED and verdict.method is Method.CONSOLIDATION
+    return is_off or verdict.reason not in NOT_BLOCKERS

@@ -1,0 +1,253 @@
+"""Sums up the recorded commands by pool: what observing found, and what acting saved over time.
+
+A command that spans several pools is shared among them by the price of its nodes in each.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from unmoor.analysis.history import USD_DIGITS, HistoryEntry, build_entry
+from unmoor.analysis.kept_nodes import KeptNodes, group_kept_nodes
+from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.lifecycle.provisioning import exclusions
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode
+from unmoor.policy.beside.permission import is_handed_over
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.savings import parse_usd
+from unmoor.policy.methods import registry as methods_registry
+
+UNKNOWN_POOL = ""
+"""The pool of a node that is gone, in a command that did not record pools."""
+HOUR_S = 3600
+DAY_S = 24 * HOUR_S
+PERIODS_S = (HOUR_S, 6 * HOUR_S, DAY_S, 7 * DAY_S, 30 * DAY_S)
+MAX_PERIODS = 12
+"""Savings are grouped by the shortest period that gives at most this many rows."""
+
+
+class ObservedPool(ReportStruct, kw_only=True):
+    """What observing found in one pool, over the last ``seconds``.
+
+    ``saved_usd`` is each command's predicted hourly saving times the hours for which it was valid.
+    A command ends when Karpenter removes one of its nodes, so this is a saving over Karpenter.
+    ``open_nodes`` would be removed now, which would save ``open_saving_per_hour``.
+    ``matched_nodes`` were removed by something else, on average ``matched_after_seconds`` later.
+    """
+
+    pool: str
+    seconds: float = 0.0
+    commands: int = 0
+    without_saving: int = 0
+    saved_usd: float = 0.0
+    open_nodes: int = 0
+    open_saving_per_hour: float = 0.0
+    matched_nodes: int = 0
+    matched_after_seconds: float | None = None
+    withdrawn: int = 0
+    last_withdrawal: str = ""
+    blockers: tuple[KeptNodes, ...] = ()
+
+
+class SavingsPeriod(ReportStruct):
+    """The commands that succeeded in one period. ``total_per_hour`` includes earlier periods."""
+
+    start: datetime
+    label: str
+    nodes_removed: int
+    saving_per_hour: float
+    total_per_hour: float
+
+
+class PoolSavings(ReportStruct):
+    """The actual savings in one pool. Periods in which no command succeeded are left out.
+
+    ``saved_usd`` assumes that each saving has lasted until now, which growth of the pool can undo.
+    """
+
+    pool: str
+    commands: int
+    saved_usd: float
+    periods: tuple[SavingsPeriod, ...]
+
+
+class PoolHistory(ReportStruct):
+    """The summaries of all pools. ``is_truncated`` means that older commands may be deleted."""
+
+    observed: tuple[ObservedPool, ...] = ()
+    savings: tuple[PoolSavings, ...] = ()
+    is_truncated: bool = False
+
+
+class _Part(NamedTuple):
+    """A command's nodes in one pool, and the fraction of its saving that they account for."""
+
+    command: Disruption
+    entry: HistoryEntry
+    nodes: tuple[str, ...]
+    fraction: float
+
+    @property
+    def predicted_per_h(self) -> float:
+        return (self.entry.predicted_saving_per_hour or 0.0) * self.fraction
+
+    @property
+    def actual_per_h(self) -> float:
+        return (self.entry.real_saving_per_hour or 0.0) * self.fraction
+
+
+def summarize(
+    view: View, commands: Sequence[Disruption], moment: Moment, since: datetime | None = None
+) -> PoolHistory:
+    """Sum up ``commands``, which are sorted oldest first. Time before ``since`` is not counted."""
+    observed: dict[str, list[_Part]] = {}
+    succeeded: dict[str, list[_Part]] = {}
+    for command in commands:
+        if command.is_observed or command.phase is DisruptionPhase.SUCCEEDED:
+            for pool, part in _split_by_pool(view, command):
+                (observed if command.is_observed else succeeded).setdefault(pool, []).append(part)
+    finished = [c.is_observed for c in view.all(DISRUPTIONS).values() if c.is_finished]
+    kept = max(finished.count(True), finished.count(False))
+    return PoolHistory(
+        observed=tuple(
+            _sum_observed(view, pool, observed[pool], moment.wall, since)
+            for pool in sorted(observed)
+        ),
+        savings=tuple(
+            _sum_savings(pool, succeeded[pool], moment.wall) for pool in sorted(succeeded)
+        ),
+        is_truncated=kept > 0 and kept >= view.settings.disruption_history_limit,
+    )
+
+
+def add_blockers(history: PoolHistory, view: View, moment: Moment) -> PoolHistory:
+    """Add why each observed pool's other nodes are kept now, which takes one disruption pass.
+
+    An observed pool in which everything is blocked has no command, and is added here.
+    """
+    by_name = {summary.pool: summary for summary in history.observed}
+    pools = view.sorted(NODE_POOLS)
+    observed = {pool.name for pool in pools if observe_mode.has_observe_annotation(pool)}
+    if by_name and not observed:
+        # No annotation explains the commands, so every pool that is not acted on is observed.
+        acted_on = {summary.pool for summary in history.savings}
+        observed = {pool.name for pool in pools if not is_handed_over(pool)} - acted_on
+    if not (observed or by_name):
+        return history
+    observer = view.freeze()
+    observer.identity = replace(view.identity, is_observing=True)
+    ctx = DisruptionContext(
+        observer,
+        moment,
+        exclusions=exclusions.find_exclusions(observer, {}, moment),
+        is_observing=True,
+        assumed_removed=observe_mode.get_assumed_removed(observer),
+    )
+    verdicts = (v for spec in methods_registry.METHODS for v in spec.propose(ctx).verdicts)
+    kept = group_kept_nodes(view, verdicts)
+    summaries = (
+        replace(by_name.get(name) or ObservedPool(pool=name), blockers=tuple(kept.get(name, ())))
+        for name in sorted(observed | by_name.keys())
+    )
+    return replace(history, observed=tuple(summaries))
+
+
+def _split_by_pool(view: View, command: Disruption) -> Iterator[tuple[str, _Part]]:
+    shares = command.spec.node_pools
+    recorded = {name: pool for pool, share in shares.items() for name in share.nodes}
+    by_pool: dict[str, list[str]] = {}
+    for ref in command.nodes:
+        node = view.node(ref.name)
+        pool = recorded.get(ref.name) or (node.node_pool_name if node else UNKNOWN_POOL)
+        by_pool.setdefault(pool, []).append(ref.name)
+    weights = {
+        pool: parse_usd(shares[pool].price_usd_per_hour) or 0.0 if pool in shares else 0.0
+        for pool in by_pool
+    }
+    if min(weights.values(), default=0.0) <= 0:
+        weights = {pool: len(nodes) for pool, nodes in by_pool.items()}
+    entry, total = build_entry(command), sum(weights.values())
+    for pool, nodes in by_pool.items():
+        yield pool, _Part(command, entry, tuple(nodes), weights[pool] / total)
+
+
+def _sum_observed(
+    view: View, pool: str, parts: Sequence[_Part], now: datetime, since: datetime | None
+) -> ObservedPool:
+    def get_start(part: _Part) -> datetime:
+        return max(part.entry.started_at or now, since or part.entry.started_at or now)
+
+    # If the observer has stopped, an open command's nodes may have gone at an unknown time.
+    current = [
+        part
+        for part in parts
+        if part.command.is_active_observation and all(map(view.node, part.entry.nodes))
+    ]
+    ended = [part for part in parts if part.command.is_finished]
+    delays_s = [
+        part.entry.duration_seconds or 0.0 for part in ended for _ in _list_matched(view, part)
+    ]
+    withdrawn = [part.entry.message for part in ended if not part.command.is_matched]
+    return ObservedPool(
+        pool=pool,
+        seconds=_count_seconds(min(map(get_start, parts)), now),
+        commands=len(parts),
+        without_saving=sum(part.entry.predicted_saving_per_hour is None for part in parts),
+        saved_usd=_sum_usd(
+            part.predicted_per_h
+            * _count_seconds(get_start(part), part.entry.finished_at or now)
+            / HOUR_S
+            for part in (*ended, *current)
+        ),
+        open_nodes=sum(len(part.nodes) for part in current),
+        open_saving_per_hour=_sum_usd(part.predicted_per_h for part in current),
+        matched_nodes=len(delays_s),
+        matched_after_seconds=sum(delays_s) / len(delays_s) if delays_s else None,
+        withdrawn=len(withdrawn),
+        last_withdrawal=withdrawn[-1].removeprefix("observed only: ") if withdrawn else "",
+    )
+
+
+def _list_matched(view: View, part: _Part) -> list[str]:
+    """An outdated CRD does not store the names, so the nodes that are gone are used then."""
+    if not part.command.is_matched:
+        return []
+    recorded = set(part.command.status.matched_nodes)
+    return [name for name in part.nodes if (name in recorded if recorded else not view.node(name))]
+
+
+def _sum_savings(pool: str, parts: Sequence[_Part], now: datetime) -> PoolSavings:
+    ends = [part.entry.finished_at or now for part in parts]
+    span_s = _count_seconds(min(ends), max(ends))
+    period_s = next((s for s in PERIODS_S if span_s <= s * (MAX_PERIODS - 1)), PERIODS_S[-1])
+    by_period: dict[float, list[_Part]] = {}
+    for part, end in zip(parts, ends, strict=True):
+        by_period.setdefault(max(end.timestamp(), 0) // period_s * period_s, []).append(part)
+    periods, total = [], 0.0
+    for timestamp, group in sorted(by_period.items()):
+        start = datetime.fromtimestamp(timestamp, UTC)
+        label = f"{start:%Y-%m-%d %H:%M}" if period_s < DAY_S else f"{start:%Y-%m-%d}"
+        saving = _sum_usd(part.actual_per_h for part in group)
+        total = _sum_usd((total, saving))
+        periods.append(SavingsPeriod(start, label, sum(len(p.nodes) for p in group), saving, total))
+    saved_usd = _sum_usd(
+        part.actual_per_h * _count_seconds(end, now) / HOUR_S
+        for part, end in zip(parts, ends, strict=True)
+    )
+    return PoolSavings(pool, len(parts), saved_usd, tuple(periods))
+
+
+def _count_seconds(start: datetime, end: datetime) -> float:
+    return max((end - start).total_seconds(), 0.0)
+
+
+def _sum_usd(amounts: Iterable[float]) -> float:
+    return round(sum(amounts, 0.0), USD_DIGITS)

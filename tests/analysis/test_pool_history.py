@@ -1,0 +1,125 @@
+"""The history sums up observed and executed commands by pool."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.builders import at, disruption, replace_fields
+from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.policy.priced_cluster import SMALL, consolidating_pool, node
+from unmoor.analysis import history, pool_history
+from unmoor.app.render.history_text import format_history
+from unmoor.model import names
+from unmoor.model.disruption import ActualCosts, DisruptionPhase, PoolShare, PricedNode
+
+HOUR = 3600
+
+
+def command(name, pools, *, start, phase=DisruptionPhase.OBSERVED, saving="1", **status):
+    """``pools`` maps each pool to its one node and that node's price."""
+    nodes = tuple(node_name for node_name, _ in pools.values())
+    return replace_fields(
+        disruption(name, nodes=nodes, phase=phase, **status),
+        metadata__creation_timestamp=at(start),
+        spec__is_observed=phase in {DisruptionPhase.OBSERVED, DisruptionPhase.CANCELLED},
+        spec__saving_per_hour=saving,
+        spec__node_pools={pool: PoolShare((n,), price) for pool, (n, price) in pools.items()},
+    )
+
+
+def succeeded(name, price, end):
+    actual = ActualCosts((PricedNode(name, price),))
+    phase = DisruptionPhase.SUCCEEDED
+    return command(
+        name,
+        {"web": (name, price)},
+        start=end - 60,
+        phase=phase,
+        finished_at=at(end),
+        actual=actual,
+    )
+
+
+def report(*objects, since=None):
+    env = FakeEnvironment(*objects)
+    commands = history.list_commands(env.view, since)
+    pools = pool_history.summarize(env.view, commands, env.moment, since)
+    pools = pool_history.add_blockers(pools, env.view, env.moment)
+    entries = history.list_entries(env.view, since)
+    lines = format_history(entries, history.sum_entries(entries), pools)
+    return pools, " ".join(" ".join(lines).split())
+
+
+def test_observed_saving_counts_only_while_a_command_was_valid():
+    pools, text = report(
+        *node("c", SMALL),
+        command("matched", {"web": ("a", "1")}, start=-10 * HOUR, finished_at=at(-8 * HOUR)),
+        command(
+            "withdrawn",
+            {"web": ("b", "1")},
+            start=-5 * HOUR,
+            phase=DisruptionPhase.CANCELLED,
+            finished_at=at(-4 * HOUR),
+            message="observed only: a PDB blocks it",
+        ),
+        command("open", {"web": ("c", "1")}, start=-2 * HOUR, saving="0.25"),
+        command("abandoned", {"web": ("gone", "1")}, start=-2 * HOUR),
+    )
+
+    assert [pool.saved_usd for pool in pools.observed] == [2 + 1 + 0.5]
+    assert "In pool web, unmoor would have saved 3.50 USD in the last 10h." in text
+    assert "remove or replace 1 node, which saves 0.25 USD/h" in text
+    assert "Karpenter removed 1 of the nodes that unmoor chose, on average 2h later." in text
+    assert "withdrew 1 command. The last reason was: a PDB blocks it." in text
+
+
+def test_since_cuts_the_time_that_is_counted():
+    matched = command("c", {"web": ("a", "1")}, start=-10 * HOUR, finished_at=at(-HOUR))
+
+    [pool] = report(matched, since=at(-3 * HOUR))[0].observed
+
+    assert (pool.saved_usd, pool.seconds) == (2, 3 * HOUR)
+
+
+@pytest.mark.parametrize(("price", "shares"), [("3", [3, 1]), ("", [2, 2]), ("nan", [2, 2])])
+def test_command_is_shared_among_its_pools(price, shares):
+    both = {"api": ("a", price), "web": ("b", "1")}
+    ended = {"finished_at": at(0), "matched_nodes": ("b",)}
+
+    pools, _ = report(command("c", both, start=-HOUR, saving="4", **ended))
+
+    assert [pool.saved_usd for pool in pools.observed] == shares
+    assert [pool.matched_nodes for pool in pools.observed] == [0, 1]
+
+
+def test_command_of_an_earlier_release_has_no_pool():
+    old = replace_fields(succeeded("a", "1", -HOUR), spec__node_pools={})
+
+    assert "In pools that were not recorded, 1 command lowered the cost" in report(old)[1]
+
+
+def test_observed_pool_without_commands_shows_its_blockers():
+    pool, objects = consolidating_pool(), node("a", SMALL)
+    pool.metadata.annotations[names.OBSERVE] = "true"
+    pool.metadata.annotations[names.PAUSED] = "audit"
+
+    pools, text = report(pool, *objects)
+
+    assert [(group.reason, group.nodes) for group in pools.observed[0].blockers] == [("paused", 1)]
+    assert "In pool default, unmoor has found no node to remove." in text
+
+
+def test_savings_add_up_over_time():
+    days = (succeeded("a", "1", -120 * HOUR), succeeded("b", "0.5", -120 * HOUR))
+    [pool] = report(*days, succeeded("c", "2", -24 * HOUR))[0].savings
+
+    rows = [(p.nodes_removed, p.saving_per_hour, p.total_per_hour) for p in pool.periods]
+    assert rows == [(2, 1.5, 1.5), (1, 2, 3.5)]
+    assert pool.saved_usd == 1.5 * 120 + 2 * 24
+
+
+def test_running_command_is_not_counted_as_failed():
+    _, text = report(succeeded("a", "1", -HOUR), disruption("b", phase=DisruptionPhase.DELETING))
+
+    assert "1 of 1 finished command succeeded" in text
+    assert "1 command is still running." in text
