@@ -189,7 +189,7 @@ def _set_settings(view: Projection, data: dict[str, str]) -> None:
     for error in errors:
         if error not in settings.read(before)[1]:
             raise WhatIfError(settings.format_flag_error(error, "settings."))
-    view.backfill_hashes()  # drift may have been switched on
+    view.backfill_hashes()  # Drift may have been switched on.
 
 
 def _validate(obj: Any) -> None:
@@ -272,7 +272,7 @@ def _set_path(body: Any, type_info: inspect.Type, steps: list[str], value: Any) 
             inner = fields[require_choice("field", step, fields)]
             value = _set_path((body or {}).get(step), inner, remaining, value)
         case inspect.DictType():
-            step = ".".join(steps)  # label keys have dots
+            step = ".".join(steps)  # Label keys have dots.
         case inspect.VarTupleType():
             items = [*(body or ()), None]
             index = int(require_choice("index", step, [*map(str, range(len(items)))]))

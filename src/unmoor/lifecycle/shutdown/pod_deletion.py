@@ -26,11 +26,9 @@ not hold up other pods.
 MIN_REASON_WAIT_S = 2.0
 MIN_BACKOFF_S = 0.2
 SLOW_REQUEST_TIMEOUT_S = 15.0
-"""The timeout for a request that has timed out before. By default, a webhook that is down takes 10
-s.
-"""
+"""The timeout for a request that has timed out before. It exceeds a webhook's default of 10 s."""
 _TRANSIENT = (408, 409, 429)
-"""Request Timeout, Conflict, Too Many Requests."""
+"""These are Request Timeout, Conflict and Too Many Requests."""
 _SERVER_ERROR = 500
 
 

@@ -186,7 +186,7 @@ def _check_instance_types(
 def desired_status(
     view: View, node_pool: NodePool, errors: tuple[FieldError, ...], usage: NodePoolUsage
 ) -> DesiredStatus:
-    created = [m.metadata.creation_timestamp for m in view.node_claims_launched_by(node_pool.name)]
+    created = [c.metadata.creation_timestamp for c in view.node_claims_launched_by(node_pool.name)]
     times = [time for time in (*created, node_pool.status.last_scale_time) if time is not None]
     return DesiredStatus(
         hash=node_pool_hash(node_pool) if not errors else "",
