@@ -59,6 +59,7 @@ def test_plan_of_an_observer_shows_what_it_would_do(*, is_beside: bool) -> None:
     store.identity = replace(store.identity, is_observing=True, is_beside=is_beside)
     for pool in store.sorted(NODE_POOLS) if is_beside else ():
         pool.metadata.annotations.update(dict.fromkeys(names.KARPENTER_POOL_HASHES, "1"))
+        store.put(NODE_POOLS, replace(pool, metadata=replace(pool.metadata, resource_version="7")))
     for claim in store.sorted(NODE_CLAIMS) if is_beside else ():
         del claim.metadata.annotations[names.MANAGED_BY]
     sent = b"".join(worker.encode_input(store.freeze(), snapshot.moment, "catalog", []))

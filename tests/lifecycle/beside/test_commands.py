@@ -21,7 +21,7 @@ from unmoor.analysis.explain.disruption import explain_disruption
 from unmoor.app.observability.log_messages import format_verdict
 from unmoor.app.snapshot.loader import from_files
 from unmoor.model import kinds, names
-from unmoor.model.kinds import NODE_CLAIMS, NODES, PODS
+from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, PODS
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim import fixtures
 from unmoor.sim.virtual_time import run
@@ -451,6 +451,22 @@ async def test_observing_needs_neither_a_handover_nor_karpenter(cluster):
     await cluster.run_for(90)
 
     assert (cluster.phases(), cluster.tainted(), cluster.created) == (["Observed"], [], [])
+
+
+@in_virtual_time
+async def test_observed_command_is_matched_when_karpenter_disrupts_its_node(cluster):
+    add_oversized(cluster, is_adopted=False)
+    await cluster.start(is_observing=True)
+    await cluster.run_for(90)
+    [command] = cluster.get_all(DISRUPTIONS)
+    taints = [{"key": names.KARPENTER_DISRUPTED, "effect": "NoSchedule"}]
+    node = NODES.ref(command["spec"]["nodes"][0]["name"])
+    cluster.server.patch(node, {"spec": {"taints": taints}})
+    await cluster.run_for(30)
+
+    [status] = [command["status"] for command in cluster.get_all(DISRUPTIONS)]
+    assert (status["phase"], status["outcome"]) == ("Observed", "Matched")
+    assert "Karpenter removed" in status["message"]
 
 
 @pytest.mark.parametrize(

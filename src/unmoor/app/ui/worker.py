@@ -86,9 +86,10 @@ def _stop_observing(store: Store) -> None:
             disruption = pool.spec.disruption
             budgets = (*disruption.budgets, msgspec.convert(ZERO_BUDGET, Budget))
             spec = replace(pool.spec, disruption=replace(disruption, budgets=budgets))
-            store.put(
-                NODE_POOLS, with_annotations(replace(pool, spec=spec), {names.ADOPTED: names.TRUE})
-            )
+            # The store would ignore an update with the same resourceVersion.
+            pool_meta = replace(pool.metadata, resource_version="")
+            adopted = replace(pool, metadata=pool_meta, spec=spec)
+            store.put(NODE_POOLS, with_annotations(adopted, {names.ADOPTED: names.TRUE}))
 
 
 def main() -> None:
