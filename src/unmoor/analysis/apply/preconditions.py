@@ -45,7 +45,7 @@ from unmoor.policy.methods.registry import (
 from unmoor.policy.orchestration import validation
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination import forced_drain
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.policy.verdict import Method, Reason, Verdict
 
 GENERATE_NAME_CHARS = 58
 """The API server truncates ``generateName`` to this length."""
@@ -169,6 +169,11 @@ def validate_command(
 ) -> Command:
     """Return the command for these nodes with fresh placements. Raises PreconditionError."""
     planned = plan.commands[index]
+    if planned.method == Method.TERMINATION:
+        raise PreconditionError(
+            f"node {nodes[0].name} was being removed when the plan was made, but is not being "
+            "deleted now; wait for that, or plan again"
+        )
     has_all_nodes = len(nodes) == len(planned.nodes)
     if planned.replacements and not has_all_nodes:
         raise PreconditionError(
@@ -243,9 +248,8 @@ def check_drain_aborted(node: Node, node_claim: NodeClaim, view: View, moment: M
 def _raise_if_blocked(verdicts: Sequence[Verdict]) -> None:
     if verdicts:
         messages = (f"node {verdict.subject.name}: {verdict.message}" for verdict in verdicts)
-        raise PreconditionError(
-            *messages, is_transient=all(verdict.reason in TRANSIENT_REASONS for verdict in verdicts)
-        )
+        is_transient = all(v.reason in TRANSIENT_REASONS or "until" in v.evidence for v in verdicts)
+        raise PreconditionError(*messages, is_transient=is_transient)
 
 
 def _find_unplanned_pods(

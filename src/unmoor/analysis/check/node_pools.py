@@ -8,6 +8,7 @@ from statistics import median
 
 from unmoor.analysis import history
 from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.analysis.explain.gates import describe_initialization
 from unmoor.analysis.explain.node_pool import build_limits_gate
 from unmoor.analysis.explain.schema import GateResult
 from unmoor.engine.cluster_state import NodeClaimTemplate
@@ -122,11 +123,10 @@ def check_initialization(cluster: CheckContext) -> Iterator[Finding]:
     for node in (c.node for members in cluster.managed.values() for c in members):
         if has_failed_to_initialize(view, node, moment):
             age = format_duration(round(moment.since_s(node.metadata.creation_timestamp)))
-            taints = f"; its taints are {join_limited(t.key for t in node.spec.taints)}"
-            message = f"it has not initialized in {age}{taints if node.spec.taints else ''}"
+            message = f"it has not initialized in {age}: {describe_initialization(view, node)}"
             fix = (
-                "make it Ready, with its resources reported and its startup taints removed, or run "
-                f"kubectl delete node {node.name}; otherwise it stays until it expires or drifts"
+                f"correct that, or run kubectl delete node {node.name}; otherwise it stays until "
+                "it expires or drifts"
             )
             yield cluster.make_finding(rule, f"node/{node.name}", message, fix, [node.name])
     for claim in view.sorted(NODE_CLAIMS):

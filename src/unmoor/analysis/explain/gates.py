@@ -12,10 +12,15 @@ from typing import NamedTuple
 
 from unmoor.analysis.explain import timing
 from unmoor.analysis.explain.schema import GateCheck, GateResult, GateSection
+from unmoor.lifecycle.node_claim.registration import initialization_blocker
+from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.api import PoolTerms
+from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption import budget_accounting, budgets, circuit_breakers, concurrency
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import MIN_SAVINGS_SETTING
@@ -107,10 +112,7 @@ PER_METHOD = (
 
 REMEDIES: Mapping[Reason, str] = {
     Reason.NO_NODE_CLAIM: "exactly one NodeClaim or Machine must have the node's providerID",
-    Reason.NOT_INITIALIZED: (
-        "it must be Ready, report its resources and lose its startup taints; if it cannot, use "
-        "kubectl delete node"
-    ),
+    Reason.NOT_INITIALIZED: ("if it cannot finish starting, remove it with kubectl delete node"),
     Reason.LABEL_MISSING: "add the label with kubectl label node",
     Reason.NODE_POOL_MISSING: (
         "recreate the {terms.noun}, or remove the node with kubectl delete node"
@@ -157,11 +159,29 @@ def _get_budget_remedy(ctx: DisruptionContext, pool: NodePool, *, names_nodes: b
     return f"raise the budget in {pool.terms.budgets}{note}"
 
 
+def describe_initialization(view: View, node: Node) -> str:
+    """Return what a node that is not initialized is waiting for."""
+    if (claim := view.node_claim_for_node(node)) is None:
+        return "it has no NodeClaim"
+    # The condition comes from the controller that initializes the node, which may be Karpenter.
+    condition = claim.condition(CLAIM_INITIALIZED)
+    is_pending = (
+        condition and not condition.is_true and condition.reason != "AwaitingReconciliation"
+    )
+    if condition and is_pending and condition.message:
+        return truncate_text(condition.message)
+    blocker = initialization_blocker(claim, node)
+    return blocker[1] if blocker else f"it is ready, but lacks the label {names.INITIALIZED}"
+
+
 def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) -> GateCheck:
+    message = verdict.cause or verdict.message
+    if verdict.reason is Reason.NOT_INITIALIZED and verdict.subject.name == node.name:
+        message += f": {describe_initialization(ctx.view, node)}"
     return GateCheck(
         name=name,
         result=GateResult.REFUSE if verdict.is_blocking else GateResult.PASS,
-        message=verdict.cause or verdict.message,
+        message=message,
         reason=str(verdict.reason),
         remedy=_get_verdict_remedy(ctx, node, verdict),
         since=timing.get_start_time(ctx, node, verdict),
@@ -235,7 +255,8 @@ def build_budget_gate(ctx: DisruptionContext, node_pool: NodePool, reason: str) 
     nodes, disrupting = budget_accounting.get_budget_counts(ctx, node_pool.name)
     now = ctx.moment.wall
     budget = budgets.get_allowed(node_pool, reason, nodes, now).message
-    message = f"{budget}; {disrupting} disrupted now" if budget else "no budget applies now"
+    use = budget_accounting.describe_use(ctx, node_pool.name)
+    message = f"{budget}; {use}" if budget else "no budget applies now"
     until = budgets.get_next_allowed_time(node_pool, reason, nodes, disrupting, now)
     if until == now:
         return GateCheck(reason, GateResult.PASS, message)

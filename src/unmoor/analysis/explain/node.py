@@ -19,6 +19,7 @@ from unmoor.analysis.explain.schema import (
     GateSection,
     UnschedulablePod,
 )
+from unmoor.analysis.plan.preferences import describe_extra_nodes
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
@@ -40,6 +41,7 @@ from unmoor.policy.disruption.types import (
     accept_candidate,
 )
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
@@ -101,9 +103,22 @@ def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
         or (
             *(gate for gate in passed if gate.name in {gates.TRIGGER, gates.PLACEMENT}),
             *(gate for gate in common.gates if gate.result is GateResult.INFO),
+            *_list_placement_notes(ctx, node, command),
         ),
         moves=placement.describe_moves(ctx.view, command.plan),
     )
+
+
+def _list_placement_notes(
+    ctx: DisruptionContext, node: Node, command: Command
+) -> Iterator[GateCheck]:
+    """Yield how the scheduling constraints of the node's pods enlarge or slow down its command."""
+    if extra := describe_extra_nodes(ctx, [node.name]):
+        yield GateCheck(gates.PLACEMENT, GateResult.INFO, extra[1])
+    if command.plan.placements and has_details(ctx.view):
+        delays = predict_drain(ctx, Drain([node.name], command.plan)).delays
+        for pod, message in islice(delays.items(), MAX_DETAILED_PODS):
+            yield GateCheck(gates.PLACEMENT, GateResult.INFO, f"pod {'/'.join(pod)}: {message}")
 
 
 def _evaluate_node(
@@ -250,6 +265,8 @@ def _add_details(
     needed = _describe_plan(ctx.view, ctx.simulation.simulate_removal([candidate.node.name]).plan)
     price = format_cost(NodePricer(ctx.view).get_price(candidate.node))
     message = f"{gate.message}. Node cost: {price}. If the node were removed, {needed}"
+    if extra := describe_extra_nodes(ctx, [candidate.node.name]):
+        message += f"; {extra[1]}"
     return replace(gate, message=message)
 
 

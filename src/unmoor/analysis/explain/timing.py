@@ -13,7 +13,6 @@ from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY
 from unmoor.model.kinds import PDBS
 from unmoor.model.moment import add_seconds
-from unmoor.policy import pause
 from unmoor.policy.disruption import budget_accounting, cost, do_not_disrupt
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
@@ -64,8 +63,6 @@ def get_end_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> dateti
             return _get_expiry(ctx, candidate)
         case Reason.TTL_NOT_EXPIRED if empty_since and node_pool.ttl_after_empty_s is not None:
             return add_seconds(empty_since, node_pool.ttl_after_empty_s)
-        case Reason.PAUSED:
-            return _get_pause_end(ctx, candidate)
         case Reason.BUDGET_EXHAUSTED:
             spec = next(spec for spec in methods_registry.METHODS if spec.method is verdict.method)
             return budget_accounting.get_next_allowed_time(
@@ -80,16 +77,3 @@ def _get_expiry(ctx: DisruptionContext, candidate: Candidate) -> datetime | None
     created_at = cost.get_creation_time(ctx.view, candidate.node_claim)
     ttl_s = cost.get_ttl_s(candidate.node_claim, candidate.node_pool)
     return None if created_at is None or ttl_s is None else add_seconds(created_at, ttl_s)
-
-
-def _get_pause_end(ctx: DisruptionContext, candidate: Candidate) -> datetime | None:
-    """Return when the last of the node, NodePool and cluster pauses ends, or None if one is
-    indefinite.
-    """
-    pauses = (
-        pause.get_node_pause(candidate.node, ctx.moment),
-        pause.get_node_pool_pause(candidate.node_pool, ctx.moment),
-        pause.get_cluster_pause(ctx.view, ctx.moment),
-    )
-    ends = [active.until for active in pauses if active is not None]
-    return None if None in ends else max(filter(None, ends), default=None)

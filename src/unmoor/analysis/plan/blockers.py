@@ -48,7 +48,7 @@ from unmoor.policy.disruption.pool_limits import ALL_LIMITS
 from unmoor.policy.disruption.savings import sum_usd
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.termination import drain
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_NODE_PASSES = 4_000
 """Limits the work for all blockers together: by default, planning passes times nodes stays below
@@ -187,7 +187,8 @@ def _collect_savings(continuation: Planner) -> tuple[list[float | None], bool]:
     """Return the saving of each command, and whether no further command follows."""
     savings, left = [], set(continuation.scope.nodes)
     for command in continuation:
-        savings.append(command.saving_per_hour)
+        if command.method != Method.TERMINATION:  # That deletion was running anyway.
+            savings.append(command.saving_per_hour)
         left.difference_update(command.nodes)
         if continuation.scope.nodes and not left:
             return savings, True

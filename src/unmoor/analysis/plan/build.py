@@ -76,7 +76,7 @@ def build_plan(
         scale_ups=tuple(planner.scale_up.scale_ups),
         baseline=baseline or UNSET,
         repack=(repack and repack.describe(commands, after)) or UNSET,
-        warnings=tuple(_build_warnings(initial, commands)),
+        warnings=tuple(_build_warnings(initial, planner.projection, commands)),
     )
 
 
@@ -218,11 +218,14 @@ def _build_node(
     )
 
 
-def _build_warnings(initial: Projection, commands: list[schema.PlanCommand]) -> Iterator[str]:
-    if deleting := tuple(node.name for node in initial.sorted(NODES) if node.is_deleting):
+def _build_warnings(
+    initial: Projection, final: Projection, commands: list[schema.PlanCommand]
+) -> Iterator[str]:
+    if deleting := tuple(node.name for node in final.sorted(NODES) if node.is_deleting):
         yield (
-            "these nodes are already being deleted, but count in the totals before and after, and "
-            f"capacity is reserved for their pods: {format_names(deleting)}"
+            "these nodes are still being deleted when the plan ends, so they count in the totals "
+            f"before and after: {format_names(deleting)}; unmoor explain node/{deleting[0]} shows "
+            "what it waits for"
         )
     if pending := pending_pods.get_pending_pods(initial, initial.moment).unschedulable:
         yield (

@@ -50,7 +50,7 @@ PERMANENT_BLOCKERS = frozenset(
         Reason.OTHER_SCHEDULER,
     }
 )
-"""Reasons that block a node until a user changes something."""
+"""Reasons that block a node until a user changes something, unless they have an end time."""
 
 
 class BoundMethod(StrEnum):
@@ -137,7 +137,7 @@ def _classify_nodes(
         verdict.subject.name
         for result in scan.results
         for verdict in result.verdicts
-        if verdict.reason in PERMANENT_BLOCKERS
+        if verdict.reason in PERMANENT_BLOCKERS and "until" not in verdict.evidence
     }
     return {node.name: _classify_node(ctx, node, prices, unremovable) for node in state.nodes}
 

@@ -14,7 +14,9 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.analysis.plan.preferences import describe_extra_nodes
 from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.plan.schema import PlanRisk, RiskKind
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.engine.results import NewNodeClaim
@@ -56,6 +58,8 @@ class PlacementPredictor:
         """Why the last command would never finish, or would take a workload down."""
         self.deadlocked_pdb = ""
         """The PDB that would hold the last command's forced drain until its deadline."""
+        self.risks: tuple[PlanRisk, ...] = ()
+        """How the scheduling constraints of its pods slow down or enlarge the last command."""
 
     def predict(self, command: Command, ctx: DisruptionContext) -> Command:
         """Return the command with its pods placed as the scheduler would place them.
@@ -64,7 +68,7 @@ class PlacementPredictor:
         than ``MAX_ORDER_SEARCH_NODES`` nodes, or if a pod is unschedulable in every attempt.
         """
         self.unschedulable, self.evict_first, self.deadlock = frozenset(), (), None
-        self.deadlocked_pdb = ""
+        self.deadlocked_pdb, self.risks = "", ()
         node_names = [ref.name for ref in command.nodes]
         if command.method is Method.TERMINATION:
             self.deadlock = predict_drain(ctx, Drain(node_names, command.plan)).deadlock
@@ -98,6 +102,13 @@ class PlacementPredictor:
         )
         prediction = predict_drain(ctx, request)
         self.unschedulable, self.evict_first = prediction.unschedulable, prediction.evict_first
+        self.risks = tuple(
+            PlanRisk(RiskKind.MAY_STAY_PENDING, "/".join(pod), message)
+            for pod, message in prediction.delays.items()
+            if pod not in self.unschedulable
+        )
+        if len(launched) > len(node_names) and (extra := describe_extra_nodes(ctx, node_names)):
+            self.risks += (PlanRisk(RiskKind.PREFERENCE_ADDS_NODES, *extra),)
         if (placed := prediction.placed) is None:
             return command
         node_claims = {node.name: name for name, node in launched.items()}

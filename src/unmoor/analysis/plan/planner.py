@@ -5,6 +5,7 @@ Commands come only from the controller's own methods.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from datetime import datetime
 from math import inf
@@ -12,7 +13,7 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.analysis.plan import commands, schema
+from unmoor.analysis.plan import commands, running_removals, schema
 from unmoor.analysis.plan.placements import PlacementPredictor
 from unmoor.analysis.plan.projection import PlanCaches, Projection
 from unmoor.analysis.plan.scale_up import ScaleUpSimulator
@@ -24,7 +25,7 @@ from unmoor.model.disruption import DisruptedNode
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODES
-from unmoor.model.moment import rfc3339
+from unmoor.model.moment import Moment, rfc3339
 from unmoor.policy.disruption import budget_accounting, candidates, circuit_breakers
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.cooldown import get_workload_cooldowns
@@ -109,7 +110,7 @@ class Planner:
         self.scale_up.initialize_ready_nodes()
         for index in range(steps):
             command = (
-                self._build_deletion()
+                self._build_deletion(self.scope.deleted, "deleted manually")
                 if self.scope.deleted and not index
                 else self._next_command(index)
             )
@@ -125,6 +126,7 @@ class Planner:
                 deadlocked_pdb=self._predictor.deadlocked_pdb,
             )
             risks = (*commands.find_pending_risks(step, self._predictor.unschedulable), *step.risks)
+            risks += self._predictor.risks
             if (deadlock := self._predictor.deadlock) is not None:
                 kind, pod = schema.RiskKind.UNSCHEDULABLE, deadlock.evidence["pod"]
                 risks = (schema.PlanRisk(kind, pod, deadlock.message), *risks)
@@ -148,9 +150,7 @@ class Planner:
         return methods_registry.propose(ctx, self.scope.methods)
 
     def _next_command(self, index: int) -> Command | None:
-        if open_breakers := circuit_breakers.list_open_breakers(
-            self.projection, -inf, self.projection.moment
-        ):
+        if open_breakers := self._wait_for_breakers():
             self._stop(f"no node can be disrupted now: {'; '.join(open_breakers)}")
             return None
         idle_s = 0.0
@@ -167,6 +167,12 @@ class Planner:
                 return self._predictor.predict(proposal.command, ctx)
             has_changed = is_first and self.scale_up.sync(index)
             next_ready_s = 0.0 if has_changed else self.scale_up.next_ready_s
+            # Running removals finish once their replacements are ready.
+            waits_s = running_removals.get_waits_s(self.projection) if next_ready_s == inf else {}
+            if finishing := tuple(name for name, wait_s in waits_s.items() if not wait_s):
+                running_removals.prepare_to_finish(self.projection, finishing)
+                return self._build_deletion(finishing, "already being removed")
+            next_ready_s = min(next_ready_s, *waits_s.values(), inf)
             window_end = _find_window_end(ctx, proposal.verdicts)
             window_s = (window_end - ctx.moment.wall).total_seconds() if window_end else inf
             wait_s = _get_next_pass_s(
@@ -190,6 +196,17 @@ class Planner:
             self.end_reason += "; use a longer --wait to plan further"
         return None
 
+    def _wait_for_breakers(self) -> list[str]:
+        """Wait for circuit breakers that close in time. Return the messages of the others."""
+        projection, waited_s = self.projection, 0.0
+        while True:
+            results = circuit_breakers.evaluate_breakers(projection, -inf, projection.moment)
+            breakers = [*filter(None, results.values())]
+            wait_s = max((_get_left_s(projection.moment, b.until) for b in breakers), default=inf)
+            if (waited_s := waited_s + wait_s) > self.scope.wait_s:
+                return [breaker.message for breaker in breakers]
+            projection.advance_time(wait_s)
+
     def _stop(self, reason: str) -> None:
         """End the plan early, and collect the remaining nodes' verdicts without simulating any
         removal.
@@ -202,13 +219,13 @@ class Planner:
         self.verdicts = tuple(v for scan in scans for r in scan.results for v in r.verdicts)
         self.end_reason = reason
 
-    def _build_deletion(self) -> Command:
-        """Return a command that deletes the nodes in ``scope.deleted``.
+    def _build_deletion(self, node_names: tuple[str, ...], reason: str) -> Command:
+        """Return a command that deletes these nodes.
 
         Like a manual deletion, it ignores protections and whether the pods fit elsewhere.
         """
         nodes = []
-        for node in filter(None, map(self.projection.node, self.scope.deleted)):
+        for node in filter(None, map(self.projection.node, node_names)):
             node_claim = self.projection.node_claim_for_node(node)
             node_claim_ref = (node_claim.name, node_claim.uid) if node_claim else ()
             nodes.append(DisruptedNode(node.name, node.uid, *node_claim_ref))
@@ -221,11 +238,9 @@ class Planner:
         self._nominations = _get_nominations(ctx)
         command = Command(
             method=Method.TERMINATION,
-            reason="deleted manually",
+            reason=reason,
             nodes=tuple(nodes),
-            plan=simulation.simulate_removal(self.scope.deleted).plan
-            if simulation
-            else SchedulingResult(),
+            plan=simulation.simulate_removal(node_names).plan if simulation else SchedulingResult(),
         )
         return self._predictor.predict(command, ctx)
 
@@ -276,12 +291,28 @@ def _get_next_pass_s(
         delays += [(c.until - ctx.moment.wall).total_seconds() for c in get_workload_cooldowns(ctx)]
     held = (state.rejection for state in ctx.rollouts.values() if state.rejection)
     bake_ends = (rejection.evidence.get("until") for rejection in held)
-    # The evidence is rounded down to whole seconds.
-    delays += [
-        (datetime.fromisoformat(end) - ctx.moment.wall).total_seconds() + 1
-        for end in filter(None, bake_ends)
-    ]
-    if next_ready_s < inf:
-        delays.append(next_ready_s)
+    delays += [_get_left_s(ctx.moment, end) for end in bake_ends]
+    delays += _list_blocked_times_s(ctx.moment, verdicts)
+    delays.append(next_ready_s)
     poll_s = max(ctx.view.settings.timing.disruption_interval_s, 1.0)
-    return ctx.moment.until_tick_s(poll_s, min(delays) - ROUNDING_S) if delays else inf
+    delay_s = min(delays, default=inf)
+    return ctx.moment.until_tick_s(poll_s, delay_s - ROUNDING_S) if delay_s < inf else inf
+
+
+def _list_blocked_times_s(moment: Moment, verdicts: tuple[Verdict, ...]) -> list[float]:
+    """Return, per node and method, how long its blockers last, such as a pause or a backoff."""
+    left_s = defaultdict[tuple[str, Method], float](float)
+    for verdict in verdicts:
+        if verdict.is_blocking and verdict.reason is not Reason.TTL_NOT_EXPIRED:
+            key = verdict.subject.name, verdict.method
+            left_s[key] = max(left_s[key], _get_left_s(moment, verdict.evidence.get("until")))
+    return [*left_s.values()]
+
+
+def _get_left_s(moment: Moment, until: object) -> float:
+    """Return the seconds until a reported time has passed; infinity if there is none ahead."""
+    if not until:
+        return inf
+    # Reported times are rounded down to whole seconds.
+    left_s = (datetime.fromisoformat(str(until)) - moment.wall).total_seconds() + 1
+    return left_s if left_s > 0 else inf

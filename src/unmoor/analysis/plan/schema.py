@@ -104,6 +104,7 @@ class RiskKind(StrEnum):
     MAY_RETURN = "may-return"
     UNSCHEDULABLE = "no-place"
     MAY_STAY_PENDING = "may-stay-pending"
+    PREFERENCE_ADDS_NODES = "preference-adds-nodes"
     NOT_SIMULATED = "not-simulated"
     IDLE_RESERVATION = "idle-reservation"
 

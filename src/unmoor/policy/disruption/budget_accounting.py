@@ -163,6 +163,12 @@ def get_next_allowed_time(
     )
 
 
+def describe_use(ctx: DisruptionContext, node_pool: str) -> str:
+    """Count and name the nodes that consume a NodePool's budgets."""
+    consumers = _count_nodes(ctx).consumers[node_pool]
+    return f"{len(consumers)} disrupted now" + (f": {format_names(consumers)}" if consumers else "")
+
+
 def list_not_ready(ctx: DisruptionContext, node_pool: str) -> list[str]:
     """Return the nodes that consume a NodePool's budgets although nothing is removing them."""
     return _count_nodes(ctx).not_ready[node_pool]

@@ -27,6 +27,7 @@ from unmoor.engine.kube_scheduler.schedule_one import (
 from unmoor.engine.kube_scheduler.score import weighted_totals
 from unmoor.engine.pods.pod_info import PodInfo
 from unmoor.engine.pods.replacement import predict_replacement
+from unmoor.engine.reasons import Constraint
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.instance_selection import predict_launch
@@ -94,6 +95,10 @@ class PodBinder:
         """False once a topology spread was satisfied only by counting the drained nodes."""
         self.placements: dict[Key, str] = {}
         self.relaxed: dict[Key, tuple[str, ...]] = {}
+        self.awaiting_removal: dict[Key, str] = {}
+        """Maps each pod that stays Pending until the drained nodes are gone to the topology key of
+        the spread constraint that still counts them.
+        """
         self.returned: list[Pod] = []
         """Pods that are first scheduled back onto a drained node."""
         self.on_down_node: dict[Key, str] = {}
@@ -157,6 +162,10 @@ class PodBinder:
             )
         if (node := self._select_node(info, allowed)) is None:
             return False
+        if not is_early and info.spreads and not feasible_nodes(info, self._during):
+            failures = filter_one_node(info, self._during, node)
+            for failure in (f for f in failures if f.constraint is Constraint.SPREAD):
+                self.awaiting_removal[pod.key] = failure.subject
         self.is_valid_after_drain &= node in feasible_after
         self.placements[pod.key] = node
         if relaxed := _get_relaxed_preferences(info, self._after, node):

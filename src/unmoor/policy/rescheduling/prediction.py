@@ -31,6 +31,7 @@ from unmoor.policy.rescheduling.drain_simulation import (
     Drain,
     DrainSimulation,
     OrderSearchMode,
+    SimulationResult,
     build_expected_node,
     get_expected_name,
     list_bound_nodes,
@@ -89,6 +90,19 @@ class DrainPrediction:
     def unschedulable(self) -> frozenset[Key]:
         """The pods that may stay Pending in the best order, even if only after an unlucky tie."""
         return frozenset(pod.key for pod in self._order.unschedulable)
+
+    @property
+    def delays(self) -> dict[Key, str]:
+        """Why pods stay Pending until the drained nodes are deleted, by pod."""
+        if self._request.variants or not self._request.plan.node_claims:
+            result: SimulationResult | None = self._order.result
+        else:
+            result = drain_simulation.simulate_best_order(self._ctx, self._request)
+        return {
+            pod: "it stays Pending until the drained nodes are deleted, because its topology "
+            f"spread on {key} still counts them; set nodeTaintsPolicy: Honor in that constraint"
+            for pod, key in (result.binder.awaiting_removal.items() if result else ())
+        }
 
     @cached_property
     def rejection(self) -> RemovalRejection | None:

@@ -107,6 +107,22 @@ class Cluster:
         if node:
             node.pods[pod.key] = pod
 
+    def is_being_removed(self, node: Node) -> bool:
+        """Return whether the dump shows a deletion of the node, or a command that removes it."""
+        claims = (*self.objects["Machine"].values(), *self.objects["NodeClaim"].values())
+        own = (claim for claim in claims if dig(claim, "status.nodeName") == node.name)
+        running = (
+            ref["name"]
+            for command in self.objects["Disruption"].values()
+            if not dig(command, "status.finishedAt")
+            for ref in dig(command, "spec.nodes")
+        )
+        return (
+            any(dig(obj, "metadata.deletionTimestamp") for obj in (node.raw, *own))
+            or any(taint["key"] == "karpenter.sh/disrupted" for taint in node.taints)
+            or node.name in running
+        )
+
     def start(self, node: Node) -> None:
         """Make a node ready and remove its startup taints."""
         node_claims = (*self.objects["Machine"].values(), *self.objects["NodeClaim"].values())

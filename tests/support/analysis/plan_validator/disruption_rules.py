@@ -109,6 +109,22 @@ class DisruptionRules:
         is_annotated = MANAGED_BY in dig(node.raw, "metadata.annotations")
         return not node.raw or is_annotated or node.raw["spec"].get("providerID") in self._managed
 
+    def recover_pdbs(self, draining: list[Node], dumped_at: datetime) -> None:
+        """A spent PDB counts the pods that running drains have evicted as healthy again."""
+        evicted, starting = Counter[str](), Counter[str]()
+        for pod, keys in self._pdbs.items() if draining else ():
+            created = dig(pod.raw, "metadata.creationTimestamp") or "2000-01-01T00:00:00Z"
+            is_young = dumped_at - datetime.fromisoformat(created) < timedelta(minutes=5)
+            if pod.owner and pod.is_terminating and pod.node in draining:
+                evicted.update(keys)
+            elif pod.owner and is_young and not (pod.is_terminating or is_ready(pod.raw)):
+                starting.update(keys)
+        for key, count in (evicted | starting).items():
+            status = self._cluster.objects["PodDisruptionBudget"][key].get("status", {})
+            healthy = min(status.get("currentHealthy", 0) + count, status.get("expectedPods", 0))
+            if not self._allowed[key]:
+                self._allowed[key] = max(healthy - status.get("desiredHealthy", 0), 0)
+
     def check_pdbs(self, command: JSON, evicted: list[Pod]) -> Violations:
         """Recreated pods are evicted in batches, so one allowed disruption suffices for all."""
         used = Counter(key for pod in evicted for key in self._pdbs[pod])

@@ -32,7 +32,9 @@ def validate_plan(items: Iterable[JSON], plan: JSON, types: Iterable[JSON]) -> l
     for index, command in enumerate(plan["commands"]):
         now = datetime.fromisoformat(plan["at"]) + timedelta(seconds=command["startSeconds"])
         findings += _check_arrivals(cluster, plan, index)
-        violations = _check_command(cluster, rules, command, now)
+        violations = _check_command(
+            cluster, rules, command, now, datetime.fromisoformat(plan["at"])
+        )
         findings += [Finding(f"commands[{index}]", *violation) for violation in violations]
     findings += _check_arrivals(cluster, plan, len(plan["commands"]))
     return findings + [
@@ -81,7 +83,7 @@ def _check_bindings(
 
 
 def _check_command(
-    cluster: Cluster, rules: DisruptionRules, command: JSON, now: datetime
+    cluster: Cluster, rules: DisruptionRules, command: JSON, now: datetime, started_at: datetime
 ) -> Violations:
     method, names = command["method"], dict.fromkeys(command["nodes"])
     yield from (("unknown-node", name) for name in names if name not in cluster.nodes)
@@ -89,7 +91,9 @@ def _check_command(
     node_pods = (pod for node in removed for pod in node.pods.values())
     evicted = [pod for pod in node_pods if not (pod.is_fixed or pod.is_terminating)]
     if method == "termination":
-        yield from (("not-deleted", name) for name in names if name not in cluster.deleted)
+        running = {node.name for node in removed if cluster.is_being_removed(node)}
+        yield from (("not-deleted", n) for n in names if n not in cluster.deleted | running)
+        rules.recover_pdbs([node for node in removed if node.name in running], started_at)
     else:
         for node in removed:
             yield from rules.check_protections(command, node, now)

@@ -1,0 +1,88 @@
+"""A plan goes on once running removals finish and timed protections end."""
+
+import pytest
+
+from tests.support.app.kubectl_dumps import NOW, obj, pod
+from tests.support.app.v1_dumps import member, members, node_pool, plan
+from unmoor.model import names
+
+DELETED = {"deletionTimestamp": NOW}
+POOL = node_pool(disruption={"budgets": [{"nodes": "10%"}]})
+
+
+def leaving(how="node"):
+    node, claim = member("old")
+    if how == "taint":
+        node["spec"]["taints"] = [{"key": "karpenter.sh/disrupted", "effect": "NoSchedule"}]
+    else:
+        (node if how == "node" else claim)["metadata"] |= DELETED
+    return [node, claim]
+
+
+def labelled(name, node_name, **meta):
+    web = pod(name, node_name)
+    web["metadata"] |= {"labels": {"app": "web"}, **meta}
+    return web
+
+
+def spent_pdb(expected):
+    status = {"expectedPods": expected, "currentHealthy": 1, "desiredHealthy": 1}
+    spec = {"minAvailable": 1, "selector": {"matchLabels": {"app": "web"}}}
+    return obj("PodDisruptionBudget", "web", spec=spec, status=status)
+
+
+def list_methods(result):
+    return [command["method"] for command in result["commands"]]
+
+
+@pytest.mark.parametrize("how", ["node", "claim", "taint"])
+def test_the_plan_goes_on_after_a_running_removal(how):
+    pods = [pod("web", "old"), pod("api", "main-0", cpu="6")]
+    result = plan([POOL, *leaving(how), *members(3), *pods])
+    first = result["commands"][0]
+    assert (first["method"], first["nodes"], len(first["moves"])) == ("termination", ["old"], 1)
+    assert (result["before"]["nodes"], result["after"]["nodes"]) == (4, 1)
+    assert "budget-spent" not in {blocker["reason"] for blocker in result["blockers"]}
+
+
+def test_a_pdb_that_the_running_drain_has_spent_recovers():
+    pods = [labelled("web-0", "old"), labelled("web-1", "old", **DELETED)]
+    result = plan([POOL, *leaving(), *members(2), *pods, spent_pdb(2)])
+    assert list_methods(result)[:2] == ["termination", "consolidation"]
+
+
+@pytest.mark.parametrize(
+    "objects",
+    [
+        [labelled("web-0", "old"), spent_pdb(1)],
+        [pod("web", "old", {names.DO_NOT_DISRUPT: "true"})],
+    ],
+    ids=["pdb", "annotation"],
+)
+def test_a_stuck_drain_is_not_assumed_to_finish(objects):
+    result = plan([POOL, *leaving(), *members(2), *objects], "--wait=1d")
+    assert not result["commands"]
+    assert any("unmoor explain node/old" in warning for warning in result["warnings"])
+
+
+@pytest.mark.parametrize(
+    "objects",
+    [
+        [*member("a"), pod("web", "a", {names.DO_NOT_DISRUPT: "2h20m"})],
+        [*member("a", annotations={names.PAUSED: "until=2026-03-02T10:20:00Z"}), pod("web", "a")],
+        [*leaving(), pod("web", "old", {names.DO_NOT_DISRUPT: "2h20m"})],
+    ],
+    ids=["pod", "pause", "drain"],
+)
+def test_the_plan_waits_for_a_protection_to_end(objects):
+    result = plan([POOL, *objects], "--wait=1h")
+    assert 1200 <= result["commands"][0]["startSeconds"] < 1230
+    assert result["bound"]["pricePerHour"] <= result["after"]["pricePerHour"]
+    short = plan([POOL, *objects], "--wait=5m")
+    assert not short["commands"]
+    assert "use a longer --wait" in short["end"]
+
+
+def test_the_plan_does_not_wait_for_a_node_that_stays_anyway():
+    pods = [pod(value, "a", {names.DO_NOT_DISRUPT: value}) for value in ("3h", "true")]
+    assert plan([POOL, *member("a"), *pods])["end"] == "no further savings"
