@@ -17,7 +17,7 @@ from unmoor.inputs.files import InputError, read_text
 from unmoor.model.cloudprovider import price_file, pricing
 from unmoor.model.cloudprovider.pricing import PriceBook, PriceError
 from unmoor.model.cloudprovider.types import InstanceType
-from unmoor.model.formatting import escape_unprintable, format_names
+from unmoor.model.formatting import escape_unprintable
 
 _NUMBER = re.compile(r"([+-]?)[0-9]+(?:\.[0-9]+)?")
 """Matches a percentage that lacks its % sign."""
@@ -41,13 +41,13 @@ def load_catalog(spec: str = "", *, keep_rest: bool = False) -> tuple[PricedCata
     their catalog price. Raises Failure naming the file, position, value and remedy.
     """
     book = load_price_book(spec, keep_rest=keep_rest)
-    return PricedCatalog(book.apply(ec2_types()), book.full_name), describe_unused(book, spec)
+    return PricedCatalog(book.apply(ec2_types()), book.full_name), describe_problems(book, spec)
 
 
-def describe_unused(book: PriceBook, file: str) -> str:
-    """Name the entries of a price file that match no simulated offering; "" if there are none."""
-    unused = book.unused_entries(ec2_types())
-    return f"{file}: ignored {format_names(unused)} (not in the instance catalog)" if unused else ""
+def describe_problems(book: PriceBook, file: str, *, is_simulated: bool = True) -> str:
+    """Return the warnings about a price file, or "". A real cloud's types are not known yet."""
+    warnings = book.list_warnings(ec2_types(), ec2_types() if is_simulated else None)
+    return f"{file}: {'; '.join(warnings)}" if warnings else ""
 
 
 def load_price_book(

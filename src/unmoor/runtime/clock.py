@@ -23,6 +23,11 @@ class SystemClock:
         await asyncio.sleep(max(delay_s, 0.0))
 
 
+def wall_time() -> datetime:
+    """Return the real time, for a command that has no event loop."""
+    return datetime.now(UTC)
+
+
 def monotonic_s() -> float:
     """Return real monotonic time, for progress output. It needs no event loop and is never
     virtual.

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.app.kubectl_dumps import NOW, pod
-from tests.support.app.v1_dumps import member, members, node_pool, plan, read_report
+from tests.support.app.v1_dumps import member, members, node_pool, plan, read_report, requirement
 from unmoor.model import names
 
 SELECTOR = {"topologyKey": names.HOSTNAME, "labelSelector": {"matchLabels": {"app": "web"}}}
@@ -56,9 +56,10 @@ def test_a_preference_that_multiplies_the_replacements_is_named():
 @pytest.mark.parametrize(("policy", "count"), [("Ignore", 1), ("Honor", 0)])
 def test_pods_that_wait_for_their_old_node_to_go_are_a_risk(policy, count):
     spread = SELECTOR | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
-    pods = replicas(*"aab", topologySpreadConstraints=[spread | {"nodeTaintsPolicy": policy}])
-    kept = member("b", annotations={names.DO_NOT_DISRUPT: "true"})
-    objects = [node_pool(), *member("a"), *kept, *pods]
+    spread |= {"topologyKey": names.ZONE, "nodeTaintsPolicy": policy}
+    pods = replicas(*"ab", topologySpreadConstraints=[spread])
+    pool = node_pool(requirements=[requirement(names.ZONE, "eu-west-1b")])
+    objects = [pool, *member("a"), *member("b", labels={names.ZONE: "eu-west-1b"}), *pods]
     risks = list_risks(objects, "may-stay-pending")
-    assert [f"spread on {names.HOSTNAME}" in risk for risk in risks] == [True] * count
+    assert [f"spread on {names.ZONE}" in risk for risk in risks] == [True] * count
     assert read_report(objects, "explain", "node/a").count("stays Pending until") == count

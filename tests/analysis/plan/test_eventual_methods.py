@@ -209,7 +209,8 @@ def test_check_names_a_node_and_a_claim_that_never_came_up():
     report = read_report(items, "check")
 
     assert valid_plan(items) == []
-    assert "it has not initialized in 2h; its taints are example.com/agent" in report
+    assert "it has not initialized in 2h: " in report
+    assert "example.com/agent" in report
     assert "kubectl delete nodeclaim/claim-lost" in report
 
 

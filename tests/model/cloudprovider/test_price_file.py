@@ -112,7 +112,7 @@ FORMAT_HINT = price_file.JSON_FORMAT_HINT
         ),
         pytest.param(json_with_price('"0.1"'), f"{LOCATION} is '0.1': not a number", id="string"),
         pytest.param(json_with_price("true"), f"{LOCATION} is 'True': not a number", id="boolean"),
-        pytest.param(json_with_price("null"), f"{LOCATION} is 'None': not a number", id="null"),
+        pytest.param(json_with_price("null"), "contains no prices", id="null"),
         pytest.param(json_with_price("[1]"), f"{LOCATION} is '...': not a number", id="a list"),
         pytest.param(json_with_price("{}"), f"{LOCATION} is '...': not a number", id="an object"),
         pytest.param("{}", "p.json: the file: contains no prices", id="empty"),
@@ -187,7 +187,7 @@ HEADER = "type,zone,capacity type,USD per hour\n"
         pytest.param(
             HEADER + "m5.large,a,spot,0", "row 2 is '0.0': zero or near-zero price", id="zero"
         ),
-        pytest.param(HEADER + "m5.large,a,spot,nan", "row 2 is 'nan': not a number", id="nan"),
+        pytest.param(HEADER + "m5.large,a,spot,nan", "contains no prices", id="nan"),
         pytest.param(HEADER + "m5.large,a,spot,inf", "is 'inf': not a number", id="infinite"),
         pytest.param(
             HEADER + "m5.large,a,spot,1e999", "is 'inf': not a finite number", id="too large"
@@ -195,7 +195,7 @@ HEADER = "type,zone,capacity type,USD per hour\n"
         pytest.param(HEADER + "m5.large,a,spot,€1", "is '€1': not a number", id="another currency"),
         pytest.param(HEADER + "m5.large,a,spot,1_0", "is '1_0': not a number", id="grouped"),
         pytest.param(HEADER + "m5.large,a,spot,\u0661", "is '\u0661': not a number", id="digits"),
-        pytest.param(HEADER + "m5.large,a,spot,", "row 2: not a number", id="no price"),
+        pytest.param(HEADER + "m5.large,a,spot,", "contains no prices", id="no price"),
         pytest.param(
             HEADER + "m5.large,a,spot", "row 2 is 'm5.large,a,spot': has 3 cells", id="short"
         ),

@@ -46,6 +46,7 @@ class HandoverFacts(msgspec.Struct, frozen=True, kw_only=True):
     ``metadata``: their metadata with ``managedFields``.
     ``serves_v1beta1``: whether the NodePool CRD still has that version, which 1.1 removed.
     ``adopting``: the pools that are about to be adopted together.
+    ``is_manifests``: the pools come from manifests, without a cluster.
     """
 
     pools: Mapping[str, NodePool] = {}
@@ -54,6 +55,7 @@ class HandoverFacts(msgspec.Struct, frozen=True, kw_only=True):
     karpenter: KarpenterStatus | None = None
     serves_v1beta1: bool | None = None
     adopting: frozenset[str] = frozenset()
+    is_manifests: bool = False
 
 
 class Difference(msgspec.Struct, frozen=True):

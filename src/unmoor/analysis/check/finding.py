@@ -56,10 +56,12 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         "pods may be killed before they finish shutting down",
     ),
     "do-not-evict-everywhere": (Severity.WARNING, "these nodes are never replaced or consolidated"),
+    "do-not-disrupt-invalid": (Severity.WARNING, "the annotation protects nothing"),
     "pod-immovable": (Severity.WARNING, "nodes with these pods cannot be removed or replaced"),
     "one-pod-per-node": (Severity.INFO, "these nodes cannot be consolidated, even when idle"),
     "daemonset-does-not-fit": (Severity.ERROR, "nodes run without it, or cannot be launched"),
     "provisioner-unusable": (Severity.ERROR, "it launches no nodes, not even replacements"),
+    "manifest-invalid": (Severity.ERROR, "the manifest is rejected, or the value has no effect"),
     "provisioner-annotation": (Severity.WARNING, "the setting does not have the intended effect"),
     "provisioner-overlap": (Severity.WARNING, "name order decides which of them launches a node"),
     "provisioner-shadowed": (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 
-from unmoor.analysis.check import adoption, node_pools, pdbs, shutdowns, workloads
+from unmoor.analysis.check import adoption, manifests, node_pools, pdbs, shutdowns, workloads
 from unmoor.analysis.check.finding import CheckContext, Finding, Severity
 from unmoor.analysis.shutdown_preview import ShutdownOverrides
 from unmoor.model.moment import Moment
@@ -18,6 +18,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     workloads.check_cordon_tolerations,
     workloads.check_grace_periods,
     workloads.check_protected_nodes,
+    workloads.check_protection_values,
     workloads.check_one_pod_per_node,
     workloads.check_daemon_sets,
     node_pools.check_configuration,
@@ -51,6 +52,9 @@ def run_checks(
     results = [finding for check in (*_CHECKS, *slow) for finding in check(cluster)]
     results += shutdowns.check_graceful_shutdown(cluster, overrides)
     results += adoption.check_handovers(cluster, facts)
+    if facts.is_manifests:
+        results += manifests.check_manifests(cluster, facts.pools.values())
+        ignored = (*ignored, *manifests.SKIPPED_RULES)
     return tuple(sorted((f for f in results if f.rule not in ignored), key=_sort_key))
 
 

@@ -21,6 +21,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.kinds import DAEMON_SETS, NODES
+from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption import do_not_disrupt, job_failure, unsimulated
 from unmoor.policy.methods import static_replacement
 from unmoor.policy.pods import tolerates_cordon
@@ -146,6 +147,26 @@ def check_protected_nodes(cluster: CheckContext) -> Iterator[Finding]:
             yield cluster.make_finding(
                 "do-not-evict-everywhere", nodes[0].node_pool.display_ref, message, fix, blocked
             )
+
+
+def check_protection_values(cluster: CheckContext) -> Iterator[Finding]:
+    """Find ``do-not-disrupt`` annotations whose value is ignored, such as 1d or True."""
+    rule = "do-not-disrupt-invalid"
+
+    def describe(obj: Pod | Node) -> str:
+        value = truncate_text(obj.metadata.annotations[names.DO_NOT_DISRUPT])
+        return f"{names.DO_NOT_DISRUPT} is {value!r}, which is ignored"
+
+    invalid = filter(do_not_disrupt.has_invalid_protection, cluster.pods)
+    for name, pods in cluster.group_by_workload(p for p in invalid if not p.is_terminal).items():
+        fix = 'use "true", or a positive duration in hours, minutes or seconds, such as 24h'
+        yield cluster.make_finding(rule, name, describe(pods[0]), fix, (p.node_name for p in pods))
+    for candidate in (c for members in cluster.managed.values() for c in members):
+        node = candidate.node
+        is_set = node.metadata.annotations.get(names.DO_NOT_DISRUPT, names.FALSE) != names.FALSE
+        if is_set and not do_not_disrupt.get_node_protection(node, candidate.node_claim):
+            fix = 'use "true"; only pods accept a duration'
+            yield cluster.make_finding(rule, f"node/{node.name}", describe(node), fix, [node.name])
 
 
 def check_immovable_pods(cluster: CheckContext) -> Iterator[Finding]:

@@ -184,9 +184,8 @@ class Planner:
         self.is_complete = True
         self.verdicts = proposal.verdicts
         self.end_reason = "no further savings"
-        for state in ctx.rollouts.values():
-            if state.rejection:
-                self.end_reason += f" ({state.rejection.message})"
+        for rejection in filter(None, (state.rejection for state in ctx.rollouts.values())):
+            self.end_reason += f" ({rejection.message})"
         self.is_final = idle_s == inf
         if not self.is_final:
             minutes = format_duration(-(-idle_s // 60) * 60)

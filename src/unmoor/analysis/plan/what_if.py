@@ -136,7 +136,7 @@ def set_fields(projection: Projection, texts: Collection[str]) -> None:
     for obj in edited.values():
         _validate(obj)
         if isinstance(obj, PodDisruptionBudget) and obj.spec != before[obj.key].spec:
-            projection.put(_recompute_pdb_status(projection, obj))
+            projection.put(recompute_pdb_status(projection, obj))
     if texts:
         projection.update_conditions(disruption_conditions.CHECKS)
 
@@ -150,7 +150,7 @@ def enable_consolidation(projection: Projection, pools: Collection[str] = ()) ->
     projection.update_conditions(TIME_BASED_CONDITIONS)
 
 
-def _recompute_pdb_status(view: Projection, pdb: PodDisruptionBudget) -> PodDisruptionBudget:
+def recompute_pdb_status(view: Projection, pdb: PodDisruptionBudget) -> PodDisruptionBudget:
     """Return the PDB with the status that kube-controller-manager would write."""
     spec, status, subject = pdb.spec, pdb.status, f"pdb/{'/'.join(pdb.key)}"
     amounts = [n for n in (spec.min_available, spec.max_unavailable) if n is not None]

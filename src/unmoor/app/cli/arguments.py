@@ -35,7 +35,8 @@ def report_usage_errors(args: Sequence[str]) -> Iterator[None]:
     try:
         yield
     except click.UsageError as error:
-        error.message = "\n".join(map(escape_unprintable, error.message.split("\n")))
+        lines = map(escape_unprintable, error.message.split("\n"))
+        error.message = "\n".join(lines)  # type: ignore[misc]  # The error must keep its class.
         if _get_output_format(args) == "json":
             print_json({"error": {"kind": "usage", "message": error.format_message()}})
         raise

@@ -18,6 +18,10 @@ if TYPE_CHECKING:
     from unmoor.app.snapshot.types import ClusterSnapshot
 
 _LEVELS = ("never", "error", "warning", "info")
+_MANIFESTS_NOTE = (
+    "the input has only manifests, so nodes, pods and their PDBs were not checked; to check them "
+    "too, put --from with a dump before the manifests"
+)
 
 
 @click.command(
@@ -25,6 +29,7 @@ _LEVELS = ("never", "error", "warning", "info")
     examples=(
         "unmoor check",
         "unmoor check --from cluster.json.gz --fail-on warning -o json",
+        "unmoor check --from nodepools/",
         "unmoor check --ignore 'pod-without-owner:pod/default/*'",
     ),
 )
@@ -59,6 +64,8 @@ def check(
     Each finding names the object, why it is a problem, its impact and how to fix it. Incomplete
     input counts as an error. Read-only.
 
+    Given only manifests of NodePools and node classes, it checks those, as a step in CI.
+
     For Karpenter's NodePools, the rules that begin with adopt- list what `unmoor adopt` would.
 
     Shutdown checks use the configuration that each node's agent reports, or --config and the
@@ -76,6 +83,8 @@ def check(
             )
     with without_gc(), status_line() as progress:
         snapshot = read_snapshot(source)
+        if snapshot.is_manifests:
+            snapshot = _without_cluster(snapshot)
         view, facts = snapshot.store, _read_handover_facts(source, snapshot)
         all_findings = run_checks(view, snapshot.moment, ignore, progress, overrides, facts)
     findings = [
@@ -97,13 +106,25 @@ def check(
         raise Failure("the input is incomplete, so the check cannot pass; use unmoor dump")
 
 
+def _without_cluster(snapshot: ClusterSnapshot) -> ClusterSnapshot:
+    """Return the snapshot of manifests as of now, without the notes on a cluster that it lacks."""
+    from msgspec.structs import replace  # noqa: PLC0415
+
+    from unmoor.app.snapshot.loader import consolidation_hint, controller_note  # noqa: PLC0415
+    from unmoor.runtime.clock import wall_time  # noqa: PLC0415 - imports asyncio
+
+    hints = map(consolidation_hint, snapshot.karpenter_pools)
+    irrelevant = {controller_note(snapshot.controller), *hints}
+    notes = (_MANIFESTS_NOTE, *(note for note in snapshot.notes if note not in irrelevant))
+    moment = replace(snapshot.moment, wall=wall_time())
+    return replace(snapshot, moment=moment, unread=(), notes=notes)
+
+
 def _read_handover_facts(source: SourceOptions, snapshot: ClusterSnapshot) -> HandoverFacts:
     from unmoor.analysis.check.adoption import HandoverFacts  # noqa: PLC0415
 
-    if snapshot.unconverted is None:
-        return HandoverFacts()
-    if source.paths or source.sample:
-        return HandoverFacts(pools=snapshot.karpenter_pools)
+    if source.paths or source.sample or snapshot.unconverted is None:
+        return HandoverFacts(pools=snapshot.karpenter_pools, is_manifests=snapshot.is_manifests)
     import asyncio  # noqa: PLC0415 - for a live cluster only
 
     from unmoor.app.adoption_check import read_facts  # noqa: PLC0415

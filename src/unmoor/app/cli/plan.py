@@ -20,6 +20,7 @@ from unmoor.app.cli.options import DURATION, CliCommand, F
 from unmoor.app.cli.source_options import (
     SourceOptions,
     read_snapshot,
+    reporting_damage,
     set_option,
     source_options,
     status_line,
@@ -138,7 +139,7 @@ def plan(source: SourceOptions, output: str, *, verbose: bool, **kwargs: Any) ->
     with without_gc():
         snapshot = read_snapshot(source)
         gc.freeze()  # the snapshot lives until exit, so keep it out of collections
-    with with_rare_gc():
+    with with_rare_gc(), reporting_damage(snapshot):
         result = _build_plan(snapshot, _PlanOptions(**kwargs))
         gc.freeze()  # avoids a full collection just before exit
     if output == "json":

@@ -255,13 +255,13 @@ def _load_provider(cloud: str) -> CloudFactory | None:
 
 
 def _load_price_book(cloud: str, prices: str, *, keep_rest: bool) -> tuple[PriceBook | None, str]:
-    """Return the prices that replace the provider's, and a warning about unused entries."""
+    """Return the prices that replace the provider's, and a warning about the file."""
     from unmoor.app import pricing  # noqa: PLC0415  # loads the catalog
     from unmoor.model.cloudprovider.pricing import identity_book  # noqa: PLC0415
 
     if cloud == "simulated":
         book = pricing.load_price_book(prices, keep_rest=keep_rest)
-        return book, pricing.describe_unused(book, prices)
+        return book, pricing.describe_problems(book, prices)
     if not (prices or keep_rest):
         return None, ""
     if cloud == "none":
@@ -269,9 +269,10 @@ def _load_price_book(cloud: str, prices: str, *, keep_rest: bool) -> tuple[Price
             "--prices and --keep-rest require a cloud provider: add --cloud simulated, or remove "
             "them"
         )
-    return pricing.load_price_book(
+    book = pricing.load_price_book(
         prices, keep_rest=keep_rest, base=identity_book(f"{cloud} prices")
-    ), ""
+    )
+    return book, pricing.describe_problems(book, prices, is_simulated=False)
 
 
 def _load_karpenter_book(kwargs: dict[str, Any], *, has_prices: bool) -> PriceBook | None:

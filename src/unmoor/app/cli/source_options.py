@@ -71,7 +71,7 @@ _DUMP_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         metavar="PATH",
         help=(
             "Read a dump instead of a live cluster: JSON or YAML, a directory, .gz, .tar.gz, or - "
-            "for standard input. May be repeated."
+            "for standard input. May be repeated; for an object in several, the last one wins."
         ),
     ),
 )
@@ -177,6 +177,10 @@ def read_snapshot(
     prices = read_prices(source)
     with read_inventory(source, keeps_raw=keeps_raw) as objects:
         snapshot = snapshot_loader.assemble(objects, prices, source.cluster_name)
+    if objects.replaced:
+        from unmoor.app.snapshot.overrides import apply_replacements  # noqa: PLC0415
+
+        apply_replacements(snapshot, objects)
     return apply_edits(snapshot, edits)
 
 
@@ -187,10 +191,23 @@ def apply_edits(snapshot: ClusterSnapshot, edits: Sequence[str]) -> ClusterSnaps
     from unmoor.analysis.plan.what_if import WhatIfError  # noqa: PLC0415
     from unmoor.app.snapshot import overrides  # noqa: PLC0415
 
+    with reporting_damage(snapshot):
+        try:
+            return overrides.apply_edits(snapshot, edits)
+        except WhatIfError as error:
+            raise click.BadParameter(str(error), param_hint="--set") from None
+
+
+@contextmanager
+def reporting_damage(snapshot: ClusterSnapshot) -> Iterator[None]:
+    """Add to the error about a flag that the input is damaged, since that may be the cause."""
     try:
-        return overrides.apply_edits(snapshot, edits)
-    except WhatIfError as error:
-        raise click.BadParameter(str(error), param_hint="--set") from None
+        yield
+    except click.BadParameter as error:
+        if damage := next((gap for gap in snapshot.left_out if not gap.is_safe), None):
+            message = f"{error.message}\nThe cause may be that some input was skipped: {damage}"
+            raise click.BadParameter(message, param_hint=error.param_hint) from None
+        raise
 
 
 @contextmanager

@@ -94,6 +94,7 @@ RISK_PHRASES: dict[str, str] = {
     RiskKind.MAY_RETURN: "pod may return to the node",
     RiskKind.UNSCHEDULABLE: "unschedulable pod",
     RiskKind.MAY_STAY_PENDING: "pod may stay Pending",
+    RiskKind.PREFERENCE_ADDS_NODES: "scheduling preference adds nodes",
     RiskKind.NOT_SIMULATED: "placement is not fully simulated",
     RiskKind.IDLE_RESERVATION: "capacity reservation becomes idle",
 }

@@ -148,6 +148,18 @@ def single_namespace_warning(inventory: Inventory) -> str:
     )
 
 
+def has_only_manifests(inventory: Inventory) -> bool:
+    """Return whether the input has pools or node classes, and no trace of a running cluster."""
+    running = ("Node", "Pod", "NodeClaim", "Machine")
+    configured = ("NodePool", "Provisioner", "EC2NodeClass", "AWSNodeTemplate")
+    return (
+        inventory.taken_at is None
+        and not inventory.list_errors
+        and not any(inventory.objects[kind] or kind in inventory.listed for kind in running)
+        and any(inventory.objects[kind] for kind in configured)
+    )
+
+
 def _is_full_dump(inventory: Inventory) -> bool:
     """Return True if unmoor itself listed the pods."""
     return (

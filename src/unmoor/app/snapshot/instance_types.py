@@ -199,20 +199,18 @@ class PriceSource:
             base = tuple(_map_to_zones(t, zones) for t in bundled)
         book = self.karpenter_book or book
         if not is_simulated:
-            base = _add_node_types(base, nodes, zones)
+            base = _with_zone_ids(_add_node_types(base, nodes, zones), zone_ids)
         by_name = {t.name: t for t in (*book.apply(base), *self._types)}
         types = tuple(by_name[name] for name in sorted(by_name))
         if not is_managed:
             types = self._reservations.add_offerings(types, nodes, classes, self.karpenter_book)
         if not is_simulated:
-            types = tuple(_add_node_labels(types, nodes))
-            if any(zone_ids.values()):
-                types = tuple(_with_zone_ids(t, zone_ids) for t in types)
+            types = _with_zone_ids(tuple(_add_node_labels(types, nodes)), zone_ids)
         books = [t.price_book for t in self._types[:1]]
         books += [book.full_name] if self._uses_catalog else []
         billed = (node for node in nodes if not names.is_reserved(node.metadata.labels))
         unpriced = [node for node in billed if not _is_priced(node, by_name)]
-        notes += self._price_notes(types, unpriced)
+        notes += self._price_notes(base, types, unpriced)
         is_unknown = bool(nodes) and len(unpriced) == len(nodes)
         catalog_region = (
             instance_types.load().region
@@ -242,7 +240,7 @@ class PriceSource:
             )
 
     def _price_notes(
-        self, types: Sequence[InstanceType], unpriced: Sequence[Node]
+        self, base: Sequence[InstanceType], types: Sequence[InstanceType], unpriced: Sequence[Node]
     ) -> Iterator[str]:
         if unpriced:
             type_names = (
@@ -253,8 +251,8 @@ class PriceSource:
                 f"the price of {pluralize(len(unpriced), 'node')} is unknown ({type_names}) and "
                 "excluded from totals: use --prices FILE"
             )
-        if self._book.listed and (unused := self._book.unused_entries(types)):
-            yield f"{self._book.name}: ignored {format_names(unused)} (not in the instance catalog)"
+        for warning in self._book.list_warnings(base, types):
+            yield f"{self._book.name}: {warning}"
 
 
 def _label_values(nodes: Sequence[Node], label: str) -> tuple[str, ...]:
@@ -285,9 +283,15 @@ def _find_zones(nodes: Sequence[Node], subnets: Sequence[Subnet]) -> dict[str, s
     return {zone: zone_id for zone, zone_id in sorted(pairs) if zone}
 
 
-def _with_zone_ids(instance_type: InstanceType, zones: Mapping[str, str]) -> InstanceType:
-    offerings = (replace(o, zone_id=zones.get(o.zone, "")) for o in instance_type.offerings)
-    return replace(instance_type, offerings=tuple(offerings))
+def _with_zone_ids(
+    types: tuple[InstanceType, ...], zones: Mapping[str, str]
+) -> tuple[InstanceType, ...]:
+    if not any(zones.values()):
+        return types
+    return tuple(
+        replace(t, offerings=tuple(replace(o, zone_id=zones.get(o.zone, "")) for o in t.offerings))
+        for t in types
+    )
 
 
 def _add_node_types(

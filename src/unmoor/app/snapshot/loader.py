@@ -149,7 +149,10 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         adoption.set_conditions(store, moment)
         revisions.update_converted(found, store)
     _report_ignored_values(found, is_managed=is_managed)
-    notes += node_classes.describe_unusable_pools(store)
+    notes += (
+        *node_classes.describe_assumed_zones(found),
+        *node_classes.describe_unusable_pools(store),
+    )
     notes += _check_buffers(found, store)
     notes += cost_notes.describe(store, catalog.types)
     if found.ignored:
@@ -168,11 +171,12 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         substitute_price_region=catalog.substitute_region,
         left_out=skipped,
         unread=completeness.find_missing_kinds(found),
-        notes=tuple(filter(None, (namespace_warning, *notes, *price_notes))),
+        notes=tuple(filter(None, (namespace_warning, *found.notes, *notes, *price_notes))),
         price_notes=tuple(price_notes),
         raw=found.raw,
         unconverted=found if found.objects["NodePool"] and not is_managed else None,
         is_one_namespace=bool(namespace_warning),
+        is_manifests=completeness.has_only_manifests(found),
     )
 
 

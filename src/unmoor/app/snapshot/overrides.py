@@ -1,8 +1,9 @@
-"""Applies ``--set`` to a snapshot. An edited NodePool is converted again."""
+"""Applies ``--set`` and edited files to a snapshot. An edited NodePool is converted again."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from copy import copy
 
 from msgspec.structs import replace
@@ -12,7 +13,7 @@ from unmoor.analysis.plan.projection import Projection
 from unmoor.app.snapshot.conversion import adoption, node_classes
 from unmoor.app.snapshot.conversion.karpenter_v1 import convert_node_pool
 from unmoor.app.snapshot.loader import consolidation_hint
-from unmoor.app.snapshot.types import ClusterSnapshot
+from unmoor.app.snapshot.types import ClusterSnapshot, Inventory
 from unmoor.lifecycle.node_claim import disruption_conditions
 from unmoor.model import kinds
 from unmoor.model.core.meta import with_meta
@@ -57,6 +58,41 @@ def apply_edits(snapshot: ClusterSnapshot, edits: Collection[str]) -> ClusterSna
     before = Projection(snapshot.store, snapshot.moment)
     after = Projection(before, snapshot.moment)
     set_fields(after, snapshot, edits)
+    _store_changes(snapshot, before, after)
+    return replace(
+        snapshot, notes=(f"what if {'; '.join(edits)}", *remaining_notes(snapshot, after))
+    )
+
+
+def apply_replacements(snapshot: ClusterSnapshot, inventory: Inventory) -> None:
+    """Add what follows from the edits in a later file: drift, and the new status of a PDB."""
+    store, pools, pdbs = snapshot.store, [], []
+    for (kind, key), old in inventory.replaced.items():
+        new = inventory.objects[kind][key]
+        if kind == kinds.NODE_POOLS.kind and snapshot.unconverted and old.spec != new.spec:
+            # The nodes were launched from the earlier pool, so their hashes must come from it.
+            adoption.overwrite(store, _convert_pool(snapshot, with_meta(old, uid=new.uid))[0])
+            pools.append(_convert_pool(snapshot, new)[0])
+        elif kind == kinds.PDBS.kind and old.spec != new.spec and old.status == new.status:
+            pdbs.append((new, old.spec.selector == new.spec.selector))
+    if not pools and not pdbs:
+        return
+    before = Projection(store, snapshot.moment)
+    after = Projection(before, snapshot.moment)
+    for pool in pools:
+        after.put(pool)
+    for pdb, has_same_pods in pdbs:
+        # A PDB whose status cannot be recomputed is assumed to allow no eviction.
+        after.put(replace(pdb, status=replace(pdb.status, disruptions_allowed=0)))
+        with suppress(what_if.WhatIfError):
+            if has_same_pods:
+                after.put(what_if.recompute_pdb_status(before, pdb))
+    after.backfill_hashes()
+    after.update_conditions(disruption_conditions.CHECKS)
+    _store_changes(snapshot, before, after)
+
+
+def _store_changes(snapshot: ClusterSnapshot, before: Projection, after: Projection) -> None:
     for kind in kinds.for_api(snapshot.store.identity.api).values():
         for key, obj in after.all(kind).items():
             if obj != before.all(kind).get(key):
@@ -65,9 +101,6 @@ def apply_edits(snapshot: ClusterSnapshot, edits: Collection[str]) -> ClusterSna
                 deleted_at = snapshot.store.all(kind).get(key, obj).metadata.deletion_timestamp
                 adoption.overwrite(snapshot.store, with_meta(obj, deletion_timestamp=deleted_at))
     snapshot.store.configure(after.settings)
-    return replace(
-        snapshot, notes=(f"what if {'; '.join(edits)}", *remaining_notes(snapshot, after))
-    )
 
 
 def remaining_notes(snapshot: ClusterSnapshot, projection: Projection) -> list[str]:

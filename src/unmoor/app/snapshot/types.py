@@ -20,7 +20,7 @@ from unmoor.model import karpenter_v1, kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config import settings
 from unmoor.model.core.meta import JSON, Key, Object, Ref, with_meta
-from unmoor.model.formatting import escape_unprintable
+from unmoor.model.formatting import escape_unprintable, format_names
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.ignored_fields import (
     describe_unknown_fields,
@@ -91,6 +91,7 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     ``substitute_price_region``: the region of the prices, if the cluster is in another.
     ``raw``: the JSON of each object by kind and key, if requested.
     ``is_one_namespace``: the pods appear to have been listed without ``-A``.
+    ``is_manifests``: the input has configuration only, as in a repository.
     ``unconverted``: the inventory, if NodePools were converted from it.
     """
 
@@ -107,6 +108,7 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     price_notes: tuple[str, ...] = ()
     raw: Mapping[tuple[str, Key], msgspec.Raw] = {}
     is_one_namespace: bool = False
+    is_manifests: bool = False
     unconverted: Inventory | None = None
 
     @property
@@ -209,7 +211,9 @@ def make_uid(kind: str, *key: str) -> str:
 
 
 class Inventory:
-    """Collects input objects. Of duplicates, the higher resourceVersion wins."""
+    """Collects input objects. Of duplicates, the one from the later path wins, and within one path
+    the one with the higher resourceVersion.
+    """
 
     def __init__(
         self,
@@ -237,6 +241,9 @@ class Inventory:
         """Kinds that the API server failed to list, with the reason."""
         self.autoscaler_status = ""
         """The text of cluster-autoscaler's status ConfigMap."""
+        self.replaced: dict[tuple[str, Key], Any] = {}
+        """The first version of each object that a later path has replaced."""
+        self._from_earlier_paths: set[tuple[str, Key]] = set()
         self.taken_at: datetime | None = None
         self.newest: datetime | None = None
         self._keeps_raw = keeps_raw
@@ -248,6 +255,23 @@ class Inventory:
     def __len__(self) -> int:
         """The number of usable objects."""
         return len(self._locations)
+
+    def start_path(self) -> None:
+        """Let the objects that are added from now on replace those that were added before."""
+        self._from_earlier_paths = set(self._locations)
+
+    @property
+    def notes(self) -> list[str]:
+        """Which objects were changed by a later file."""
+        changed: dict[str, list[str]] = {}
+        for (kind, key), old in self.replaced.items():
+            if old != self.objects[kind][key]:
+                ref = Ref(kind, old.name, old.namespace)
+                changed.setdefault(self._locations[kind, key].file, []).append(str(ref))
+        return [
+            f"{file} replaces {format_names(refs)}, because the later --from wins"
+            for file, refs in changed.items()
+        ]
 
     def sorted(self, resource: Resource[T]) -> list[T]:
         """Return all objects of a kind, sorted by (namespace, name)."""
@@ -356,7 +380,14 @@ class Inventory:
 
     def _store(self, kind: str, obj: Object, raw: msgspec.Raw, location: InputLocation) -> None:
         key = obj.key
-        if (old := self.objects[kind].get(key)) is not None:
+        old = self.objects[kind].get(key)
+        if old is not None and (kind, key) in self._from_earlier_paths:
+            self._from_earlier_paths.remove((kind, key))
+            self.replaced.setdefault((kind, key), old)
+            if obj.uid == make_uid(kind, *key):
+                obj = _apply_manifest(old, obj)
+                raw = _apply_raw_manifest(self.raw[kind, key], raw) if self._keeps_raw else raw
+        elif old is not None:
             used, unused = location, self._locations[kind, key]
             if is_older := resource_version(obj) < resource_version(old):
                 used, unused = unused, used
@@ -372,6 +403,26 @@ class Inventory:
             self.raw[kind, key] = raw
         if len(self) % PROGRESS_OBJECTS == 0:
             self.progress(f"reading {location.file}: {len(self):,} objects")
+
+
+def _apply_manifest(live: Any, manifest: Any) -> Any:
+    """Return the object as after ``kubectl apply``, which keeps its identity and its status."""
+    old, new = live.metadata, manifest.metadata
+    meta = msgspec.structs.replace(
+        old, labels={**old.labels, **new.labels}, annotations={**old.annotations, **new.annotations}
+    )
+    status = {"status": live.status} if "status" in live.__struct_fields__ else {}
+    return msgspec.structs.replace(manifest, metadata=meta, **status)
+
+
+def _apply_raw_manifest(live: msgspec.Raw, manifest: msgspec.Raw) -> msgspec.Raw:
+    """Do the same as ``_apply_manifest`` with the JSON of the objects."""
+    old, new = msgspec.json.decode(live), msgspec.json.decode(manifest)
+    meta = old["metadata"]
+    for field in ("labels", "annotations"):
+        meta[field] = (meta.get(field) or {}) | (new["metadata"].get(field) or {})
+    kept = {field: old[field] for field in ("metadata", "status") if field in old}
+    return msgspec.Raw(msgspec.json.encode(new | kept))
 
 
 def _past_times(obj: Object) -> Iterator[datetime | None]:

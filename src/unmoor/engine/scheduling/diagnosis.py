@@ -142,11 +142,8 @@ def describe_largest_type(types: Iterable[InstanceType], requests: Resources) ->
 
 
 def _suggest(requested: Sequence[str], options: Collection[str]) -> list[str]:
-    return [
-        match
-        for value in requested[:MAX_CORRECTED_VALUES]
-        if (match := closest_match(value, options))
-    ]
+    matches = (closest_match(value, options) for value in requested[:MAX_CORRECTED_VALUES])
+    return [*dict.fromkeys(filter(None, matches))]
 
 
 def closest_match(value: str, options: Collection[str]) -> str:

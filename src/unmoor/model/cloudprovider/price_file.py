@@ -1,8 +1,10 @@
 """Parses price files in JSON or CSV.
 
 JSON: ``{type: {zone or "*": {capacity type: USD per hour}}}``. CSV: one row per price, under a
-header with the columns type, zone, capacity type and USD per hour, in any order. It is read as
-spreadsheets save it: any common separator, title rows, extra columns, $ signs and decimal commas.
+header with the columns type, zone, capacity type and USD per hour, in any order and under their
+usual names. Without a zone or a capacity type, a price is for on-demand capacity in every zone. The
+file is read as spreadsheets save it: any common separator, title rows, extra columns, $ signs and
+decimal commas. Totals and entries without a price are skipped with a warning.
 
 Duplicate, non-numeric and zero prices are rejected. A free instance type is always worth launching
 and never worth removing, so a typo would fill the cluster with it.
@@ -17,9 +19,11 @@ import re
 from collections.abc import Iterator
 from itertools import islice
 from math import isfinite
+from typing import NamedTuple
 
 from unmoor.model import names
 from unmoor.model.cloudprovider.pricing import ANY_ZONE, CAPACITY_TYPES, PriceBook, PriceError
+from unmoor.model.formatting import format_names
 from unmoor.model.validation import FieldError, truncate_text
 
 MAX_PRICES = 100_000
@@ -37,11 +41,31 @@ _SEPARATORS = re.compile(r"[\s_-]+")
 _DOLLARS = re.compile(r"\A(?:US ?\$|USD|\$)|(?:US ?\$|USD|\$)\Z", re.IGNORECASE)
 _MAYBE_THOUSANDS = re.compile(r"[1-9][0-9]{0,2}[.,][0-9]{3}")
 _END_MARKER = re.compile(r"^(?:---|\.\.\.)\s*\Z", re.MULTILINE)
-_SPELLINGS = {
-    **{_SEPARATORS.sub("", name): name for name in (*COLUMNS, *CAPACITY_TYPES)},
-    "instancetype": "type",
-    "availabilityzone": "zone",
+_HEADER_NOISE = re.compile(r"[\s_()\[\]-]+")
+_PRICE_UNITS = re.compile(r"usd|\$|hourly|(?:per|/)(?:hour|hr|h)|price|cost|rate|perunit")
+_COLUMN_NAMES = {
+    "type": ("instancetype", "type", "apiname", "instance", "machinetype", "vmsize", "name"),
+    "zone": ("zone", "availabilityzone", "az", "zoneid", "availabilityzoneid", "azid"),
+    "region": ("regioncode", "region", "location"),
+    "capacity type": ("capacitytype", "purchaseoption", "termtype", "lifecycle", "market"),
 }
+"""The names that each column may have, without separators. The first one that is present wins."""
+_CAPACITY_SPELLINGS = {_SEPARATORS.sub("", name): name for name in CAPACITY_TYPES}
+_AWS_LOCATION = re.compile(r"[a-z]{2}(?:-[a-z]+)+-[0-9][a-z]?|[a-z]+[0-9]-az[0-9]")
+_NO_PRICE = re.compile(
+    r"|[-\u2013\u2014]+|#?n/?a|nan|#[a-z/0]+[!?]|null|none|unavailable|unknown|tbd", re.IGNORECASE
+)
+_TOTAL = re.compile(r"(?:grand |sub-?)?(?:totals?|sum|average)(?::| .*)?", re.IGNORECASE)
+
+
+class _Header(NamedTuple):
+    """The header of a CSV file. ``prices`` maps a column to the capacity type that it implies."""
+
+    row: int
+    delimiter: str
+    cells: list[str]
+    columns: dict[str, int]
+    prices: dict[int, str]
 
 
 class _Object(list[tuple[str, object]]):
@@ -60,11 +84,23 @@ def read(file: str, text: str, *, fallback_factor: float | None = None) -> Price
     """
     text = _END_MARKER.sub("", text)
     is_json = file.lower().endswith(".json") or text.lstrip().startswith(("{", "["))
-    rows = _json_entries(file, text) if is_json else _csv_entries(file, text)
-    return PriceBook(name=file, listed=_collect_prices(file, rows), fallback_factor=fallback_factor)
+    skipped: list[str] = []
+    entries = []
+    for entry in _json_entries(file, text) if is_json else _csv_entries(file, text, skipped):
+        location, _, value = entry
+        if value is None or (isinstance(value, str) and _NO_PRICE.fullmatch(value)):
+            skipped.append(f"{location} (no price)")
+        else:
+            entries.append(entry)
+    return PriceBook(
+        name=file,
+        listed=_collect_prices(file, entries),
+        fallback_factor=fallback_factor,
+        warnings=(f"skipped {format_names(skipped)}",) if skipped else (),
+    )
 
 
-def _collect_prices(file: str, entries: Iterator[_Entry]) -> dict[tuple[str, str, str], float]:
+def _collect_prices(file: str, entries: list[_Entry]) -> dict[tuple[str, str, str], float]:
     prices: dict[tuple[str, str, str], float] = {}
     locations: dict[tuple[str, str, str], str] = {}
     for location, (instance_type, zone, spelling), value in entries:
@@ -152,12 +188,12 @@ def _members(file: str, path: str, value: object) -> _Object:
 
 
 def _canonical(word: str) -> str:
-    """Return a column or capacity type in its standard spelling, and anything else unchanged."""
-    return _SPELLINGS.get(_SEPARATORS.sub("", word).lower(), word)
+    """Return a capacity type in its standard spelling, and anything else unchanged."""
+    return _CAPACITY_SPELLINGS.get(_SEPARATORS.sub("", word).lower(), word)
 
 
-def _csv_entries(file: str, text: str) -> Iterator[_Entry]:
-    rows = list(_csv_rows(file, text))
+def _csv_entries(file: str, text: str, skipped: list[str]) -> Iterator[_Entry]:
+    rows = list(_csv_rows(file, text, skipped))
     prices = [_DOLLARS.sub("", cells[-1]).strip() for _, cells in rows]
     clear = [price for price in prices if not _MAYBE_THOUSANDS.fullmatch(price)]
     marks = {mark for mark in ".," if any(mark in price for price in clear)} or {"."}
@@ -172,64 +208,106 @@ def _csv_entries(file: str, text: str) -> Iterator[_Entry]:
         yield location, (instance_type, zone, capacity_type), value
 
 
-def _csv_rows(file: str, text: str) -> Iterator[tuple[str, list[str]]]:
-    """Yield the location and the cells of each row below the header, in the order of COLUMNS."""
+def _csv_rows(file: str, text: str, skipped: list[str]) -> Iterator[tuple[str, list[str]]]:
+    """Yield the location and the cells of each price, in the order of COLUMNS.
+
+    Rows with a total are added to ``skipped``.
+    """
     if not text.strip():
         return
     lines = io.StringIO(text, newline="")
-    header_row, delimiter, header = _find_header(file, lines)
-    order = [header.index(column) for column in COLUMNS]
-    rows = csv.reader(lines, delimiter=delimiter, skipinitialspace=True, strict=True)
+    header = _find_header(file, lines)
+    rows = csv.reader(lines, delimiter=header.delimiter, skipinitialspace=True, strict=True)
     try:
         for row in rows:
             cells = [cell.strip() for cell in row]
-            location = f"row {header_row + rows.line_num}"
-            if not any(cells) or cells[0].startswith("#") or _canonical_row(cells) == header:
-                continue
-            if len(cells) <= max(order) or any(cells[len(header) :]):
-                problem = f"has {len(cells)} cells, expected {len(header)}"
-                remedy = f"separate cells with {delimiter!r}, and use a decimal point in prices"
-                raise _error(file, location, delimiter.join(cells), problem, remedy)
-            pair = cells[order[-1] : order[-1] + 2]
-            is_split = delimiter == "," and len(pair) > 1 and all(map(_is_digits, pair))
-            if is_split and (len(cells) != len(header) or not header[order[-1] + 1]):
-                problem = "the price is split into two cells"
-                raise _error(file, location, ",".join(pair), problem, "use a decimal point")
+            location = f"row {header.row + rows.line_num}"
             if rows.line_num > 2 * MAX_PRICES:
                 remedy = f"keep at most {MAX_PRICES:,} prices"
                 raise _error(file, location, "", f"more than {2 * MAX_PRICES:,} rows", remedy)
-            yield location, [cells[index] for index in order]
+            if not any(cells) or cells[0].startswith("#") or _normalize(cells) == header.cells:
+                continue
+            filled = [cell for cell in cells if cell]
+            is_bare_sum = len(filled) == 1 and cells.index(filled[0]) in header.prices
+            if is_bare_sum or _TOTAL.fullmatch(filled[0]):
+                skipped.append(f"{location} (a total)")
+                continue
+            _check_row(file, location, cells, header)
+            named = {column: cells[index] for column, index in header.columns.items()}
+            zone = named.get("zone") or named.get("region", named.get("zone", ANY_ZONE))
+            for index, implied in header.prices.items():
+                capacity_type = named.get("capacity type", implied)
+                yield location, [named["type"], zone, capacity_type, cells[index]]
     except csv.Error as error:
-        bad_row = f"row {header_row + rows.line_num}"
+        bad_row = f"row {header.row + rows.line_num}"
         raise _error(file, bad_row, "", f"invalid CSV: {error}", "close all quotes") from None
+
+
+def _check_row(file: str, location: str, cells: list[str], header: _Header) -> None:
+    used, width = {*header.columns.values(), *header.prices}, len(header.cells)
+    if len(cells) <= max(used) or any(cells[width:]):
+        problem = f"has {len(cells)} cells, expected {width}"
+        remedy = f"separate cells with {header.delimiter!r}, and use a decimal point in prices"
+        raise _error(file, location, header.delimiter.join(cells), problem, remedy)
+    for index in header.prices if header.delimiter == "," else ():
+        pair = cells[index : index + 2]
+        is_split = len(pair) > 1 and all(map(_is_digits, pair))
+        if is_split and (len(cells) != width or not header.cells[index + 1]):
+            problem = "the price is split into two cells"
+            raise _error(file, location, ",".join(pair), problem, "use a decimal point")
+    # A column under an unknown name must not be replaced with a default that it contradicts.
+    for cell in (cell for index, cell in enumerate(cells) if index not in used):
+        column = ""
+        if "capacity type" not in header.columns and _canonical(cell) == names.SPOT:
+            column = "capacity type"
+        elif header.columns.keys().isdisjoint(("zone", "region")) and _AWS_LOCATION.fullmatch(cell):
+            column = "zone"
+        if column:
+            problem = f"looks like a {column}, but its column has an unknown name"
+            raise _error(file, location, cell, problem, f'name the column "{column}"')
 
 
 def _is_digits(cell: str) -> bool:
     return _DOLLARS.sub("", cell).strip().isdigit()
 
 
-def _canonical_row(cells: list[str]) -> list[str]:
-    return [_canonical(cell.strip()) for cell in cells]
+def _normalize(cells: list[str]) -> list[str]:
+    return [_HEADER_NOISE.sub("", cell).lower() for cell in cells]
 
 
-def _find_header(file: str, lines: Iterator[str]) -> tuple[int, str, list[str]]:
-    """Consume the lines up to the header; return its row number, delimiter and columns."""
+def _find_header(file: str, lines: Iterator[str]) -> _Header:
+    """Consume the lines up to and including the header."""
     closest = (-1, 0, "")
     for number, line in enumerate(islice(lines, MAX_TITLE_ROWS + 1), start=1):
         has_price = False
         for delimiter in DELIMITERS:
-            row = csv.reader([line[:10_000]], delimiter=delimiter, skipinitialspace=True)
-            cells = _canonical_row(next(row, []))
-            found = sum(cells.count(column) == 1 for column in COLUMNS)
-            if found == len(COLUMNS):
-                return number, delimiter, cells
-            if line.strip() and found > closest[0]:
+            row = next(csv.reader([line[:10_000]], delimiter=delimiter, skipinitialspace=True), [])
+            cells = _normalize(row)
+            columns = {
+                column: cells.index(present[0])
+                for column, spellings in _COLUMN_NAMES.items()
+                if (present := [name for name in spellings if cells.count(name) == 1])
+            }
+            prices = _find_price_columns(cells, has_capacity_type="capacity type" in columns)
+            if "type" in columns and prices:
+                return _Header(number, delimiter, cells, columns, prices)
+            if line.strip() and (found := len(columns) + len(prices)) > closest[0]:
                 closest = found, number, line.strip()
-            has_price |= len(cells) >= len(COLUMNS) and not set(cells).isdisjoint(CAPACITY_TYPES)
+            has_price |= len(cells) >= len(COLUMNS) and any(c in _CAPACITY_SPELLINGS for c in cells)
         if has_price:
             break  # A row with a price must not be skipped as a title.
     remedy = "start with the line type,zone,capacity type,USD per hour"
     raise _error(file, f"row {closest[1] or 1}", closest[2], "invalid header", remedy)
+
+
+def _find_price_columns(cells: list[str], *, has_capacity_type: bool) -> dict[int, str]:
+    """Map each column of hourly prices to a capacity type. The map is empty if that is unclear."""
+    if cells.count("usdperhour") == 1:
+        return {cells.index("usdperhour"): names.ON_DEMAND}
+    implied = {"": names.ON_DEMAND} | ({} if has_capacity_type else _CAPACITY_SPELLINGS)
+    rests = {index: _PRICE_UNITS.sub("", cell) for index, cell in enumerate(cells) if cell}
+    prices = {index: implied[rest] for index, rest in rests.items() if rest in implied}
+    return prices if len(set(prices.values())) == len(prices) else {}
 
 
 def _error(file: str, location: str, value: object, problem: str, remedy: str) -> PriceError:

@@ -15,6 +15,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType, Offering
+from unmoor.model.formatting import format_names
 from unmoor.model.validation import truncate_text
 
 ANY_ZONE = "*"
@@ -22,22 +23,25 @@ ANY_ZONE = "*"
 CAPACITY_TYPES = (names.ON_DEMAND, names.SPOT)
 MIN_PERCENT = -99.0
 MAX_PERCENT = 1000.0
+MAX_PLAUSIBLE_RATIO = 10
+"""A price this many times above or below the catalog's is probably in another unit."""
 
 PriceList: TypeAlias = Mapping[tuple[str, str, str], float]
 """USD per hour, keyed by (instance type, location, capacity type) in lower case.
 
-The location is a zone, a region or ANY_ZONE.
+The location is a zone, a zone ID, a region or ANY_ZONE.
 """
 
 _PERCENTAGE = re.compile(r"([+-][0-9]{1,6}(?:\.[0-9]{1,6})?) ?%")
 _ZONE_SUFFIX = re.compile(r"(?<=[0-9])-?[a-z]$|(?<=[a-z])-[0-9]$")
 """Matches what a zone adds to its region's name, as in us-east-1a, europe-west1-b and eastus-1."""
+_ZONE_ID = re.compile(r"[a-z0-9-]+-az[0-9]+")
 
 
 @lru_cache(maxsize=1024)
-def _scopes(zone: str) -> tuple[str, ...]:
-    """Return the locations to look up for a zone, in order: the zone, its region and ANY_ZONE."""
-    return zone.lower(), _ZONE_SUFFIX.sub("", zone.lower()), ANY_ZONE
+def _scopes(zone: str, zone_id: str) -> tuple[str, ...]:
+    """Return the locations to look up for a zone, from the most specific one to ANY_ZONE."""
+    return zone.lower(), zone_id, _ZONE_SUFFIX.sub("", zone.lower()), ANY_ZONE
 
 
 class PriceError(ValueError):
@@ -50,6 +54,7 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
     ``fallback_factor`` multiplies the catalog price of unlisted offerings; None makes them unknown.
     ``spot_note`` is a caveat that is shown with each spot price. If ``available`` is set, every
     offering that it lacks becomes unavailable; its keys are like those of ``listed``, with a zone.
+    ``warnings`` are about the file that the prices were read from.
     """
 
     name: str
@@ -57,13 +62,14 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
     fallback_factor: float | None = None
     spot_note: str = ""
     available: frozenset[tuple[str, str, str]] | None = None
+    warnings: tuple[str, ...] = ()
 
     @property
     def full_name(self) -> str:
         return f"{self.name}, {self.spot_note}" if self.spot_note else self.name
 
     def price_usd_per_h(self, instance_type: str, offering: Offering) -> float | None:
-        for zone in _scopes(offering.zone):
+        for zone in _scopes(offering.zone, offering.zone_id):
             listed = self.listed.get((instance_type.lower(), zone, offering.capacity_type))
             if listed is not None:
                 return listed
@@ -97,9 +103,42 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
             (kind.name.lower(), zone, offering.capacity_type)
             for kind in types
             for offering in kind.offerings
-            for zone in _scopes(offering.zone)
+            for zone in _scopes(offering.zone, offering.zone_id)
         }
         return tuple(" ".join(entry) for entry in sorted(self.listed) if entry not in offered)
+
+    def list_warnings(
+        self, catalog: Iterable[InstanceType], offered: Iterable[InstanceType] | None
+    ) -> list[str]:
+        """Return what was skipped or looks wrong.
+
+        ``catalog`` has the prices that this book replaces, and ``offered`` the types in use, if
+        they are known.
+        """
+        warnings = [*self.warnings]
+        unused = self.unused_entries(offered) if self.listed and offered is not None else ()
+        if by_id := [entry for entry in unused if _ZONE_ID.fullmatch(entry.split()[1])]:
+            warnings.append(
+                f"ignored {format_names(by_id)} (no node or subnet shows which zone has that zone "
+                "ID, or the type is not in the instance catalog); use the zone's name"
+            )
+        if others := [entry for entry in unused if not _ZONE_ID.fullmatch(entry.split()[1])]:
+            warnings.append(f"ignored {format_names(others)} (not in the instance catalog)")
+        if far := self._find_implausible(catalog if self.listed else ()):
+            warnings.append(
+                f"these prices are far from the catalog's: {format_names(far)}; check that the "
+                "file is in USD per hour, not per month or in cents"
+            )
+        return warnings
+
+    def _find_implausible(self, catalog: Iterable[InstanceType]) -> list[str]:
+        far = {}
+        for kind in catalog:
+            for offering in kind.offerings:
+                usual, price = offering.price_usd_per_h, self.price_usd_per_h(kind.name, offering)
+                if usual and price and max(price / usual, usual / price) > MAX_PLAUSIBLE_RATIO:
+                    far[kind.name] = f"{kind.name} ({price:g} instead of {usual:g})"
+        return [*far.values()]
 
 
 def identity_book(name: str, spot_note: str = "") -> PriceBook:

@@ -222,8 +222,8 @@ def _check_node_state(
     block = partial(build_blocked_verdict, node, node_claim, method)
     if paused := pause.explain_pause(view, node, candidate.node_pool, moment):
         evidence = {"setting": pause.SETTING} if pause.get_cluster_pause(view, moment) else {}
-        if end := pause.get_pause_end(view, node, candidate.node_pool, moment):
-            evidence["until"] = rfc3339(end)
+        end = pause.get_pause_end(view, node, candidate.node_pool, moment)
+        evidence |= {"until": rfc3339(end)} if end else {}
         yield block(Reason.PAUSED, paused, **evidence)
     if errors := cache.get_errors(candidate.node_pool):
         yield block(

@@ -93,6 +93,12 @@ def has_timed_protection(pod: Pod) -> bool:
     return pod.metadata.annotations.get(names.DO_NOT_DISRUPT, names.TRUE) != names.TRUE
 
 
+def has_invalid_protection(pod: Pod) -> bool:
+    """Return whether the pod's ``do-not-disrupt`` is ignored although it is not "false"."""
+    value = pod.metadata.annotations.get(names.DO_NOT_DISRUPT, names.TRUE)
+    return value not in {names.TRUE, names.FALSE} and _parse_seconds(value) <= 0
+
+
 def check_do_not_disrupt(pod: Pod, moment: Moment) -> ProtectedPod | None:
     """Return the pod's protection from ``do-not-disrupt``, if it has not expired.
 

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from unmoor.app.snapshot.completeness import has_only_manifests
 from unmoor.app.snapshot.conversion.adoption import adopt, adopt_node, overwrite, with_pool_label
 from unmoor.app.snapshot.types import Inventory
 from unmoor.engine.scheduling.min_values import get_label_values
@@ -242,7 +243,9 @@ def _convert_requirements(
     kept, labels = [], {}
     implied_labels = _class_labels(pool.spec.template.spec.node_class_ref) | _EC2_DEFAULT_LABELS
     aliases = find_aliases(inventory.objects["Node"].values())
-    for written in pool.spec.template.spec.requirements:
+    # Manifests do not show which region the cluster is in.
+    unknown = {names.REGION} if has_only_manifests(inventory) else set()
+    for written in (req for req in pool.spec.template.spec.requirements if req.key not in unknown):
         req = _check_min_values(inventory, pool, translate(written, aliases), types)
         try:
             parsed = Requirement.parse(req.key, req.operator, req.values)

@@ -5,12 +5,14 @@ The sources are the status of its node class, the NodeClass of EKS Auto Mode, an
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import cycle
 
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.app.snapshot import capacity_reservations, instance_types
+from unmoor.app.snapshot import capacity_reservations, completeness, instance_types
 from unmoor.app.snapshot.conversion.karpenter_v1 import CLASS_SUFFIX
 from unmoor.app.snapshot.types import Inventory
 from unmoor.engine import node_classes
@@ -30,18 +32,74 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, READY
 from unmoor.model.karpenter.node_class import NodeClass, check_kubelet
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import AWSNodeTemplateStatus
+from unmoor.model.requirement import IN
 from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import ErrorList, truncate_text
 
 AUTO_MODE_DISK_BYTES = 80 * GIB
+_AWS_ZONE = re.compile(
+    r"([a-z]{2}(?:-gov)?-(?:central|north|south|(?:north|south)?(?:east|west))-[0-9])"
+    r"(?:[a-f]|-[a-z]{3}-[0-9][a-f])"
+)
+"""Matches the name of an availability zone or a Local Zone, and captures its region."""
 
 
 def list_subnets(inventory: Inventory) -> Iterator[Subnet]:
-    """Yield the subnets in the status of every node class."""
+    """Yield the subnets in the status of every node class, and those that are assumed."""
+    for pool in inventory.sorted(kinds.NODE_POOLS):
+        yield from _assume_subnets(inventory, pool)
     for kind in (kinds.NODE_TEMPLATES.kind, kinds.NODE_CLASSES.kind):
         for template in inventory.objects[kind].values():
             yield from template.status.subnets or ()
+
+
+def _list_node_zones(inventory: Inventory) -> set[str]:
+    nodes = inventory.objects["Node"].values()
+    return {node.metadata.labels.get(names.ZONE, "") for node in nodes} - {""}
+
+
+def _list_required(pool: NodePool, label: str) -> set[str]:
+    requirements = (req for req in pool.spec.template.spec.requirements if req.operator == IN)
+    return {
+        v for req in requirements if names.normalize_label(req.key) == label for v in req.values
+    }
+
+
+def _assume_subnets(inventory: Inventory, pool: NodePool) -> list[Subnet]:
+    """In manifests, nothing maps zone IDs to names, so any mapping is assumed."""
+    zones = _assume_zones(inventory, pool)
+    zone_ids = sorted(_list_required(pool, names.ZONE_ID))
+    if zone_ids and completeness.has_only_manifests(inventory):
+        pairs = zip(zones or zone_ids, cycle(zone_ids))
+        return [Subnet(zone=zone, zone_id=zone_id) for zone, zone_id in pairs]
+    return [Subnet(zone=zone) for zone in zones]
+
+
+def _assume_zones(inventory: Inventory, pool: NodePool) -> list[str]:
+    """Return the zones of a pool that requires only zones about which the input says nothing.
+
+    Such zones are unknown, not wrong, unless they are misspelt or in another region than the nodes.
+    """
+    ref = pool.node_class_ref
+    node_class = inventory.objects[kinds.NODE_CLASSES.kind].get(("", ref.name if ref else ""))
+    named = _list_required(pool, names.ZONE)
+    if not named or (node_class and node_class.status.subnets):
+        return []
+    if named & (known := _list_node_zones(inventory)):
+        return []
+    regions = {match[1] for match in map(_AWS_ZONE.fullmatch, known) if match}
+    matches = filter(None, map(_AWS_ZONE.fullmatch, sorted(named)))
+    return [match[0] for match in matches if not known or match[1] in regions]
+
+
+def describe_assumed_zones(inventory: Inventory) -> Iterator[str]:
+    for pool in inventory.sorted(kinds.NODE_POOLS) if inventory.objects["Node"] else ():
+        if zones := _assume_zones(inventory, pool):
+            yield (
+                f"{pool.display_name} is assumed to have subnets in {', '.join(zones)}: no node "
+                "runs there, and the input does not list the subnets of its node class"
+            )
 
 
 def annotate(
@@ -54,7 +112,7 @@ def annotate(
     template = node_classes.find_template(view, node_pool)
     converted = launch_config.from_node_pool(_with_imported(node_pool, imported), template)
     if not any(subnet.zone for subnet in (imported.selection or Selection()).subnets):
-        imported = _restrict_to_node_zones(inventory, view, imported)
+        imported = _restrict_to_node_zones(inventory, node_pool, imported)
     by_name = {instance_type.name: instance_type for instance_type in types}
     is_disk_unknown = template is None or converted.launch_template or _has_snapshot(converted)
     if is_disk_unknown and not imported.disk_bytes:
@@ -210,17 +268,17 @@ def _selection_from_status(status: AWSNodeTemplateStatus) -> Selection | None:
 
 
 def _restrict_to_node_zones(
-    inventory: Inventory, view: View, imported: ImportedNodeClass
+    inventory: Inventory, node_pool: NodePool, imported: ImportedNodeClass
 ) -> ImportedNodeClass:
-    """Limit a node class whose subnets are unknown to the zones that have nodes.
+    """Limit a node class whose subnets are unknown to the zones that have nodes or are assumed.
 
     Otherwise it would also get the zones of other classes' subnets.
     """
     other_zones = {subnet.zone for subnet in list_subnets(inventory)} - {""}
     if not other_zones:
         return imported
-    zones = {node.metadata.labels.get(names.ZONE, "") for node in view.all(kinds.NODES).values()}
-    subnets = tuple(Subnet(zone=zone) for zone in sorted(zones - {""}))
+    with_nodes = (Subnet(zone=zone) for zone in sorted(_list_node_zones(inventory)))
+    subnets = (*with_nodes, *_assume_subnets(inventory, node_pool))
     return replace(imported, selection=replace(imported.selection or Selection(), subnets=subnets))
 
 

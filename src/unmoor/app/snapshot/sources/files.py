@@ -30,6 +30,7 @@ def read_paths(paths: Sequence[str | Path], inventory: Inventory) -> None:
                 f"--from: {path} does not exist: specify a file, a directory, or - for stdin"
             )
     for path in unique:
+        inventory.start_path()
         if path == STDIN:
             _read_stream(sys.stdin.buffer, "standard input", inventory)
             continue
