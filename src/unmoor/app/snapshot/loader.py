@@ -149,15 +149,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         adoption.set_conditions(store, moment)
         revisions.update_converted(found, store)
     _report_ignored_values(found, is_managed=is_managed)
-    notes += (
-        *node_classes.describe_assumed_zones(found),
-        *node_classes.describe_unusable_pools(store),
-    )
-    notes += _check_buffers(found, store)
-    notes += cost_notes.describe(store, catalog.types)
-    if found.ignored:
-        ignored = join_limited(f"{count:,} {kind}" for kind, count in sorted(found.ignored.items()))
-        notes.append(f"ignored kinds that planning does not use: {ignored}")
+    notes += _list_notes(found, store, catalog.types)
     skipped = tuple(found.skipped)
     del found.skipped[skipped_before:]
     namespace_warning = completeness.single_namespace_warning(found)
@@ -178,6 +170,17 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         is_one_namespace=bool(namespace_warning),
         is_manifests=completeness.has_only_manifests(found),
     )
+
+
+def _list_notes(inventory: Inventory, store: Store, types: Sequence[InstanceType]) -> Iterator[str]:
+    """Yield the notes that apply whichever autoscaler manages the cluster."""
+    yield from node_classes.describe_assumed_zones(inventory)
+    yield from node_classes.describe_unusable_pools(store)
+    yield from _check_buffers(inventory, store)
+    yield from cost_notes.describe(store, types)
+    if counts := sorted(inventory.ignored.items()):
+        ignored = join_limited(f"{count:,} {kind}" for kind, count in counts)
+        yield f"ignored kinds that planning does not use: {ignored}"
 
 
 def _report_ignored_values(inventory: Inventory, *, is_managed: bool) -> None:
