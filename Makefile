@@ -146,7 +146,7 @@ manifests: $(STAMP) chart-tools ## Render deploy/ from the Helm chart
 	@$(PY) -m hack.manifests
 
 .PHONY: chart-tools
-chart-tools: ## Install helm and promtool into a cache (needs micromamba and Debian 12)
+chart-tools: ## Install helm, promtool and prometheus into a cache (needs micromamba and Debian 12)
 	@hack/chart-tools.sh
 
 ##@ Real control plane

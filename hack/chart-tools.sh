@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs helm and promtool into a cache, without root and without starting a service.
-# helm comes from conda-forge and needs micromamba; promtool is unpacked from Debian 12's package.
+# Installs helm, promtool and prometheus into a cache, without root and without starting a service.
+# helm comes from conda-forge and needs micromamba; the others are unpacked from Debian 12's package.
 #
 #   hack/chart-tools.sh           install what is missing
 #   hack/chart-tools.sh --where   print the directory, which is $UNMOOR_TOOLS_DIR if that is set
@@ -30,16 +30,16 @@ if [ ! -x "$dir/helm" ]; then
   mv helm "$dir/helm"
 fi
 
-if [ ! -x "$dir/promtool" ]; then
-  command -v apt-get >/dev/null || fail "there is no apt-get; copy promtool $prometheus_version to $dir."
+if [ ! -x "$dir/promtool" ] || [ ! -x "$dir/prometheus" ]; then
+  command -v apt-get >/dev/null || fail "there is no apt-get; copy promtool and prometheus $prometheus_version to $dir."
   mkdir -p lists/partial
   apt=(apt-get -qq -o Acquire::Retries=3 -o "Dir::State::Lists=$stage/lists" -o "Dir::Cache=$stage"
     -o "APT::Sandbox::User=$(id -un)")
   "${apt[@]}" update
   # Debian's revision is left open, because a security update removes the previous one.
   "${apt[@]}" download "prometheus=$prometheus_version*" ||
-    fail "this system is not Debian 12; copy promtool $prometheus_version to $dir."
-  dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/promtool
-  mv usr/bin/promtool "$dir/promtool"
+    fail "this system is not Debian 12; copy promtool and prometheus $prometheus_version to $dir."
+  dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/promtool ./usr/bin/prometheus
+  mv usr/bin/promtool usr/bin/prometheus "$dir"
 fi
-echo "helm and promtool are in $dir" >&2
+echo "helm, promtool and prometheus are in $dir" >&2

@@ -32,6 +32,12 @@ karpenter:
   metrics: ""
   namespace: kube-system
 
+# Answers the setting unmoor.alertQuery. A URL also grants patch on the settings, where the result is recorded.
+prometheus:
+  url: ""
+  # The name of a Secret whose key "token" holds a bearer token.
+  tokenSecret: ""
+
 # Your own prices in USD per hour, such as {m5.large: {"*": {on-demand: 0.088}}}.
 prices: {}
 # Keys of docs/reference/settings.md, such as {unmoor.minSavingsRatio: "0.2"}.

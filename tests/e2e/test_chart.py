@@ -9,6 +9,7 @@ import yaml
 
 from hack.manifests import CHART, MANIFESTS, render_manifest
 from tests.support.controlplane import ControlPlane
+from tests.support.docs.maintenance import ALERT_VALUES
 from tests.support.e2e.chart import (
     MODES,
     find_tool,
@@ -299,3 +300,22 @@ def test_release_replaces_plain_manifests_and_leaves_nodes_and_crds_behind(plane
     check("helm", "install", "unmoor", CHART, values_option("standalone"), *options)
     check("helm", "uninstall", "unmoor", *options)
     plane.get("crd/machines.karpenter.sh")
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_the_guides_alert_values_mount_the_token_and_allow_the_record(mode):
+    manifests = render(mode, ALERT_VALUES | {"prices": PRICES})
+    container = get_container(manifests)
+    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+    volumes = find(manifests, "Deployment")["spec"]["template"]["spec"]["volumes"]
+    rules = (rule for m in manifests if m["kind"] == "Role" for rule in m["rules"])
+    [verbs] = (rule["verbs"] for rule in rules if rule["resources"] == ["configmaps"])
+
+    assert f"--prometheus-url={ALERT_VALUES['prometheus']['url']}" in container["args"]
+    assert f"--prometheus-token-file={mounts['prometheus-token']}/token" in container["args"]
+    assert [volume["name"] for volume in volumes] == list(mounts)
+    assert ("patch" in verbs) is (mode != "observe")
+
+
+def test_an_alert_query_needs_a_url():
+    assert "prometheus.url" in template("beside", {"settings": ALERT_VALUES["settings"]}).stderr

@@ -1,6 +1,12 @@
 {{- include "unmoor.validate" . }}
 {{- $v := .Values }}
 {{- $cloud := include "unmoor.cloud" . }}
+{{- /* An upgrade with --reuse-values has no prometheus key. */}}
+{{- $prometheus := $v.prometheus | default dict }}
+{{- if and $prometheus.tokenSecret (not $prometheus.url) }}{{ fail "prometheus.tokenSecret needs prometheus.url" }}{{ end }}
+{{- if and (get ($v.settings | default dict) "unmoor.alertQuery") (not $prometheus.url) }}
+{{- fail "the setting unmoor.alertQuery needs prometheus.url, or no command would start" }}
+{{- end }}
 {{- $annotations := deepCopy $v.podAnnotations }}
 {{- /* Prices are read at startup, so a change must restart the pods. */}}
 {{- with $v.prices }}{{ $_ := set $annotations "checksum/prices" (toJson . | sha256sum) }}{{ end -}}
@@ -123,6 +129,7 @@ spec:
               (list "namespace" .Release.Namespace "karpenter")
               (list "settings-name" $v.settingsName "karpenter-global-settings")
               (list "karpenter-metrics" $v.karpenter.metrics "")
+              (list "prometheus-url" $prometheus.url "")
               (list "log-level" $v.logLevel "info")
               (list "ui-port" (int $v.uiPort) 0)
             }}
@@ -138,10 +145,22 @@ spec:
             {{- end }}
             {{- if $v.prices }}
             - --prices=/etc/unmoor/prices.json
+            {{- end }}
+            {{- if $prometheus.tokenSecret }}
+            - --prometheus-token-file=/var/run/secrets/prometheus/token
+            {{- end }}
+            {{- if or $v.prices $prometheus.tokenSecret }}
           volumeMounts:
+            {{- if $v.prices }}
             - name: prices
               mountPath: /etc/unmoor
               readOnly: true
+            {{- end }}
+            {{- if $prometheus.tokenSecret }}
+            - name: prometheus-token
+              mountPath: /var/run/secrets/prometheus
+              readOnly: true
+            {{- end }}
             {{- else if and (eq $v.mode "standalone") (eq $cloud "none") }}
             # For your own prices, apply deploy/prices.yaml and uncomment these lines and the volume.
             # - --cloud=simulated
@@ -186,11 +205,18 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-      {{- if $v.prices }}
+      {{- if or $v.prices $prometheus.tokenSecret }}
       volumes:
+        {{- if $v.prices }}
         - name: prices
           configMap:
             name: {{ .Release.Name }}-prices
+        {{- end }}
+        {{- with $prometheus.tokenSecret }}
+        - name: prometheus-token
+          secret:
+            secretName: {{ quote . }}
+        {{- end }}
       {{- else if and (eq $v.mode "standalone") (eq $cloud "none") }}
       # volumes:
       #   - name: prices

@@ -120,7 +120,7 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [{{ quote .Values.settingsName }}]
-    verbs: [get, list, watch]
+    verbs: [get, list, watch{{ if and $acts (.Values.prometheus | default dict).url }}, patch{{ end }}]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]

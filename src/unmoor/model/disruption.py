@@ -204,6 +204,14 @@ class HealthResult(StrEnum):
     INCONCLUSIVE = "Inconclusive"
     NODE_NOT_READY = "NodeNotReady"
     POD_NOT_READY = "PodNotReady"
+    ALERT_FIRING = "AlertFiring"
+
+
+HEALTH_FAILURES = (
+    HealthResult.NODE_NOT_READY,
+    HealthResult.POD_NOT_READY,
+    HealthResult.ALERT_FIRING,
+)
 
 
 class Health(Struct):
@@ -214,7 +222,7 @@ class Health(Struct):
 
     @property
     def is_failure(self) -> bool:
-        return self.result in {HealthResult.NODE_NOT_READY, HealthResult.POD_NOT_READY}
+        return self.result in HEALTH_FAILURES
 
 
 class ObservedOutcome(StrEnum):

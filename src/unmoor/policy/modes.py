@@ -32,6 +32,8 @@ class Mode(Protocol):
     """Whether a replacement must fit its pool's limits while the nodes that it replaces exist."""
     has_own_deadlines: bool
     """Whether ``unmoor.drainDeadline`` and a node's deadline annotation limit its drain."""
+    expires_before_karpenter: bool
+    """Whether Karpenter deletes a node at ``expireAfter``, so that unmoor must be earlier."""
     drain_taints: tuple[Taint, ...]
     """The taints that a node has while a command drains it."""
 
@@ -74,6 +76,7 @@ class StandaloneMode(Mode):
     allows_soft_taints = True
     limits_count_old_nodes = False
     has_own_deadlines = True
+    expires_before_karpenter = False
     drain_taints: tuple[Taint, ...] = (taint.CORDON,)
 
     def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool:
@@ -122,6 +125,7 @@ class BesideMode(Mode):
     allows_soft_taints = False
     limits_count_old_nodes = True
     has_own_deadlines = False
+    expires_before_karpenter = True
     drain_taints: tuple[Taint, ...] = (taint.DISRUPTED, taint.DRAIN_SIGNAL)
 
     def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool:
@@ -170,6 +174,7 @@ class BesideReportMode(StandaloneMode):
 
     limits_count_old_nodes = BesideMode.limits_count_old_nodes
     has_own_deadlines = BesideMode.has_own_deadlines
+    expires_before_karpenter = BesideMode.expires_before_karpenter
     drain_taints: tuple[Taint, ...] = BesideMode.drain_taints
 
     def is_marked(self, node: Node) -> bool:

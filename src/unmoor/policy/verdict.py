@@ -84,6 +84,8 @@ class Reason(StrEnum):
     """The command is only recorded, not executed, or has been recorded already."""
     BUDGET_EXHAUSTED = "budget-spent"
     """The NodePool's disruption budget is exhausted."""
+    OUTSIDE_WINDOW = "outside-window"
+    """No maintenance window of the NodePool is open for the reason, or the windows are invalid."""
     CONCURRENCY_LIMIT = "at-limit"
     """A limit on concurrent disruptions is reached. The message gives the setting, its value and
     the usage.

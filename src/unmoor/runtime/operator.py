@@ -35,6 +35,7 @@ from unmoor.runtime.ports import (
     Executor,
     Fencing,
     Interruptions,
+    Prometheus,
     Query,
     Recorder,
 )
@@ -93,6 +94,7 @@ class OperatorPorts(msgspec.Struct, frozen=True, kw_only=True):
     cloud: Cloud | None = None
     fencing: Fencing | None = None
     interruptions: Interruptions | None = None
+    prometheus: Prometheus | None = None
     urgent_executor: Executor | None = None
     """The executor for provisioning. If it is None, provisioning shares ``executor``."""
     jitter: Callable[[], float]
@@ -260,6 +262,7 @@ def _build_identity(ports: OperatorPorts, options: OperatorOptions) -> OperatorI
         settings_name=options.settings_name,
         has_fencing=ports.fencing is not None,
         has_interruptions=ports.interruptions is not None,
+        has_prometheus=ports.prometheus is not None,
         api=options.api,
         is_beside=options.is_beside,
         class_kind=kinds.NODE_CLASSES.kind if is_aws and options.api is KarpenterApi.V1 else "",
@@ -276,6 +279,7 @@ def _build_interpreter(ports: OperatorPorts, store: Store) -> Interpreter:
         fencing=ports.fencing,
     )
     interpreter.use_interruptions(ports.interruptions)
+    interpreter.prometheus = ports.prometheus
     return interpreter
 
 

@@ -305,6 +305,14 @@ def get_interruptions(cloud: object, clock: Clock) -> Interruptions | None:
     return cloud.interruptions(clock) if isinstance(cloud, SendsInterruptions) else None
 
 
+class Prometheus(Protocol):
+    """A server with Prometheus's query API."""
+
+    async def query(self, expression: str) -> tuple[str, ...]:
+        """Describe the first few series of an instant query. Raises Unreachable on any failure."""
+        ...
+
+
 class Fencing(Protocol):
     """A fencing plug-in, which reports the power state of hosts, e.g. from a BMC or hypervisor."""
 

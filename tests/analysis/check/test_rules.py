@@ -41,6 +41,11 @@ def run_check(*objects: Any) -> tuple[Finding, ...]:
     return run_checks(ctx.view, ctx.moment)
 
 
+def windowed_node_pool(end: str) -> Any:
+    window = f'[{{"reasons": ["Expired"], "start": "22:00", "end": "{end}"}}]'
+    return replace_fields(expiring_node_pool(86400), metadata__annotations={names.WINDOWS: window})
+
+
 def two_replicas(**overrides: Any) -> tuple[Any, ...]:
     return (*NODE_A, *node("b"), pod("web-1", "a", **overrides), pod("web-2", "b", **overrides))
 
@@ -259,6 +264,12 @@ CASES: list[tuple[str, Any, Any, Any]] = [
         judged_rollout(HealthResult.POD_NOT_READY),
         judged_rollout(HealthResult.HEALTHY),
     ),
+    (
+        "window-too-short",
+        two_replicas(),
+        windowed_node_pool("22:06"),
+        windowed_node_pool("22:07"),
+    ),
     ("shutdown-exceeds-limit", (), agent_node(limit_s=69), agent_node(limit_s=70)),
     ("shutdown-agent-failed", (), agent_node(error="no bus"), agent_node()),
     ("shutdown-cuts-off", agent_node(), pod_with_grace(61), pod_with_grace(60)),
@@ -302,7 +313,10 @@ def test_rule_reports_only_its_own_problem(rule: str, common: Any, bad: Any, goo
 def test_every_rule_is_tested_and_documented() -> None:
     page = (Path(__file__).parents[3] / "docs/check.md").read_text()
 
-    assert {rule for rule, *_ in (*CASES, *ADOPTION_CASES)} == set(RULES) - {"manifest-invalid"}
+    # These need settings, facts or manifests, and are tested with them.
+    elsewhere = {"manifest-invalid", "window-misses-expiry", "alert-query-holds"}
+
+    assert {rule for rule, *_ in (*CASES, *ADOPTION_CASES)} == set(RULES) - elsewhere
     assert [rule for rule, (level, _) in RULES.items() if f"`{rule}` | {level}" not in page] == []
 
 

@@ -33,8 +33,9 @@ from unmoor.app.snapshot.sources import live
 from unmoor.app.snapshot.types import INPUT_KINDS, ClusterSnapshot, NodeAutoscaler
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import kinds, names
-from unmoor.model.config.settings import NAMESPACE
+from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.karpenter.hash import node_class_hash
+from unmoor.policy.disruption import alerts
 from unmoor.policy.drift.static import diff_template
 from unmoor.policy.provisioning import offerings
 from unmoor.runtime.operator import WATCHED_KINDS, OperatorOptions
@@ -110,6 +111,24 @@ def test_anonymization_removes_names_and_preserves_plan() -> None:
     first = snapshot.store.sorted(kinds.NODES)[0]
     assert first_command(snapshot) == f"consolidation/delete {first.name}"
     assert first.metadata.labels.items() >= NODE_LABELS.items()
+
+
+@pytest.mark.parametrize(("series", "is_held"), [((), False), (('{team="acme"}',), True)])
+def test_anonymization_keeps_the_alert_state_and_drops_its_text(series, is_held) -> None:
+    query = 'ALERTS{team="acme"}'
+    status = {names.ALERT_STATUS: alerts.AlertStatus(query, series, fired="acme").encode()}
+    config = {
+        "apiVersion": "v1",
+        "kind": "ConfigMap",
+        "metadata": {"name": CONFIG_MAP_NAME, "namespace": NAMESPACE, "annotations": status},
+        "data": {alerts.SETTING: query, "unmoor.expirationJitter": "0.1"},
+    }
+    text = run_dump(encode_list(config, pool(), *node_with_claim("a")), "--anonymise")
+    snapshot = read(text)
+
+    assert b"acme" not in text
+    assert snapshot.store.settings.alert_query
+    assert bool(alerts.find_hold(snapshot.store, snapshot.moment)) is is_held
 
 
 def test_v1_cluster_plan_survives_anonymization() -> None:

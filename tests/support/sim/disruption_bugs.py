@@ -111,6 +111,17 @@ def _not_deleting(obj: Any) -> Any:
     return msgspec.structs.replace(obj, metadata=metadata)
 
 
+class WindowsIgnored(_ViewBug):
+    """Ignores maintenance windows."""
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        def node_pool(name: str) -> Any:
+            actual = view.node_pool(name)
+            return None if actual is None else _without_annotation(actual, names.WINDOWS)
+
+        return {"node_pool": node_pool}
+
+
 class CooldownIgnored(_ViewBug):
     """Ignores the workload cooldown."""
 

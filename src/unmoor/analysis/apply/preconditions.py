@@ -60,6 +60,7 @@ TRANSIENT_REASONS = frozenset(
         Reason.PDB_BLOCKED,
         Reason.REPLICAS_LOST,
         Reason.BUDGET_EXHAUSTED,
+        Reason.OUTSIDE_WINDOW,
         Reason.CONCURRENCY_LIMIT,
     }
 )

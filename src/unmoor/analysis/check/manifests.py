@@ -11,7 +11,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption import budgets
 
-SKIPPED_RULES = ("pdb-selects-nothing", "adopt-value-ignored")
+SKIPPED_RULES = ("alert-query-holds", "pdb-selects-nothing", "adopt-value-ignored")
 """The rules that need pods, or that ``manifest-invalid`` repeats."""
 
 

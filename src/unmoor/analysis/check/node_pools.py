@@ -22,7 +22,14 @@ from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS
 from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
-from unmoor.policy.disruption import annotation_errors, budget_accounting, budgets, cost, rollout
+from unmoor.policy.disruption import (
+    annotation_errors,
+    budget_accounting,
+    budgets,
+    cost,
+    rollout,
+    windows,
+)
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize
@@ -56,8 +63,13 @@ def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
         if cluster.view.identity.reports_beside and budgets.EXPIRED in blocked:
             blocked.remove(budgets.EXPIRED)
             note = "; Karpenter still deletes nodes at expireAfter, without replacing them first"
-        if blocked:
-            message = f"its budgets allow 0 nodes at all times for: {join_limited(blocked)}{note}"
+        if blocked and (errors := windows.parse_windows(pool)[1]):
+            message = f"its maintenance windows are invalid, which allows 0 nodes{note}"
+            fix = f"correct {errors[0].field}: {errors[0].remedy}"
+            yield cluster.make_finding("node-budget-never-allows", name, message, fix, nodes)
+        elif blocked:
+            subject = "budgets and maintenance windows" if windows.has_windows(pool) else "budgets"
+            message = f"its {subject} allow 0 nodes at all times for: {join_limited(blocked)}{note}"
             fix = f"allow at least one node in {pool.terms.budgets}, or leave a gap in the schedule"
             yield cluster.make_finding("node-budget-never-allows", name, message, fix, nodes)
 
@@ -220,18 +232,9 @@ def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
     time. It is reported if that share exceeds the time in which its budgets allow disruption, or if
     all shares add up to more than 100% and its own is at least the average.
     """
-    past = [
-        entry.duration_seconds
-        for entry in history.list_entries(cluster.view)
-        if entry.duration_seconds
-        and entry.phase == DisruptionPhase.SUCCEEDED
-        and entry.action.endswith("/replace")
-    ]
-    measured_s = median(past) if past else None
-    basis = f"assuming {format_duration(ASSUMED_LAUNCH_S)} each plus the longest grace period"
-    basis = f"based on the median of {pluralize(len(past), 'past replacement')}" if past else basis
+    measured_s, basis = measure_replacements(cluster)
     estimates = {
-        name: [*_estimate_replacements(nodes, measured_s)]
+        name: [*_estimate_replacements(nodes, measured_s, cluster.view.settings.expiration_jitter)]
         for name, nodes in cluster.managed.items()
     }
     time_shares = {
@@ -268,20 +271,39 @@ def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
         yield cluster.make_finding("expiry-too-short", pool.display_ref, message, fix, node_names)
 
 
+def measure_replacements(cluster: CheckContext) -> tuple[float | None, str]:
+    """Return the median duration of past replacements, if any, and the basis of an estimate."""
+    past = [
+        entry.duration_seconds
+        for entry in history.list_entries(cluster.view)
+        if entry.duration_seconds
+        and entry.phase == DisruptionPhase.SUCCEEDED
+        and entry.action.endswith("/replace")
+    ]
+    if past:
+        return median(past), f"based on the median of {pluralize(len(past), 'past replacement')}"
+    return None, f"assuming {format_duration(ASSUMED_LAUNCH_S)} each plus the longest grace period"
+
+
+def estimate_replacement_s(node: Candidate, measured_s: float | None) -> float:
+    return measured_s or ASSUMED_LAUNCH_S + max(pod.grace_s for pod in node.pods)
+
+
 def _estimate_replacements(
-    nodes: Sequence[Candidate], measured_s: float | None
+    nodes: Sequence[Candidate], measured_s: float | None, jitter: float
 ) -> Iterator[tuple[float, int]]:
-    """Yield (time to replace, TTL) in seconds for each node that has pods and a TTL.
+    """Yield (time to replace, mean lifetime) in seconds for each node that has pods and a TTL.
 
     Empty nodes are skipped, because they are all deleted in one batch.
     """
     for node in nodes:
         if node.pods and (ttl_s := cost.get_ttl_s(node.node_claim, node.node_pool)) is not None:
-            yield measured_s or ASSUMED_LAUNCH_S + max(pod.grace_s for pod in node.pods), ttl_s
+            yield estimate_replacement_s(node, measured_s), round(ttl_s * (1 - jitter / 2))
 
 
 def _get_budget_open_ratio(cluster: CheckContext, nodes: Sequence[Candidate]) -> float:
-    parsed, errors = budgets.parse_budgets(nodes[0].node_pool)
+    pool = nodes[0].node_pool
+    parsed, errors = budgets.parse_budgets(pool)
     if errors:
         return 0.0
     times = [
@@ -290,5 +312,6 @@ def _get_budget_open_ratio(cluster: CheckContext, nodes: Sequence[Candidate]) ->
     allowed = (
         budgets.get_most_restrictive(parsed, budgets.EXPIRED, len(nodes), at).max_nodes
         for at in times
+        if windows.get_next_open_time(pool, budgets.EXPIRED, at) == at
     )
     return sum(max_nodes != 0 for max_nodes in allowed) / len(times)

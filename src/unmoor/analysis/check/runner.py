@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 
-from unmoor.analysis.check import adoption, manifests, node_pools, pdbs, shutdowns, workloads
+from unmoor.analysis.check import (
+    adoption,
+    maintenance,
+    manifests,
+    node_pools,
+    pdbs,
+    shutdowns,
+    workloads,
+)
 from unmoor.analysis.check.finding import CheckContext, Finding, Severity
 from unmoor.analysis.shutdown_preview import ShutdownOverrides
 from unmoor.model.moment import Moment
@@ -29,6 +37,8 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     node_pools.check_overlap,
     node_pools.check_expiry,
     node_pools.check_rollouts,
+    maintenance.check_backlog,
+    maintenance.check_alert_query,
     shutdowns.check_outages,
     shutdowns.check_leftover_pods,
 )
@@ -51,6 +61,7 @@ def run_checks(
     slow = (check for rule, check in _SLOW_CHECKS.items() if rule not in ignored)
     results = [finding for check in (*_CHECKS, *slow) for finding in check(cluster)]
     results += shutdowns.check_graceful_shutdown(cluster, overrides)
+    results += maintenance.check_missed_expiry(cluster, facts)
     results += adoption.check_handovers(cluster, facts)
     if facts.is_manifests:
         results += manifests.check_manifests(cluster, facts.pools.values())

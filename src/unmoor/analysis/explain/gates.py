@@ -21,7 +21,13 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption import budget_accounting, budgets, circuit_breakers, concurrency
+from unmoor.policy.disruption import (
+    budget_accounting,
+    budgets,
+    circuit_breakers,
+    concurrency,
+    windows,
+)
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import MIN_SAVINGS_SETTING
 from unmoor.policy.verdict import Reason, Verdict
@@ -80,7 +86,9 @@ another.
 """
 PER_METHOD = (
     GateSpec("observe mode", "observe mode is off", (Reason.OBSERVED,)),
-    GateSpec(NODE_BUDGET, "", (Reason.BUDGET_EXHAUSTED, Reason.CONCURRENCY_LIMIT)),
+    GateSpec(
+        NODE_BUDGET, "", (Reason.OUTSIDE_WINDOW, Reason.BUDGET_EXHAUSTED, Reason.CONCURRENCY_LIMIT)
+    ),
     GateSpec(
         PLACEMENT,
         "every pod can be rescheduled",
@@ -145,6 +153,8 @@ def _get_verdict_remedy(ctx: DisruptionContext, node: Node, verdict: Verdict) ->
     if verdict.reason is Reason.BUDGET_EXHAUSTED and pool is not None:
         # A verdict with an event already names the NotReady nodes.
         return _get_budget_remedy(ctx, pool, names_nodes=not verdict.event)
+    if verdict.reason is Reason.OUTSIDE_WINDOW and pool is not None:
+        return _get_window_remedy(pool)
     if verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN:
         is_minimum = verdict.evidence.get("setting") == MIN_SAVINGS_SETTING
         return "" if is_minimum else "relax that setting"
@@ -157,6 +167,11 @@ def _get_budget_remedy(ctx: DisruptionContext, pool: NodePool, *, names_nodes: b
     not_ready = budget_accounting.list_not_ready(ctx, pool.name) if names_nodes else []
     note = f"; {budget_accounting.describe_not_ready(not_ready)}" if not_ready else ""
     return f"raise the budget in {pool.terms.budgets}{note}"
+
+
+def _get_window_remedy(pool: NodePool) -> str:
+    is_invalid = bool(windows.parse_windows(pool)[1])  # The message then has the remedy.
+    return "" if is_invalid else f"wait, or edit {windows.FIELD}"
 
 
 def describe_initialization(view: View, node: Node) -> str:
@@ -260,6 +275,9 @@ def build_budget_gate(ctx: DisruptionContext, node_pool: NodePool, reason: str) 
     until = budgets.get_next_allowed_time(node_pool, reason, nodes, disrupting, now)
     if until == now:
         return GateCheck(reason, GateResult.PASS, message)
+    if closed := windows.explain_closed(node_pool, reason, now):
+        cause, remedy = str(Reason.OUTSIDE_WINDOW), _get_window_remedy(node_pool)
+        return GateCheck(reason, GateResult.REFUSE, closed, cause, remedy, until=until)
     return GateCheck(
         reason,
         GateResult.REFUSE,

@@ -10,7 +10,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from unmoor.analysis.explain import gates
+from unmoor.analysis.explain import calendar, gates
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.engine.cluster_state import NodeClaimTemplate
@@ -18,6 +18,7 @@ from unmoor.engine.limits import NODE_COUNT, RemainingLimits, get_usage
 from unmoor.engine.reasons import rank_limit_failures
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
+from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_cost, format_names, join_limited, pluralize
 from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import NODES
@@ -40,6 +41,7 @@ def explain_node_pool(view: View, moment: Moment, node_pool: NodePool) -> Explan
         gates.build_cluster_section(ctx),
         launching,
         GateSection("Removing nodes", (*_disruption_gates(ctx, node_pool),)),
+        *calendar.build_calendar(node_pool, moment.wall),
     )
     method_sections = [_build_method_section(ctx, nodes, spec) for spec in methods_registry.METHODS]
     eligible = join_limited(
@@ -64,9 +66,17 @@ def explain_node_pool(view: View, moment: Moment, node_pool: NodePool) -> Explan
             "weight": str(node_pool.weight),
             "requirements": join_limited(map(str, node_pool.requirements)) or "none",
             "taints": join_limited(map(str, node_pool.spec.template.spec.taints)) or "none",
-        },
+        }
+        | _describe_jitter(view, node_pool),
         sections=(*sections, *method_sections),
     )
+
+
+def _describe_jitter(view: View, pool: NodePool) -> dict[str, str]:
+    if not (jitter_s := int(view.settings.expiration_jitter * (pool.expire_after_s or 0))):
+        return {}
+    early = format_duration(jitter_s)
+    return {"jitter": f"nodes expire up to {early} early (unmoor.expirationJitter)"}
 
 
 def build_limits_gate(template: NodeClaimTemplate) -> GateCheck:

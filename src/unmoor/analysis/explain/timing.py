@@ -13,7 +13,7 @@ from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY
 from unmoor.model.kinds import PDBS
 from unmoor.model.moment import add_seconds
-from unmoor.policy.disruption import budget_accounting, cost, do_not_disrupt
+from unmoor.policy.disruption import budget_accounting, do_not_disrupt, expiry
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods import registry as methods_registry
@@ -63,7 +63,7 @@ def get_end_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> dateti
             return _get_expiry(ctx, candidate)
         case Reason.TTL_NOT_EXPIRED if empty_since and node_pool.ttl_after_empty_s is not None:
             return add_seconds(empty_since, node_pool.ttl_after_empty_s)
-        case Reason.BUDGET_EXHAUSTED:
+        case Reason.BUDGET_EXHAUSTED | Reason.OUTSIDE_WINDOW:
             spec = next(spec for spec in methods_registry.METHODS if spec.method is verdict.method)
             return budget_accounting.get_next_allowed_time(
                 ctx, candidate, spec.budget_reason(candidate)
@@ -74,6 +74,5 @@ def get_end_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> dateti
 
 
 def _get_expiry(ctx: DisruptionContext, candidate: Candidate) -> datetime | None:
-    created_at = cost.get_creation_time(ctx.view, candidate.node_claim)
-    ttl_s = cost.get_ttl_s(candidate.node_claim, candidate.node_pool)
-    return None if created_at is None or ttl_s is None else add_seconds(created_at, ttl_s)
+    due = expiry.get_expiry(ctx.view, candidate.node_claim, candidate.node_pool)
+    return due.due_at if due else None

@@ -42,6 +42,7 @@ from unmoor.policy.disruption import (
     pdb_deadlock,
     removal,
     unsimulated,
+    windows,
 )
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.pool_limits import ALL_LIMITS
@@ -344,6 +345,12 @@ def _annotation_causes(
                 _Cause(kind, obj.name, reason, f"remove its annotation {key}"),
                 _remove_annotations(obj, key),
             )
+    if windows.has_windows(pool):
+        errors = windows.parse_windows(pool)[1]
+        remedy = f"wait for its next maintenance window, or edit {names.WINDOWS}"
+        remedy = f"correct {errors[0].field}: {errors[0].remedy}" if errors else remedy
+        cause = _Cause(pool.terms.kind, pool.name, Reason.OUTSIDE_WINDOW, remedy)
+        yield cause, _remove_annotations(pool, names.WINDOWS)
     if budgets.has_budgets(pool):
         cause = _Cause(pool.terms.kind, pool.name, Reason.BUDGET_EXHAUSTED, budget_remedy)
         yield cause, _edit_pool(pool, node_pool.without_budgets)

@@ -191,7 +191,9 @@ class Planner:
             minutes = format_duration(-(-idle_s // 60) * 60)
             self.end_reason += f" in the next {minutes}"
             if window_end:
-                self.end_reason += f" (a disruption budget's window ends at {rfc3339(window_end)})"
+                is_closed = any(v.reason is Reason.OUTSIDE_WINDOW for v in proposal.verdicts)
+                change = "a node may next go" if is_closed else "a disruption budget's window ends"
+                self.end_reason += f" ({change} at {rfc3339(window_end)})"
             self.end_reason += "; use a longer --wait to plan further"
         return None
 
@@ -263,10 +265,11 @@ def _build_reservations(
 
 
 def _find_window_end(ctx: DisruptionContext, verdicts: tuple[Verdict, ...]) -> datetime | None:
-    """Return when the first budget window ends that blocks a node, if another may then go."""
+    """Return when a budget or maintenance window first lets a node go that it blocks now."""
     specs = {spec.method: spec for spec in methods_registry.METHODS}
     examples = {}
-    for verdict in (v for v in verdicts if v.reason is Reason.BUDGET_EXHAUSTED):
+    scheduled = {Reason.BUDGET_EXHAUSTED, Reason.OUTSIDE_WINDOW}
+    for verdict in (v for v in verdicts if v.reason in scheduled):
         candidate = ctx.candidate_cache.candidates[verdict.subject.name]
         reason = specs[verdict.method].budget_reason(candidate)
         is_exempt = budget_accounting.is_exempt(candidate, ctx.moment)

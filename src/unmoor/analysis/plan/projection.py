@@ -49,7 +49,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import job_failure, rollout
+from unmoor.policy.disruption import alerts, job_failure, rollout
 from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
@@ -93,6 +93,8 @@ class Projection(View):
         if not get_mode(view.identity).launches_instances:
             # Nothing renews Karpenter's Lease as the simulated time advances.
             self.settings = msgspec.structs.replace(view.settings, require_karpenter_lease=False)
+        if view.identity.has_prometheus:
+            self._record_alert_status(alerts.get_status(view, moment))
         self.moment = moment
         self.read_at: Moment = view.read_at if isinstance(view, Projection) else moment
         """The time at which the input cluster was read."""
@@ -112,6 +114,13 @@ class Projection(View):
             self._finish_running()
             self.backfill_hashes()
             self.update_conditions(disruption_conditions.CHECKS)
+
+    def _record_alert_status(self, status: alerts.AlertStatus | None) -> None:
+        """Keep the query's current state, which would go stale as the simulated time advances."""
+        self.identity = identity = msgspec.structs.replace(self.identity, has_prometheus=False)
+        config = self.get(kinds.CONFIG_MAPS, identity.settings_name, identity.namespace)
+        if config is not None and status is not None:
+            self.annotate(config, {names.ALERT_STATUS: status.encode()})
 
     def put(self, obj: Object) -> None:
         self._put(obj)

@@ -104,6 +104,18 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
 @price_options
 @karpenter_metrics_option
 @click.option(
+    "--prometheus-url",
+    default="",
+    metavar="URL",
+    help="The Prometheus server that answers the setting unmoor.alertQuery.",
+)
+@click.option(
+    "--prometheus-token-file",
+    default="",
+    metavar="FILE",
+    help="A file with a bearer token for --prometheus-url. It is read again for each query.",
+)
+@click.option(
     "--cluster-name",
     default="",
     callback=_validate_cluster_name,
@@ -201,6 +213,7 @@ def _run_controller(service: ServiceOutput, kwargs: dict[str, Any]) -> None:
     from unmoor.app.operator import probes, process  # noqa: PLC0415 - heavy
 
     faulthandler.enable(file=2)  # Otherwise a crash in a C extension leaves nothing in the log.
+    _check_prometheus_flags(kwargs["prometheus_url"], kwargs["prometheus_token_file"])
     prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
     provider = _load_provider(kwargs["cloud"])
     beside, price_book, price_warning = None, None, ""
@@ -225,6 +238,18 @@ def _run_controller(service: ServiceOutput, kwargs: dict[str, Any]) -> None:
         asyncio.run(signals.run_until_signal(work, on_stop=startup.exit_if_starting))
     except probes.ListenError as error:
         raise Failure(str(error)) from None
+
+
+def _check_prometheus_flags(url: str, token_file: str) -> None:
+    from unmoor.app.operator.prometheus import is_valid_url  # noqa: PLC0415 - heavy
+
+    if token_file and not url:
+        raise click.UsageError("--prometheus-token-file needs --prometheus-url")
+    if url and not is_valid_url(url):
+        raise click.UsageError(
+            "--prometheus-url is invalid: use a URL such as http://prometheus.monitoring:9090, "
+            "without credentials or a query; a token goes into --prometheus-token-file"
+        )
 
 
 def _build_beside_options(kwargs: dict[str, Any], prices: str, *, keep_rest: bool) -> BesideOptions:

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 import re
 import uuid
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from functools import cache
 from ipaddress import IPv4Address
+from itertools import count
 from string import ascii_lowercase, digits
 from typing import Any
 
@@ -33,6 +34,7 @@ from unmoor.model.label_aliases import find_aliases
 from unmoor.model.moment import rfc3339
 from unmoor.model.validation import ONE_INTEGER
 from unmoor.policy import pause
+from unmoor.policy.disruption import alerts, expiry
 from unmoor.policy.shutdown import agent_annotation, out_of_service_taint, status
 from unmoor.policy.shutdown.attach_detach import from_unique_name
 from unmoor.policy.shutdown.out_of_service_taint import TAINT
@@ -75,9 +77,11 @@ class Pseudonyms:
             return text
         return table[text] if self._is_assigned else table.setdefault(text, text)
 
-    def assign(self) -> None:
+    def assign(self, jittered: Container[str] = ()) -> None:
         """Assign pseudonyms to all recorded inputs. From now on, any other input raises
         KeyError.
+
+        The ``jittered`` UIDs get pseudonyms with the same expiration jitter.
         """
         words = sorted({word for text in self._names for word in _WORD.findall(text)})
         width = len(_to_base36(len(words)))
@@ -87,7 +91,9 @@ class Pseudonyms:
         }
         self._names = {text: _WORD.sub(lambda word: ranks[word[0]], text) for text in self._names}
         for rank, text in enumerate(sorted(self._uids), start=1):
-            self._uids[text] = str(uuid.UUID(int=rank << 96, version=4))
+            options = (str(uuid.UUID(int=low, version=4)) for low in count(rank << 96))
+            slot = expiry.get_slot(text) if text in jittered else None
+            self._uids[text] = next(u for u in options if slot in {None, expiry.get_slot(u)})
         for rank, text in enumerate(sorted(self._addresses)):
             self._addresses[text] = str(_FIRST_ADDRESS + rank)
         self._is_assigned = True
@@ -201,6 +207,7 @@ _SYSTEM_KEY = re.compile(
 _VERBATIM_ANNOTATIONS = {
     names.ADOPTED,
     names.BUDGETS,
+    names.WINDOWS,
     names.DRAIN_DEADLINE,
     names.PROVISIONER_HASH,
     names.NODE_TEMPLATE_HASH,
@@ -266,7 +273,7 @@ class Anonymizer:
         }
         for body in bodies:
             self.anonymize_object(body)
-        self._pseudonyms.assign()
+        self._pseudonyms.assign(_find_jittered_uids(inventory))
 
     def anonymize_name(self, text: str) -> str:
         """Return a name's pseudonym, keeping StatefulSet ordinals in pod and PVC names."""
@@ -390,6 +397,8 @@ class Anonymizer:
             return _anonymize_pause(value)
         if key in SHUTDOWN_ANNOTATIONS:
             return anonymize_shutdown_annotation(key, value, self.anonymize_name)
+        if key == names.ALERT_STATUS:
+            return _anonymize_alert_status(value)
         if key == names.LINKED:
             return self._provider_id(value)
         if key in _VERBATIM_ANNOTATIONS or (key != names.MANAGED_BY and _is_non_identifying(value)):
@@ -400,11 +409,19 @@ class Anonymizer:
         identifying: dict[str, Callable[[str], str]] = {
             "aws.clusterName": self.anonymize_name,
             "unmoor.paused": _anonymize_pause,
+            alerts.SETTING: _redact,
             "unmoor.equivalentSchedulers": lambda value: ",".join(
                 name if name == "*" else self.anonymize_name(name) for name in parse_names(value)
             ),
         }
         return {key: identifying.get(key, str)(v) for key, v in data.items() if v is not None}
+
+
+def _find_jittered_uids(inventory: Inventory) -> set[str]:
+    config = inventory.objects["ConfigMap"].get(inventory.settings_key)
+    has_jitter = config is not None and "unmoor.expirationJitter" in config.data
+    kinds = ("NodeClaim", "Machine") if has_jitter else ()
+    return {claim.uid for kind in kinds for claim in inventory.objects[kind].values()}
 
 
 @cache
@@ -418,6 +435,19 @@ def _is_non_identifying(value: str) -> bool:
     except duration.DurationError:
         return _FLAG_OR_NUMBER.fullmatch(value) is not None
     return True
+
+
+def _redact(text: str) -> str:
+    return "redacted" if text.strip() else ""
+
+
+def _anonymize_alert_status(text: str) -> str:
+    """Keep whether and when the query fired or failed; drop the query, series and address."""
+    if (status := alerts.decode_status(text)) is None:
+        return ""
+    query, error, fired = map(_redact, (status.query, status.error, status.fired))
+    series = tuple(map(_redact, status.series))
+    return alerts.AlertStatus(query, series, error, status.fired_at, fired).encode()
 
 
 def _anonymize_pause(text: str) -> str:

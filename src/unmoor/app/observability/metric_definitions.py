@@ -248,7 +248,8 @@ UNMOOR_METRICS = (
     _gauge(
         "deprovisioning_braked",
         "1 while a circuit breaker is open: `quiet-after-start`, `nodes-not-ready`, "
-        "`moved-pods-pending`, or `failed-commands`, which stops only the replacements of a pool.",
+        "`moved-pods-pending`, `alert-query`, "
+        "or `failed-commands`, which stops only the replacements of a pool.",
         "brake",
     ),
     _gauge("deprovisioning_running_commands", "Disruptions in progress.", "deprovisioner"),
@@ -259,7 +260,8 @@ UNMOOR_METRICS = (
     ),
     _gauge(
         "deprovisioning_rollout_halted",
-        "1 while a pool's rollout is halted, by reason: `NodeNotReady` or `PodNotReady`.",
+        "1 while a pool's rollout is halted, by reason: `NodeNotReady`, `PodNotReady` or "
+        "`AlertFiring`.",
         "provisioner",
         "reason",
     ),

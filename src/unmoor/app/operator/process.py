@@ -25,6 +25,7 @@ from unmoor.app.observability.pool_log import PoolLog, log_pools
 from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog, check_crds, log_handover
 from unmoor.app.operator.permissions import WritePermissions, list_writes
 from unmoor.app.operator.probes import BoundPorts, ProbeHandlers, serve_probes
+from unmoor.app.operator.prometheus import PrometheusClient
 from unmoor.app.operator.readiness import ReadinessLog
 from unmoor.app.ui.server import serve_ui
 from unmoor.cloud.plugins import CloudContext, CloudFactory
@@ -79,6 +80,8 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     cloud: str = "none"
     provider: CloudFactory | None = None
     fencing: Fencing | None = None
+    prometheus_url: str = ""
+    prometheus_token_file: str = ""
     cluster_name: str = ""
     namespace: str = settings.NAMESPACE
     settings_name: str = settings.CONFIG_MAP_NAME
@@ -162,6 +165,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
                 recorder=recorder,
                 cloud=cloud and MeteredCloud(cloud, metrics, clock),
                 fencing=options.fencing,
+                prometheus=PrometheusClient(options.prometheus_url, options.prometheus_token_file),
                 jitter=Random().random,
             ),
             _build_operator_options(options, initial_settings),

@@ -76,6 +76,7 @@ BLOCKING_REASONS = {
     Reason.PDB_BLOCKED,
     Reason.MULTIPLE_PDBS,
     Reason.BUDGET_EXHAUSTED,
+    Reason.OUTSIDE_WINDOW,
     Reason.DO_NOT_EVICT,
     Reason.DO_NOT_DISRUPT,
     Reason.OTHER_SCHEDULER,

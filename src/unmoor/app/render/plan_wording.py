@@ -59,6 +59,7 @@ REASON_PHRASES: dict[str, str] = {
     Reason.PDB_BLOCKED: "a PDB does not allow the evictions",
     Reason.MULTIPLE_PDBS: "more than one PDB selects a pod",
     Reason.BUDGET_EXHAUSTED: "the node disruption budget is used up",
+    Reason.OUTSIDE_WINDOW: "no maintenance window is open",
     Reason.CONCURRENCY_LIMIT: "a limit on concurrent disruptions is reached",
     Reason.CIRCUIT_BREAKER_OPEN: "a circuit breaker is open",
     Reason.PAUSED: "disruption is paused",

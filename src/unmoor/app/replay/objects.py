@@ -62,7 +62,10 @@ def prepare_objects(snapshot: ClusterSnapshot, overrides: Mapping[str, str]) -> 
     data = override(
         config.data if config else {}, {**overrides, "aws.clusterName": identity.cluster}
     )
-    objects.update([settings_config_map(identity.settings_name, identity.namespace, data)])
+    ref, body = settings_config_map(identity.settings_name, identity.namespace, data)
+    # The replay has no Prometheus, so it keeps the result of the alert query that is recorded here.
+    body["metadata"]["annotations"] = dict(config.metadata.annotations) if config else {}
+    objects[ref] = body
     return [*seed.missing_namespaces(list(objects.items())), *objects.items()]
 
 

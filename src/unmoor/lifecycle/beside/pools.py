@@ -1,13 +1,15 @@
-"""Warns about a NodePool whose handover is partly reverted, or that gets no replacements."""
+"""Warns about a NodePool with an invalid annotation, a partial handover or no replacements."""
 
 from __future__ import annotations
 
+from unmoor.lifecycle.status.node_pool import build_error_verdicts
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import handover_state, permission
+from unmoor.policy.disruption.annotation_errors import validate_annotations
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 SETTLE_S = 15.0
@@ -18,8 +20,16 @@ of a handover one after the other.
 
 def reconcile(view: View, key: str, memory: float | None, moment: Moment) -> Step[float]:
     """``memory`` is the monotonic time at which the pool's problem is reported."""
-    pool = view.node_pool(key)
-    if pool is None or (problem := _find_problem(view, pool)) is None:
+    if (pool := view.node_pool(key)) is None:
+        return Step()
+    invalid = report_step(*build_error_verdicts(pool, validate_annotations(pool)))
+    return join(invalid, _report_problem(view, pool, memory, moment))
+
+
+def _report_problem(
+    view: View, pool: NodePool, memory: float | None, moment: Moment
+) -> Step[float]:
+    if (problem := _find_problem(view, pool)) is None:
         return Step()
     due_at = moment.after(SETTLE_S) if memory is None else memory
     if moment.mono < due_at:

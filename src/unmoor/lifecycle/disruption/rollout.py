@@ -13,7 +13,7 @@ import msgspec
 
 from unmoor.lifecycle.effects import MetricSample, Patch, patch_if_unchanged
 from unmoor.lifecycle.step import Step, join, report_step
-from unmoor.model.disruption import Health, HealthResult
+from unmoor.model.disruption import HEALTH_FAILURES, Health
 from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
@@ -44,7 +44,7 @@ def reconcile(view: View, moment: Moment) -> Step[Any]:
     metrics, verdicts = [MetricSample(METRIC, value=None)], []  # Drops those of deleted pools.
     for pool in view.sorted(NODE_POOLS):
         halt = rollout.find_halt(view, pool, moment)
-        for cause in (HealthResult.NODE_NOT_READY, HealthResult.POD_NOT_READY):
+        for cause in HEALTH_FAILURES:
             is_cause = halt is not None and halt.health.result is cause
             labels = {"provisioner": pool.name, "reason": str(cause)}
             metrics.append(MetricSample(METRIC, labels, float(is_cause)))

@@ -42,7 +42,7 @@ from unmoor.model.moment import Moment, add_seconds, earliest, rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pods
-from unmoor.policy.disruption import cost
+from unmoor.policy.disruption import expiry
 from unmoor.policy.drift.detection import detect_drift, is_selection_pending, needs_instance_lookup
 from unmoor.policy.drift.static import (
     find_inherited_drift,
@@ -75,16 +75,17 @@ def check_expiration(
     view: View, node_claim: NodeClaim, node_pool: NodePool, moment: Moment
 ) -> ConditionResult:
     """Check the TTL, counted from the older of NodeClaim and node."""
-    ttl_s = cost.get_ttl_s(node_claim, node_pool)
-    created_at = cost.get_creation_time(view, node_claim)
-    if ttl_s is None or created_at is None:
+    if (due := expiry.get_expiry(view, node_claim, node_pool)) is None:
         return ConditionResult(CLAIM_EXPIRED)
-    expires_at = add_seconds(created_at, ttl_s)
-    if moment.wall < expires_at:
-        return ConditionResult(CLAIM_EXPIRED, wake_at=moment.at(expires_at))
+    if moment.wall < due.due_at:
+        return ConditionResult(CLAIM_EXPIRED, wake_at=moment.at(due.due_at))
+    if due.is_early:
+        message = expiry.describe_early(view, node_pool, due)
+        condition = conditions.true(CLAIM_EXPIRED, expiry.EXPIRES_SOON, message)
+        return ConditionResult(CLAIM_EXPIRED, condition)
     # The message omits the current age, so that it does not cause repeated patches.
     message = (
-        f"expired at {rfc3339(expires_at)}, after {format_duration(ttl_s)} "
+        f"expired at {rfc3339(due.expires_at)}, after {format_duration(due.ttl_s)} "
         f"({node_pool.terms.expiry})"
     )
     return ConditionResult(CLAIM_EXPIRED, conditions.true(CLAIM_EXPIRED, "TTLExpired", message))

@@ -134,7 +134,9 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         desired = msgspec.structs.replace(desired, conditions=(active,))
     writes, synced, wake_at = _next_patch(view, node_pool, desired, memory, moment, usage)
     # Malformed disruption annotations block disruption, but not provisioning.
-    verdicts = _verdicts(node_pool, (*errors, *annotation_errors.validate_annotations(node_pool)))
+    verdicts = build_error_verdicts(
+        node_pool, (*errors, *annotation_errors.validate_annotations(node_pool))
+    )
     if unmet:
         message, terms = f"{node_pool.display_ref}: {unmet}", node_pool.terms
         field = terms.requirements if reason == NO_MATCHING_TYPES else terms.class_ref
@@ -317,7 +319,9 @@ def _status_patch(node_pool: NodePool, desired: DesiredStatus, moment: Moment) -
     return set_conditions(node_pool, after, status, cause=cause)
 
 
-def _verdicts(node_pool: NodePool, errors: tuple[FieldError, ...]) -> tuple[Verdict, ...]:
+def build_error_verdicts(
+    node_pool: NodePool, errors: tuple[FieldError, ...]
+) -> tuple[Verdict, ...]:
     verdicts = tuple(
         _warning(node_pool, str(error), {"field": error.field, "value": error.value})
         for error in errors[:MAX_REPORTED_ERRORS]

@@ -114,6 +114,16 @@ def parse_ratio(raw: str) -> float:
     return float(raw)
 
 
+def ratio_parser(maximum: float) -> Callable[[str], float]:
+
+    def parse_bounded(raw: str) -> float:
+        if not _DECIMAL_NUMBER.fullmatch(raw) or float(raw) > maximum:
+            raise ValueError(f"use a ratio from 0 to {maximum:g}, e.g. 0.1 for 10%")
+        return float(raw)
+
+    return parse_bounded
+
+
 def parse_factor(raw: str) -> float | None:
     if raw == OFF:
         return None

@@ -96,6 +96,8 @@ MIN_BATCH_S = 1.0
 MIN_INTERVAL_S = 0.001
 """A shorter interval would be a busy loop."""
 
+MAX_EXPIRATION_JITTER = 0.5
+
 FEWEST_PODS = "fewest-pods"
 LEAST_COST = "least-cost"
 CONSOLIDATION_ORDERS = (FEWEST_PODS, LEAST_COST)
@@ -181,6 +183,12 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         parsers.parse_ratio,
         "disruption stops while a larger fraction of nodes is NotReady",
     ] = 0.45
+    alert_query: Annotated[
+        str,
+        "unmoor.alertQuery",
+        str.strip,
+        "PromQL; no command starts while it returns a series or cannot be answered; empty: off",
+    ] = ""
     max_consecutive_failures: Annotated[
         int,
         "unmoor.maxConsecutiveFailures",
@@ -313,6 +321,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "beside Karpenter: replace a node this long before expireAfter, but only in the last "
         "quarter of its lifetime; off: leave expiration to Karpenter",
     ] = 2 * HOUR
+    expiration_jitter: Annotated[
+        float,
+        "unmoor.expirationJitter",
+        parsers.ratio_parser(MAX_EXPIRATION_JITTER),
+        "each node expires early by a fixed, random part of this fraction of its lifetime; at "
+        "most 0.5",
+    ] = 0.0
     require_karpenter_lease: Annotated[
         bool,
         "unmoor.requireKarpenterLease",

@@ -84,6 +84,10 @@ class QueryKind(StrEnum):
     """Cluster name -> number of scheduled events; each is stored under INTERRUPTION."""
     INTERRUPTION = "interruption"
     """Notice ID -> Interruption, until it is acknowledged."""
+    ALERTS = "alerts"
+    """A Prometheus query -> the first few series that it returned, as text."""
+    FIRING_ALERTS = "firing-alerts"
+    """A Prometheus query -> its last ALERTS result that had a series."""
     OBJECT = "object"
     """``str(Ref)`` -> True after a live read; the object is in the View."""
 

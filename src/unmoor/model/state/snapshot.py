@@ -70,6 +70,7 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     settings_name: str = CONFIG_MAP_NAME
     has_fencing: bool = False
     has_interruptions: bool = False
+    has_prometheus: bool = False
     api: KarpenterApi = KarpenterApi.V1ALPHA5
     is_beside: bool = False
     class_kind: str = ""

@@ -3,6 +3,7 @@
 | annotation | effect of an invalid value |
 |---|---|
 | ``unmoor.dev/budgets`` | no node is disrupted |
+| ``unmoor.dev/windows`` | no node is disrupted |
 | ``unmoor.dev/observe`` | treated as ``true`` |
 | ``unmoor.dev/paused`` | paused indefinitely |
 | a misspelled key | none |
@@ -18,15 +19,21 @@ from unmoor.model import names
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.validation import FieldError, truncate_text
 from unmoor.policy import pause
-from unmoor.policy.disruption import budgets
+from unmoor.policy.disruption import budgets, windows
 
 _ANNOTATION_PREFIX = "unmoor.dev/"
-KNOWN_ANNOTATIONS = (names.BUDGETS, names.OBSERVE, names.PAUSED, names.RESUME_ROLLOUT)
+KNOWN_ANNOTATIONS = (
+    names.BUDGETS,
+    names.WINDOWS,
+    names.OBSERVE,
+    names.PAUSED,
+    names.RESUME_ROLLOUT,
+)
 
 
 def validate_annotations(node_pool: NodePool) -> tuple[FieldError, ...]:
     """Return the errors in these annotations, in the order of the table."""
-    errors = budgets.parse_budgets(node_pool)[1]
+    errors = budgets.parse_budgets(node_pool)[1] + windows.parse_windows(node_pool)[1]
     problems = (
         *_check_observe(node_pool),
         *_check_pause(node_pool),

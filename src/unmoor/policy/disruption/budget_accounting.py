@@ -2,7 +2,8 @@
 
 It also filters candidates by observe mode: a disruption pass covers either the nodes that are
 really disrupted or those that are only observed, never both. Nodes that a running command locks
-are filtered too, as are nodes with pods while their pool's rollout waits or is halted.
+are filtered too, as are nodes with pods while their pool's rollout waits or is halted, and nodes
+outside their pool's maintenance windows.
 
 A NodePool's budgets are based on its initialized nodes. Nodes that are deleted, in a command or
 NotReady consume them, whatever the cause. The concurrency limits in the settings count the same
@@ -31,7 +32,7 @@ from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption import budgets
+from unmoor.policy.disruption import budgets, windows
 from unmoor.policy.disruption.budgets import AllowedDisruptions
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
@@ -77,7 +78,7 @@ def select_within_budgets(
     ``reason`` is a reason that budgets can list, such as ``Drifted``. The ``already_selected``
     nodes may join the same command, so they consume budgets first.
     """
-    scan, eligible = _filter_available(ctx, scan, ordered)
+    scan, eligible = _filter_available(ctx, scan, ordered, lambda _: reason)
     if not _is_limited(ctx, eligible):
         return scan, eligible
     tracker = _BudgetTracker(ctx, already_selected)
@@ -101,7 +102,7 @@ def filter_individually_allowed(
 
     No budget is consumed, so a node that cannot be removed does not block another.
     """
-    scan, eligible = _filter_available(ctx, scan, ordered)
+    scan, eligible = _filter_available(ctx, scan, ordered, get_reason)
     if not _is_limited(ctx, eligible):
         return scan, eligible
     tracker = _BudgetTracker(ctx)
@@ -272,13 +273,28 @@ def _is_limited(ctx: DisruptionContext, ordered: Iterable[Candidate]) -> bool:
 
 
 def _filter_available(
-    ctx: DisruptionContext, scan: CandidateScan, ordered: Sequence[Candidate]
+    ctx: DisruptionContext,
+    scan: CandidateScan,
+    ordered: Sequence[Candidate],
+    get_reason: Callable[[Candidate], str],
 ) -> tuple[CandidateScan, tuple[Candidate, ...]]:
+    closed: dict[tuple[str, str], str] = {}
+
+    def check_windows(candidate: Candidate) -> Verdict | None:
+        if not windows.has_windows(pool := candidate.node_pool):
+            return None
+        if (key := (pool.name, get_reason(candidate))) not in closed:
+            closed[key] = windows.explain_closed(pool, key[1], ctx.moment.wall)
+        if not closed[key]:
+            return None
+        return reject_candidate(candidate, scan.method, Reason.OUTSIDE_WINDOW, closed[key])
+
     excluded = {
         c.node.uid: verdict
         for c in ordered
         if (
             verdict := _check_mode(ctx, scan, c)
+            or check_windows(c)
             or _check_rollout(ctx, scan, c)
             or ctx.locks.check(c, scan.method)
         )

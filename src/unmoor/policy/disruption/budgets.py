@@ -24,6 +24,7 @@ from unmoor.model.handover import user_budgets
 from unmoor.model.karpenter.node_pool import Budget, NodePool
 from unmoor.model.moment import add_seconds
 from unmoor.model.validation import FieldError, truncate_text
+from unmoor.policy.disruption import windows
 
 EMPTY = "Empty"
 DRIFTED = "Drifted"
@@ -109,7 +110,8 @@ def get_most_restrictive(
 def get_next_allowed_time(
     node_pool: NodePool, reason: str, nodes: int, disrupting: int, now: datetime
 ) -> datetime | None:
-    """Return the first time from ``now`` at which more than ``disrupting`` nodes are allowed.
+    """Return the first time from ``now`` at which more than ``disrupting`` nodes are allowed,
+    and the pool's maintenance windows allow the reason.
 
     Return None if that never happens, or not within ``MAX_WINDOWS`` windows.
     """
@@ -119,7 +121,13 @@ def get_next_allowed_time(
     exhausted = [
         b for b in parsed if applies_to(b, reason) and get_node_limit(b, nodes) <= disrupting
     ]
-    return find_gap(exhausted, now)
+    at: datetime | None = now
+    for _ in range(MAX_WINDOWS):
+        gap = at and find_gap(exhausted, at)
+        at = gap and windows.get_next_open_time(node_pool, reason, gap)
+        if at is None or at == gap:
+            return at
+    return None
 
 
 def find_gap(budgets: Sequence[Budget], now: datetime) -> datetime | None:

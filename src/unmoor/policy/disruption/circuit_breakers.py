@@ -5,6 +5,7 @@
 | many nodes are NotReady | fewer nodes do not help (``unmoor.maxNotReadyRatio``) |
 | moved pods are unschedulable | the last simulation was wrong, so the next may be too |
 | the controller just started | its view may be incomplete (``unmoor.startupDelay``) |
+| a Prometheus query fires or fails | an incident may be under way (``unmoor.alertQuery``) |
 | Karpenter is down, in beside mode | nothing would launch a node for a pod that does not fit |
 
 Each closes as soon as its condition ends. A running command continues, since its nodes are already
@@ -23,7 +24,7 @@ from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.kinds import DISRUPTIONS, NODES
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.disruption import alerts, workload_recovery
 from unmoor.policy.modes import get_mode
 
 TOLERATED_NOT_READY = 3
@@ -52,6 +53,7 @@ def evaluate_breakers(
         "quiet-after-start": _check_startup_delay(view, started_at, moment),
         "nodes-not-ready": _check_not_ready(view),
         "moved-pods-pending": _check_unschedulable_pods(view, moment),
+        "alert-query": _check_alert_query(view, moment),
     }
     if not (mode := get_mode(view.identity)).launches_instances:
         problems = filter(None, [mode.check_provisioner(view, moment)])
@@ -73,6 +75,11 @@ def _check_startup_delay(view: View, started_at: float, moment: Moment) -> Itera
         yield OpenBreaker(
             f"disruption is on hold for {delay} after controller startup (unmoor.startupDelay)"
         )
+
+
+def _check_alert_query(view: View, moment: Moment) -> Iterator[OpenBreaker]:
+    if hold := alerts.find_hold(view, moment):
+        yield OpenBreaker(hold.message, hold.until)
 
 
 def _check_not_ready(view: View) -> Iterator[OpenBreaker]:

@@ -12,7 +12,7 @@ starts after a delay that doubles with each failure, provided that the moved pod
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 from enum import StrEnum
 from itertools import takewhile
@@ -28,7 +28,13 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import MIN_TIME, Moment, add_seconds, exponential_delay_s, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.rollout_health import Undecided, get_end_time, has_unready_pods, judge
+from unmoor.policy.disruption.rollout_health import (
+    Undecided,
+    get_end_time,
+    has_unready_pods,
+    judge,
+    judge_canary,
+)
 from unmoor.policy.disruption.types import Command, RemovalRejection
 from unmoor.policy.drift.static import get_node_class
 from unmoor.policy.modes import get_mode
@@ -203,7 +209,8 @@ def get_rollout(view: View, pool: NodePool, moment: Moment) -> Rollout | None:
     if rejection := _check_recent_edit(view, pool, moment):
         return Rollout(Stage.WAITING, rejection)
     commands = _list_since_halt(view, _list_current(view, pool), pool)
-    results = {c.name: judge(view, c, pool.name, moment) for c in commands}
+    judge_command = _select_judge(commands, pool)
+    results = {c.name: judge_command(view, c, pool.name, moment) for c in commands}
     is_proven = any(map(_is_healthy, results.values()))
     for name, result in results.items():
         if isinstance(result, Undecided):
@@ -236,14 +243,24 @@ def _is_healthy(result: Health | Undecided | None) -> bool:
     return isinstance(result, Health) and result.result is HealthResult.HEALTHY
 
 
+def _select_judge(
+    since_halt: Iterable[Disruption], pool: NodePool
+) -> Callable[[View, Disruption, str, Moment], Health | Undecided]:
+    """Every command is a canary until one has been recorded as healthy."""
+    is_proven = any(_is_healthy(command.status.health.get(pool.name)) for command in since_halt)
+    return judge if is_proven else judge_canary
+
+
 def judge_open_commands(
     view: View, moment: Moment
 ) -> Iterator[tuple[Disruption, str, Health | Undecided]]:
     """Yield each command that has no recorded result for a pool, the pool and the result so far."""
     for pool in view.sorted(NODE_POOLS):
-        for command in _list_current(view, pool):
+        current = _list_current(view, pool)
+        judge_command = _select_judge(_list_since_halt(view, current, pool), pool)
+        for command in current:
             if pool.name not in command.status.health:
-                yield command, pool.name, judge(view, command, pool.name, moment)
+                yield command, pool.name, judge_command(view, command, pool.name, moment)
 
 
 def _find_bad_start(history: list[Disruption], pool: NodePool) -> Disruption | None:

@@ -18,7 +18,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, READY
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import MIN_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.disruption import alerts, workload_recovery
 
 
 class Undecided(NamedTuple):
@@ -74,6 +74,25 @@ def judge(view: View, command: Disruption, pool: str, moment: Moment) -> Health 
         f"{rfc3339(until)} (unmoor.driftBakeTime)"
     )
     return Undecided(message, until=until)
+
+
+def judge_canary(view: View, command: Disruption, pool: str, moment: Moment) -> Health | Undecided:
+    """Judge a canary, which also fails if the alert query returns a series while it bakes.
+
+    Evicting Prometheus makes the query fail, so an error only delays the result.
+    """
+    result, ended_at = judge(view, command, pool, moment), get_end_time(command)
+    is_baking = isinstance(result, Undecided) or result.result is HealthResult.HEALTHY
+    if ended_at is None or pool in command.status.health or not is_baking:
+        return result
+    if (status := alerts.get_status(view, moment)) is None:
+        return result
+    if status.fired_at is not None and status.fired_at >= ended_at:
+        message = f"{alerts.SETTING} returned {status.fired} while the canary was baking"
+        return Health(HealthResult.ALERT_FIRING, message)
+    if status.error and isinstance(result, Health):
+        return Undecided(f"{alerts.SETTING} cannot be answered: {status.error}")
+    return result
 
 
 def get_end_time(command: Disruption) -> datetime | None:

@@ -10,9 +10,9 @@ from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.model.moment import Moment
-from unmoor.policy.beside.conditions import EXPIRES_SOON
 from unmoor.policy.disruption import budgets, cost
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.expiry import EXPIRES_SOON
 from unmoor.policy.disruption.types import Candidate, Proposal, accept_candidate, reject_candidate
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.rolling_replacement import RollingMethod

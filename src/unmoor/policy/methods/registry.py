@@ -26,6 +26,7 @@ from unmoor.policy.disruption import (
     candidates,
     rollout,
     savings,
+    windows,
     zonal_shift,
 )
 from unmoor.policy.disruption.candidates import ShouldDisrupt
@@ -186,6 +187,10 @@ def revalidate_node(
         return CandidateResult(
             reject_candidate(result.candidate, spec.method, Reason.ROLLOUT_HALTED, halt.cause)
         )
+    pool, budget_reason = result.candidate.node_pool, spec.budget_reason(result.candidate)
+    if closed := windows.explain_closed(pool, budget_reason, moment.wall):
+        verdict = reject_candidate(result.candidate, spec.method, Reason.OUTSIDE_WINDOW, closed)
+        return CandidateResult(msgspec.structs.replace(verdict, event="DeprovisioningCancelled"))
     if reason := observe_mode.get_observe_reason(view, spec.method, result.candidate.node_pool):
         message = f"it is now in observe mode: {reason}"
         return CandidateResult(

@@ -57,6 +57,7 @@ from unmoor.runtime.ports import (
     Fencing,
     Interruptions,
     PortError,
+    Prometheus,
     Query,
     Recorder,
     Unreachable,
@@ -155,6 +156,7 @@ class Interpreter:
         self._fencing_calls = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
         self._node_list_lock = asyncio.Lock()
         self._inbox = InterruptionInbox(None, store, clock)
+        self.prometheus: Prometheus | None = None
 
     def use_interruptions(self, interruptions: Interruptions | None) -> None:
         self._inbox = InterruptionInbox(interruptions, self._store, self._clock)
@@ -212,8 +214,8 @@ class Interpreter:
         match effect:
             case Acknowledge():
                 return self._inbox.acknowledgements
-            case Observe(kind=QueryKind.MESSAGES):
-                return nullcontext()  # A spot warning must not queue behind other calls.
+            case Observe(kind=QueryKind.MESSAGES | QueryKind.ALERTS):
+                return nullcontext()  # Neither must queue behind other calls.
             case Launch():
                 return self._launches
             case Terminate():
@@ -459,6 +461,8 @@ class Interpreter:
                 return await self._run_query(kind, key, lambda: self._power_state(effect.ref))
             case QueryKind.MESSAGES | QueryKind.SCHEDULED_EVENTS:
                 return await self._run_query(kind, key, lambda: self._inbox.fetch(kind, key))
+            case QueryKind.ALERTS:
+                return await self._run_query(kind, key, lambda: self._query_alerts(key))
             case QueryKind.PODS:
                 return await self._list_node_pods(effect.subject)
             case QueryKind.NODES:
@@ -488,6 +492,12 @@ class Interpreter:
         if node is None or self._fencing is None:
             raise Unreachable(f"{ref} is gone, or no fencing plug-in is configured")
         return await self._fencing.power_state(FencingTarget(node.name, node.uid, node.provider_id))
+
+    async def _query_alerts(self, query: str) -> tuple[str, ...]:
+        assert self.prometheus is not None, "only a process with this port polls"
+        if series := await self.prometheus.query(query):
+            self._record_result(QueryKind.FIRING_ALERTS, query, series, None)
+        return series
 
     def _require_cloud(self) -> Cloud:
         if self._cloud is None:

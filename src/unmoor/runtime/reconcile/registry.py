@@ -17,8 +17,8 @@ import msgspec
 
 from unmoor.lifecycle.beside import drain as beside_drain
 from unmoor.lifecycle.beside import pools as beside_pools
+from unmoor.lifecycle.disruption import alert_query, observe_mode, soft_taint
 from unmoor.lifecycle.disruption import controller as disruption_controller
-from unmoor.lifecycle.disruption import observe_mode, soft_taint
 from unmoor.lifecycle.interruption import controller as interruption_controller
 from unmoor.lifecycle.interruption import polling
 from unmoor.lifecycle.node_claim import (
@@ -467,6 +467,10 @@ RECONCILERS: tuple[Reconciler, ...] = (
         mode=ExecutionMode.WORKER,
     ),
     Reconciler(
+        name="alert-query", step=alert_query.poll, is_singleton=True, observations_expire=True
+    ),
+    Reconciler(name="alert-status", step=alert_query.record, triggered_by=QueryKind.ALERTS),
+    Reconciler(
         name="steering",
         step=soft_taint.reconcile,
         watches=(WatchSpec("Disruption", map_disruption), WatchSpec("Node", map_soft_tainted_node)),
@@ -574,7 +578,11 @@ BESIDE_RECONCILERS: tuple[Reconciler, ...] = (
         watches=(WatchSpec("NodePool", map_node_pool),),
         resync_s=lambda view: view.settings.timing.resync_interval_s,
     ),
-    *(entry for entry in RECONCILERS if entry.name in {"deprovisioning", "unreadable", "settings"}),
+    *(
+        entry
+        for entry in RECONCILERS
+        if entry.name in {"deprovisioning", "alert-query", "alert-status", "unreadable", "settings"}
+    ),
 )
 """The reconcilers that run beside Karpenter, which does everything else."""
 
@@ -585,6 +593,7 @@ OBSERVE_MODE_RECONCILERS: tuple[Reconciler, ...] = tuple(
     in {
         "disruption-conditions",
         "deprovisioning",
+        "alert-query",
         "node-template",
         "unreadable",
         "settings",

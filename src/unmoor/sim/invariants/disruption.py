@@ -32,6 +32,7 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 from unmoor.sim.invariants.methods import METHODS, command_method, is_cost_driven
+from unmoor.sim.invariants.windows import WindowInvariant
 
 
 class CostInvariant:
@@ -499,6 +500,7 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
     return (
         ProtectionInvariant(history),
         BudgetInvariant(history),
+        WindowInvariant(history),
         CooldownInvariant(history),
         CostInvariant(history),
         concurrency.CommandLimitInvariant(history),

@@ -42,9 +42,9 @@ def oversized_types(seed: int, choices: Sequence[str]) -> tuple[str, ...]:
 
 
 def with_disruption_settings(seed: int, node_pools: Sequence[Manifest]) -> Iterator[Manifest]:
-    """Add limits, consolidation, budgets and expiration to the NodePools."""
+    """Add limits, consolidation, budgets, expiration and windows to the NodePools."""
     consolidated = _with_consolidation(seed, _with_limits(seed, node_pools))
-    yield from _with_expiration(seed, _with_budgets(seed, consolidated))
+    yield from _with_windows(seed, _with_expiration(seed, _with_budgets(seed, consolidated)))
 
 
 def _with_limits(seed: int, node_pools: Sequence[Manifest]) -> Iterator[Manifest]:
@@ -92,6 +92,33 @@ def _with_budgets(seed: int, node_pools: Iterable[Manifest]) -> Iterator[Manifes
             budgets = [{"nodes": "4"}]  # Only a budget lets one command replace several nodes.
         budget_annotations = {names.BUDGETS: json.dumps(budgets)}
         yield ref, {**body, "metadata": {**body["metadata"], "annotations": budget_annotations}}
+
+
+WINDOW_MINUTES = {"America/Los_Angeles": 45, "Asia/Kolkata": 15, "Asia/Kathmandu": 30, "UTC": 45}
+"""The local minute in each zone that is a quarter to the hour in UTC. A window of half an hour from
+then overlaps the time that every scheduled budget leaves open.
+"""
+WINDOW_REASONS = (None, ["Drifted", "Expired"], ["Underutilized"], ["Empty", "Expired"])
+
+
+def _with_windows(seed: int, node_pools: Iterable[Manifest]) -> Iterator[Manifest]:
+    """In a fifth of the scenarios, give most pools a maintenance window in every hour."""
+    rng = Random(f"swarm/maintenance windows/{seed}")
+    is_on = rng.randrange(5) == 0
+    for ref, body in node_pools:
+        if not is_on or rng.randrange(4) == 0:
+            yield ref, body
+            continue
+        zone, reasons = rng.choice(sorted(WINDOW_MINUTES)), rng.choice(WINDOW_REASONS)
+        common: JSON = {"timeZone": zone} | ({"reasons": reasons} if reasons else {})
+        starts = (60 * hour + WINDOW_MINUTES[zone] for hour in range(24))
+        windows = [common | {"start": _clock(at), "end": _clock(at + 30)} for at in starts]
+        annotations = body["metadata"].get("annotations", {}) | {names.WINDOWS: json.dumps(windows)}
+        yield ref, {**body, "metadata": {**body["metadata"], "annotations": annotations}}
+
+
+def _clock(minutes: int) -> str:
+    return f"{minutes // 60 % 24:02}:{minutes % 60:02}"
 
 
 def draw_cooldown_setting(seed: int) -> dict[str, str]:
@@ -274,6 +301,8 @@ def _describe_pdb(body: JSON) -> str:
 def _describe_node_pool(body: JSON) -> str:
     fields = {**body["spec"], **body["metadata"].get("annotations", {})}
     fields.pop("providerRef")
+    if names.WINDOWS in fields:
+        fields[names.WINDOWS] = f"hourly like {json.loads(fields[names.WINDOWS])[0]}"
     return " ".join(f"{k}={v}" for k, v in fields.items()) or "no disruption settings"
 
 

@@ -22,6 +22,7 @@ from tests.support.analysis.plan_validator.objects import (
     is_ready,
     parse_seconds,
 )
+from unmoor.sim.invariants.windows import is_open
 
 Violations: TypeAlias = Iterator[tuple[str, str]]
 """The name of a rule, and what breaks it."""
@@ -165,6 +166,10 @@ class DisruptionRules:
             down = len({*serving, *(node for node in members if not node.is_up)}) if serving else 1
             is_empty = all(pod.is_fixed for node in pool_nodes for pod in node.pods.values())
             reason = _REASONS.get(method, "Empty" if is_empty else "Underutilized")
+            text = dig(self._cluster.pools[name], "metadata.annotations").get("unmoor.dev/windows")
+            naming = [w for w in json.loads(text or "[]") if reason in w.get("reasons", [reason])]
+            if naming and not any(is_open(window, now) for window in naming):
+                yield "node-budget", f"no maintenance window of {name} is open for {reason}"
             size_of_pool = len(members) or 1
             for size in _active_budgets(self._cluster.pools[name], reason, now):
                 limit = ceil(int(size[:-1]) * size_of_pool / 100) if "%" in size else int(size)

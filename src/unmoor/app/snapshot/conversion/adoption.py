@@ -29,8 +29,8 @@ from unmoor.model.karpenter.node_claim import (
     NodeClaimStatus,
 )
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.moment import Moment, add_seconds
-from unmoor.policy.disruption import cost, do_not_disrupt
+from unmoor.model.moment import Moment
+from unmoor.policy.disruption import do_not_disrupt, expiry
 from unmoor.policy.managed_by import get_scheme
 from unmoor.runtime.cache.store import Store
 
@@ -123,12 +123,10 @@ def set_conditions(store: Store, moment: Moment) -> None:
         node_pool = store.node_pool(node_claim.node_pool_name)
         if node_pool is None:
             continue
-        created_at = cost.get_creation_time(store, node_claim) or moment.wall
+        due = expiry.get_expiry(store, node_claim, node_pool)
         is_recorded = node_claim.status.last_pod_event_time is not None
         transition_times = {
-            disruption_conditions.check_expiration: add_seconds(
-                created_at, cost.get_ttl_s(node_claim, node_pool) or 0
-            ),
+            disruption_conditions.check_expiration: due.due_at if due else moment.wall,
             disruption_conditions.check_emptiness: (
                 do_not_disrupt.get_last_pod_event(node_claim) if is_recorded else moment.wall
             ),

@@ -1,0 +1,114 @@
+"""Checks for maintenance windows that are too short or too rare, and for the alert query."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from math import ceil
+
+from unmoor.analysis.check.adoption import HandoverFacts
+from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.analysis.check.node_pools import estimate_replacement_s, measure_replacements
+from unmoor.model import names
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
+from unmoor.model.moment import add_seconds, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import alerts, budgets, concurrency, expiry, rollout, windows
+from unmoor.policy.disruption.types import Candidate
+
+
+def check_backlog(cluster: CheckContext) -> Iterator[Finding]:
+    """Find pools whose drifted or expired nodes cannot all be replaced in the next window."""
+    view, now = cluster.view, cluster.moment.wall
+    for members in cluster.managed.values():
+        pool = members[0].node_pool
+        for reason in (budgets.DRIFTED, budgets.EXPIRED):
+            period = windows.find_next_period(windows.select_windows(pool, reason), now)
+            if period is None:
+                continue
+            due = [c for c in members if c.pods and _is_due(view, c, reason, period.start)]
+            start = budgets.get_next_allowed_time(pool, reason, len(members), 0, period.start)
+            if not due or start is None:
+                continue
+            needed_s, basis = _estimate_backlog(cluster, due, reason, start)
+            if needed_s <= (open_s := max((period.end - start).total_seconds(), 0)):
+                continue
+            message = (
+                f"replacing {pluralize(len(due), f'{reason.lower()} node')} takes "
+                f"{format_duration(round(needed_s))} ({basis}), but the window that ends at "
+                f"{rfc3339(period.end)} leaves {format_duration(round(open_s))}"
+            )
+            fix = f"add or lengthen windows in {names.WINDOWS}, or raise {pool.terms.budgets}"
+            nodes = (candidate.node.name for candidate in due)
+            yield cluster.make_finding("window-too-short", pool.display_ref, message, fix, nodes)
+
+
+def _is_due(view: View, candidate: Candidate, reason: str, at: datetime) -> bool:
+    if reason == budgets.DRIFTED:
+        return candidate.node_claim.has(CLAIM_DRIFTED)
+    due = expiry.get_expiry(view, candidate.node_claim, candidate.node_pool)
+    return due is not None and due.due_at <= at
+
+
+def _estimate_backlog(
+    cluster: CheckContext, due: Sequence[Candidate], reason: str, at: datetime
+) -> tuple[float, str]:
+    """Return the seconds needed to replace the nodes from ``at``, and the basis of the estimate."""
+    settings, pool = cluster.view.settings, due[0].node_pool
+    budget = budgets.get_allowed(pool, reason, len(cluster.managed[pool.name]), at).max_nodes
+    batch = (budget or 1) if concurrency.allows_concurrency(cluster.view, pool) else 1
+    limits = (settings.max_disrupted_nodes, settings.max_disrupted_nodes_per_provisioner)
+    at_once = min(filter(None, (*limits, batch)))
+    measured_s, basis = measure_replacements(cluster)
+    mean_s = sum(estimate_replacement_s(node, measured_s) for node in due) / len(due)
+    canaries = int(
+        reason == budgets.DRIFTED and len(due) > 1 and rollout.has_canary(cluster.view, pool)
+    )
+    rounds = canaries + ceil((len(due) - canaries) / at_once)
+    return rounds * mean_s + canaries * settings.drift_bake_time_s, f"{at_once} at a time, {basis}"
+
+
+def check_missed_expiry(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Finding]:
+    """Find nodes that Karpenter would expire before a window lets unmoor replace them."""
+    for name, members in cluster.managed.items():
+        pool = members[0].node_pool
+        is_karpenters = name in facts.pools or cluster.view.identity.reports_beside
+        if not (is_karpenters and windows.parse_windows(pool)[0]):
+            continue
+        missed = sorted((at, c.node.name) for c in members if (at := _find_miss(cluster, c)))
+        if not missed:
+            continue
+        message = (
+            f"Karpenter would expire {pluralize(len(missed), 'node')} before the next window in "
+            f"which unmoor may act, first {missed[0][1]} at {rfc3339(missed[0][0])}"
+        )
+        fix = f"raise {pool.terms.expiry}, or " + (
+            f"add windows for {budgets.EXPIRED} to {names.WINDOWS}"
+            if windows.select_windows(pool, budgets.EXPIRED)
+            else f"add {budgets.EXPIRED} to a window's reasons, so that nodes are replaced in it"
+        )
+        nodes = (node for _, node in missed)
+        yield cluster.make_finding("window-misses-expiry", pool.display_ref, message, fix, nodes)
+
+
+def _find_miss(cluster: CheckContext, candidate: Candidate) -> datetime | None:
+    """Return the node's expiry if it is in the calendar's range, and comes before its window."""
+    pool, now = candidate.node_pool, cluster.moment.wall
+    due = expiry.get_expiry(cluster.view, candidate.node_claim, pool)
+    if due is None or due.expires_at > add_seconds(now, windows.HORIZON_S):
+        return None
+    allowed, since = windows.select_windows(pool, budgets.EXPIRED), now
+    if allowed:
+        # Before the pool is adopted, the due time does not include the lead yet.
+        lead_s = due.ttl_s * expiry.MAX_LEAD_FRACTION
+        since = max(now, min(due.due_at, add_seconds(due.expires_at, -lead_s)))
+    period = windows.find_next_period(allowed or windows.parse_windows(pool)[0], since)
+    return due.expires_at if period is None or period.start >= max(due.expires_at, now) else None
+
+
+def check_alert_query(cluster: CheckContext) -> Iterator[Finding]:
+    if hold := alerts.find_hold(cluster.view, cluster.moment):
+        subject = f"configmap/{cluster.view.identity.settings_name}"
+        yield cluster.make_finding("alert-query-holds", subject, hold.message, hold.remedy)

@@ -1,0 +1,105 @@
+"""The state of ``unmoor.alertQuery``, the Prometheus query that holds disruption.
+
+The controller reads its own observations, and records the state on the settings ConfigMap. Reports,
+``unmoor apply`` and replays read that record, so they need no access to Prometheus.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Annotated, NamedTuple
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.duration import format_duration
+from unmoor.model.kinds import CONFIG_MAPS
+from unmoor.model.moment import Moment, add_seconds, rfc3339
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+
+SETTING = "unmoor.alertQuery"
+MAX_RESULT_AGE_S = 120.0
+QUIET_S = 300.0
+"""Disruption resumes this long after the last series, so that a flapping alert keeps holding it."""
+
+
+class AlertStatus(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
+    """The last result of ``query``: its first ``series``, or the ``error`` that prevented one.
+
+    ``fired_at`` is when it last returned a series, and ``fired`` is the first of those.
+    """
+
+    query: str
+    series: tuple[str, ...] = ()
+    error: str = ""
+    fired_at: Annotated[datetime, msgspec.Meta(tz=True)] | None = None
+    fired: str = ""
+
+    def encode(self) -> str:
+        return msgspec.json.encode(self).decode()
+
+
+def decode_status(text: str) -> AlertStatus | None:
+    try:
+        return msgspec.json.decode(text, type=AlertStatus)
+    except (msgspec.MsgspecError, UnicodeError, RecursionError):
+        return None
+
+
+def get_status(view: View, moment: Moment) -> AlertStatus | None:
+    """Return the state of the query, or None if there is no query."""
+    if not (query := view.settings.alert_query):
+        return None
+    config = view.get(CONFIG_MAPS, view.identity.settings_name, view.identity.namespace)
+    annotations = config.metadata.annotations if config else {}
+    recorded = decode_status(annotations.get(names.ALERT_STATUS, ""))
+    if recorded is None or recorded.query != query:
+        error = (
+            "no controller has recorded a result; run one with --prometheus-url, or add "
+            f"--set settings.{SETTING}= to a report to leave the query out"
+        )
+        recorded = AlertStatus(query, error=error)
+    return _observe(view, recorded, moment) if view.identity.has_prometheus else recorded
+
+
+def _observe(view: View, recorded: AlertStatus, moment: Moment) -> AlertStatus:
+    """Return the observed state. The record only tells when the query fired before a restart."""
+    status = msgspec.structs.replace(recorded, series=(), error="")
+    if (firing := view.observation(QueryKind.FIRING_ALERTS, status.query)) and firing.result:
+        fired_at = firing.at.wall.replace(microsecond=0)
+        status = msgspec.structs.replace(status, fired_at=fired_at, fired=firing.result[0])
+    latest = view.observation(QueryKind.ALERTS, status.query)
+    if latest is None:
+        error = "Prometheus has not answered yet"
+    elif latest.problem is not None:
+        error = latest.problem.message
+    elif moment.mono - latest.requested_at > MAX_RESULT_AGE_S:
+        error = f"the last answer is more than {format_duration(MAX_RESULT_AGE_S)} old"
+    else:
+        return msgspec.structs.replace(status, series=latest.result or ())
+    return msgspec.structs.replace(status, error=error)
+
+
+class AlertHold(NamedTuple):
+    """Why the query holds disruption, and when that ends by itself if it stays empty."""
+
+    message: str
+    remedy: str
+    until: datetime | None = None
+
+
+def find_hold(view: View, moment: Moment) -> AlertHold | None:
+    if (status := get_status(view, moment)) is None:
+        return None
+    if status.series:
+        message = f"{SETTING} returns {', '.join(status.series)}"
+        return AlertHold(message, "resolve the cause, or exclude these series from the query")
+    if status.error:
+        message = f"{SETTING} cannot be answered: {status.error}"
+        return AlertHold(message, "restore the controller's access to Prometheus, or fix the query")
+    if status.fired_at is None or not moment.is_recent(status.fired_at, QUIET_S):
+        return None
+    until = add_seconds(status.fired_at, QUIET_S)
+    message = f"{SETTING} returned {status.fired}, and must stay empty until {rfc3339(until)}"
+    return AlertHold(message, "wait", until)

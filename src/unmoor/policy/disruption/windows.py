@@ -1,0 +1,228 @@
+"""Parses and evaluates a pool's maintenance windows, the annotation ``unmoor.dev/windows``.
+
+The windows are an allow list: a reason that any of them names acts only inside those that name it.
+Budgets apply as well. An invalid annotation allows no disruptions for any reason.
+
+A window belongs to the day on which it starts, and excludes its end. A time that a clock change
+skips moves to the end of the gap, and a time that it repeats means its first occurrence.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from datetime import UTC, date, datetime, time, timedelta
+from functools import lru_cache
+from typing import NamedTuple, TypeAlias
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.moment import add_seconds, rfc3339
+from unmoor.model.validation import FieldError, truncate_text
+
+REASONS = ("Underutilized", "Empty", "Drifted", "Expired")
+"""The reasons of budgets."""
+FIELD = f"metadata.annotations[{names.WINDOWS}]"
+MAX_WINDOWS = 50
+HORIZON_DAYS = 14
+HORIZON_S = HORIZON_DAYS * 24 * 3600.0
+"""Every window opens within this time, even if a clock change skips it once."""
+DAY_NAMES = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
+
+_DAYS = {name: index for index, day in enumerate(DAY_NAMES) for name in (day, day[:3])}
+_DAY = timedelta(days=1)
+_TIME = re.compile(r"([01]?[0-9]|2[0-3]):[0-5][0-9]")
+_END_OF_DAY = "24:00"
+_ZONE = re.compile(r"[A-Z][A-Za-z0-9_+-]{0,30}(/[A-Za-z0-9_+-]{1,30}){0,2}")
+"""This also excludes the files that depend on the host, such as ``localtime``."""
+_EXAMPLE = (
+    '[{"reasons": ["Drifted"], "days": ["sat"], "start": "22:00", "end": "04:00", '
+    '"timeZone": "Europe/Berlin"}]'
+)
+
+_Problem: TypeAlias = tuple[str, str, str, str]
+"""The field, value, problem and remedy of an error."""
+
+
+class _WindowSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
+    start: str
+    end: str
+    reasons: tuple[str, ...] = REASONS
+    days: tuple[str, ...] = DAY_NAMES
+    time_zone: str = "UTC"
+
+
+class Window(NamedTuple):
+    """A valid window. ``start`` and ``end`` count from the local midnight of one of ``days``."""
+
+    reasons: tuple[str, ...]
+    days: frozenset[int]
+    start: timedelta
+    end: timedelta
+    zone: ZoneInfo
+
+
+class Opening(NamedTuple):
+    """A period in which a window is open, in UTC."""
+
+    start: datetime
+    end: datetime
+
+
+def has_windows(pool: NodePool) -> bool:
+    return names.WINDOWS in pool.metadata.annotations
+
+
+def parse_windows(pool: NodePool) -> tuple[tuple[Window, ...], tuple[FieldError, ...]]:
+    """Return the pool's windows, or else the errors in them."""
+    windows, problems = _parse(pool.metadata.annotations.get(names.WINDOWS, "[]"))
+    return windows, tuple(
+        FieldError(pool.display_ref, FIELD + path, truncate_text(value), problem, remedy)
+        for path, value, problem, remedy in problems
+    )
+
+
+def select_windows(pool: NodePool, reason: str) -> list[Window]:
+    return [window for window in parse_windows(pool)[0] if reason in window.reasons]
+
+
+def get_next_open_time(pool: NodePool, reason: str, now: datetime) -> datetime | None:
+    """Return the first time from ``now`` at which the reason may act, or None if there is none."""
+    if parse_windows(pool)[1]:
+        return None
+    if not (windows := select_windows(pool, reason)):
+        return now
+    until = add_seconds(now, HORIZON_S)
+    firsts = filter(None, (next(_iter_openings(window, now, until), None) for window in windows))
+    return min((max(opening.start, now) for opening in firsts), default=None)
+
+
+def explain_closed(pool: NodePool, reason: str, now: datetime) -> str:
+    """Return why the windows do not allow the reason now, or "" if they do."""
+    if errors := parse_windows(pool)[1]:
+        return f"disruption is blocked by an invalid maintenance window: {errors[0]}"
+    if (opens_at := get_next_open_time(pool, reason, now)) == now:
+        return ""
+    message = f"no maintenance window of {pool.display_name} is open for {reason}"
+    return f"{message} until {rfc3339(opens_at)}" if opens_at else message
+
+
+def list_openings(windows: Iterable[Window], since: datetime, until: datetime) -> list[Opening]:
+    """Return the openings that end after ``since`` and start by ``until``, in order."""
+    return sorted(opening for window in windows for opening in _iter_openings(window, since, until))
+
+
+def find_next_period(windows: Iterable[Window], now: datetime) -> Opening | None:
+    """Return the rest of the current opening, or else the next, with those that continue it."""
+    if not (openings := list_openings(windows, now, add_seconds(now, HORIZON_S))):
+        return None
+    start, end = openings[0]
+    for opening in openings:
+        end = max(end, opening.end) if opening.start <= end else end
+    return Opening(max(start, now), end)
+
+
+def find_last_open_time(
+    pool: NodePool, reason: str, since: datetime, until: datetime
+) -> datetime | None:
+    """Return the start of the reason's last opening within the range, but at least ``since``."""
+    text = pool.metadata.annotations.get(names.WINDOWS)
+    return _find_last_open_time(text, reason, since, until) if text else None
+
+
+@lru_cache(maxsize=16_384)  # Every pass needs this for each node, always with the same range.
+def _find_last_open_time(
+    text: str, reason: str, since: datetime, until: datetime
+) -> datetime | None:
+    windows = (window for window in _parse(text)[0] if reason in window.reasons)
+    openings = list_openings(windows, max(since, add_seconds(until, -HORIZON_S)), until)
+    return max(since, openings[-1].start) if openings else None
+
+
+def _iter_openings(window: Window, since: datetime, until: datetime) -> Iterator[Opening]:
+    # A local date is within a day of the date in UTC, and a window may have started the day before.
+    first = max(since.toordinal() - 2, date.min.toordinal() + 1)
+    last = min(until.toordinal() + 1, date.max.toordinal() - 3)
+    for day in map(date.fromordinal, range(first, last + 1)):
+        if day.weekday() in window.days:
+            start, end = _get_opening(window, day)
+            if start < end and since < end and start <= until:
+                yield Opening(start, end)
+
+
+@lru_cache(maxsize=4096)
+def _get_opening(window: Window, day: date) -> Opening:
+    midnight = datetime.combine(day, time(), window.zone)
+    return Opening(_resolve(midnight + window.start), _resolve(midnight + window.end))
+
+
+def _resolve(local: datetime) -> datetime:
+    """Convert a local time to UTC. A time that does not exist becomes the next one that does."""
+    while local.astimezone(UTC).astimezone(local.tzinfo) != local:
+        local += timedelta(minutes=1)
+    return local.astimezone(UTC)
+
+
+@lru_cache(maxsize=1024)
+def _parse(text: str) -> tuple[tuple[Window, ...], tuple[_Problem, ...]]:
+    try:
+        specs = msgspec.json.decode(text, type=tuple[_WindowSpec, ...])
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
+        problem = f"it cannot be parsed ({truncate_text(str(error))})"
+        return (), (("", text, problem, f"use a JSON list such as {_EXAMPLE}"),)
+    if len(specs) > MAX_WINDOWS:
+        remedy = f"use at most {MAX_WINDOWS} windows"
+        return (), (("", str(len(specs)), "there are too many", remedy),)
+    problems = tuple(
+        (f"[{index}].{field}", value, problem, remedy)
+        for index, spec in enumerate(specs)
+        for field, value, problem, remedy in _validate(spec)
+    )
+    return () if problems else tuple(map(_build_window, specs)), problems
+
+
+def _build_window(spec: _WindowSpec) -> Window:
+    start, end = _parse_time(spec.start), _parse_time(spec.end)
+    return Window(
+        tuple(reason for reason in REASONS if reason in spec.reasons),
+        frozenset(_DAYS[day.lower()] for day in spec.days),
+        start,
+        end if end > start else end + _DAY,
+        ZoneInfo(spec.time_zone),
+    )
+
+
+def _parse_time(text: str) -> timedelta:
+    hours, _, minutes = text.partition(":")
+    return timedelta(hours=int(hours), minutes=int(minutes))
+
+
+def _validate(spec: _WindowSpec) -> Iterator[_Problem]:
+    for field, values in (("reasons", spec.reasons), ("days", spec.days)):
+        if not values:
+            yield field, "[]", "the list is empty", f"leave it out to mean all {field}"
+    if unknown := [reason for reason in spec.reasons if reason not in REASONS]:
+        yield "reasons", unknown[0], "unknown reason", f"use {', '.join(REASONS)}"
+    if unknown := [day for day in spec.days if day.lower() not in _DAYS]:
+        remedy = f"list each day as one of {', '.join(day[:3] for day in DAY_NAMES)}"
+        yield "days", unknown[0], "unknown day", remedy
+    times = {"start": spec.start} | ({} if spec.end == _END_OF_DAY else {"end": spec.end})
+    invalid = {field: text for field, text in times.items() if not _TIME.fullmatch(text)}
+    for field, text in invalid.items():
+        yield field, text, "it is not a time of day", 'use the 24-hour clock, such as "22:00"'
+    if not invalid and _parse_time(spec.start) == _parse_time(spec.end):
+        remedy = f'choose another end; for a whole day, use "00:00" to "{_END_OF_DAY}"'
+        yield "end", spec.end, "it equals the start", remedy
+    if not _is_zone(spec.time_zone):
+        remedy = 'use an IANA name such as "Europe/Berlin", or leave it out for UTC'
+        yield "timeZone", spec.time_zone, "unknown time zone", remedy
+
+
+def _is_zone(name: str) -> bool:
+    try:
+        return bool(_ZONE.fullmatch(name) and ZoneInfo(name))
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        return False

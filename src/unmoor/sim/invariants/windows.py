@@ -1,0 +1,91 @@
+"""Invariant: a command starts, and begins to drain, only inside its pools' maintenance windows.
+
+It compares local clock readings, and shares no code with the policy's arithmetic on periods.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+from zoneinfo import ZoneInfo
+
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants.command_history import CommandHistory, command_phase
+from unmoor.sim.invariants.ground_truth import get_annotations, get_status, is_deleting, uid_of
+from unmoor.sim.invariants.methods import METHODS, command_method
+
+
+class WindowInvariant:
+    """A reason that a window names acts only inside its windows. A started drain may finish."""
+
+    name = "maintenance-windows-hold"
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._history = history
+        self._truth = history.truth
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        del writer
+        command = entry.obj
+        if command.get("kind") != "Disruption" or command["spec"].get("observed"):
+            return
+        starts_drain = command_phase(command) == "Deleting" != command_phase(entry.old or {})
+        if entry.type != "ADDED" and not starts_drain:
+            return
+        for node in self._list_nodes(command):
+            pool = self._truth.node_pool_for(node) or {"metadata": {}}
+            windows = json.loads(get_annotations(pool).get(names.WINDOWS, "[]"))
+            reasons = self._list_reasons(command, node)
+            if not any(self._may_seem_allowed(windows, reason) for reason in reasons):
+                action = "drains" if starts_drain else "takes"
+                yield (
+                    f"the command {action} node {node['metadata']['name']} outside the windows for "
+                    f"{' and '.join(reasons)}"
+                )
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        """Do nothing, since no scenario edits a pool's windows."""
+
+    def _list_nodes(self, command: JSON) -> Iterator[JSON]:
+        """Yield the command's nodes, except those that are being deleted anyway."""
+        left_out = get_status(command).get("leftOut") or {}
+        for listed in command["spec"].get("nodes") or ():
+            node = self._truth.get("Node", listed["name"])
+            if (
+                node is not None
+                and uid_of(node) == listed["uid"]
+                and listed["name"] not in left_out
+            ):
+                claims = self._truth.node_claims_for(node["spec"].get("providerID", ""))
+                if not any(map(is_deleting, (node, *claims))):
+                    yield node
+
+    def _list_reasons(self, command: JSON, node: JSON) -> tuple[str, ...]:
+        """Return the reasons under which unmoor may see the node's removal."""
+        if (method := METHODS.get(command_method(command))) and method.budget_reason:
+            return (method.budget_reason,)
+        has_pods = self._history.known_pods(node, command)
+        return ("Underutilized",) if has_pods else ("Empty", "Underutilized")
+
+    def _may_seem_allowed(self, windows: list[JSON], reason: str) -> bool:
+        """Allow for a skewed clock, and for the time between a decision and its write."""
+        naming = [window for window in windows if reason in window.get("reasons", (reason,))]
+        late_s = int(self._history.tolerances.skew_s)
+        early_s = int(self._history.tolerances.staleness_s) + late_s
+        offsets = (*range(-early_s, late_s, 60), late_s)
+        times = [self._truth.now() + timedelta(seconds=offset_s) for offset_s in offsets]
+        return not naming or any(is_open(window, at) for window in naming for at in times)
+
+
+def is_open(window: JSON, at: datetime) -> bool:
+    """Evaluate a window whose days have three letters and whose times have four digits."""
+    local = at.astimezone(ZoneInfo(window.get("timeZone", "UTC")))
+    start, end, clock = window["start"], window["end"], f"{local:%H:%M}"
+    if start > end > clock:
+        local -= timedelta(days=1)
+    elif clock < start or start < end <= clock:
+        return False
+    return "days" not in window or f"{local:%a}".lower() in window["days"]

@@ -1,0 +1,100 @@
+"""The alert query against a real Prometheus on loopback, which evaluates alerting rules."""
+
+import asyncio
+import socket
+import subprocess
+from contextlib import suppress
+
+import pytest
+import yaml
+
+from tests.support.app import loopback_cluster
+from tests.support.app.run import run_controller
+from tests.support.docs.maintenance import QUERY
+from tests.support.e2e.chart import find_tool
+from tests.support.scenarios import objects
+from unmoor.app.operator.prometheus import PrometheusClient
+from unmoor.model import names
+from unmoor.runtime.ports import Unreachable
+
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
+
+TOKEN = "s3cr3t-t0ken"
+SEVERITIES = {"CheckoutDown": "critical", "Watchdog": "none"}
+FIRING = 'ALERTS{alertname="CheckoutDown",alertstate="firing",severity="critical"}'
+
+
+async def wait_for_alert(url):
+    async with asyncio.timeout(120):
+        while True:
+            with suppress(Unreachable):
+                if await PrometheusClient(url).query(QUERY):
+                    return
+            await asyncio.sleep(0.25)
+
+
+@pytest.fixture(scope="module")
+def url(tmp_path_factory):
+    binary, directory = find_tool("prometheus"), tmp_path_factory.mktemp("prometheus")
+    rules = [
+        {"alert": name, "expr": "vector(1)", "labels": {"severity": severity}}
+        for name, severity in SEVERITIES.items()
+    ]
+    config = {"global": {"evaluation_interval": "1s"}, "rule_files": ["rules.yaml"]}
+    (directory / "rules.yaml").write_text(yaml.dump({"groups": [{"name": "a", "rules": rules}]}))
+    (directory / "config.yaml").write_text(yaml.dump(config))
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = f"127.0.0.1:{free.getsockname()[1]}"
+    flags = ["--config.file=config.yaml", "--storage.tsdb.path=data"]
+    command = [binary, *flags, f"--web.listen-address={address}"]
+    with subprocess.Popen(command, cwd=directory) as process:
+        try:
+            asyncio.run(wait_for_alert(f"http://{address}"))
+            yield f"http://{address}"
+        finally:
+            process.kill()
+
+
+async def test_the_guides_query_returns_only_the_critical_alert(url):
+    client = PrometheusClient(url)
+
+    assert await client.query(QUERY) == (FIRING,)
+    assert await client.query(QUERY.replace("critical", "a+b&c")) == ()
+
+
+@pytest.mark.parametrize(
+    ("path", "query", "expected"),
+    [
+        ("", "ALERTS{", "HTTP 400 .*parse error"),
+        ("", "1", "a single value"),
+        ("", "vector(1)[5d:1s]", "longer than 1 MiB"),
+        ("/graph", QUERY, "HTTP 404 is not a query result"),
+    ],
+)
+async def test_a_bad_query_or_url_is_an_error(url, path, query, expected):
+    with pytest.raises(Unreachable, match=expected):
+        await PrometheusClient(url + path).query(query)
+
+
+async def test_the_controller_records_the_alert_and_never_the_token(url, tmp_path):
+    (token_file := tmp_path / "token").write_text(TOKEN)
+    flags = (f"--prometheus-url={url}", f"--prometheus-token-file={token_file}")
+    ref, body = objects.settings("karpenter", unmoor__alertQuery=QUERY)
+    written = []
+    async with loopback_cluster.serve_cluster(tmp_path) as cluster:
+        cluster.server.observers.append(lambda _, write: written.append(str(write.obj)))
+        await cluster.api.create(*objects.namespace("karpenter"))
+        await cluster.api.create(ref, body)
+        async with run_controller(cluster, *flags) as unmoor:
+
+            def has_event():
+                return any("DeprovisioningHeld" in w and "CheckoutDown" in w for w in written)
+
+            await cluster.wait_until("the event", has_event, 60)
+            _, metrics = await unmoor.get("metrics_port", "/metrics")
+            await unmoor.stop()
+        status = cluster.server.get(ref)["metadata"]["annotations"][names.ALERT_STATUS]
+
+    assert "CheckoutDown" in status
+    assert 'deprovisioning_braked{brake="alert-query"} 1.0' in metrics
+    assert TOKEN not in f"{written} {unmoor.log} {metrics}"

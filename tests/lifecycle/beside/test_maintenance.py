@@ -1,0 +1,39 @@
+"""Maintenance windows beside Karpenter, with the annotation of the guide."""
+
+import json
+
+from tests.support.docs.maintenance import WINDOWS
+from tests.support.lifecycle.beside import OLD, add_oversized, expect_cancelled, reach
+from tests.support.sim.beside import POOL, in_virtual_time
+from unmoor.model import kinds, names
+
+
+def set_windows(cluster, text):
+    cluster.server.patch(POOL, {"metadata": {"annotations": {names.WINDOWS: text}}})
+
+
+@in_virtual_time
+async def test_a_drifted_node_waits_for_its_window(cluster):
+    cluster.add_pool()
+    cluster.add_node("old", "small")
+    cluster.deploy()
+    cluster.set_conditions(OLD, "Drifted")
+    set_windows(cluster, WINDOWS)
+    await cluster.until(lambda: cluster.get_all(kinds.PODS))
+    await cluster.start()
+    await cluster.run_for(90)
+
+    assert cluster.phases() == []
+    assert any(verdict.reason == "outside-window" for verdict in cluster.verdicts)
+    set_windows(cluster, json.dumps([{"start": "00:00", "end": "24:00"}]))
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"])
+
+
+@in_virtual_time
+async def test_a_command_that_has_not_drained_is_cancelled_when_the_window_closes(cluster):
+    add_oversized(cluster)
+    await reach(cluster, "Launching")
+
+    set_windows(cluster, WINDOWS.replace("Expired", "Underutilized"))
+
+    await expect_cancelled(cluster, "DeprovisioningCancelled", "no maintenance window")

@@ -1,0 +1,119 @@
+"""When a node is due to expire: jitter, and the last window before Karpenter deletes it."""
+
+from datetime import timedelta
+
+import pytest
+
+from tests.support.builders import IDENTITY, NOW, at, machine, moment, replace_fields
+from tests.support.docs.maintenance import JITTER_VALUES, WINDOWS
+from tests.support.policy.priced_cluster import consolidating_pool, node
+from unmoor.analysis.check.adoption import HandoverFacts
+from unmoor.analysis.check.runner import run_checks
+from unmoor.app.dump.anonymize import Pseudonyms
+from unmoor.lifecycle.node_claim.disruption_conditions import check_expiration
+from unmoor.model import names
+from unmoor.model.config import settings
+from unmoor.model.core.meta import with_meta
+from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
+from unmoor.model.moment import rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.beside.conditions import with_derived_conditions
+from unmoor.policy.disruption import expiry
+
+DAY_S = 24 * 3600
+JITTER, _ = settings.read(JITTER_VALUES["settings"])
+BESIDE = replace_fields(IDENTITY, is_beside=True)
+REPORT = replace_fields(IDENTITY, reports_beside=True)
+
+
+def pool(days=30, windows=None):
+    base = consolidating_pool(ttlSecondsUntilExpired=days * DAY_S)
+    return with_meta(base, annotations={names.WINDOWS: windows} if windows else {})
+
+
+def claim(uid="a"):
+    return with_meta(machine(), uid=uid, creation_timestamp=NOW)
+
+
+@pytest.mark.parametrize(("identity", "lead_h"), [(IDENTITY, 0), (BESIDE, 2), (REPORT, 2)])
+def test_jitter_spreads_a_cohort_and_never_adds_time(identity, lead_h):
+    def list_due(config):
+        view = View.from_objects(identity=identity, settings=config)
+        return [expiry.get_expiry(view, claim(f"uid-{n}"), pool()).due_at for n in range(100)]
+
+    latest = NOW + timedelta(days=30, hours=-lead_h)
+    assert set(list_due(settings.DEFAULTS)) == {latest}
+    assert {(latest - due).days for due in list_due(JITTER)} == {0, 1, 2}
+    assert len(set(list_due(JITTER))) > 60
+
+
+@pytest.mark.parametrize("value", ["0.6", "10%", "-0.1", "nan"])
+def test_invalid_jitter_is_rejected(value):
+    parsed, [error] = settings.read({"unmoor.expirationJitter": value})
+
+    assert (parsed.expiration_jitter, error.remedy[:25]) == (0, "use a ratio from 0 to 0.5")
+
+
+@pytest.mark.parametrize("identity", [IDENTITY, BESIDE])
+def test_the_condition_is_set_at_the_due_time(identity):
+    view = View.from_objects(pool(), identity=identity, settings=JITTER)
+    due = expiry.get_expiry(view, claim(), pool())
+    due_s = (due.due_at - NOW).total_seconds()
+
+    def is_expired(now):
+        if identity.is_beside:
+            return with_derived_conditions(view, claim(), now, is_empty=False).has(CLAIM_EXPIRED)
+        return check_expiration(view, claim(), pool(), now).condition is not None
+
+    assert due_s < 29 * DAY_S
+    assert [is_expired(moment(due_s + offset_s)) for offset_s in (-1, 0)] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("identity", "days", "due_at"),
+    [
+        (BESIDE, 30, "2024-05-25T20:00:00Z"),
+        (REPORT, 30, "2024-05-25T20:00:00Z"),
+        (BESIDE, 7, "2024-05-08T10:00:00Z"),  # The window is not in its last quarter.
+        (IDENTITY, 30, "2024-05-31T12:00:00Z"),
+    ],
+)
+def test_beside_karpenter_a_node_is_due_in_the_last_window(identity, days, due_at):
+    view = View.from_objects(identity=identity)
+
+    assert rfc3339(expiry.get_expiry(view, claim(), pool(days, WINDOWS)).due_at) == due_at
+
+
+@pytest.mark.parametrize(
+    ("identity", "is_karpenters", "days", "age_days", "is_reported"),
+    [
+        (REPORT, True, 30, 28, True),
+        (REPORT, True, 30, 26, False),
+        (REPORT, True, 7, 0, True),
+        (IDENTITY, True, 30, 28, True),
+        (IDENTITY, True, 30, 26, False),
+        (IDENTITY, False, 30, 28, False),
+    ],
+)
+def test_check_warns_if_karpenter_expires_a_node_first(
+    identity, is_karpenters, days, age_days, is_reported
+):
+    objects = (with_meta(obj, creation_timestamp=at(-age_days * DAY_S)) for obj in node("a"))
+    view = View.from_objects(pool(days, WINDOWS), *objects, identity=identity)
+    facts = HandoverFacts(pools={"default": pool(days, WINDOWS)} if is_karpenters else {})
+
+    rules = {finding.rule for finding in run_checks(view, moment(), facts=facts)}
+
+    assert ("window-misses-expiry" in rules) is is_reported
+
+
+def test_pseudonyms_keep_the_jitter_and_the_order():
+    pseudonyms, uids = Pseudonyms(), [f"uid-{n}" for n in range(10)]
+    for uid in uids:
+        pseudonyms.uid(uid)
+    pseudonyms.assign(set(uids))
+
+    replaced = list(map(pseudonyms.uid, uids))
+
+    assert list(map(expiry.get_slot, replaced)) == list(map(expiry.get_slot, uids))
+    assert replaced == sorted(set(replaced) - set(uids))
