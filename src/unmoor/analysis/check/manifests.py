@@ -12,7 +12,7 @@ from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption import budgets
 
 SKIPPED_RULES = ("alert-query-holds", "pdb-selects-nothing", "adopt-value-ignored")
-"""The rules that need pods, or that ``manifest-invalid`` repeats."""
+"""The rules that need pods or a controller, or that ``manifest-invalid`` repeats."""
 
 
 def check_manifests(cluster: CheckContext, pools: Iterable[NodePool]) -> Iterator[Finding]:
