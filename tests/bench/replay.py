@@ -60,9 +60,10 @@ def read_traces(raw: dict[str, Any]) -> Iterator[Figure]:
 
 
 def run_recorded(_: BenchSize) -> dict[str, Any]:
-    """Replay the recorded cluster for 30 minutes, without churn."""
+    """Replay the recorded cluster for 30 minutes, with Karpenter's defaults and no churn."""
     source = (f"--from={karpenter_dump.DUMP}", f"--prices={karpenter_dump.TYPES}")
-    edit = f"nodepool/default.spec.disruption={json.dumps(CONSOLIDATION)}"
+    disruption = CONSOLIDATION | {"consolidateAfter": "0s"}
+    edit = f"nodepool/default.spec.disruption={json.dumps(disruption)}"
     return replay(*source, f"--set={edit}", "--hours=0.5", "--churn=0")
 
 

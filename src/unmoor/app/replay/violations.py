@@ -14,7 +14,6 @@ import msgspec
 from unmoor.app.replay.world import Restored
 from unmoor.model import kinds
 from unmoor.model.core import label_selector
-from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import Affinity, PodAffinityTerm
@@ -24,6 +23,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import do_not_disrupt
 from unmoor.policy.termination import drain, last_replica
 from unmoor.runtime.middleware import ApiCall
+from unmoor.sim.controller import Key
 from unmoor.sim.controllers.replay import workload_uid
 
 

@@ -6,12 +6,13 @@ from collections import defaultdict
 from typing import Any, NamedTuple
 
 from unmoor.model import kinds, names
-from unmoor.model.core.meta import Key, find_condition
+from unmoor.model.core.meta import find_condition
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.policy.termination.last_replica import Workload, get_workload
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Clock
+from unmoor.sim.controller import Key
 
 REPLACEMENT_WINDOW_S = 30.0
 """A pod that its controller creates this soon after an eviction replaces the evicted pod."""
