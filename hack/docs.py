@@ -87,6 +87,7 @@ COMMON_SETTINGS = {
     "unmoor.maxDisruptedNodes": "limit disruption across all pools",
     "unmoor.minSavingsRatio": "replace nodes only for a larger saving",
     "unmoor.workloadMoveCooldown": "move each workload less often",
+    "unmoor.runningJobs": "wait for every Job, or for none",
     "unmoor.spotToSpot": "replace spot nodes with cheaper spot nodes",
     "unmoor.lastReplicaWait": "give slow pods more time before their last ready replica is evicted",
     "unmoor.loadBalancerWait": "let a load balancer deregister a node before its drain",

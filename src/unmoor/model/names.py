@@ -36,6 +36,13 @@ EXCLUDE_FROM_LOAD_BALANCERS_VALUE = "karpenter"
 # Kubernetes and Karpenter annotations.
 MIRROR_POD = "kubernetes.io/config.mirror"
 DO_NOT_CONSOLIDATE = "karpenter.sh/do-not-consolidate"
+GANG_LABELS = (
+    "leaderworkerset.sigs.k8s.io/group-key",
+    "jobset.sigs.k8s.io/jobset-name",
+    "kueue.x-k8s.io/pod-group-name",
+    "scheduling.x-k8s.io/pod-group",
+)
+VOLCANO_GROUP = "scheduling.k8s.io/group-name"
 JOB_INDEX_FAILURES = "batch.kubernetes.io/job-index-failure-count"
 POD_DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
@@ -215,6 +222,10 @@ PLAN = "unmoor.dev/plan"
 """On a Disruption that ``unmoor apply`` has created: the digest of its plan."""
 SOFT_TAINT = "unmoor.dev/going-soon"
 """The PreferNoSchedule taint that keeps new pods off the nodes likely to be disrupted next."""
+WAITING = "unmoor.dev/waiting-for-pods"
+"""The NoSchedule taint on a drifted or expired node that goes when its work has finished."""
+RESTART_COST = "unmoor.dev/restart-cost"
+"""On a pod: the USD that one eviction costs. Consolidation must save more than that."""
 OUT_OF_SERVICE_RECORD = "unmoor.dev/out-of-service"
 """On a Node with the out-of-service taint: who set it, when and on what evidence, as JSON."""
 BUDGETS = "unmoor.dev/budgets"

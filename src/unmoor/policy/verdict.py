@@ -69,6 +69,10 @@ class Reason(StrEnum):
     continues.
     """
     DO_NOT_EVICT = "do-not-evict"
+    RUNNING_WORK = "running-work"
+    """An eviction would fail a Job, end a pod that may not run again, or cut a shutdown short."""
+    GANG = "gang"
+    """The node has a pod of a gang whose other pods would not move with it."""
     OTHER_SCHEDULER = "scheduler-not-simulated"
     """A pod's ``schedulerName`` is not the default, and not in ``unmoor.equivalentSchedulers``."""
     REPLICAS_LOST = "workload-not-recovered"

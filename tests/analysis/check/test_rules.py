@@ -286,6 +286,18 @@ CASES: list[tuple[str, Any, Any, Any]] = [
         allowing_pdb(1),
         allowing_pdb(2),
     ),
+    (
+        "eviction-loses-work",
+        NODE_A,
+        replace_fields(pod("web-1", "a"), spec__restart_policy="Never"),
+        pod("web-1", "a"),
+    ),
+    (
+        "restart-cost-invalid",
+        NODE_A,
+        replace_fields(pod("web-1", "a"), metadata__annotations={names.RESTART_COST: "$2"}),
+        replace_fields(pod("web-1", "a"), metadata__annotations={names.RESTART_COST: "2"}),
+    ),
     ("eviction-fails-job", NODE_A, job_with_pod(0), job_with_pod(1)),
     (
         "scheduler-not-simulated",

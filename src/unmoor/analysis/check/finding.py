@@ -13,6 +13,7 @@ from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
+from unmoor.policy.disruption import running_work
 from unmoor.policy.disruption.savings import NodePricer
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.termination.forced_drain import get_grace_period_s
@@ -49,6 +50,11 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "pdb-selects-nothing": (Severity.WARNING, "the pods that it should protect are unprotected"),
     "pod-without-owner": (Severity.WARNING, "the pod is lost when its node is removed"),
     "eviction-fails-job": (Severity.WARNING, "the Job fails when one of these nodes is drained"),
+    "eviction-loses-work": (
+        Severity.WARNING,
+        "its work is lost when one of these nodes is drained",
+    ),
+    "restart-cost-invalid": (Severity.WARNING, "consolidation moves its pods like any others"),
     "scheduler-not-simulated": (Severity.WARNING, "these nodes are never replaced or consolidated"),
     "pod-tolerates-cordon": (Severity.WARNING, "one drain may evict its pods several times"),
     "grace-exceeds-deadline": (
@@ -133,6 +139,7 @@ _OVERRIDDEN_RULES = frozenset(
     }
 )
 """The rules about pods that only delay a forced drain."""
+_AWAITED_RULES = frozenset({"eviction-fails-job", "eviction-loses-work"})
 
 
 class Finding(ReportStruct):
@@ -183,6 +190,11 @@ class CheckContext:
                 f", except that on {pluralize(periods, 'node')} expiration and drift delete the "
                 "pods within terminationGracePeriod"
             )
+        if rule in _AWAITED_RULES and any(
+            running_work.is_enabled(self.view, self.view.node_pool(node.node_pool_name))
+            for node in affected
+        ):
+            cost += ", so consolidation keeps them, and drift and expiration wait for the pods"
         if affected:
             cost += f"; affects {pluralize(len(affected), 'node')}, {format_cost(price)}"
         node_names = tuple(node.name for node in affected)

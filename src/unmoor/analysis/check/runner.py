@@ -22,6 +22,8 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     pdbs.check_pdbs,
     workloads.check_bare_pods,
     workloads.check_jobs,
+    workloads.check_run_once_pods,
+    workloads.check_restart_costs,
     workloads.check_schedulers,
     workloads.check_cordon_tolerations,
     workloads.check_grace_periods,

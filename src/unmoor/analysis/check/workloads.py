@@ -22,7 +22,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.kinds import DAEMON_SETS, NODES
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption import do_not_disrupt, job_failure, unsimulated
+from unmoor.policy.disruption import do_not_disrupt, job_failure, running_work, unsimulated
 from unmoor.policy.methods import static_replacement
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.prediction import Drain, may_deadlock, predict_drain
@@ -59,6 +59,27 @@ def check_jobs(cluster: CheckContext) -> Iterator[Finding]:
         yield cluster.make_finding(
             "eviction-fails-job", name, describe(pods[0]), job_failure.REMEDY, nodes
         )
+
+
+def check_run_once_pods(cluster: CheckContext) -> Iterator[Finding]:
+    """Find workloads other than Jobs that run to completion, unless their pods are protected."""
+    describe = partial(running_work.describe_no_retry, cluster.view)
+    owned = (pod for pod in cluster.evictable if not pod.is_unmanaged)
+    exposed = (pod for pod in owned if describe(pod) and not _is_protected(pod))
+    for name, pods in cluster.group_by_workload(exposed).items():
+        fix = (
+            "make its controller retry evicted pods, or annotate them with "
+            f'{names.DO_NOT_DISRUPT}: "true"'
+        )
+        nodes = (pod.node_name for pod in pods)
+        yield cluster.make_finding("eviction-loses-work", name, describe(pods[0]), fix, nodes)
+
+
+def check_restart_costs(cluster: CheckContext) -> Iterator[Finding]:
+    describe = running_work.describe_malformed_cost
+    for name, pods in cluster.group_by_workload(filter(describe, cluster.evictable)).items():
+        fix = running_work.RESTART_COST_REMEDY
+        yield cluster.make_finding("restart-cost-invalid", name, describe(pods[0]), fix)
 
 
 def check_schedulers(cluster: CheckContext) -> Iterator[Finding]:

@@ -48,6 +48,7 @@ class GateSpec(NamedTuple):
 # The trigger gate checks whether a method applies to the node, for example because it drifted.
 TRIGGER, PDBS, NODE_BUDGET = "trigger", "PDBs", "disruption budget"
 PLACEMENT, SAVING, WORKLOADS = "placement", "savings", "workloads"
+WORK = "running work"
 
 ELIGIBILITY = (
     GateSpec("managed", "it belongs to a {terms.noun}", (Reason.NOT_MANAGED, Reason.NO_NODE_CLAIM)),
@@ -75,6 +76,7 @@ PROTECTION = (
     GateSpec("pod specs", "all of its pods can be read", (Reason.UNREADABLE_POD,)),
     GateSpec(PDBS, "no PodDisruptionBudget applies", (Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS)),
     GateSpec("pod annotations", "no annotation forbids eviction", (Reason.DO_NOT_EVICT,)),
+    GateSpec(WORK, "no Job or gang keeps it", (Reason.RUNNING_WORK, Reason.GANG)),
     GateSpec(
         WORKLOADS,
         "its pods use a simulated scheduler, and their workloads have recovered",

@@ -41,6 +41,7 @@ from unmoor.policy.disruption.types import (
     accept_candidate,
 )
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.methods import waiting
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
@@ -49,6 +50,7 @@ MAX_DETAILED_PODS = 3
 """For this many unschedulable pods, the report lists the nodes on which they come closest to
 fitting.
 """
+WAITING_GATE = "waiting"
 _SIMULATED_GATES = frozenset({gates.PLACEMENT, gates.SAVING})
 
 
@@ -147,6 +149,8 @@ def _mark_overridden(
     """Turn a failure that does not stop this method into a note."""
     if gate.reason == Reason.NOT_INITIALIZED:
         message = f"it never initialized, which does not stop {method}"
+    elif gate.reason == Reason.GANG:
+        message = f"it has a pod of a gang, whose due nodes {method} replaces together"
     else:
         message = f"{gate.message}; {method} goes ahead: {forced_drain.describe(ctx.view, node)}"
     return replace(gate, result=GateResult.INFO, message=message, remedy="")
@@ -185,7 +189,9 @@ def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
         _mark_overridden(ctx, node, gate, method) if method and gate.reason in overridden else gate
         for gate in (*eligibility, *protections)
     )
-    return GateSection("Node (all methods)", tuple(checks))
+    state = waiting.describe_state(ctx, node) if method else ""
+    notes = [GateCheck(WAITING_GATE, GateResult.INFO, state)] if state else []
+    return GateSection("Node (all methods)", (*checks, *notes))
 
 
 def _explain_ineligible(ctx: DisruptionContext, node: Node, report: Explanation) -> Explanation:
@@ -229,12 +235,12 @@ def _method_gates(
     known_reasons = {
         reason for spec in (*gates.PROTECTION, *gates.PER_METHOD) for reason in spec.reasons
     }
+    scanned = _evaluate_node(ctx, node, spec.method, spec.should_disrupt)
+    if scanned.candidate is not None:
+        known_reasons -= {Reason.GANG}  # The gang's other nodes hold this one.
     unlisted = [verdict for verdict in failures if verdict.reason not in known_reasons]
     yield from (gates.build_gate(ctx, node, "safeguard", verdict) for verdict in unlisted)
-    is_evaluated = (
-        not unlisted
-        and _evaluate_node(ctx, node, spec.method, spec.should_disrupt).candidate is not None
-    )
+    is_evaluated = not unlisted and scanned.candidate is not None
     budget = gates.build_budget_gate(ctx, candidate.node_pool, spec.budget_reason(candidate))
     note = "; removing this node takes nothing more from it" * budget_accounting.is_free_to_remove(
         candidate
@@ -302,7 +308,8 @@ def _explain_blocked(
     failed_gates = {gate.name for section in triggered for gate in section.failures}
     blockers = join_limited(sorted(failed_gates | {gate.name for gate in report.because}))
     answer = f"Node {node.name} stays: {triggered[0].method} is blocked ({blockers})."
-    report = replace(report, answer=answer, because=(*report.because, *method_failures))
+    notes = (g for section in report.sections for g in section.gates if g.name == WAITING_GATE)
+    report = replace(report, answer=answer, because=(*report.because, *method_failures, *notes))
     simulation = ctx.simulation
     blocking = simulation.find_unremovable([node.name]).get(node.name) if simulation else None
     if blocking and not failed_gates & _SIMULATED_GATES:

@@ -24,7 +24,7 @@ from unmoor.model.formatting import join_limited
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.disruption import candidates, causes, do_not_disrupt, job_failure
+from unmoor.policy.disruption import candidates, causes, do_not_disrupt, job_failure, running_work
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.methods import static_replacement
 from unmoor.policy.provisioning import offerings, pending_pods
@@ -61,6 +61,7 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
         GateCheck("kind", GateResult.INFO, drain_class.description),
         _build_annotation_gate(ctx, node, pod, drain_class),
     ]
+    checks += _work_gates(ctx, node, pod)
     plan = SchedulingResult()
     if drain_class.may_block:
         checks.append(eviction.build_pdb_gate(view, pod))
@@ -105,6 +106,18 @@ def _build_annotation_gate(
                 name, GateResult.REFUSE, message, reason, protected.remedy, until=protected.until
             )
     return GateCheck(name, GateResult.PASS, "no annotation forbids its eviction")
+
+
+def _work_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCheck]:
+    if (candidate := ctx.candidate_cache.candidates.get(node.name)) is not None:
+        for verdict in candidates.check_work(ctx.candidate_cache, candidate, Method.LIFECYCLE, pod):
+            yield gates.build_gate(ctx, node, gates.WORK, verdict)
+    if problem := running_work.describe_malformed_cost(pod):
+        remedy = running_work.RESTART_COST_REMEDY
+        yield GateCheck(gates.WORK, GateResult.INFO, problem, remedy=remedy)
+    elif usd := running_work.get_restart_cost_usd(pod):
+        message = f"consolidation counts its restart cost of {usd:g} USD against the saving"
+        yield GateCheck(gates.WORK, GateResult.INFO, message)
 
 
 def _workload_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCheck]:

@@ -26,7 +26,7 @@ from unmoor.analysis.plan.planner import Planner
 from unmoor.analysis.plan.projection import TIME_BASED_CONDITIONS, Projection
 from unmoor.analysis.plan.schema import PlanBlocker, PlanDocument
 from unmoor.model import kinds, names
-from unmoor.model.config.settings import SETTINGS
+from unmoor.model.config.settings import EVICT, SETTINGS
 from unmoor.model.core.meta import Object
 from unmoor.model.core.pdb import ignores_pdbs
 from unmoor.model.karpenter import node_pool
@@ -41,6 +41,7 @@ from unmoor.policy.disruption import (
     do_not_disrupt,
     pdb_deadlock,
     removal,
+    running_work,
     unsimulated,
     windows,
 )
@@ -73,6 +74,10 @@ BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
     unsimulated.SETTING: (
         (unsimulated.ANY_SCHEDULER,),
         "add the pods' spec.schedulerName, if it accepts the same nodes as kube-scheduler",
+    ),
+    running_work.SETTING: (
+        EVICT,
+        "wait for the pods to finish, or set it to evict and accept that their work is lost",
     ),
     pause.SETTING: ("", "remove it"),
     observe_mode.SETTING: ((), "remove it"),

@@ -9,7 +9,7 @@ from math import ceil
 
 from msgspec import UNSET, UnsetType
 
-from unmoor.analysis.plan import forced_drains, schema
+from unmoor.analysis.plan import forced_drains, lost_work, schema
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import BudgetUse, PlanMove, PlanRisk, RiskKind
 from unmoor.engine.pods.replacement import predict_replacement
@@ -30,6 +30,7 @@ from unmoor.policy.disruption import (
     job_failure,
     pdb_deadlock,
     rollout,
+    running_work,
     unsimulated,
 )
 from unmoor.policy.disruption.context import DisruptionContext
@@ -47,7 +48,6 @@ POD_START_S = 10
 """Assumed time from a pod's termination until its replacement is ready."""
 NODE_DELETE_S = 2
 """Assumed time from the end of a drain until the node is gone."""
-LONG_GRACE_S = 300
 MONEY_DIGITS = 6
 
 
@@ -72,11 +72,7 @@ def execute_and_describe(
     plan.
     """
     nodes = [*filter(None, (projection.node(ref.name) for ref in command.nodes))]
-    timeouts = pods.get_stuck_timeouts(projection)
-    pods_by_node = {
-        node.name: pods.filter_evictable(projection.pods_on(node.name), projection.moment, timeouts)
-        for node in nodes
-    }
+    pods_by_node = {node.name: _list_evictable(projection, node) for node in nodes}
     evicted = {pod.key: pod for group in pods_by_node.values() for pod in group}
     candidates = [
         Candidate(node, claim, pool, pods_by_node[node.name])
@@ -90,6 +86,7 @@ def execute_and_describe(
     )
     evictions = [(node, pod) for node in nodes for pod in pods_by_node[node.name]]
     held = [*forced_drains.find_held_pods(projection, command, candidates, deadlocked_pdb)]
+    held += lost_work.find_awaited_pods(projection, command, nodes)
     risks = (*(pod.risk for pod in held if pod.risk), *_list_risks(projection, command, evictions))
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
     grace_s = [_get_effective_grace_s(projection, node, pod) for node, pod in evictions]
@@ -120,6 +117,11 @@ def execute_and_describe(
         stage=stage,
         bake_seconds=bake_s,
     )
+
+
+def _list_evictable(view: Projection, node: Node) -> tuple[Pod, ...]:
+    timeouts = pods.get_stuck_timeouts(view)
+    return pods.filter_evictable(view.pods_on(node.name), view.moment, timeouts)
 
 
 def _find_idle_reservations(
@@ -277,6 +279,7 @@ def _list_risks(
     view: Projection, command: Command, evictions: Sequence[tuple[Node, Pod]]
 ) -> Iterator[PlanRisk]:
     by_owner = Counter(pod.metadata.controller for _, pod in evictions)
+    yield from lost_work.find_broken_gangs(view, [pod for _, pod in evictions])
     for node, pod in evictions:
         for kind, message in _find_risks(
             view, command, node, pod, by_owner[pod.metadata.controller]
@@ -284,34 +287,45 @@ def _list_risks(
             yield PlanRisk(kind, "/".join(pod.key), message)
 
 
-def _find_risks(
-    view: Projection, command: Command, node: Node, pod: Pod, owner_evictions: int
+def _find_outage(
+    view: Projection, command: Command, pod: Pod, owner_evictions: int
 ) -> Iterator[tuple[RiskKind, str]]:
-    """Yield a pod's risks. The command evicts ``owner_evictions`` pods of the same controller."""
+    """Yield the worst consequence of the pod's eviction for its workload, if there is one."""
     owner = pod.metadata.controller
     if owner is None:
         message = "it has no controller, so it is not recreated after eviction"
         yield (RiskKind.BARE_POD, "; ".join((message, *_describe_deadlocks(view, command, pod))))
     elif failure := job_failure.describe_job_failure(view, pod, owner_evictions):
         yield RiskKind.JOB_FAILS, f"{failure}, so no replacement pod is created"
+    elif no_retry := running_work.describe_no_retry(view, pod):
+        yield RiskKind.JOB_FAILS, f"{no_retry}, and its work is lost"
     elif pod.key not in command.plan.placements:
         yield (
             RiskKind.UNSCHEDULABLE,
             "it fits on no existing or new node, so its replacement stays Pending",
         )
+    elif pod.runs_to_completion:
+        yield RiskKind.WORK_LOST, lost_work.describe_restart(view, pod)
     else:
         yield from _find_downtime(view, command, pod, owner)
+
+
+def _find_risks(
+    view: Projection, command: Command, node: Node, pod: Pod, owner_evictions: int
+) -> Iterator[tuple[RiskKind, str]]:
+    """Yield a pod's risks. The command evicts ``owner_evictions`` pods of the same controller."""
+    yield from _find_outage(view, command, pod, owner_evictions)
     yield from ((RiskKind.NOT_SIMULATED, gap) for gap in unsimulated.list_gaps(view, pod))
     if (grace_s := _get_effective_grace_s(view, node, pod)) < pod.grace_s:
         requested, available = format_duration(pod.grace_s), format_duration(grace_s)
         message = f"its grace period is {requested}, but the drain deadline leaves {available}"
         yield RiskKind.CUT_OFF, message
-    elif grace_s >= LONG_GRACE_S:
+    elif grace_s >= lost_work.LONG_GRACE_S:
         yield (
             RiskKind.LONG_GRACE,
             f"it may take {format_duration(pod.grace_s)} to stop, and the drain waits",
         )
-    if owner is not None and (claims := get_claim_names(pod)):
+    if pod.metadata.controller and (claims := get_claim_names(pod)):
         yield RiskKind.VOLUME_MOVES, f"it starts only after claim {', '.join(claims)} is reattached"
     if pods.tolerates_cordon(pod):
         message = "it tolerates the cordon, so its replacement may return here and be evicted again"

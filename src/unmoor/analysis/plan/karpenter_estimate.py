@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.model import kinds, names
+from unmoor.model.config.settings import EVICT
 from unmoor.policy.consolidation.method import METHOD, get_budget_reason, should_disrupt
 from unmoor.policy.disruption import budget_accounting, budgets, buffer_room, candidates, cost
 from unmoor.policy.disruption.context import DisruptionContext
@@ -119,6 +120,7 @@ def _without_own_controls(initial: Projection) -> Projection:
         balanced_factor=None,
         max_disrupted_nodes=None,
         max_disrupted_nodes_per_provisioner=None,
+        running_jobs=EVICT,
         paused="",
         observe=(),
     )

@@ -48,6 +48,8 @@ PERMANENT_BLOCKERS = frozenset(
         Reason.MULTIPLE_PDBS,
         Reason.UNREADABLE_POD,
         Reason.OTHER_SCHEDULER,
+        Reason.RUNNING_WORK,
+        Reason.GANG,
     }
 )
 """Reasons that block a node until a user changes something, unless they have an end time."""

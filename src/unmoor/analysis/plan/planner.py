@@ -31,6 +31,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.cooldown import get_workload_cooldowns
 from unmoor.policy.disruption.types import Command, Proposal
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.methods import waiting
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_NODE_STEPS = 50_000
@@ -146,6 +147,16 @@ class Planner:
         ctx.candidate_cache.restrict(self.scope.includes)
         return ctx
 
+    def _start_pass(self) -> DisruptionContext:
+        """Return a context in which the nodes that wait for their work are tainted."""
+        ctx = self.new_context()
+        started, stale = waiting.find_changes(ctx)
+        for found in started:
+            self.projection.put(waiting.with_taint(found.candidate.node, ctx.moment))
+        for node in stale:
+            self.projection.put(waiting.with_taint(node, None))
+        return self.new_context() if started or stale else ctx
+
     def _propose(self, ctx: DisruptionContext) -> Proposal:
         return methods_registry.propose(ctx, self.scope.methods)
 
@@ -160,7 +171,7 @@ class Planner:
             is_first = not (index or idle_s)
             if not is_first:
                 self.scale_up.sync(index)
-            ctx = self.new_context()
+            ctx = self._start_pass()
             proposal = self._propose(ctx)
             if proposal.command is not None:
                 self._nominations = _get_nominations(ctx)

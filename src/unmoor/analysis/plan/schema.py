@@ -95,6 +95,8 @@ class RiskKind(StrEnum):
     SINGLE_REPLICA = "single-replica"
     ALL_REPLICAS = "all-replicas"
     JOB_FAILS = "job-fails"
+    WORK_LOST = "work-lost"
+    GANG_RESTARTS = "gang-restarts"
     BARE_POD = "naked-pod"
     LONG_GRACE = "long-grace"
     CUT_OFF = "cut-off"

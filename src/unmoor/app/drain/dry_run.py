@@ -112,7 +112,13 @@ async def _describe_lost_pods(api: Api, evicted: tuple[Pod, ...]) -> tuple[str, 
     for pod in evicted:
         if (owner := pod.metadata.controller) and (kind := OWNER_KINDS.get(owner.qualified_kind)):
             by_owner.setdefault(kind.ref(owner.name, pod.namespace), []).append(pod)
-    notes = []
+    notes = [
+        f"pod {'/'.join(pod.key)} runs to completion, so an eviction loses its work"
+        for pod in evicted
+        if pod.runs_to_completion
+        and (owner := pod.metadata.controller)
+        and owner.qualified_kind not in OWNER_KINDS
+    ]
     for ref, owned in by_owner.items():
         # The drain itself needs no access to owners, so an unreadable one is skipped.
         with suppress(ApiError):

@@ -187,6 +187,7 @@ _KNOWN_KEYS = {
     *node_groups.CONTROL_PLANE_LABELS,
     *adoption.DISRUPTION_TAINTS,
     *ID_FILTERS,
+    *names.GANG_LABELS,
     names.HOSTNAME,
     names.UNINITIALIZED,
     names.EXCLUDE_FROM_LOAD_BALANCERS,

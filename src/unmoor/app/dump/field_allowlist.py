@@ -32,6 +32,7 @@ ANNOTATION_PREFIXES = (
     "cluster-autoscaler.kubernetes.io/",
     "deployment.kubernetes.io/",
     names.JOB_INDEX_FAILURES,
+    names.VOLCANO_GROUP,
     names.MIRROR_POD,
     names.TEMPLATE_GENERATION,
     names.POD_DELETION_COST,
@@ -50,7 +51,7 @@ _AWS_SETTINGS = {
 _SETTINGS = _AWS_SETTINGS | {key for key in settings.ACCEPTED_KEYS if not key.startswith("aws.")}
 _REPLAY_FIELDS: dict[str, dict[str, Any]] = {
     "Container": {"image": Any},
-    "PodSpec": {"restartPolicy": Any, "preemptionPolicy": Any},
+    "PodSpec": {"preemptionPolicy": Any},
     "ConditionState": {"lastTransitionTime": Any},
     "ReplicaTemplate": {"metadata": TemplateMeta},
     "WorkloadSpec": dict.fromkeys(("strategy", "minReadySeconds"), Any),

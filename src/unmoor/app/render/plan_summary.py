@@ -66,6 +66,11 @@ OUTAGES: dict[str, tuple[str, str]] = {
         "lose pods despite their PDBs or annotations",
     ),
     RiskKind.ALL_REPLICAS: ("loses all replicas at once", "lose all their replicas at once"),
+    RiskKind.GANG_RESTARTS: ("restarts with its whole gang", "restart with their whole gangs"),
+    RiskKind.WORK_LOST: (
+        "loses running work and starts again",
+        "lose running work and start again",
+    ),
     RiskKind.SINGLE_REPLICA: (
         "goes down while its only ready pod moves",
         "go down while their only ready pods move",
@@ -79,6 +84,8 @@ BLOCKING_REASONS = {
     Reason.OUTSIDE_WINDOW,
     Reason.DO_NOT_EVICT,
     Reason.DO_NOT_DISRUPT,
+    Reason.RUNNING_WORK,
+    Reason.GANG,
     Reason.OTHER_SCHEDULER,
     Reason.REPLICAS_LOST,
     Reason.PAUSED,

@@ -9,6 +9,7 @@ import msgspec
 
 from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.disruption import observe_mode as disruption_observe_mode
+from unmoor.lifecycle.disruption import running_work
 from unmoor.lifecycle.disruption.record import build_create_effect
 from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish, publish_all
 from unmoor.lifecycle.node_claim import disruption_conditions, registration
@@ -22,6 +23,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.disruption.types import Proposal
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.methods import waiting
 from unmoor.policy.modes import get_mode
 from unmoor.policy.observe_mode import get_assumed_removed, is_any_observed, is_at_observed_limit
 from unmoor.policy.provisioning import offerings
@@ -33,11 +35,15 @@ class Memory(msgspec.Struct, frozen=True):
 
     The next search resumes publishing events at ``event_offset``, and revalidating observe-mode
     commands at ``observed_offset``. ``simulator`` caches results between searches.
+    ``tainting`` names the nodes that the last search tried to taint, and ``malformed_costs`` the
+    annotations that have been reported.
     """
 
     simulator: SimulationCache
     event_offset: int = 0
     observed_offset: int = 0
+    tainting: frozenset[str] = frozenset()
+    malformed_costs: frozenset[str] = frozenset()
 
 
 def circuit_breaker_gauges(
@@ -59,11 +65,19 @@ def reconcile(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     causes = tuple(breaker.message for breaker in breakers.values() if breaker)
     causes += circuit_breakers.check_apply_only_mode(view)
     step = (
-        _report_circuit_breakers(view, causes, memory, moment)
+        join(_report_circuit_breakers(view, causes, memory, moment), _untaint(view, memory, moment))
         if causes
         else _search(view, memory, moment)
     )
     return join(step, Step(metrics=tuple(circuit_breaker_gauges(breakers))))
+
+
+def _untaint(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
+    """While disruption is on hold, no node starts to wait, but a wait still ends with its cause."""
+    if view.identity.is_observing or not waiting.has_waiting_nodes(view):
+        return Step()
+    _, stale = waiting.find_changes(DisruptionContext(view, moment, memory.simulator))
+    return Step(effects=tuple(running_work.remove_taints(stale)))
 
 
 def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
@@ -83,18 +97,22 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     # An observed command is kept for its saving, so it needs prices even without a simulation.
     needs_types = result.is_simulated or (result.is_observed and command is not None)
     queries = live_reads.cloud_queries_due(view, moment) if needs_types else ()
-    effects: tuple[AnyEffect, ...] = (*queries, *verdict_events)
+    warnings, malformed = running_work.report_malformed_costs(result.ctx, memory.malformed_costs)
+    effects: tuple[AnyEffect, ...] = (*queries, *verdict_events, *warnings, *result.taint_effects)
+    # The command may have planned pods onto a node that is being tainted, so it is searched again.
+    targets = command.plan.placements.values() if command else ()
+    is_outdated = not (result.tainting - memory.tainting).isdisjoint(targets)
     # Start no command before the cloud's first response: a higher-priority method may need it to
     # find a command of its own.
     awaits_cloud = bool(queries) and (
         offerings.get_observed_types(view) is None or live_reads.is_discovery_pending(view)
     )
-    if command is not None and not awaits_cloud:
+    if command is not None and not (awaits_cloud or is_outdated):
         events = disruption_observe_mode.observed_events(command) if result.is_observed else ()
         effects = (build_create_effect(view, command, moment), *events, *effects)
     step = Step(
         effects=effects,
-        memory=Memory(event_offset=page, observed_offset=offset, simulator=memory.simulator),
+        memory=Memory(memory.simulator, page, offset, result.tainting, malformed),
         verdicts=proposal.verdicts,
         wake_at=(
             _next_pass_at(view, moment)
@@ -156,14 +174,23 @@ class _SearchResult(msgspec.Struct, frozen=True):
     proposal: Proposal
     is_simulated: bool
     is_observed: bool
+    ctx: DisruptionContext
+    taint_effects: tuple[AnyEffect, ...]
+    tainting: frozenset[str]
 
 
 def _propose(view: View, memory: Memory, moment: Moment) -> _SearchResult:
     excluded = exclusions.find_exclusions(view, {}, moment)
     ctx = DisruptionContext(view, moment, memory.simulator, excluded)
     proposal = Proposal() if view.identity.is_observing else methods_registry.propose(ctx)
+    started, stale = (
+        ([], []) if view.identity.is_observing else waiting.find_changes(ctx, proposal.verdicts)
+    )
+    taints = (*running_work.add_taints(ctx, started), *running_work.remove_taints(stale))
+    tainting = frozenset(found.candidate.node.name for found in started)
+    result = _SearchResult(proposal, ctx.is_simulated, False, ctx, taints, tainting)
     if proposal.command is not None or not is_any_observed(view) or is_at_observed_limit(view):
-        return _SearchResult(proposal, ctx.is_simulated, is_observed=False)
+        return result
     observe_ctx = DisruptionContext(
         view,
         moment,
@@ -174,7 +201,10 @@ def _propose(view: View, memory: Memory, moment: Moment) -> _SearchResult:
     )
     observed = methods_registry.propose(observe_ctx)
     is_simulated = ctx.is_simulated or observe_ctx.is_simulated
-    return _SearchResult(_merge_proposals(proposal, observed), is_simulated, is_observed=True)
+    merged = _merge_proposals(proposal, observed)
+    return msgspec.structs.replace(
+        result, proposal=merged, is_simulated=is_simulated, is_observed=True
+    )
 
 
 def _merge_proposals(first: Proposal, second: Proposal) -> Proposal:

@@ -32,6 +32,7 @@ from unmoor.model.formatting import MAX_LISTED_NAMES
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import running_work
 from unmoor.policy.disruption.do_not_disrupt import check_do_not_disrupt, get_pod_protection
 from unmoor.policy.pods import StuckPodTimeouts
 from unmoor.policy.rescheduling import eviction_order
@@ -336,6 +337,30 @@ def _keep_protected(
     return msgspec.structs.replace(plan, to_evict=to_evict), verdicts
 
 
+def _keep_running_work(
+    view: View, node: Node, options: DrainOptions, plan: DrainPlan, moment: Moment
+) -> tuple[DrainPlan, tuple[Verdict, ...]]:
+    """Let work finish during a forced drain, which has not waited for it beforehand."""
+    if not options.is_forced or reclaim.get_remaining_s(view, node, moment) is not None:
+        return plan, ()
+    left_s = options.deadline.get_remaining_s(moment.wall)
+    patient = [pod for pod in plan.to_evict if not drain.is_urgent(pod, left_s)]
+    holds = running_work.RunningWork(view, moment).find_holds(node, patient, Method.DRIFT)
+    kept = {hold.pod.uid: hold for hold in holds}
+    verdicts = tuple(
+        Verdict(
+            subject=object_ref(node),
+            method=options.method,
+            reason=hold.reason,
+            message=f"pod {'/'.join(hold.pod.key)} stays until the deadline: {hold.cause}",
+            event="DisruptionBlocked",
+        )
+        for hold in islice(kept.values(), MAX_REPORTED_PROTECTED)
+    )
+    to_evict = tuple(pod for pod in plan.to_evict if pod.uid not in kept)
+    return msgspec.structs.replace(plan, to_evict=to_evict), verdicts
+
+
 def _evict(
     view: View,
     node: Node,
@@ -346,6 +371,7 @@ def _evict(
 ) -> DrainProgress:
     memory, left_s = observed.memory, options.deadline.get_remaining_s(moment.wall)
     plan, protected = _keep_protected(view, node, options, phase.plan, moment)
+    plan, working = _keep_running_work(view, node, options, plan, moment)
     plan = _select_evictions(view, node, plan, memory, left_s, moment)
     if options.is_forced:
         plan = _bypass_pdbs(view, plan, left_s)
@@ -373,6 +399,7 @@ def _evict(
         *(verdict for _, verdict in deletions),
         *blocked,
         *protected,
+        *working,
         *wait_step.verdicts,
         *events.stuck_pod_verdicts(node, options.method, plan),
     )

@@ -103,6 +103,8 @@ LEAST_COST = "least-cost"
 CONSOLIDATION_ORDERS = (FEWEST_PODS, LEAST_COST)
 """How consolidation sorts candidates: by pod count, or by disruption cost."""
 
+WAIT, EVICT = "wait", "evict"
+
 METHODS = ("expiration", "drift", "emptiness", "consolidation")
 """The disruption methods, in order of precedence."""
 
@@ -159,6 +161,20 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "comma-separated schedulers that accept the same nodes as the default one, or `*` for "
         "all; a pod of any other keeps its node from voluntary disruption",
     ] = ()
+    running_jobs: Annotated[
+        str,
+        "unmoor.runningJobs",
+        parsers.choice_parser((AUTO, WAIT, EVICT)),
+        "auto: a NodePool's node stays for gangs, and for work that an eviction would lose for "
+        "good; wait: any node stays for every pod that runs to completion; evict: none does",
+    ] = AUTO
+    max_waiting_ratio: Annotated[
+        float,
+        "unmoor.maxWaitingRatio",
+        parsers.parse_ratio,
+        "fraction of a pool's nodes, rounded up, that may be tainted while drift or expiration "
+        "waits for their pods to finish; 0: none",
+    ] = 0.1
     returning_pods_threshold: Annotated[
         int,
         "unmoor.returningPodsThreshold",

@@ -86,6 +86,11 @@ class Node(Object):
         return self.metadata.annotations.get(names.DISRUPTION, "")
 
     @property
+    def is_waiting(self) -> bool:
+        """Whether the node takes no new pods, because it goes when its work has finished."""
+        return self.has_taint(names.WAITING)
+
+    @property
     def has_soft_taint(self) -> bool:
         return any(map(is_soft_taint, self.spec.taints))
 

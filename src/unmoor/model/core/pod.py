@@ -22,6 +22,12 @@ from unmoor.model.moment import add_seconds
 _MOVING_OWNER_KINDS = {"ReplicaSet", "ReplicationController", "StatefulSet", "Job"}
 
 
+class SchedulingGroup(Struct):
+    """API reference: v1.PodSchedulingGroup."""
+
+    pod_group_name: str = ""
+
+
 class PodSpec(Struct):
     """API reference: v1.PodSpec."""
 
@@ -42,6 +48,8 @@ class PodSpec(Struct):
     termination_grace_period_seconds: int | None = None
     host_network: bool = False
     scheduler_name: str = ""
+    restart_policy: str = "Always"
+    scheduling_group: SchedulingGroup | None = None
 
 
 class PodStatus(Struct):
@@ -139,6 +147,14 @@ class Pod(Object):
     @property
     def is_terminal(self) -> bool:
         return self.status.phase in {"Succeeded", "Failed"}
+
+    @property
+    def runs_to_completion(self) -> bool:
+        """Whether the pod ends by itself, so that an eviction loses what it has done so far."""
+        if self.spec.restart_policy in {"Never", "OnFailure"}:
+            return True
+        owner = self.metadata.controller
+        return owner is not None and owner.kind == "Job"
 
     @property
     def is_unmanaged(self) -> bool:

@@ -69,6 +69,8 @@ UNREGISTERED = Taint(key=names.UNREGISTERED, effect=NO_EXECUTE)
 """On v1, a node joins with this taint, which keeps pods away until it has its labels and taints."""
 KARPENTER_DISRUPTED = Taint(key=names.KARPENTER_DISRUPTED, effect=NO_SCHEDULE)
 """On v1, this marks a node that is being terminated, for agents such as the EBS CSI driver."""
+WAITING = Taint(key=names.WAITING, effect=NO_SCHEDULE)
+"""This keeps new pods off a drifted or expired node. Its ``timeAdded`` starts the deadline."""
 SOFT_TAINT = Taint(key=names.SOFT_TAINT, value=names.TRUE, effect=PREFER_NO_SCHEDULE)
 """unmoor's taint on the nodes that it is likely to disrupt next.
 

@@ -79,6 +79,7 @@ def select_within_budgets(
     nodes may join the same command, so they consume budgets first.
     """
     scan, eligible = _filter_available(ctx, scan, ordered, lambda _: reason)
+    scan, eligible = _filter_job_limits(ctx, scan, eligible)
     if not _is_limited(ctx, eligible):
         return scan, eligible
     tracker = _BudgetTracker(ctx, already_selected)
@@ -301,6 +302,21 @@ def _filter_available(
     }
     eligible = tuple(candidate for candidate in ordered if candidate.node.uid not in excluded)
     return scan.with_verdicts(excluded) if excluded else scan, eligible
+
+
+def _filter_job_limits(
+    ctx: DisruptionContext, scan: CandidateScan, ordered: tuple[Candidate, ...]
+) -> tuple[CandidateScan, tuple[Candidate, ...]]:
+    """The nodes of a command share the retries that a Job has left."""
+    cache = ctx.candidate_cache
+    work = ((candidate, cache.get_work_pods(candidate.node.name)) for candidate in ordered)
+    excluded = {
+        candidate.node.uid: reject_candidate(candidate, scan.method, Reason.RUNNING_WORK, message)
+        for candidate, message in cache.running_work.find_over_job_limits(work)
+    }
+    if not excluded:
+        return scan, ordered
+    return scan.with_verdicts(excluded), tuple(c for c in ordered if c.node.uid not in excluded)
 
 
 def _check_rollout(

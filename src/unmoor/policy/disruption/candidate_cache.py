@@ -26,7 +26,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError
 from unmoor.policy import observe_mode, ownership, pods
 from unmoor.policy.beside.conditions import with_derived_conditions
-from unmoor.policy.disruption import do_not_disrupt, workload_recovery
+from unmoor.policy.disruption import do_not_disrupt, running_work, workload_recovery
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.modes import get_mode
 from unmoor.policy.termination import drain
@@ -39,6 +39,7 @@ _Key: TypeAlias = tuple[Method, str, str, str]
 class _Entry(msgspec.Struct, frozen=True, gc=False):
     pods: tuple[Pod, ...]
     counted: tuple[Pod, ...]
+    work: tuple[Pod, ...]
     is_time_independent: bool
     namespaces: frozenset[str]
     blocking: dict[_Key, tuple[Verdict, ...]]
@@ -93,6 +94,10 @@ class CandidateCache:
     def lost_replicas(self) -> workload_recovery.LostReplicas:
         return workload_recovery.LostReplicas(self.view)
 
+    @cached_property
+    def running_work(self) -> running_work.RunningWork:
+        return running_work.RunningWork(self.view, self.moment)
+
     def restrict(self, predicate: Callable[[Node], bool]) -> None:
         """Evaluate only the matching nodes. The others can still receive pods."""
         self.nodes = [*filter(predicate, self.nodes)]
@@ -133,6 +138,10 @@ class CandidateCache:
     def get_counted_pods(self, node: str) -> tuple[Pod, ...]:
         return self._get_entry(node).counted
 
+    def get_work_pods(self, node: str) -> tuple[Pod, ...]:
+        """Return the counted pods that the rules for running work may apply to."""
+        return self._get_entry(node).work
+
     def get_pod_verdicts(
         self, candidate: Candidate, method: Method, compute: Callable[[], Iterable[Verdict]]
     ) -> tuple[Verdict, ...]:
@@ -159,9 +168,11 @@ class CandidateCache:
             if previous.namespaces.isdisjoint(self._stale_namespaces):
                 return previous
             return msgspec.structs.replace(previous, blocking={})
+        counted = pods.filter_counted(node_pods, self.moment, self._timeouts)
         return _Entry(
             pods=node_pods,
-            counted=pods.filter_counted(node_pods, self.moment, self._timeouts),
+            counted=counted,
+            work=tuple(filter(running_work.is_relevant, counted)),
             is_time_independent=not any(
                 pod.is_deleting or do_not_disrupt.has_timed_protection(pod) for pod in node_pods
             ),

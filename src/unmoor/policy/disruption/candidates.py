@@ -34,6 +34,7 @@ from unmoor.policy.disruption import (
     concurrency,
     do_not_disrupt,
     pdb_deadlock,
+    running_work,
     unsimulated,
     zonal_shift,
 )
@@ -72,7 +73,9 @@ def scan_nodes(
 ) -> CandidateScan:
     """Evaluate every node for one method. ``cache`` must be for this view and moment."""
     node_cache = cache or CandidateCache(view, moment, index_pods=True)
-    results = (_evaluate(node_cache, node, method, should_disrupt) for node in node_cache.nodes)
+    results = (
+        evaluate_cached(node_cache, node, method, should_disrupt) for node in node_cache.nodes
+    )
     return CandidateScan(method, tuple(results))
 
 
@@ -97,16 +100,17 @@ def evaluate_node(
     ``running`` names the command that is validating its own node. A node in any other command is
     rejected.
     """
-    return _evaluate(CandidateCache(view, moment), node, method, should_disrupt, running)
+    return evaluate_cached(CandidateCache(view, moment), node, method, should_disrupt, running)
 
 
-def _evaluate(
+def evaluate_cached(
     cache: CandidateCache,
     node: Node,
     method: Method,
     should_disrupt: ShouldDisrupt,
     running: str = "",
 ) -> CandidateResult:
+    """Like ``evaluate_node``, with the view and moment of a cache."""
     if (cached := cache.candidates.get(node.name)) is not None:
         return _evaluate_candidate(cache, cached, method, should_disrupt)
     view, node_claim = cache.view, cache.get_node_claim(node)
@@ -149,6 +153,10 @@ def _evaluate_candidate(
     if overridden and forced_drain.is_forced(cache.view, node, method):
         blocked = tuple(v for v in blocked if v not in overridden)
         verdict = replace(verdict, evidence={**verdict.evidence, OVERRIDES: overridden[0].cause})
+    # A forced drain that waits for other pods anyway also waits for running work, so that the two
+    # waits do not add up.
+    if OVERRIDES not in verdict.evidence and cache.get_work_pods(node.name):
+        blocked += tuple(islice(check_work(cache, candidate, method), MAX_VERDICTS_PER_REASON))
     if verdict.is_blocking:
         return _blocked_result(verdict, *blocked)
     return _blocked_result(*blocked) if blocked else CandidateResult(verdict, candidate)
@@ -358,6 +366,20 @@ def check_schedulers(
         yield build_blocked_verdict(
             node, node_claim, method, Reason.OTHER_SCHEDULER, message, setting=setting
         )
+
+
+def check_work(
+    cache: CandidateCache, candidate: Candidate, method: Method, only: Pod | None = None
+) -> Iterator[Verdict]:
+    node, node_claim = candidate.node, candidate.node_claim
+    for hold in cache.running_work.find_holds(node, cache.get_work_pods(node.name), method):
+        if only is None or only.key == hold.pod.key:
+            is_gang = hold.reason is Reason.GANG
+            remedy = running_work.GANG_REMEDY if is_gang else running_work.REMEDY
+            message = f"pod {'/'.join(hold.pod.key)} keeps the node: {hold.cause}; {remedy}"
+            evidence = {"setting": running_work.SETTING, "pod": "/".join(hold.pod.key)}
+            evidence |= {"until": rfc3339(hold.until)} if hold.until else {}
+            yield build_blocked_verdict(node, node_claim, method, hold.reason, message, **evidence)
 
 
 def check_lost_replicas(

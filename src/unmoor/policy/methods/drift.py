@@ -48,16 +48,16 @@ ROLLING_METHOD = RollingMethod(
 
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return a command for all empty drifted nodes, else for those drifted longest."""
-    scan = _apply_drift_ratio_limit(
-        ctx,
-        _apply_feature_gate(
-            ctx, rolling_replacement.scan_candidates(ctx, ROLLING_METHOD, should_disrupt)
-        ),
-    )
-    scan = _block_repeated_drift(ctx, _block_empty_selectors(ctx, scan))
+    scan = screen(ctx, rolling_replacement.scan_candidates(ctx, ROLLING_METHOD, should_disrupt))
     return rolling_replacement.propose(
         ctx, ROLLING_METHOD, should_disrupt, scan, _get_reasons(scan)
     )
+
+
+def screen(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
+    """Reject the candidates for which drift is off or on hold."""
+    scan = _apply_drift_ratio_limit(ctx, _apply_feature_gate(ctx, scan))
+    return _block_repeated_drift(ctx, _block_empty_selectors(ctx, scan))
 
 
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:

@@ -34,6 +34,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,
+    CandidateScan,
     Command,
     Proposal,
     reject_candidate,
@@ -72,7 +73,7 @@ class MethodSpec(msgspec.Struct, frozen=True):
 
     ``is_cost_driven`` marks a method that exists to save money, and so is subject to cooldowns.
     ``rolling_method`` is set for a method that replaces nodes in turn, and defines their
-    order.
+    order. ``screen`` rejects the candidates for which the method as a whole is on hold.
     """
 
     method: Method
@@ -84,6 +85,7 @@ class MethodSpec(msgspec.Struct, frozen=True):
     validation_delay_s: Callable[[Timing], float] = _get_cordon_delay_s
     is_cost_driven: bool = False
     rolling_method: RollingMethod | None = None
+    screen: Callable[[DisruptionContext, CandidateScan], CandidateScan] = lambda _, scan: scan
 
     @property
     def is_rolling(self) -> bool:
@@ -105,6 +107,7 @@ METHODS: tuple[MethodSpec, ...] = (
         drift.should_disrupt,
         lambda _: budgets.DRIFTED,
         rolling_method=drift.ROLLING_METHOD,
+        screen=drift.screen,
     ),
     MethodSpec(
         Method.EMPTINESS, emptiness.propose, emptiness.should_disrupt, lambda _: budgets.EMPTY

@@ -48,7 +48,7 @@ from unmoor.policy.disruption.types import (
     build_blocked_verdict,
     build_proposal,
 )
-from unmoor.policy.methods import static_replacement
+from unmoor.policy.methods import gangs, static_replacement
 from unmoor.policy.modes import get_mode
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import forced_drain
@@ -185,12 +185,17 @@ def propose(
         choose = _choose_static_outcome if candidate.node_pool.is_static else _choose_outcome
         chosen = choose(ctx, spec, should_disrupt, candidate)
         if isinstance(chosen, RemovalRejection):
-            rejections[candidate.node.uid] = _to_event_verdict(
-                candidate, spec.method, chosen.reason, chosen.message, **chosen.evidence
-            )
+            rejections[candidate.node.uid] = _rejection_verdict(candidate, spec, chosen)
             continue
         others = [c for c in allowed if c.node.uid not in rejections and c is not candidate]
-        batch = _select_batch(ctx, spec, scan, [candidate, *others], reasons)
+        if gangs.list_linked_nodes(ctx, candidate):
+            batch = _select_gang(ctx, spec, should_disrupt, scan, candidate, others)
+        else:
+            others = [c for c in others if not gangs.list_linked_nodes(ctx, c)]
+            batch = _select_batch(ctx, spec, scan, [candidate, *others], reasons)
+        if isinstance(batch, RemovalRejection):
+            rejections[candidate.node.uid] = _rejection_verdict(candidate, spec, batch)
+            continue
         batch, chosen = _plan_batch(ctx, spec, should_disrupt, batch) or ([candidate], chosen)
         work = _describe_work(batch, len(chosen.node_claims))
         reason = format_reason(reasons[candidate.node.uid], work)
@@ -205,7 +210,8 @@ def _sort_candidates(
     """Put the nodes of a template that halted a rollout first, then those that waited longest.
 
     A node whose pods block its drain comes after the others, since it may hold the budget for its
-    whole ``terminationGracePeriod``.
+    whole ``terminationGracePeriod``. So do the nodes of a gang, which make a poor canary. A node
+    that has waited for its work comes early, since its capacity is idle.
     """
     unsorted = scan.candidates
     held = {
@@ -224,6 +230,8 @@ def _sort_candidates(
         key=lambda c: (
             not is_bad(c),
             c.node.name in held,
+            not c.node.is_waiting,
+            bool(gangs.list_linked_nodes(ctx, c)),
             get_sort_key(c.node, c.node_claim, spec),
         ),
     )
@@ -324,6 +332,22 @@ def _select_batch(
     return selected if selected and selected[0] is first else [first]
 
 
+def _select_gang(
+    ctx: DisruptionContext,
+    spec: RollingMethod,
+    should_disrupt: candidates.ShouldDisrupt,
+    scan: CandidateScan,
+    first: Candidate,
+    others: Sequence[Candidate],
+) -> Sequence[Candidate] | RemovalRejection:
+    group = gangs.select_group(ctx, scan, first, others, spec.budget_reason, should_disrupt)
+    if isinstance(group, RemovalRejection):
+        return group
+    get_pdbs = ctx.candidate_cache.get_pdbs
+    safe = pdb_deadlock.filter_safe_from_returning_pods(group[:MAX_BATCH_NODES], get_pdbs)
+    return pdb_deadlock.filter_deadlock_free(safe, get_pdbs)
+
+
 def _plan_batch(
     ctx: DisruptionContext,
     spec: RollingMethod,
@@ -332,15 +356,16 @@ def _plan_batch(
 ) -> tuple[Sequence[Candidate], SchedulingOutcome] | None:
     """Halve the batch until it can be drained without moving a pod to a node that is due too.
 
-    Return None if only one node is left.
+    A gang is not split for that. Return None if only one node is left.
     """
     assert ctx.simulation is not None, "the first node was simulated"
     due = _find_avoided_nodes(ctx, spec.method, should_disrupt) if len(batch) > 1 else set()
+    is_gang = len(batch) > 1 and bool(gangs.list_linked_nodes(ctx, batch[0]))
     while len(batch) > 1:
         nodes = [candidate.node.name for candidate in batch]
         default = ctx.simulation.simulate_removal(nodes)
         for option in rank_outcomes(ctx, spec.method, should_disrupt, nodes, default):
-            is_final = due.isdisjoint(option.plan.placements.values())
+            is_final = is_gang or due.isdisjoint(option.plan.placements.values())
             if is_final and not _check_blocked(ctx, spec, batch, option):
                 return batch, option
         batch = batch[: len(batch) // 2]
@@ -378,7 +403,7 @@ def _find_unremovable(
     reasons = ctx.simulation.find_unremovable([candidate.node.name for candidate in allowed])
     pairs = ((candidate, reasons.get(candidate.node.name)) for candidate in allowed)
     return {
-        candidate.node.uid: _unschedulable_verdict(
+        candidate.node.uid: _rejection_verdict(
             candidate, spec, causes.reject_blocking_pod(ctx, candidate.node.name, blocking)
         )
         for candidate, blocking in pairs
@@ -386,7 +411,7 @@ def _find_unremovable(
     }
 
 
-def _unschedulable_verdict(
+def _rejection_verdict(
     candidate: Candidate, spec: RollingMethod, rejection: RemovalRejection
 ) -> Verdict:
     return _to_event_verdict(

@@ -32,6 +32,7 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 from unmoor.sim.invariants.methods import METHODS, command_method, is_cost_driven
+from unmoor.sim.invariants.running_work import RunningWorkInvariant
 from unmoor.sim.invariants.windows import WindowInvariant
 
 
@@ -506,4 +507,5 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         concurrency.CommandLimitInvariant(history),
         concurrency.ReservationInvariant(history),
         LastReplicaInvariant(history),
+        RunningWorkInvariant(history),
     )

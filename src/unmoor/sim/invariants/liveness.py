@@ -183,6 +183,15 @@ def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
             yield (f"node {name_of(node)} still has the {names.SOFT_TAINT} taint", _ref(node))
 
 
+def _only_due_nodes_wait(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """A node keeps the taint of a waiting node only while it is drifted or expired."""
+    for node in truth.all("Node"):
+        claims = truth.node_claims_for(node["spec"].get("providerID", ""))
+        is_due = any(has_condition(c, kind) for c in claims for kind in ("Drifted", "Expired"))
+        if not is_due and any(t["key"] == names.WAITING for t in node["spec"].get("taints") or ()):
+            yield f"node {name_of(node)} still has the {names.WAITING} taint", _ref(node)
+
+
 def _replacements_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
     """After its command ends, a replacement is an ordinary NodeClaim or is gone."""
     active = {name_of(c) for c in truth.all("Disruption") if is_active(c)}
@@ -295,6 +304,7 @@ LIVENESS_CHECKS: dict[str, LivenessCheck] = {
     "machines-come-up-or-go": _node_claims_are_up_or_gone,
     "nothing-of-ours-is-left": _nodes_are_released,
     "no-node-is-steered-away-from": _soft_taints_are_removed,
+    "only-due-nodes-wait": _only_due_nodes_wait,
     "no-machine-waits-for-a-command": _replacements_are_released,
     "commands-end": _commands_are_finished,
     "nodes-go-in-time": _no_node_is_overdue,

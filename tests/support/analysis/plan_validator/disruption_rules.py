@@ -105,6 +105,12 @@ class DisruptionRules:
         for pod in (pod for pod in node.pods.values() if not pod.is_terminating):
             if _is_protected(pod, pool, until) and not self._is_forced(command, pod):
                 yield "protected-pod", f"{pod.key} on {node.name}"
+        named = {risk["pod"] for risk in command["risks"]}
+        for pod in node.pods.values():
+            is_run_once = pod.spec.get("restartPolicy") in {"Never", "OnFailure"}
+            is_evicted = pod.key in {move["pod"] for move in command["moves"]}
+            if is_run_once and is_evicted and pod.key not in named:
+                yield "unnamed-lost-work", f"{pod.key} on {node.name}"
 
     def _is_managed(self, node: Node) -> bool:
         is_annotated = MANAGED_BY in dig(node.raw, "metadata.annotations")

@@ -1,0 +1,92 @@
+"""The invariant that voluntary disruption destroys no work that would not run again.
+
+It reads raw objects and shares no code with the policy that it checks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants.availability import DEADLINE_MARGIN_S, is_deadline_near
+from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.ground_truth import (
+    controller_ref,
+    get_status,
+    is_deleting,
+    is_workload,
+    uid_of,
+)
+
+
+class RunningWorkInvariant:
+    """On a NodePool, no command evicts a run-once pod that is bare or whose Job has no retries.
+
+    The exceptions are a pod that arrived too late for the command's validation, and a forced drain
+    whose deadline is near. That deadline counts from the drain's start, or from the start of the
+    wait if the node, or another one of the pod's gang, has waited.
+    """
+
+    name = "running-work-finishes"
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._history, self._truth = history, history.truth
+        self._gang_deadlines_s: dict[str, float] = {}
+        """By gang: the earliest time at which the wait of one of its nodes ends."""
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        pod, history = entry.old, self._history
+        if pod is None or pod.get("kind") != "Pod" or is_deleting(pod) or not is_workload(pod):
+            return
+        if not (entry.type == "DELETED" or is_deleting(entry.obj)) or not self._is_lost(pod):
+            return
+        if (found := history.voluntary_drain(pod, writer)) is None:
+            return
+        node, command = found
+        if names.NODE_POOL not in node["metadata"].get("labels", {}):
+            return
+        known_s = history.validated_at[uid_of(command)] - history.tolerances.staleness_s
+        if self._truth.bound_at.get(uid_of(pod), 0.0) >= known_s:
+            return
+        if not (history.is_forced(node, command) and self._is_deadline_near(node, pod)):
+            yield "it runs to completion and is not retried, but the command did not wait for it"
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        del writer
+        node = entry.obj
+        if node.get("kind") == "Node" and (end_s := self._get_wait_end_s(node)) is not None:
+            for gang in filter(None, map(_get_gang, self._truth.pods_on(node["metadata"]["name"]))):
+                self._gang_deadlines_s[gang] = min(self._gang_deadlines_s.get(gang, end_s), end_s)
+
+    def _is_lost(self, pod: JSON) -> bool:
+        if pod["spec"].get("restartPolicy") != "Never":
+            return False
+        if not (owner := controller_ref(pod)):
+            return True
+        job = self._truth.get("Job", owner["name"], pod["metadata"]["namespace"])
+        if job is None or get_status(job).get("conditions"):
+            return False
+        return bool(job["spec"].get("backoffLimit") == 0)
+
+    def _get_wait_end_s(self, node: JSON) -> float | None:
+        period_s = self._history.grace_period_s(node)
+        for taint in node["spec"].get("taints") or ():
+            if taint["key"] == names.WAITING and period_s is not None:
+                waited = self._truth.now() - datetime.fromisoformat(taint["timeAdded"])
+                return self._truth.time_s() - waited.total_seconds() + period_s
+        return None
+
+    def _is_deadline_near(self, node: JSON, pod: JSON) -> bool:
+        ends = (self._get_wait_end_s(node), self._gang_deadlines_s.get(_get_gang(pod)))
+        needed_s = pod["spec"].get("terminationGracePeriodSeconds", 30) + DEADLINE_MARGIN_S
+        at_s = self._truth.time_s() + needed_s + self._history.tolerances.skew_s
+        is_over = any(end_s is not None and at_s >= end_s for end_s in ends)
+        return is_over or is_deadline_near(self._history, node, pod)
+
+
+def _get_gang(pod: JSON) -> str:
+    labels = pod["metadata"].get("labels") or {}
+    return next((labels[key] for key in names.GANG_LABELS if key in labels), "")

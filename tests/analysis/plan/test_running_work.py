@@ -1,0 +1,200 @@
+"""Plans keep or name running work, and move the nodes of a gang together."""
+
+import json
+from datetime import datetime, timedelta
+
+import pytest
+
+from tests.support.app.kubectl_dumps import NOW, obj, pod
+from tests.support.app.v1_dumps import member, node_pool, plan, read_report, run
+from unmoor.model import names
+from unmoor.model.moment import rfc3339
+from unmoor.sim.apiserver.json_patch import merge
+
+PROTECTED = {names.DO_NOT_DISRUPT: "true"}
+SPARE = [*member("spare"), pod("anchor", "spare", PROTECTED)]
+LWS = {"metadata": {"labels": {names.GANG_LABELS[0]: "g"}}}
+GANGS = [
+    *({"metadata": {"labels": {key: "g"}}} for key in names.GANG_LABELS),
+    {"metadata": {"annotations": {names.VOLCANO_GROUP: "g"}}},
+    {"spec": {"schedulingGroup": {"podGroupName": "g"}}},
+]
+
+
+def after(**delta):
+    return rfc3339(datetime.fromisoformat(NOW) + timedelta(**delta))
+
+
+def settings(**data):
+    data = {f"unmoor.{key}": value for key, value in data.items()}
+    return obj("ConfigMap", "karpenter-global-settings", {"namespace": "karpenter"}, data=data)
+
+
+def pool(nodes="100%", **spec):
+    return node_pool(disruption={"consolidateAfter": "0s", "budgets": [{"nodes": nodes}]}, **spec)
+
+
+def drift_pool(nodes="100%", **spec):
+    return merge(pool(nodes, **spec), {"spec": {"disruption": {"consolidateAfter": "Never"}}})
+
+
+def step(name, node_name, policy="Never", **more):
+    return pod(name, node_name, restartPolicy=policy, **more)
+
+
+def job(*node_names, **spec):
+    owner = {"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": "Job-j"}
+    patch = {"metadata": {"ownerReferences": [owner | {"controller": True}]}}
+    pods = (merge(step(f"j-{n}", name), patch) for n, name in enumerate(node_names))
+    return [obj("Job", "j", spec=spec), *pods]
+
+
+def terminating(hours):
+    meta = {"deletionTimestamp": after(hours=hours), "deletionGracePeriodSeconds": 6 * 3600}
+    return merge(pod("w", "a", terminationGracePeriodSeconds=6 * 3600), {"metadata": meta})
+
+
+def waiting(items, **delta):
+    taint = {"key": names.WAITING, "effect": "NoSchedule", "timeAdded": after(**delta)}
+    return [merge(items[0], {"spec": {"taints": [taint]}}), items[1]]
+
+
+def commands(items, *flags):
+    return plan(items, "--at", NOW, *flags)["commands"]
+
+
+def removed(items, *flags):
+    return [sorted(command["nodes"]) for command in commands(items, *flags)]
+
+
+def risks(command):
+    return {risk["kind"]: risk["message"] for risk in command["risks"]}
+
+
+def explain(items, subject):
+    return read_report(items, "explain", subject)
+
+
+@pytest.mark.parametrize("policy", ["Never", "OnFailure"])
+def test_a_run_once_pod_of_any_owner_keeps_its_node_unless_the_setting_evicts(policy):
+    items = [pool(), *member("a"), step("s", "a", policy), *SPARE]
+
+    assert removed(items) == []
+    assert "Workflow s may not run it again" in explain(items, "node/a")
+    assert json.loads(run(items, "explain", "pod/shop/s", "-o", "json"))["outcome"] == "blocking"
+    assert "drift and expiration wait" in read_report(items, "check")
+    (command,) = commands([*items, settings(runningJobs="evict")])
+    assert "its work is lost" in risks(command)["job-fails"]
+
+
+def test_a_job_keeps_its_node_only_if_it_would_fail_or_the_setting_waits():
+    items = [pool(), *member("a"), *SPARE]
+
+    assert removed([*items, *job("a", backoffLimit=0)]) == []
+    assert removed([*items, *job("a", "a", backoffLimit=1)]) == []
+    assert removed([*items, *job("a"), settings(runningJobs="wait")]) == []
+    young = [merge(item, {"status": {"startTime": after(minutes=-2)}}) for item in job("a")]
+    (command,) = commands([*items, *young])
+    assert "loses 2m of work" in risks(command)["work-lost"]
+
+
+@pytest.mark.parametrize("conditions", [(), ("Drifted",)])
+def test_the_nodes_of_a_plan_share_the_retries_of_a_job(conditions):
+    nodes = [item for name in "abc" for item in member(name, *conditions)]
+    work = [merge(item, {"status": {"startTime": NOW}}) for item in job(*"abc", backoffLimit=2)]
+    found = commands([pool(), *nodes, *work, *SPARE, settings(driftCanary="false")])
+
+    assert sum(len(command["moves"]) for command in found) == 2
+    assert not any("job-fails" in risks(command) for command in found)
+
+
+def test_a_terminating_pod_keeps_its_node_or_is_named_as_cut_off():
+    items = [pool(), *member("a", terminationGracePeriod="30m"), terminating(5), *SPARE]
+
+    assert removed(items) == []
+    (command,) = commands([*items, settings(runningJobs="evict")])
+    assert "4h30m early" in risks(command)["cut-off"]
+    assert 1800 <= command["durationSeconds"] < 1900
+
+
+def test_a_drain_without_a_deadline_waits_for_a_terminating_pod():
+    (command,) = commands([pool(), *member("a"), terminating(5), *SPARE])
+
+    assert [*risks(command)] == ["long-grace"]
+    assert command["durationSeconds"] >= 5 * 3600
+
+
+@pytest.mark.parametrize("gang", GANGS)
+def test_consolidation_keeps_a_gang_that_spans_nodes(gang):
+    first, second = (merge(pod(f"g-{name}", name), gang) for name in "ab")
+    items = [pool(), *member("a"), *member("b"), *SPARE, first]
+
+    assert removed([*items, second]) == []
+    assert any("a" in nodes for nodes in removed(items))
+
+
+def test_drift_replaces_a_gang_in_one_command_or_keeps_it():
+    gang = [merge(pod(f"g-{name}", name), LWS) for name in "ab"]
+    items = [*member("a", "Drifted"), *member("b", "Drifted"), *gang]
+
+    (command,) = commands([drift_pool(), *items])
+    assert sorted(command["nodes"]) == ["a", "b"]
+    assert "loses 2 of its 2 pods" in risks(command)["gang-restarts"]
+    assert removed([drift_pool("1"), *items]) == [["a"], ["b"]]
+    held = [drift_pool(), *items, pod("keep", "b", PROTECTED)]
+    assert removed(held) == []
+    assert "shares a gang with b" in explain(held, "node/a")
+
+
+def test_drift_waits_for_work_until_the_deadline():
+    node = member("a", "Drifted", terminationGracePeriod="1h")
+    rest = [drift_pool(), step("s", "a")]
+
+    assert removed([*node, *rest]) == []
+    assert f"is due to get the taint {names.WAITING}" in explain([*node, *rest], "node/a")
+    (command,) = commands([*node, *rest], "--wait", "2h")
+    assert 3500 <= command["startSeconds"] <= 3600
+    assert "job-fails" in risks(command)
+    text = explain([*waiting(node, minutes=-20), *rest], "node/a")
+    assert "pod shop/s keeps the node" in text
+    assert f"or at {after(minutes=40)} at the latest" in text
+    assert removed([*waiting(node, hours=-1), *rest]) == [["a"]]
+    assert removed([*waiting(member("a", "Drifted"), days=-9), *rest], "--wait", "2h") == []
+
+
+def test_the_deadline_of_one_node_ends_the_wait_of_its_gang():
+    a, b = (member(name, "Drifted", terminationGracePeriod="1h") for name in "ab")
+    gang = [merge(step(f"g-{name}", name), LWS) for name in "ab"]
+
+    assert removed([drift_pool(), *waiting(a, hours=-1), *b, *gang]) == [["a", "b"]]
+
+
+def test_the_deadline_passes_although_no_node_may_be_tainted():
+    items = [drift_pool(), *member("a", "Drifted", terminationGracePeriod="1s"), step("s", "a")]
+
+    assert removed([*items, settings(maxWaitingRatio="0")]) == [["a"]]
+
+
+def test_explain_names_the_cap():
+    nodes = [*waiting(member("a", "Drifted"), minutes=-1), *member("b", "Drifted")]
+    items = [drift_pool(), *nodes, step("s", "a"), step("t", "b")]
+
+    assert "its pool already has 1 waiting node" in explain(items, "node/b")
+
+
+@pytest.mark.parametrize(
+    "others",
+    [
+        [drift_pool("0")],
+        [drift_pool(), settings(paused="true")],
+        [drift_pool(), settings(observe="drift")],
+        [drift_pool(), settings(maxDriftedRatio="0.5")],
+        [drift_pool(), settings(runningJobs="evict")],
+        [drift_pool(limits={"cpu": "8"})],
+    ],
+)
+def test_a_node_does_not_wait_if_it_would_not_go_or_its_capacity_is_needed(others):
+    items = [*member("a", "Drifted"), pod("web", "a", PROTECTED)]
+
+    assert names.WAITING in explain([drift_pool(), *items], "node/a")
+    assert names.WAITING not in explain([*others, *items], "node/a")
