@@ -20,8 +20,6 @@ from unmoor.model import kinds
 from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation import multi_node
-from unmoor.policy.consolidation.capacity_precheck import CapacityPrecheck
-from unmoor.policy.consolidation.subset_search import WorkBudget
 from unmoor.policy.disruption import candidates, cost
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import Removal, evaluate_removal
@@ -68,7 +66,7 @@ def baseline_strategy(ctx: DisruptionContext) -> Command | None:
     scan = candidates.scan_nodes(
         ctx.view, Method.CONSOLIDATION, consolidation_method.should_disrupt, ctx.moment
     )
-    order = ctx.view.settings.consolidation_order
+    order = ctx.view.settings.consolidation_order or "fewest-pods"
     ordered = cost.sort_candidates(scan.candidates, order, ctx.moment)
     empty = [candidate for candidate in ordered if not candidate.pods]
     removal = evaluate_removal(ctx, empty) if empty else _binary_search(ctx, ordered)
@@ -82,10 +80,7 @@ def baseline_strategy(ctx: DisruptionContext) -> Command | None:
 
 
 def _binary_search(ctx: DisruptionContext, ordered: list[Candidate]) -> Removal | None:
-    simulation = ctx.simulation
-    assert simulation is not None
-    precheck = CapacityPrecheck(simulation, ordered)
-    return multi_node.binary_search(ctx, ordered, precheck, WorkBudget(multi_node.MAX_PLACEMENTS))
+    return multi_node.find_best_removal(ctx, ordered)
 
 
 def compute_bounds(ctx: DisruptionContext) -> dict[str, float]:

@@ -110,7 +110,7 @@ class _GcTimer:
 
 def _measure_search(ctx: DisruptionContext) -> dict[str, Any]:
     scan = candidates.scan_nodes(ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment)
-    order = ctx.view.settings.consolidation_order
+    order = ctx.view.settings.consolidation_order or "fewest-pods"
     ordered = cost.sort_candidates(scan.candidates, order, ctx.moment)
     assert ctx.simulation is not None
     ctx.simulation.simulate_removal(())  # build the arrays

@@ -108,20 +108,11 @@ def test_every_enum_member_is_used(module: str, values: type[StrEnum]) -> None:
     assert unused == [], f"unused values: use them, or remove them from {module}"
 
 
-STILL_CITING_CODES = {
-    f"src/unmoor/policy/{module}.py"
-    for module in (
-        *("consolidation/method", "disruption/cost"),
-        *("disruption/removal", "repack/eviction_batches", "repack/replacements", "repack/search"),
-    )
-}
-
-
 def test_source_gives_reasons_and_not_codes() -> None:
     cited = [
         line
         for source in tree.sources()
-        if source.path.startswith("src/") and source.path not in STILL_CITING_CODES
+        if source.path.startswith("src/")
         for line in rules.codes(source.path, source.text)
     ]
 

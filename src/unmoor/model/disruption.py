@@ -104,6 +104,8 @@ class DisruptionSpec(Struct):
     ``summary``, ``replacement_summary``: short lists of the nodes and replacements, for display.
     ``is_observed``: the command is only reported, not executed.
     ``is_concurrent``: its pools allow several commands at once.
+    ``is_repack``: its replacements are sized for pods that are evicted in a set order.
+    ``next_nodes``: the nodes that later commands are expected to remove, which pods should avoid.
     ``saving_per_hour``: in USD, "" if unknown.
     ``moves``: the pods (``namespace/name``) expected on each ``node/NAME`` or ``machine/NAME``,
     truncated to limit the object's size.
@@ -117,6 +119,8 @@ class DisruptionSpec(Struct):
     reason: str = ""
     is_observed: bool = field(default=False, name="observed")
     is_concurrent: bool = field(default=False, name="concurrent")
+    is_repack: bool = field(default=False, name="repack")
+    next_nodes: tuple[str, ...] = ()
     summary: str = ""
     nodes: tuple[DisruptedNode, ...] = ()
     replacement_summary: str = ""
@@ -302,6 +306,12 @@ class Disruption(Object):
     @property
     def is_finished(self) -> bool:
         return self.phase.is_final or self.is_matched
+
+    @property
+    def is_repack(self) -> bool:
+        """Version 0.2.0 did not write the field, and its repacks had several replacements."""
+        spec = self.spec
+        return spec.is_repack or (spec.method == "consolidation" and len(spec.replacements) > 1)
 
     @property
     def is_running(self) -> bool:

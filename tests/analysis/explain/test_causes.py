@@ -26,7 +26,7 @@ from unmoor.analysis.plan.planner import PlanScope
 from unmoor.model import kinds, names, resources
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.taint import Taint
-from unmoor.policy.disruption.context import MAX_REFUSALS_PER_PASS
+from unmoor.policy.disruption.context import MAX_EXPLAINED_NODES_PER_PASS
 from unmoor.policy.termination import drain
 
 A, B = node("a", SMALL), node("b", SMALL)
@@ -214,12 +214,14 @@ def test_plan_waits_for_the_end_of_a_budget_window():
 
 
 def test_pass_diagnoses_a_limited_number_of_nodes():
-    count = MAX_REFUSALS_PER_PASS + 2
+    count = MAX_EXPLAINED_NODES_PER_PASS + 2
     cluster = [(*node(f"n{i}", SMALL), pod(f"web-{i}", f"n{i}", "1500m")) for i in range(count)]
 
     messages = [verdict.message for verdict in consolidate(*cluster, types=(SMALL,)).verdicts]
 
-    assert sum("insufficient cpu" in message for message in messages) == MAX_REFUSALS_PER_PASS
+    assert (
+        sum("insufficient cpu" in message for message in messages) == MAX_EXPLAINED_NODES_PER_PASS
+    )
     assert sum("unmoor explain node/" in message for message in messages) == 2
 
 

@@ -24,17 +24,14 @@ from tests.support.policy.priced_cluster import (
 )
 from unmoor.engine.scheduling.reference import solve
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
-from unmoor.model import kinds, names
+from unmoor.model import names
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation import multi_node
-from unmoor.policy.consolidation.capacity_precheck import CapacityPrecheck
-from unmoor.policy.consolidation.subset_search import WorkBudget, fits_with_default_scoring
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import Removal, evaluate_removal
 from unmoor.policy.disruption.types import Candidate
 
 SEEDS = range(12)
-UNLIMITED = 10**9
 
 
 def random_cluster(seed: int) -> DisruptionContext:
@@ -70,30 +67,15 @@ def naive_binary_search(ctx: DisruptionContext, eligible: list[Candidate]) -> Re
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_binary_search_pruning_does_not_change_result(seed: int) -> None:
-    ctx = random_cluster(seed)
-    eligible = sorted_candidates(ctx)
-    assert ctx.simulation is not None
-    precheck, work_budget = CapacityPrecheck(ctx.simulation, eligible), WorkBudget(UNLIMITED)
-
-    assert multi_node.binary_search(ctx, eligible, precheck, work_budget) == naive_binary_search(
-        ctx, eligible
-    )
-
-
-@pytest.mark.parametrize("seed", SEEDS)
 def test_saving_is_at_least_that_of_schedulable_binary_search_result(seed: int) -> None:
     ctx = random_cluster(seed)
     eligible = sorted_candidates(ctx)
 
-    best, naive = multi_node.find_best_removal(ctx, eligible), naive_binary_search(ctx, eligible)
+    prefix = multi_node.find_best_removal(ctx, eligible)
+    command = consolidation_method.propose(ctx).command
 
-    assert ctx.simulation is not None
-    if naive is not None and fits_with_default_scoring(ctx.simulation, naive):
-        single = consolidation_method.propose(ctx).command if best is None else None
-        result = best if best is not None else single
-        assert result is not None
-        assert (result.saving_usd_per_h or 0) >= (naive.saving_usd_per_h or 0) - 1e-6
+    if prefix is not None and command.reason != "empty":
+        assert command.saving_usd_per_h >= prefix.saving_usd_per_h - 1e-6
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -114,13 +96,13 @@ def test_reference_scheduler_places_every_moved_pod(seed: int) -> None:
     assert set(plan.placements) == {moved.key for moved in pods}
 
 
-def test_subset_search_beats_binary_search_on_some_clusters() -> None:
+def test_ranking_by_price_beats_binary_search_on_some_clusters() -> None:
     better = 0
     for seed in SEEDS:
         ctx = random_cluster(seed)
         eligible = sorted_candidates(ctx)
         best, naive = (
-            multi_node.find_best_removal(ctx, eligible),
+            consolidation_method.propose(ctx).command,
             naive_binary_search(ctx, eligible),
         )
         saved = (naive.saving_usd_per_h or 0) if naive is not None else 0
@@ -193,19 +175,6 @@ def test_single_deletion_wins_over_replacement_with_equal_saving() -> None:
     assert replacement_types(proposal) == []
 
 
-def test_empty_work_budget_simulates_nothing() -> None:
-    ctx = make_context(node("a"), node("b"), pod("web-1", "a"), pod("api-1", "b"))
-    eligible = sorted_candidates(ctx)
-    assert ctx.simulation is not None
-
-    assert (
-        multi_node.binary_search(
-            ctx, eligible, CapacityPrecheck(ctx.simulation, eligible), WorkBudget(0)
-        )
-        is None
-    )
-
-
 def test_node_count_is_maximized_without_prices() -> None:
     unknown = msgspec.structs.replace(
         SMALL,
@@ -220,20 +189,6 @@ def test_node_count_is_maximized_without_prices() -> None:
 
     assert len(disrupted_nodes(proposal)) == 3
     assert replacement_types(proposal) == []
-
-
-def test_cordoned_node_has_no_free_capacity() -> None:
-    nodes = [node("a", SMALL), node("b", SMALL), node("c", SMALL, is_cordoned=True)]
-    pods = [pod(f"web{name}-1", name, "500m") for name in "abc"]
-    ctx = make_context(*nodes, *pods)
-    eligible = sorted_candidates(ctx)
-    assert ctx.simulation is not None
-    precheck = CapacityPrecheck(ctx.simulation, eligible)
-    [cordoned] = [candidate for candidate in eligible if candidate.node.name == "c"]
-
-    assert precheck.get_capacity(cordoned).free == (0, 0, 0)
-    assert precheck.get_overflow([cordoned]) == (0, 0, 0)
-    assert ctx.view.all(kinds.NODES)["", "c"].is_cordoned
 
 
 def test_set_must_fit_with_default_scoring() -> None:
@@ -254,4 +209,6 @@ def test_set_must_fit_with_default_scoring() -> None:
 
     assert result is not None
     assert len(result.nodes) == 2
-    assert fits_with_default_scoring(ctx.simulation, result)
+    assert not ctx.simulation.simulate_spread_removal(
+        [c.node.name for c in result.nodes]
+    ).node_claims

@@ -14,9 +14,7 @@ from tests.support.policy.priced_cluster import (
     node,
     pod,
 )
-from unmoor.policy.consolidation.capacity_precheck import CapacityPrecheck
-from unmoor.policy.consolidation.multi_node import binary_search
-from unmoor.policy.consolidation.subset_search import WorkBudget, find_best_subsets
+from unmoor.policy.consolidation import multi_node
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.verdict import Reason
 
@@ -28,38 +26,20 @@ def twenty_nodes() -> DisruptionContext:
     return make_context(*(node(name, SMALL) for name in names), *pods)
 
 
-@pytest.mark.parametrize(("placements", "removed"), [(10, 0), (11, 11), (27, 16), (1000, 19)])
-def test_binary_search_returns_best_result_within_budget(placements: int, removed: int) -> None:
+@pytest.mark.parametrize(
+    ("placements", "removed"), [(1, 0), (10, 6), (11, 11), (27, 16), (1000, 19)]
+)
+def test_binary_search_returns_best_result_within_budget(
+    placements: int, removed: int, monkeypatch
+) -> None:
     """Covers T033."""
     ctx = twenty_nodes()
     candidates = sorted_candidates(ctx)
-    assert ctx.simulation is not None
-    precheck = CapacityPrecheck(ctx.simulation, candidates)
+    monkeypatch.setattr(multi_node, "MAX_PLACEMENTS", placements)
 
-    result = binary_search(ctx, candidates, precheck, WorkBudget(placements))
+    result = multi_node.find_best_removal(ctx, candidates)
 
     assert (0 if result is None else len(result.nodes)) == removed
-
-
-def test_subset_search_returns_best_result_within_budget() -> None:
-    ctx = twenty_nodes()
-    candidates = sorted_candidates(ctx)
-    assert ctx.simulation is not None
-    precheck = CapacityPrecheck(ctx.simulation, candidates)
-    sizes = [
-        max(
-            (
-                len(removal.nodes)
-                for removal in find_best_subsets(ctx, precheck, candidates, WorkBudget(placements))
-            ),
-            default=0,
-        )
-        for placements in (5, 60, 1000)
-    ]
-
-    assert sizes == sorted(sizes)
-    assert sizes[0] == 0
-    assert sizes[1] >= 2
 
 
 def test_every_node_gets_verdict_when_none_is_removable() -> None:

@@ -24,10 +24,10 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import KINDS
-from unmoor.policy.consolidation import method
-from unmoor.policy.disruption import candidates
+from unmoor.policy.consolidation import method, waves
+from unmoor.policy.consolidation.target import find_target
+from unmoor.policy.disruption import candidates, objective
 from unmoor.policy.orchestration.validation import validate_command
-from unmoor.policy.repack import estimate, search
 from unmoor.policy.repack.eviction_batches import order_workloads
 
 ON = Settings(repack=True)
@@ -86,7 +86,9 @@ def test_nodes_that_the_drain_prediction_rejects_are_left_out(omitted, node_clai
     def restrict(removal):
         return [c.node.name for c in removal.nodes if c.node.name in omitted] or None
 
-    removal = search.find_repack(ctx, scan, None, restrict)
+    removal = waves.find_wave(
+        ctx, scan, find_target(ctx, scan.candidates), restrict, only_leaving=True
+    )
 
     assert {candidate.node.name for candidate in removal.nodes} == set("abcde") - set(omitted)
     assert len(removal.plan.node_claims) == node_claims
@@ -106,14 +108,14 @@ def test_is_on_for_node_pools_unless_overridden(origin, setting, expected):
     ctx = make_context(settings=Settings(repack=setting))
     pool = replace(ctx.view.node_pool("default"), origin=origin)
 
-    assert estimate.is_enabled(ctx.view, pool) is expected
+    assert objective.allows_repack(ctx.view, pool) is expected
 
 
 @pytest.mark.parametrize(
     ("settings", "removed"),
     [
         (Settings(), 0),
-        (replace(ON, repack_min_saving_per_pod=0.19), 3),
+        (replace(ON, repack_min_saving_per_pod=0.19), 1),
         (replace(ON, repack_min_saving_per_pod=0.21), 0),
         (replace(ON, min_savings_ratio=0.39), 3),
         (replace(ON, min_savings_ratio=0.41), 0),

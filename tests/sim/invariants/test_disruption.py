@@ -319,7 +319,9 @@ def test_budget_reason_is_ambiguous_when_a_pod_just_arrived(
 # Workload cooldown.
 
 
-def evict_workload_pod(harness: InvariantHarness, method: str, phase: str = "Deleting") -> None:
+def evict_workload_pod(
+    harness: InvariantHarness, method: str, phase: str = "Deleting", stranded: JSON | None = None
+) -> None:
     """Evict a pod of the workload from node b, for an earlier command in this phase."""
     create_ready_node(harness, "b")
     add_pod(harness, "q", on="b")
@@ -334,7 +336,7 @@ def evict_workload_pod(harness: InvariantHarness, method: str, phase: str = "Del
     ref = PODS.ref("q", "default")
     call = ApiCall("create", ref, "eviction")
     harness.write_as("unmoor-a", call, lambda: harness.server.delete(ref))
-    done = {"status": {"phase": "Succeeded"}}
+    done = {"status": {"phase": "Succeeded", "homeless": stranded or {}}}
     harness.server.patch(DISRUPTIONS.ref("b"), done, subresource="status")
 
 
@@ -378,6 +380,18 @@ def test_deleting_the_disruption_clears_its_cooldown() -> None:
     replace_node(harness)
 
     assert harness.messages_for(COOLDOWN) == []
+
+
+@pytest.mark.parametrize(("later_s", "count"), [(LONG_S, 1), (1800.0, 0)])
+def test_moving_a_workload_that_found_no_room_is_reported(later_s: float, count: int) -> None:
+    harness = InvariantHarness()
+    evict_workload_pod(
+        harness, "consolidation", phase="Deleting", stranded={"web-uid": "default/r"}
+    )
+    harness.time_s += later_s
+    replace_node(harness)
+
+    assert len(harness.messages_for("consolidation-does-not-oscillate")) == count
 
 
 # Cost.

@@ -11,6 +11,6 @@ from unmoor.policy.verdict import Method
 
 def sorted_candidates(ctx: DisruptionContext) -> list[Candidate]:
     scan = candidates.scan_nodes(ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment)
-    order = ctx.view.settings.consolidation_order
+    order = ctx.view.settings.consolidation_order or "fewest-pods"
     eligible = (candidate for candidate in scan.candidates if candidate.pods)
     return cost.sort_candidates(eligible, order, ctx.moment)

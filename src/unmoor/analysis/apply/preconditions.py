@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.analysis.plan.schema import PlanCommand, PlanDocument, PlanReplacement, RiskKind
+from unmoor.engine.results import NewNodeClaim, placeholder_name
 from unmoor.engine.results import SchedulingResult as Placement
 from unmoor.engine.scheduling.nodes import filter_available
 from unmoor.lifecycle.disruption import record
@@ -43,6 +44,8 @@ from unmoor.policy.methods.registry import (
     revalidate_node,
 )
 from unmoor.policy.orchestration import validation
+from unmoor.policy.repack import validation as repack_validation
+from unmoor.policy.repack.eviction_batches import order_evictions
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -196,21 +199,31 @@ def validate_command(
     ctx = DisruptionContext(view, moment, exclusions=exclusions.find_exclusions(view, {}, moment))
     spec = get_method_spec(draft)
     assert spec is not None, "revalidate_node rejects unknown methods"
+    is_repack = spec.is_cost_driven and (planned.is_repack or len(planned.replacements) > 1)
     command = Command(
         method=spec.method,
         reason=planned.reason,
         nodes=tuple(candidate.identity for candidate in candidates),
-        plan=_simulate_placement(ctx, spec, candidates, planned.replacements),
+        plan=_simulate_repack(ctx, candidates, planned.replacements)
+        if is_repack
+        else _simulate_placement(ctx, spec, candidates, planned.replacements),
+        is_repack=is_repack,
         saving_usd_per_h=planned.saving_per_hour if has_all_nodes else None,
     )
     disruption = msgspec.convert(record.build_create_effect(view, command, moment).body, Disruption)
-    if spec.validate is not None and (failure := spec.validate(ctx, disruption, candidates)):
+    if is_repack:
+        if message := repack_validation.check_before_launch(ctx, disruption, candidates):
+            raise PreconditionError(message)
+    elif spec.validate is not None and (failure := spec.validate(ctx, disruption, candidates)):
         _raise_if_blocked([failure])
     removal = Removal(candidates, command.plan, None, None)
     rejection = backoff.check_validation_backoff(ctx, removal, spec.method)
     node_names = [ref.name for ref in command.nodes]
     is_forced = forced_drain.are_all_forced(view, node_names, spec.method)
-    request = Drain(node_names, command.plan, spec.is_cost_driven, is_forced=is_forced)
+    first = order_evictions(ctx, node_names, is_repack=is_repack)
+    request = Drain(
+        node_names, command.plan, spec.is_cost_driven, evict_first=first, is_forced=is_forced
+    )
     if rejection := rejection or predict_drain(ctx, request).rejection:
         raise PreconditionError(rejection.message)
     return command
@@ -306,6 +319,39 @@ def _simulate_placement(
         with suppress(PreconditionError):  # The method also falls back to the next outcome.
             return _match_planned_replacements(ctx.simulation, alternative, planned)
     return _match_planned_replacements(ctx.simulation, outcome, planned)
+
+
+def _simulate_repack(
+    ctx: DisruptionContext, candidates: Sequence[Candidate], planned: Sequence[PlanReplacement]
+) -> Placement:
+    """Keep the planned replacements, since other ones might be as good."""
+    assert ctx.simulation is not None, "a cluster snapshot includes instance types"
+    claims = []
+    for number, new in enumerate(planned):
+        required = Requirements.from_api(new.requirements)
+        template = ctx.simulation.get_template(new.node_pool)
+        types = {it.name: it for it in template.types} if template else {}
+        offered = filter_available((types[n] for n in new.instance_types if n in types), required)
+        if len(offered) < max(len(new.instance_types), 1):
+            raise PreconditionError(f"pool {new.node_pool} can no longer launch {new.name}")
+        claims.append(
+            NewNodeClaim(
+                name=placeholder_name(number),
+                node_pool=new.node_pool,
+                requirements=required,
+                instance_types=new.instance_types,
+                requests=resources.parse_resources(new.requests),
+                pods=(),
+                price_usd_per_h=new.price_per_hour,
+            )
+        )
+    nodes = [candidate.node.name for candidate in candidates]
+    plan = repack_validation.simulate_with_replacements(ctx.simulation, nodes, claims).plan
+    filled = (
+        replace(claim, pods=tuple(key for key, to in plan.placements.items() if to == claim.name))
+        for claim in claims
+    )
+    return replace(plan, node_claims=tuple(filled))
 
 
 def _simulate_static(

@@ -20,7 +20,7 @@ from unmoor.model import names, resources
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import causes, cooldown, removal
+from unmoor.policy.disruption import causes, cooldown, objective, removal
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
@@ -45,6 +45,7 @@ _FIXES: Mapping[Constraint, str] = {
 _SETTINGS = (
     (f"enable {removal.SPOT_TO_SPOT_SETTING}", {"spot_to_spot": True}),
     (f"lower {removal.MIN_SAVINGS_SETTING}", {"min_savings_ratio": 0.0}),
+    (f"lower {objective.SETTING}", {"eviction_cost_s": 0.0}),
 )
 _KEPT_KEYS = frozenset({names.ZONE, names.CAPACITY_TYPE, names.ARCH, names.OS})
 """A suggested instance type must still meet the requirements on these labels."""
@@ -115,7 +116,7 @@ def _suggest_types(
 ) -> Iterator[str]:
     """Name the types that would be a cheaper replacement if the NodePool allowed them."""
     price = removal.get_total_price([candidate], simulation) or 0.0
-    max_price = price * (1 - view.settings.min_savings_ratio)
+    max_price = price * (1 - objective.get_min_savings_ratio(view, [candidate]))
     kept = Requirements.all_of(req for req in planned.requirements if req.key in _KEPT_KEYS)
     pods = causes.find_pods(simulation, candidate.node.name, planned.pods)
     infos = [build_required_pod_info(pod, view) for pod in pods]

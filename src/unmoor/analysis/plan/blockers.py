@@ -39,6 +39,7 @@ from unmoor.policy.disruption import (
     budgets,
     cooldown,
     do_not_disrupt,
+    objective,
     pdb_deadlock,
     removal,
     running_work,
@@ -64,6 +65,7 @@ BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
         0.0,
         "lower it: it is the fraction of the price that a replacement must save",
     ),
+    objective.SETTING: (0.0, "lower it, and accept more evictions"),
     cooldown.WORKLOAD_SETTING: (
         0.0,
         "wait until the cooldown expires, or raise --wait to plan past it",

@@ -116,6 +116,7 @@ def execute_and_describe(
         duration_seconds=duration_s,
         stage=stage,
         bake_seconds=bake_s,
+        is_repack=command.is_repack,
     )
 
 

@@ -8,6 +8,7 @@ drift are planned as unmoor would do them, so that only consolidation differs be
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import inf
 
 from msgspec.structs import replace
 
@@ -18,6 +19,7 @@ from unmoor.model.config.settings import EVICT
 from unmoor.policy.consolidation.method import METHOD, get_budget_reason, should_disrupt
 from unmoor.policy.disruption import budget_accounting, budgets, buffer_room, candidates, cost
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.objective import Objective
 from unmoor.policy.disruption.removal import Removal, get_total_price, try_removal
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate, CandidateScan, Proposal, build_proposal
@@ -31,6 +33,11 @@ PREFIX_RETRY_COMMANDS = 10
 """A prefix search that found nothing is repeated after this many commands, and at the end."""
 NODES_PER_BATCHED_DELETION = 25
 """Each command evaluates every node, so a larger cluster gets more single deletions per command."""
+
+
+class _AnySaving(Objective):
+    def get_worth(self, *_: object, **__: object) -> float:
+        return inf
 
 
 class KarpenterPlanner(Planner):
@@ -52,6 +59,7 @@ class KarpenterPlanner(Planner):
             return proposal
         scan = candidates.scan_pass(ctx, METHOD, should_disrupt)
         if scan.candidates and (simulation := ctx.simulation) is not None:
+            ctx.objective = _AnySaving(ctx)
             ordered = sorted(scan.candidates, key=lambda c: _rank(simulation, c))
             scan, allowed = budget_accounting.filter_individually_allowed(
                 ctx, scan, ordered, get_budget_reason

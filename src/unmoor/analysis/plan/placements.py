@@ -98,7 +98,7 @@ class PlacementPredictor:
             launched=projection.launched,
             variants=variants,
             usage=self._usage,
-            evict_first=order_evictions(ctx, command.method, len(launched), node_names),
+            evict_first=order_evictions(ctx, node_names, is_repack=command.is_repack),
         )
         prediction = predict_drain(ctx, request)
         self.unschedulable, self.evict_first = prediction.unschedulable, prediction.evict_first

@@ -301,7 +301,8 @@ def _get_next_pass_s(
     """
     delays = [float(v.evidence["left_s"]) for v in verdicts if v.reason is Reason.TTL_NOT_EXPIRED]
     if any(verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN for verdict in verdicts):
-        delays += [(c.until - ctx.moment.wall).total_seconds() for c in get_workload_cooldowns(ctx)]
+        cooldowns = (c for recent in get_workload_cooldowns(ctx).values() for c in recent)
+        delays += [(cooldown.until - ctx.moment.wall).total_seconds() for cooldown in cooldowns]
     held = (state.rejection for state in ctx.rollouts.values() if state.rejection)
     bake_ends = (rejection.evidence.get("until") for rejection in held)
     delays += [_get_left_s(ctx.moment, end) for end in bake_ends]

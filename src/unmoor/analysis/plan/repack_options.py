@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from unmoor.analysis.plan import schema
 from unmoor.model.kinds import NODE_POOLS
+from unmoor.policy.disruption import objective
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.repack import estimate
 
 
 class RepackSettings(NamedTuple):
@@ -39,7 +39,9 @@ def read_repack_settings(ctx: DisruptionContext) -> RepackSettings | None:
     pools = [pool for pool in ctx.view.sorted(NODE_POOLS) if pool.is_consolidation_enabled]
     if not pools or ctx.simulation is None:
         return None
+    per_pod = ctx.view.settings.repack_min_saving_per_pod
+    by_default = objective.get_objective(ctx).usd_per_move / objective.HORIZON_H
     return RepackSettings(
-        any(estimate.is_enabled(ctx.view, pool) for pool in pools),
-        estimate.get_min_saving_per_pod(ctx.simulation),
+        any(objective.allows_repack(ctx.view, pool) for pool in pools),
+        float(f"{by_default:.2g}") if per_pod is None else per_pod,
     )

@@ -133,6 +133,8 @@ class PlanCommand(ReportStruct):
     savingPerHour prices replacements at their cheapest offering. savingAtDearestPerHour uses their
     most expensive zone, as the controller does when it decides and records a command.
 
+    With isRepack, the replacements are sized for pods that are evicted in that order.
+
     stage is set in a rollout: canary or wave. A canary that launches a node is followed by a wait
     of bakeSeconds.
     """
@@ -158,6 +160,7 @@ class PlanCommand(ReportStruct):
     evict_first: tuple[EvictionPriority, ...] = ()
     stage: str | msgspec.UnsetType = msgspec.UNSET
     bake_seconds: int | msgspec.UnsetType = msgspec.UNSET
+    is_repack: bool = False
 
 
 class PlanTotals(ReportStruct):

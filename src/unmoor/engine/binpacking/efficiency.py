@@ -39,6 +39,7 @@ class PodPricer:
         self._ids: dict[bytes, int] = {}
         self._price_lists: list[Costs] = []
         self._id_by_class: dict[int, int] = {}
+        self._core_prices: dict[int, float] = {}
 
     def estimate_cost(self, pods: Iterable[Pod]) -> float:
         """Return the cost of these pods together. Pods with the same choice of types share them."""
@@ -51,7 +52,10 @@ class PodPricer:
 
     def get_core_price(self, pod: Pod) -> float:
         """Return the lowest price of one core with 4 GiB on the types that the pod may use."""
-        return self._get_cost(self._get_price_list_id(self._packer.classes.get(pod, 0)), self._core)
+        number = self._get_price_list_id(self._packer.classes.get(pod, 0))
+        if number not in self._core_prices:
+            self._core_prices[number] = self._get_cost(number, self._core)
+        return self._core_prices[number]
 
     def _get_cost(self, number: int, demand: Amounts) -> float:
         shares = np.maximum((self._share_per_unit * demand).max(axis=1), 1e-12)

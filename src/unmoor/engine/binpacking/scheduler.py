@@ -646,7 +646,8 @@ class BinPacker:
             fit = self.fitter.fit(pod_class, topology, node_claim)
             if fit is not None:
                 if self._sizer is not None:
-                    fit = fit[0], self._sizer.restrict(node_claim, fit)
+                    waiting = (other for other, _ in self.queue)
+                    fit = fit[0], self._sizer.restrict(node_claim, fit, pod, waiting)
                 index = self.node_claims.add(node_claim)
                 self._add_to_node_claim(index, node_claim, pod_class, pod, fit)
                 self._subtract_limits(template, node_claim.flags)

@@ -30,7 +30,7 @@ from unmoor.engine.binpacking.scheduler import (
     build_result,
     reuse_result,
 )
-from unmoor.engine.binpacking.sizing import NodeClaimSizer
+from unmoor.engine.binpacking.sizing import NodeClaimSizer, PricedPod
 from unmoor.engine.cluster_state import ClusterState, InFlightNodeClaim, StateNode
 from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.engine.reasons import FilterFailures
@@ -223,11 +223,16 @@ class RemovalSimulator:
         pods = self.pods_to_reschedule(key)
         if self._owner_counts is None:
             self._owner_counts = count_pods_by_owner(self.state.nodes)
+        pricer = self.pricer
         with self._checkout() as (packer, prices, *_):
             existing, first_fit = packer.existing, packer.first_fit
             scorer = BatchScorer(existing, first_fit, packer.columns, self._owner_counts)
             scorer.set_order(batches, seed)
-            sizer = NodeClaimSizer(packer.types, prices, [packer.classes.get(p, 0) for p in pods])
+            priced = {
+                pod.key: PricedPod(packer.classes.get(pod, 0).requests, pricer.get_core_price(pod))
+                for pod in pods
+            }
+            sizer = NodeClaimSizer(packer.types, prices, priced)
             result = self._run(packer, prices, key, pods, (scorer, sizer))
             packer.undo()
         return result

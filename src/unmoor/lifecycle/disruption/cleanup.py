@@ -22,6 +22,7 @@ from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import pool_breaker, rollout
+from unmoor.policy.disruption.cooldown import get_workload_cooldown_s
 from unmoor.policy.disruption.workload_recovery import LostReplicas
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -116,6 +117,6 @@ def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
         return True
     within_s = settings.timing.uncordon_cooldown_s if command.cooldown_uids else 0.0
     if command.spec.moved and not command.failed_validation:
-        moved_s = (settings.workload_move_cooldown_s, settings.timing.workload_recovery_timeout_s)
-        within_s = max(within_s, *moved_s)
+        cooldown_s = get_workload_cooldown_s(settings)
+        within_s = max(within_s, cooldown_s, settings.timing.workload_recovery_timeout_s)
     return moment.is_recent(finished_at, within_s)

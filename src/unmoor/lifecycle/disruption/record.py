@@ -36,7 +36,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption import concurrency, rollout, workload_recovery
 from unmoor.policy.disruption.savings import NodePricer
-from unmoor.policy.disruption.types import Command
+from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Command
 from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
 from unmoor.policy.provisioning.reservations import NODE_CLAIM_PREFIX
 
@@ -63,6 +63,8 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
         reason=command.reason,
         is_observed=is_observed,
         is_concurrent=all(_is_concurrent(view, node) for node in command.nodes),
+        is_repack=command.is_repack,
+        next_nodes=command.next_nodes[:MAX_COMMAND_NODES],
         summary=command.summary,
         nodes=command.nodes,
         node_pools=_group_by_pool(view, command),

@@ -7,10 +7,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from typing import TypeVar
 
 import msgspec
 
 from unmoor.model import duration, names
+
+T = TypeVar("T")
 
 ALL = "all"
 """Selects every choice of a list setting."""
@@ -40,11 +43,16 @@ def parse_bool(raw: str) -> bool:
     raise ValueError("use true or false")
 
 
-def parse_bool_or_auto(raw: str) -> bool | None:
-    try:
-        return None if raw == AUTO else parse_bool(raw)
-    except ValueError as error:
-        raise ValueError(f"{error}, or {AUTO}") from None
+def or_auto(parse: Callable[[str], T]) -> Callable[[str], T | None]:
+    """Return a parser that also accepts ``auto``, as None."""
+
+    def parse_or_auto(raw: str) -> T | None:
+        try:
+            return None if raw == AUTO else parse(raw)
+        except ValueError as error:
+            raise ValueError(f"{error}, or {AUTO}") from None
+
+    return parse_or_auto
 
 
 def duration_parser(min_s: float) -> Callable[[str], float]:
@@ -98,13 +106,6 @@ def parse_decimal(raw: str) -> float:
     if not _DECIMAL_NUMBER.fullmatch(raw):
         raise ValueError("use a non-negative decimal number, e.g. 0.075")
     return float(raw)
-
-
-def parse_decimal_or_auto(raw: str) -> float | None:
-    try:
-        return None if raw == AUTO else parse_decimal(raw)
-    except ValueError as error:
-        raise ValueError(f"{error}, or {AUTO}") from None
 
 
 def parse_ratio(raw: str) -> float:

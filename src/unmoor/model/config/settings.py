@@ -242,12 +242,20 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         parsers.choices_parser(METHODS),
         "methods whose commands are recorded but not executed; comma-separated, or all",
     ] = ()
+    eviction_cost_s: Annotated[
+        float,
+        "unmoor.evictionCost",
+        parsers.duration_parser(0.0),
+        "what moving a pod is taken to cost, as the time for which that money runs an average pod; "
+        "raise it for fewer evictions, or lower it for a lower bill",
+    ] = 10 * MINUTE
     consolidation_order: Annotated[
-        str,
+        str | None,
         "unmoor.consolidationOrder",
-        parsers.choice_parser(CONSOLIDATION_ORDERS),
-        "order of consolidation candidates: fewest-pods or least-cost",
-    ] = FEWEST_PODS
+        parsers.or_auto(parsers.choice_parser(CONSOLIDATION_ORDERS)),
+        "order of consolidation candidates: fewest-pods or least-cost; auto: by what removing them "
+        "is worth for NodePools, and fewest-pods for Provisioners",
+    ] = None
     apply_only: Annotated[
         bool,
         "unmoor.applyOnly",
@@ -261,31 +269,33 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "allow replacing a spot node with a cheaper spot node",
     ] = False
     min_savings_ratio: Annotated[
-        float,
+        float | None,
         "unmoor.minSavingsRatio",
-        parsers.parse_ratio,
-        "minimum fraction of the price that a replacement must save; 0: any",
-    ] = 0.1
+        parsers.or_auto(parsers.parse_ratio),
+        "minimum fraction of the price that a replacement must save; auto: 0 for NodePools, and "
+        "0.1 for Provisioners",
+    ] = None
     repack: Annotated[
         bool | None,
         "unmoor.repack",
-        parsers.parse_bool_or_auto,
+        parsers.or_auto(parsers.parse_bool),
         "let consolidation replace nodes with several cheaper ones; auto: for NodePools, but not "
         "for Provisioners",
     ] = None
     repack_min_saving_per_pod: Annotated[
         float | None,
         "unmoor.repackMinSavingPerPod",
-        parsers.parse_decimal_or_auto,
-        "USD per hour that a repack must save for each pod that it moves; auto: an eighth of the "
-        "cluster's price per pod",
+        parsers.or_auto(parsers.parse_decimal),
+        "USD per hour that a repack must save for each pod that it moves; auto: what follows from "
+        "unmoor.evictionCost",
     ] = None
     workload_move_cooldown_s: Annotated[
-        float,
+        float | None,
         "unmoor.workloadMoveCooldown",
-        parsers.duration_parser(0.0),
-        "cooldown before a replacement may move the same workload again",
-    ] = 30 * MINUTE
+        parsers.or_auto(parsers.duration_parser(0.0)),
+        "cooldown before a replacement may move the same workload again; auto: 30m for "
+        "Provisioners, while on NodePools moving a pod again only costs more",
+    ] = None
     balanced_factor: Annotated[
         float | None,
         "unmoor.balanced",
@@ -300,11 +310,12 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "apply the workload cooldown to delete commands too",
     ] = False
     instance_type_cooldown_s: Annotated[
-        float,
+        float | None,
         "unmoor.instanceTypeCooldown",
-        parsers.duration_parser(0.0),
-        "cooldown before a node may be replaced by the instance type that it replaced; 0s: none",
-    ] = 6 * HOUR
+        parsers.or_auto(parsers.duration_parser(0.0)),
+        "cooldown before a node may be replaced by the instance type that it replaced; auto: none "
+        "for NodePools, and 6h for Provisioners",
+    ] = None
     max_drifted_ratio: Annotated[
         float,
         "unmoor.maxDriftedRatio",
@@ -402,8 +413,8 @@ class Setting(msgspec.Struct, frozen=True):
     def text(self, settings: Settings) -> str:
         """Return this key's value in ConfigMap syntax."""
         value = self.value(settings)
-        if self.attribute.endswith("_s"):
-            return OFF if value is None else duration.format_duration(float(str(value)))
+        if self.attribute.endswith("_s") and value is not None:
+            return duration.format_duration(float(str(value)))
         match value:
             case None:
                 return next((word for word in (OFF, AUTO) if self._means_none(word)), "")

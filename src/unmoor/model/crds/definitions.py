@@ -194,6 +194,10 @@ def _disruption_spec() -> JSON:
         reason=schema.string("Human-readable reason."),
         observed=schema.boolean("If true, the command is recorded but not executed."),
         concurrent=schema.boolean("If true, its pools allow several commands at once."),
+        repack=schema.boolean("If true, its replacements are sized for a set eviction order."),
+        nextNodes=schema.array_type(
+            schema.string(), "The nodes that later commands are expected to remove."
+        ),
         summary=schema.string("Abbreviated list of the nodes, for display."),
         nodes=schema.array_type(node, "The nodes to remove, with their UIDs."),
         replacementSummary=schema.string("Abbreviated list of the replacements, for display."),

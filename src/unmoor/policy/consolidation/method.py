@@ -1,11 +1,8 @@
-"""The consolidation method: removes or replaces underutilized nodes (R8 to R10).
+"""The consolidation method: removes or replaces underutilized nodes.
 
-Three searches run in order: all empty nodes, multi-node, and single-node. The single-node search
-visits every candidate in each pass, least disruptive first. A node is consolidated if its pods fit
-on the other nodes, or on those plus one cheaper replacement. A repack, which has several
-replacements, takes the place of the multi-node result if it is worth more. Only provisioners with
-``consolidation.enabled: true`` take part. Each of their remaining nodes gets an
-``Unconsolidatable`` event with the reason.
+Empty nodes go first. NodePools then move towards the nodes that they should keep, in waves. For
+Provisioners a multi-node search follows. Last, each node is tried alone, which gives each one that
+stays an ``Unconsolidatable`` event with the reason.
 """
 
 from __future__ import annotations
@@ -13,15 +10,19 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from functools import partial
 
-import msgspec
+from msgspec.structs import replace
 
 from unmoor.model import names, resources
+from unmoor.model.config.settings import FEWEST_PODS
+from unmoor.model.core.meta import parse_key
 from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import format_usd_per_h, pluralize
-from unmoor.model.kinds import object_ref
+from unmoor.model.kinds import PDBS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.resources import Resources
-from unmoor.policy.consolidation import multi_node
+from unmoor.model.state.snapshot import View
+from unmoor.policy.consolidation import multi_node, waves
+from unmoor.policy.consolidation.target import Target, find_target
 from unmoor.policy.disruption import (
     budget_accounting,
     budgets,
@@ -30,6 +31,7 @@ from unmoor.policy.disruption import (
     causes,
     cost,
     do_not_disrupt,
+    objective,
     pdb_deadlock,
 )
 from unmoor.policy.disruption.backoff import check_backoff
@@ -39,7 +41,6 @@ from unmoor.policy.disruption.removal import (
     evaluate_removal,
     get_offering_price,
     get_total_price,
-    try_removal,
 )
 from unmoor.policy.disruption.types import (
     MAX_COMMAND_NODES,
@@ -54,7 +55,6 @@ from unmoor.policy.disruption.types import (
 )
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.provisioning import nomination
-from unmoor.policy.repack import search as repack_search
 from unmoor.policy.repack.eviction_batches import order_evictions
 from unmoor.policy.rescheduling.prediction import Drain, DrainPrediction, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -64,7 +64,7 @@ UNCONSOLIDATABLE = "Unconsolidatable"
 CAPACITY_REASONS = frozenset(
     {Reason.PODS_UNSCHEDULABLE, Reason.TOO_MANY_REPLACEMENTS, Reason.NOT_CHEAPER}
 )
-"""Rejection reasons that may no longer apply once a starting node is initialized (T022)."""
+"""Rejection reasons that may no longer apply once a starting node is initialized."""
 STRANDED_POD_REASONS = CAPACITY_REASONS | {
     Reason.SPOT_TO_SPOT,
     Reason.PRICE_UNKNOWN,
@@ -72,8 +72,7 @@ STRANDED_POD_REASONS = CAPACITY_REASONS | {
     Reason.NODE_POOL_CONSTRAINT,
 }
 """Rejection reasons that can result from pods that fit on no other existing node."""
-MAX_SHRINK_ATTEMPTS = 12
-"""How often a rejected multi-node removal is made smaller before single nodes are tried."""
+BRIEF_BLOCKERS = frozenset({Reason.TTL_NOT_EXPIRED, Reason.NOMINATED, Reason.PDB_BLOCKED})
 UNINITIALIZED_HINT = "its pods would fit on a node that is not initialized yet"
 
 
@@ -85,7 +84,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
         if node_pool.is_static:
             message = f"{node_pool.display_name} is static: spec.replicas sets its size"
         return reject_candidate(candidate, Method.CONSOLIDATION, Reason.NOT_CONFIGURED, message)
-    if node.metadata.annotations.get(names.DO_NOT_CONSOLIDATE) == names.TRUE:  # R16
+    if node.metadata.annotations.get(names.DO_NOT_CONSOLIDATE) == names.TRUE:
         message = (
             f'it has the annotation "{names.DO_NOT_CONSOLIDATE}"; remove it to allow consolidation'
         )
@@ -105,9 +104,9 @@ def propose(ctx: DisruptionContext) -> Proposal:
         candidates.scan_pass(ctx, Method.CONSOLIDATION, should_disrupt)
     )
     full_scan = buffer_room.keep_for_unreadable(ctx, full_scan)
-    order = ctx.view.settings.consolidation_order
+    order = ctx.view.settings.consolidation_order or FEWEST_PODS
     ordered = cost.sort_candidates(full_scan.candidates, order, ctx.moment)
-    # Empty reserved nodes go last, since they can take the pods of nodes that cost money (R91).
+    # Empty reserved nodes go last, since they can take the pods of nodes that cost money.
     billed = [c for c in ordered if not names.is_reserved(c.node.metadata.labels)]
     proposal = _propose_among(ctx, full_scan, billed)
     if proposal.command is None and len(billed) < len(ordered):
@@ -127,51 +126,96 @@ def _propose_among(
         saving = empty_removal.saving_usd_per_h
         return build_proposal(scan, empty_removal.nodes, "empty", empty_removal.plan, saving)
     # If the empty nodes cannot all be deleted, some of them are needed for pending pods.
-    others = [candidate for candidate in ordered if candidate.pods]
-    scan, non_empty = budget_accounting.select_within_budgets(
-        ctx, scan, others, budgets.UNDERUTILIZED, empty
-    )
+    fixed = [c for c in ordered if c.pods and not objective.applies_to(ctx.view, c.node_pool)]
+    target = _find_target(ctx, full_scan, ordered)
+    if running := _find_running_wave(ctx, target):
+        full_scan = _wait_for(full_scan, running, target.ranked)
+    singles = (*empties, *(() if running else target.ranked), *fixed)
     if ctx.is_search_throttled:
-        single = _propose_single_node(ctx, full_scan, (*empties, *others))
+        single = _propose_single_node(ctx, full_scan, singles)
         if single.command is None:
             return single
+    restrict = partial(_restrict, ctx)
+    if removal := waves.find_wave(ctx, scan, target, restrict, only_leaving=bool(running)):
+        return _propose_removal(scan, removal)
+    scan, allowed = budget_accounting.select_within_budgets(
+        ctx, scan, fixed, budgets.UNDERUTILIZED, empty
+    )
     get_pdbs = ctx.candidate_cache.get_pdbs
     combinable = pdb_deadlock.filter_deadlock_free(
-        pdb_deadlock.filter_safe_from_returning_pods((*empty, *non_empty), get_pdbs), get_pdbs
+        pdb_deadlock.filter_safe_from_returning_pods((*empty, *allowed), get_pdbs), get_pdbs
     )
-    removal = multi_node.find_best_removal(ctx, combinable, partial(_shrink_until_allowed, ctx))
-    if repack := repack_search.find_repack(ctx, full_scan, removal, partial(_restrict_repack, ctx)):
-        # Budgets went to the highest-ranked nodes, which the verdicts in ``scan`` do not reflect.
-        return _propose_removal(full_scan, repack)
-    if removal is not None:
-        return _propose_removal(scan, removal)
-    return _propose_single_node(ctx, full_scan, (*empties, *others))
+    if allowed and len(combinable) >= multi_node.MIN_NODES and ctx.simulation is not None:
+        prefix = multi_node.find_best_removal(ctx, combinable)
+        ranked = find_target(ctx, (c for c in combinable if c.pods)).ranked
+        if removal := waves.improve_prefix(ctx, prefix, ranked, restrict):
+            return _propose_removal(scan, removal)
+    return _propose_single_node(ctx, full_scan, singles)
 
 
-def _restrict_repack(ctx: DisruptionContext, removal: Removal) -> Collection[str] | None:
-    """Return None if a repack may run, or else the nodes without which it might."""
+def _find_target(
+    ctx: DisruptionContext, scan: CandidateScan, ordered: Sequence[Candidate]
+) -> Target:
+    """Return the target of the pools that follow the objective, ranking only their candidates.
+
+    A node that is blocked only briefly counts as leaving too, so that pods avoid it.
+    """
+    nodes = [c for c in ordered if c.pods and objective.applies_to(ctx.view, c.node_pool)]
+    if not nodes or ctx.simulation is None:
+        return Target(nodes, [])
+    known = ctx.candidate_cache.candidates
+    soon = [
+        candidate
+        for result in scan.results
+        if all(_is_brief(ctx.view, verdict) for verdict in result.verdicts)
+        and (candidate := known.get(result.verdict.subject.name))
+        and candidate.pods
+        and objective.applies_to(ctx.view, candidate.node_pool)
+    ]
+    ranked, leaving = find_target(ctx, [*nodes, *soon])
+    if ctx.view.settings.consolidation_order:
+        ranks = {candidate.node.name: rank for rank, candidate in enumerate(nodes)}
+        return Target(nodes, sorted(leaving, key=lambda c: ranks.get(c.node.name, len(ranks))))
+    waiting = {candidate.node.name for candidate in soon}
+    return Target([c for c in ranked if c.node.name not in waiting], leaving)
+
+
+def _find_running_wave(ctx: DisruptionContext, target: Target) -> Disruption | None:
+    """Return a running wave, if more are due. Other commands would take their budget and room."""
+    running = (c for c in ctx.other_commands if c.spec.next_nodes and not c.stall)
+    return next(running, None) if target.leaving else None
+
+
+def _wait_for(scan: CandidateScan, wave: Disruption, nodes: Sequence[Candidate]) -> CandidateScan:
+    message = f"it waits for the running disruption {wave.name}, whose pods may move to it"
+    reason = Reason.COMMAND_RUNNING
+    return scan.with_verdicts(
+        {
+            c.node.uid: reject_candidate(c, METHOD, reason, message, disruption=wave.name)
+            for c in nodes
+        }
+    )
+
+
+def _is_brief(view: View, verdict: Verdict) -> bool:
+    """A PDB that allows nothing although all of its pods are ready is not expected to change."""
+    if verdict.reason is not Reason.PDB_BLOCKED:
+        return verdict.reason in BRIEF_BLOCKERS
+    pdb = view.all(PDBS).get(parse_key(str(verdict.evidence["budget"])))
+    return pdb is not None and pdb.status.current_healthy < pdb.status.expected_pods
+
+
+def _restrict(ctx: DisruptionContext, removal: Removal) -> Collection[str] | None:
+    """Return None if a removal may run, or else the nodes without which it might."""
     prediction = _predict(ctx, removal)
     if omitted := prediction.nodes_to_omit:
         return omitted
     return () if _check_blocked(ctx, removal, prediction) else None
 
 
-def _shrink_until_allowed(ctx: DisruptionContext, removal: Removal) -> Removal | None:
-    """Return the removal, or one without the nodes that the drain prediction objects to."""
-    for _ in range(MAX_SHRINK_ATTEMPTS):
-        prediction = _predict(ctx, removal)
-        if not (omitted := prediction.nodes_to_omit):
-            return None if _check_blocked(ctx, removal, prediction) else removal
-        nodes = [candidate for candidate in removal.nodes if candidate.node.name not in omitted]
-        if len(nodes) < multi_node.MIN_NODES or (smaller := try_removal(ctx, nodes)) is None:
-            break
-        removal = smaller
-    return None
-
-
 def _predict(ctx: DisruptionContext, removal: Removal) -> DrainPrediction:
     node_names = [candidate.node.name for candidate in removal.nodes]
-    first = order_evictions(ctx, METHOD, len(removal.plan.node_claims), node_names)
+    first = order_evictions(ctx, node_names, is_repack=removal.is_repack)
     return predict_drain(
         ctx, Drain(node_names, removal.plan, is_cost_driven=True, evict_first=first)
     )
@@ -213,7 +257,7 @@ def _try_removal(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Removal 
 def _check_blocked(
     ctx: DisruptionContext, removal: Removal, prediction: DrainPrediction
 ) -> RemovalRejection | None:
-    # A drain that never ends blocks every later command, which no saving justifies (R3).
+    # A drain that never ends blocks every later command, which no saving justifies.
     tolerating = (pod for c in removal.nodes for pod in c.pods if tolerates_cordon(pod))
     for pdb_key, needed in pdb_deadlock.find_too_strict_pdbs(
         tolerating, ctx.candidate_cache.get_pdbs
@@ -283,7 +327,10 @@ def _propose_removal(scan: CandidateScan, removal: Removal) -> Proposal:
             " with one cheaper node" if node_claims == 1 else f" with {node_claims} cheaper nodes"
         )
     reason = f"{cause}, saves {format_usd_per_h(saving)}" if saving else cause
-    return build_proposal(scan, removal.nodes, reason, removal.plan, saving, cause)
+    proposal = build_proposal(scan, removal.nodes, reason, removal.plan, saving, cause)
+    assert proposal.command is not None
+    command = replace(proposal.command, is_repack=removal.is_repack, next_nodes=removal.next_nodes)
+    return replace(proposal, command=command)
 
 
 def _apply_rejections(
@@ -296,9 +343,7 @@ def _apply_rejections(
         if upcoming and simulation is not None and rejection.reason in CAPACITY_REASONS:
             used = simulation.get_load(candidate.node.name).used
             if any(resources.fits(used, free) for free in upcoming):
-                rejection = msgspec.structs.replace(
-                    rejection, message=f"{rejection.message}; {UNINITIALIZED_HINT}"
-                )
+                rejection = replace(rejection, message=f"{rejection.message}; {UNINITIALIZED_HINT}")
         return _to_event_verdict(candidate, rejection)
 
     rejected = (candidate for candidate in scan.candidates if candidate.node.uid in rejections)
@@ -321,7 +366,7 @@ def _get_upcoming_capacity(ctx: DisruptionContext, scan: CandidateScan) -> list[
 
 
 def _relabel_pdb_verdicts(scan: CandidateScan) -> CandidateScan:
-    """Publish PDB verdicts as ``Unconsolidatable``, like every other reason (R10)."""
+    """Publish PDB verdicts as ``Unconsolidatable``, like every other reason."""
     return CandidateScan(scan.method, tuple(map(_relabel_result, scan.results)))
 
 
@@ -336,14 +381,14 @@ def _relabel_verdict(verdict: Verdict) -> Verdict:
     if verdict.reason is not Reason.PDB_BLOCKED:
         return verdict
     message = f"pdb {verdict.evidence['budget']} prevents pod evictions"
-    return msgspec.structs.replace(verdict, message=message, cause="", event=UNCONSOLIDATABLE)
+    return replace(verdict, message=message, cause="", event=UNCONSOLIDATABLE)
 
 
 def _to_event_verdict(candidate: Candidate, rejection: RemovalRejection) -> Verdict:
     verdict = reject_candidate(candidate, Method.CONSOLIDATION, rejection.reason, rejection.message)
     if rejection.reason is Reason.TYPES_UNKNOWN:
         return verdict  # No event: this is brief after startup, and not specific to this node.
-    return msgspec.structs.replace(
+    return replace(
         verdict,
         event=UNCONSOLIDATABLE,
         also_publish_on=(object_ref(candidate.node_claim),),

@@ -56,7 +56,7 @@ def reject_blocking_pod(
     [pod] = find_pods(ctx.simulation, node, [blocking.pod])
     cause = str(blocking.failure)
     if blocking.failure is NO_DESTINATION:
-        failures = ctx.simulation.explain_launch(pod) if ctx.refusals_left > 0 else ()
+        failures = ctx.simulation.explain_launch(pod) if ctx.explanations_left > 0 else ()
         cause = join_limited(map(str, failures), "; ") or blocking.failure.message
     rejection = reject_unschedulable(f"pod {'/'.join(pod.key)}: {cause}")
     return _add_refusals(ctx, node, [pod], rejection)
@@ -88,10 +88,10 @@ def _add_refusals(
 ) -> RemovalRejection:
     if ctx.simulation is None or not pods:
         return rejection
-    if ctx.refusals_left <= 0:
+    if ctx.explanations_left <= 0:
         hint = f"unmoor explain node/{node} shows why other nodes refuse its pods"
         return replace(rejection, message=f"{rejection.message}; {hint}")
-    ctx.refusals_left -= 1
+    ctx.explanations_left -= 1
     refusals = ctx.simulation.find_refusals(node, pods[0])
     if refusals is None:
         return rejection

@@ -32,13 +32,14 @@ from unmoor.policy.provisioning import offerings, pending_pods, reservations
 from unmoor.policy.provisioning.buffers import Buffers, read_buffers
 
 if TYPE_CHECKING:
+    from unmoor.policy.disruption.objective import Objective
     from unmoor.policy.disruption.types import WorkloadCooldown
 
 MAX_DIAGNOSED_NODES_PER_PASS = 2_000
 """Caps the work spent on explaining unschedulable pods. One diagnosis filters every node, at about
 0.5 ms per node.
 """
-MAX_REFUSALS_PER_PASS = 200
+MAX_EXPLAINED_NODES_PER_PASS = 200
 """The most nodes whose verdicts say why the other nodes refuse their pods."""
 MAX_SCORES_PER_PASS = 100_000
 """After scoring this many (pod, node) pairs, a pass starts no further drain simulation."""
@@ -71,8 +72,8 @@ class DisruptionContext:
         self.is_simulated = False
         """Whether a method has used the simulation."""
         self._diagnosed_nodes = 0
-        self._fruitless_placements = 0
-        self.refusals_left = MAX_REFUSALS_PER_PASS
+        self._failed_search_placements = 0
+        self.explanations_left = MAX_EXPLAINED_NODES_PER_PASS
         """For how many more nodes a verdict may say why the other nodes refuse their pods."""
         self.scores_left = MAX_SCORES_PER_PASS
         """How many more (pod, node) pairs drain simulations may score. After that, only bin packing
@@ -80,8 +81,10 @@ class DisruptionContext:
         """
         self.balance_totals: Mapping[str, tuple[float, float]] | None = None
         """Cached total price and eviction cost per NodePool, for balanced consolidation."""
-        self.cooldowns: tuple[WorkloadCooldown, ...] | None = None
+        self.cooldowns: dict[str, list[WorkloadCooldown]] | None = None
         """Cached workload cooldowns."""
+        self.objective: Objective | None = None
+        """The cached objective."""
         self._command: Disruption | None = None
 
     def for_command(self, command: Disruption) -> DisruptionContext:
@@ -145,14 +148,14 @@ class DisruptionContext:
         return throttle is not None and throttle.is_active(self.view, self.moment)
 
     def throttle_search(self, placements: int) -> None:
-        """Delay the next multi-node search according to the pod ``placements`` that a fruitless one
+        """Delay the next multi-node search according to the pod ``placements`` that a failed one
         simulated.
 
         The searches of one pass add up. Pass 0 after a successful search.
         """
-        self._fruitless_placements = placements and self._fruitless_placements + placements
+        self._failed_search_placements = placements and self._failed_search_placements + placements
         self._simulator.throttles[self.is_observing] = compute_throttle(
-            self._fruitless_placements, self.view, self.moment
+            self._failed_search_placements, self.view, self.moment
         )
 
     @cached_property

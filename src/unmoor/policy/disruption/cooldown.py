@@ -5,6 +5,9 @@ command may move it, unless the settings forbid that or one of its pods was unsc
 last move. In that case a NodeClaim was launched for the pod, and the cycle would repeat.
 
 A node that recently replaced another is not itself replaced by that other node's instance type.
+
+On NodePools the objective does this job, and a cooldown applies only if a user has set it or a pod
+was unschedulable.
 """
 
 from __future__ import annotations
@@ -12,9 +15,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from unmoor.model import names
+from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import DISRUPTIONS
-from unmoor.model.moment import add_seconds, rfc3339
+from unmoor.model.moment import HOUR, MINUTE, add_seconds, rfc3339
 from unmoor.policy.disruption import workload_recovery
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection, WorkloadCooldown
@@ -22,23 +27,49 @@ from unmoor.policy.verdict import Reason
 
 WORKLOAD_SETTING = "unmoor.workloadMoveCooldown"
 INSTANCE_TYPE_SETTING = "unmoor.instanceTypeCooldown"
+DEFAULT_WORKLOAD_COOLDOWN_S = 30 * MINUTE
+DEFAULT_INSTANCE_TYPE_COOLDOWN_S = 6 * HOUR
+
+
+def has_thresholds(candidate: Candidate) -> bool:
+    """Return whether the cooldowns and the minimum savings ratio apply to a node by default."""
+    return candidate.node_pool.origin is Origin.PROVISIONER
+
+
+def get_workload_cooldown_s(settings: Settings) -> float:
+    """Return for how long a move counts as recent."""
+    cooldown_s = settings.workload_move_cooldown_s
+    return DEFAULT_WORKLOAD_COOLDOWN_S if cooldown_s is None else cooldown_s
+
+
+def _has_workload_cooldown(settings: Settings, candidate: Candidate) -> bool:
+    is_set = settings.workload_move_cooldown_s is not None
+    return is_set or has_thresholds(candidate)
+
+
+def _list_blocking(
+    ctx: DisruptionContext, nodes: Iterable[Candidate], *, is_deletion: bool
+) -> Iterator[WorkloadCooldown]:
+    cooldowns = get_workload_cooldowns(ctx)
+    for candidate in nodes if cooldowns else ():
+        is_held = not is_deletion and _has_workload_cooldown(ctx.view.settings, candidate)
+        for uid in _get_owner_uids(candidate):
+            yield from (c for c in cooldowns.get(uid, ()) if is_held or c.blocks_deletions)
 
 
 def filter_replaceable(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> list[Candidate]:
     """Return the candidates that a replacement command may include."""
-    cooling_down = {cooldown.owner.uid for cooldown in get_workload_cooldowns(ctx)}
     return [
         candidate
         for candidate in nodes
         if (ctx.view.settings.spot_to_spot or not is_spot(candidate))
-        and cooling_down.isdisjoint(_get_owner_uids(candidate))
+        and not any(_list_blocking(ctx, [candidate], is_deletion=False))
     ]
 
 
 def filter_deletable(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> list[Candidate]:
     """Return the candidates that a delete-only command may include."""
-    cooling_down = {c.owner.uid for c in get_workload_cooldowns(ctx) if c.blocks_deletions}
-    return [candidate for candidate in nodes if cooling_down.isdisjoint(_get_owner_uids(candidate))]
+    return [c for c in nodes if not any(_list_blocking(ctx, [c], is_deletion=True))]
 
 
 def is_spot(candidate: Candidate) -> bool:
@@ -48,29 +79,18 @@ def is_spot(candidate: Candidate) -> bool:
 def check_workload_cooldown(
     ctx: DisruptionContext, nodes: Iterable[Candidate], *, is_deletion: bool
 ) -> RemovalRejection | None:
-    if not get_workload_cooldowns(ctx):
+    cooldown = next(_list_blocking(ctx, nodes, is_deletion=is_deletion), None)
+    if cooldown is None:
         return None
-    owners = {uid for candidate in nodes for uid in _get_owner_uids(candidate)}
-    for cooldown in get_workload_cooldowns(ctx):
-        if cooldown.owner.uid in owners and (cooldown.blocks_deletions or not is_deletion):
-            detail = (
-                f", and its pod {cooldown.unschedulable_pod} was unschedulable"
-                if cooldown.unschedulable_pod
-                else ""
-            )
-            owner, until = cooldown.owner, rfc3339(cooldown.until)
-            rule = "consolidation cannot" if cooldown.blocks_deletions else "a replacement cannot"
-            message = (
-                f"{owner.kind} {owner.namespace}/{owner.name} was moved by {cooldown.command_name}"
-                f"{detail}; {rule} move it again until {until} ({WORKLOAD_SETTING})"
-            )
-            evidence = {
-                "setting": WORKLOAD_SETTING,
-                "disruption": cooldown.command_name,
-                "until": until,
-            }
-            return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, evidence)
-    return None
+    pod, owner, until = cooldown.unschedulable_pod, cooldown.owner, rfc3339(cooldown.until)
+    detail = f", and its pod {pod} was unschedulable" if pod else ""
+    rule = "consolidation cannot" if cooldown.blocks_deletions else "a replacement cannot"
+    message = (
+        f"{owner.kind} {owner.namespace}/{owner.name} was moved by {cooldown.command_name}"
+        f"{detail}; {rule} move it again until {until} ({WORKLOAD_SETTING})"
+    )
+    evidence = {"setting": WORKLOAD_SETTING, "disruption": cooldown.command_name, "until": until}
+    return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, evidence)
 
 
 def describe_repeated_move(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> str:
@@ -80,9 +100,10 @@ def describe_repeated_move(ctx: DisruptionContext, nodes: Sequence[Candidate]) -
     """
     if rejection := check_workload_cooldown(ctx, nodes, is_deletion=False):
         return rejection.message
-    if not ctx.view.settings.workload_move_cooldown_s:
+    if not get_workload_cooldown_s(settings := ctx.view.settings):
         return ""
-    owners = {uid for candidate in nodes for uid in _get_owner_uids(candidate)}
+    held = (candidate for candidate in nodes if _has_workload_cooldown(settings, candidate))
+    owners = {uid for candidate in held for uid in _get_owner_uids(candidate)}
     draining = (DisruptionPhase.DELETING, DisruptionPhase.WORKLOAD_RECOVERY)
     for command in (c for c in ctx.other_commands if c.phase in draining and not c.stall):
         for owner in (owner for owner in command.moved if owner.uid in owners):
@@ -97,9 +118,10 @@ def get_instance_type_cooldowns(
     ctx: DisruptionContext, nodes: Iterable[Candidate]
 ) -> Mapping[str, RemovalRejection]:
     """Return the instance types that these nodes recently replaced, each with its rejection."""
-    cooldown_s = ctx.view.settings.instance_type_cooldown_s
     rejections: dict[str, RemovalRejection] = {}
     for candidate in nodes:
+        if (cooldown_s := ctx.view.settings.instance_type_cooldown_s) is None:
+            cooldown_s = DEFAULT_INSTANCE_TYPE_COOLDOWN_S if has_thresholds(candidate) else 0.0
         created_at = candidate.node_claim.metadata.creation_timestamp
         if created_at is None or not ctx.moment.is_recent(created_at, cooldown_s):
             continue
@@ -121,16 +143,18 @@ def _get_owner_uids(candidate: Candidate) -> Iterator[str]:
     return (owner.uid for owner in controllers if owner is not None)
 
 
-def get_workload_cooldowns(ctx: DisruptionContext) -> tuple[WorkloadCooldown, ...]:
-    """Return the active cooldowns, cached per pass since every node set needs them."""
+def get_workload_cooldowns(ctx: DisruptionContext) -> Mapping[str, Sequence[WorkloadCooldown]]:
+    """Return the recent moves by the UID of the owner, cached since every node set needs them."""
     if ctx.cooldowns is None:
-        ctx.cooldowns = tuple(_find_cooldowns(ctx))
+        ctx.cooldowns = {}
+        for cooldown in _find_cooldowns(ctx):
+            ctx.cooldowns.setdefault(cooldown.owner.uid, []).append(cooldown)
     return ctx.cooldowns
 
 
 def _find_cooldowns(ctx: DisruptionContext) -> Iterator[WorkloadCooldown]:
     settings = ctx.view.settings
-    cooldown_s = settings.workload_move_cooldown_s
+    cooldown_s = get_workload_cooldown_s(settings)
     is_strict = settings.workload_move_cooldown_on_delete
     for command in ctx.view.sorted(DISRUPTIONS):
         finished_at = command.stall.since if command.stall else command.status.finished_at

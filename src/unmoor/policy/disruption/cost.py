@@ -1,6 +1,6 @@
 """Disruption cost, candidate ordering and node lifetime.
 
-The default order is fewest pods, then soonest expiry, then lowest pod priority (R8). Karpenter's
+The default order is fewest pods, then soonest expiry, then lowest pod priority. Karpenter's
 combined disruption cost is available as an option.
 """
 

@@ -21,7 +21,13 @@ from unmoor.model.cloudprovider.capacity_reservations import may_use
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.requirement import Requirements
-from unmoor.policy.disruption import balanced, capacity_reservations, cooldown, pool_limits
+from unmoor.policy.disruption import (
+    balanced,
+    capacity_reservations,
+    cooldown,
+    objective,
+    pool_limits,
+)
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
@@ -30,20 +36,23 @@ from unmoor.policy.verdict import Reason
 MIN_SAVINGS_SETTING = "unmoor.minSavingsRatio"
 SPOT_TO_SPOT_SETTING = "unmoor.spotToSpot"
 MIN_SPOT_TO_SPOT_TYPES = 15
-"""Spot-to-spot consolidation requires at least this many cheaper instance types (R9)."""
+"""Spot-to-spot consolidation requires at least this many cheaper instance types."""
 
 
 class Removal(msgspec.Struct, frozen=True):
     """Nodes that can be removed, and the plan for their pods.
 
     ``price_usd_per_h`` and ``saving_usd_per_h`` are None if a node's price is unknown. The saving
-    assumes the most expensive offering of the replacement's type.
+    assumes the most expensive offering of the replacement's type. ``is_repack`` and ``next_nodes``
+    are as in a Disruption's spec.
     """
 
     nodes: tuple[Candidate, ...]
     plan: SchedulingResult
     price_usd_per_h: float | None
     saving_usd_per_h: float | None
+    is_repack: bool = False
+    next_nodes: tuple[str, ...] = ()
 
     @property
     def is_replacement(self) -> bool:
@@ -103,7 +112,7 @@ def evaluate_outcome(
     if not outcome.node_claims:
         if rejection := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=True):
             return rejection
-        return check_limits_and_balance(ctx, Removal(nodes, outcome.plan, price, price))
+        return _check_worth(ctx, Removal(nodes, outcome.plan, price, price))
     if len(outcome.node_claims) > 1:
         message = f"can't remove without creating {len(outcome.node_claims)} nodes"
         return RemovalRejection(Reason.TOO_MANY_REPLACEMENTS, message)
@@ -121,11 +130,10 @@ def evaluate_outcome(
         return cheaper
     plan = msgspec.structs.replace(outcome.plan, node_claims=(cheaper,))
     saving = price - _get_replacement_price(simulation, cheaper)
-    min_saving = ctx.view.settings.min_savings_ratio * price
-    if saving < min_saving:
+    if saving < (ratio := objective.get_min_savings_ratio(ctx.view, nodes)) * price:
         message = (
             f"a replacement would save {format_usd_per_h(saving)} of {format_usd_per_h(price)}, "
-            f"less than {MIN_SAVINGS_SETTING} ({ctx.view.settings.min_savings_ratio:g})"
+            f"less than {MIN_SAVINGS_SETTING} ({ratio:g})"
         )
         return RemovalRejection(
             Reason.LOW_SAVINGS_OR_COOLDOWN, message, {"setting": MIN_SAVINGS_SETTING}
@@ -134,7 +142,15 @@ def evaluate_outcome(
     # reported cooldown ends.
     if rejection := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=False):
         return rejection
-    return check_limits_and_balance(ctx, Removal(nodes, plan, price, saving))
+    return _check_worth(ctx, Removal(nodes, plan, price, saving))
+
+
+def _check_worth(ctx: DisruptionContext, removal: Removal) -> Removal | RemovalRejection:
+    price, saving = removal.price_usd_per_h, removal.saving_usd_per_h
+    checked = check_limits_and_balance(ctx, removal)
+    if checked is not removal or price is None or saving is None:
+        return checked
+    return objective.get_objective(ctx).check(removal.nodes, price, saving) or removal
 
 
 def check_limits_and_balance(
@@ -226,7 +242,7 @@ def _filter_cheaper_types(
 def _take_cheapest_spot_types(
     ctx: DisruptionContext, nodes: tuple[Candidate, ...], planned: NewNodeClaim, ranked: list[str]
 ) -> list[str]:
-    """Return the 15 cheapest types, or as many as minValues requires (R9).
+    """Return the 15 cheapest types, or as many as minValues requires.
 
     The cloud may launch any listed type. A node of a type outside the cheapest 15 would have 15
     cheaper alternatives, and be replaced again.

@@ -9,7 +9,7 @@ them.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
@@ -135,11 +135,24 @@ class NodeLoad(NamedTuple):
     is_schedulable: bool = True
 
 
+class PodGroup(NamedTuple):
+    """The pods of a node whose cheapest capacity has the same price per core."""
+
+    core_price: float
+    requests: Resources
+    usd_per_h: float
+
+
 class _CachedLoad(NamedTuple):
-    """A node's load, valid as long as the StateNode object is the same."""
+    """A node's load, valid as long as the StateNode object is the same.
+
+    ``groups`` were priced with the launch options in ``priced_with``.
+    """
 
     state_node: StateNode
     load: NodeLoad
+    groups: tuple[PodGroup, ...] = ()
+    priced_with: object = None
 
 
 class SchedulingSimulation:
@@ -170,6 +183,7 @@ class SchedulingSimulation:
             if cached.state_node is self._state_nodes.get(name)
         }
         """The loads computed so far, by node name."""
+        self._compared: tuple[object, bool] = None, False
 
     @property
     def simulation_count(self) -> int:
@@ -296,9 +310,36 @@ class SchedulingSimulation:
             self._what_if.simulate_ordered_removal([*nodes, *self._removed], batches, seed)
         )
 
+    @cached_property
+    def _launch_options(self) -> object:
+        return [(t.requirements, t.taints, t.types) for t in self._what_if.state.templates]
+
+    def list_pod_groups(self, node: str) -> tuple[PodGroup, ...]:
+        """Return the node's displaced pods, with what they would cost on perfectly filled nodes."""
+        self.get_load(node)
+        if (cached := self.cached_loads.get(node)) is None:
+            return ()
+        if cached.priced_with is not self._launch_options:
+            if not self._is_priced_alike(cached.priced_with):
+                cached = cached._replace(groups=tuple(self._group_pods(node)))
+            self.cached_loads[node] = cached._replace(priced_with=self._launch_options)
+        return cached.groups
+
+    def _is_priced_alike(self, options: object) -> bool:
+        if self._compared[0] is not options:
+            self._compared = options, options == self._launch_options
+        return self._compared[1]
+
+    def _group_pods(self, node: str) -> Iterator[PodGroup]:
+        pricer, groups = self._what_if.pricer, dict[float, list[Pod]]()
+        for pod in self.get_displaced_pods(node):
+            groups.setdefault(pricer.get_core_price(pod), []).append(pod)
+        for price, pods in groups.items():
+            requests = resources.total(map(self.get_requests, pods))
+            yield PodGroup(price, requests, pricer.estimate_cost(pods))
+
     def estimate_pod_cost(self, node: str) -> float:
-        """Return what the node's pods would cost on perfectly filled claims, in USD per hour."""
-        return self._what_if.pricer.estimate_cost(self._what_if.pods_to_reschedule((node,)))
+        return sum(group.usd_per_h for group in self.list_pod_groups(node))
 
     def get_core_price(self, pod: Pod) -> float:
         """Return the lowest price of one core that a displaced pod may use, or infinity."""

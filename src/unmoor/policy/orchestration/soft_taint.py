@@ -1,9 +1,10 @@
 """Selects nodes for a soft (PreferNoSchedule) taint, which steers evicted pods away from the nodes
 that are likely to be disrupted next.
 
-These are the nodes that a method will certainly disrupt, and the emptiest consolidation candidates
-that are not destinations of a running command. Protected nodes and nodes in observe mode are
-excluded. Nodes that are already tainted are favored, so that taints do not flap.
+These are the nodes that a method will certainly disrupt, those that the next waves of consolidation
+will remove, and the emptiest consolidation candidates of Provisioners that are not destinations of
+a running command. Protected nodes and nodes in observe mode are excluded. Nodes that are already
+tainted are favored, so that taints do not flap.
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption import candidates, concurrency
+from unmoor.policy.consolidation.method import BRIEF_BLOCKERS
+from unmoor.policy.disruption import candidates, concurrency, objective
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods import registry as methods_registry
@@ -46,7 +48,8 @@ def select_nodes_to_taint(view: View, command: Disruption, moment: Moment) -> tu
     commands = [command, *concurrency.list_running(view, before=command)]
     disrupting = {ref.name for running in commands for ref in running.nodes}
     excluded = disrupting.union(*map(_get_destinations, commands))
-    selected: dict[str, Node] = {}
+    next_nodes = map(view.node, (name for name in command.spec.next_nodes if name not in excluded))
+    selected = {node.name: node for node in next_nodes if node and not node.is_cordoned}
     ctx = DisruptionContext(view, moment)
     for spec in methods_registry.METHODS:
         rolling = spec.rolling_method
@@ -81,6 +84,7 @@ def _list_likely_nodes(
         if candidate.node.name not in disrupting and _is_acted_on(ctx.view, spec, candidate)
     ]
     if spec.is_cost_driven:
+        eligible = [c for c in eligible if not objective.applies_to(ctx.view, c.node_pool)]
         limit = int(MAX_TAINTED_RATIO * len(eligible))
         eligible = _select_emptiest([c for c in eligible if c.node.name not in excluded])[:limit]
     return [candidate.node for candidate in eligible]
@@ -92,7 +96,8 @@ def should_keep_taint(view: View, node: Node, moment: Moment) -> bool:
         return False
     for spec in methods_registry.METHODS:
         result = candidates.evaluate_node(view, node, spec.method, spec.should_disrupt, moment)
-        if all(v.reason in rolling_replacement.TRANSIENT_BLOCKERS for v in result.verdicts):
+        brief = BRIEF_BLOCKERS if spec.is_cost_driven else rolling_replacement.TRANSIENT_BLOCKERS
+        if all(verdict.reason in brief for verdict in result.verdicts):
             return True
         if result.candidate is not None and _is_acted_on(view, spec, result.candidate):
             return True

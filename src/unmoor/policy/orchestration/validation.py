@@ -29,7 +29,7 @@ from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.provisioning import buffers, reservations
 from unmoor.policy.repack import validation as repack_validation
-from unmoor.policy.repack.eviction_batches import is_repack, order_evictions
+from unmoor.policy.repack.eviction_batches import order_evictions
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import drain, forced_drain
 from unmoor.policy.verdict import Reason, Verdict
@@ -54,19 +54,15 @@ def can_skip_simulation(view: View, command: Disruption, nodes: Sequence[Candida
     return not (checks_replacements or has_pods or buffers.read_buffers(view).pods)
 
 
-def _is_repack(command: Disruption) -> bool:
-    return is_repack(command.spec.method, len(command.spec.replacements))
-
-
 def _may_lose_savings(command: Disruption) -> bool:
-    return bool(command.status.excluded) or _is_repack(command)
+    return bool(command.status.excluded) or command.is_repack
 
 
 def _simulate(
     ctx: DisruptionContext, command: Disruption, node_names: Sequence[str]
 ) -> SchedulingOutcome:
     assert ctx.simulation is not None
-    if _is_repack(command):
+    if command.is_repack:
         return repack_validation.simulate_drain(ctx.simulation, node_names)
     return ctx.simulation.simulate_removal(node_names)
 
@@ -81,7 +77,7 @@ def validate_command(
         message := zonal_shift.check_replacements(ctx.view, command)
     ):
         return _cancelled_verdict(command, message)
-    if _is_repack(command) and command.phase in _NOT_STARTED:
+    if command.is_repack and command.phase in _NOT_STARTED:
         message = repack_validation.check_before_launch(ctx, command, nodes)
         is_valid = not message or find_surplus_replacements(ctx, command, nodes)
         return None if is_valid else _cancelled_verdict(command, message)
@@ -92,7 +88,7 @@ def find_surplus_replacements(
     ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
 ) -> tuple[str, ...]:
     """Return the replacements without which a repack that has lost nodes is still valid."""
-    if not command.status.excluded or not _is_repack(command):
+    if not command.status.excluded or not command.is_repack:
         return ()
     remaining = {"/".join(pod.key) for candidate in nodes for pod in candidate.pods}
     shares = {}
@@ -130,7 +126,7 @@ def _validate_by_simulation(
             ctx, spec.method, spec.should_disrupt, node_names, outcome
         )
         message = message if all(_check_fit(command, option) for option in alternatives) else ""
-    if message and command.phase not in _NOT_STARTED and not _is_repack(command):
+    if message and command.phase not in _NOT_STARTED and not command.is_repack:
         # Greedy packing may miss the original solution now that the replacement is an existing
         # node, so retry with the placements that the command recorded.
         recorded = ctx.simulation.with_nominations(
@@ -160,7 +156,7 @@ def _check_deadlock(
     outcome: SchedulingOutcome,
 ) -> str:
     method = command.spec.method
-    first = order_evictions(ctx, method, len(command.spec.replacements), node_names)
+    first = order_evictions(ctx, node_names, is_repack=command.is_repack)
     request = Drain(node_names, replace(outcome.plan, node_claims=()), evict_first=first)
     if (deadlock := predict_drain(ctx, request).deadlock) is None:
         return ""

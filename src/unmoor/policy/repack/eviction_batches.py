@@ -17,10 +17,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.termination import drain
-from unmoor.policy.verdict import Method
 
-MIN_REPLACEMENTS = 2
-"""Consolidation commands with at least this many replacements are repacks."""
 PRICE_STEP = 1.15
 """Pods whose cheapest capacity differs by about this factor are evicted separately."""
 MAX_PRICE_STEPS = 4
@@ -31,16 +28,11 @@ MAX_OWNERS = 1_000
 """Caps the list, which is stored in the Disruption. The other pods follow, largest first."""
 
 
-def is_repack(method: str, replacement_count: int) -> bool:
-    """Return whether a command with this method and number of replacements is a repack."""
-    return method == Method.CONSOLIDATION and replacement_count >= MIN_REPLACEMENTS
-
-
 def order_evictions(
-    ctx: DisruptionContext, method: str, replacement_count: int, node_names: Iterable[str]
+    ctx: DisruptionContext, node_names: Iterable[str], *, is_repack: bool
 ) -> tuple[EvictionPriority, ...]:
     """Return the owners that a command evicts first because it is a repack, if it is one."""
-    simulation = ctx.simulation if is_repack(method, replacement_count) else None
+    simulation = ctx.simulation if is_repack else None
     return order_workloads(simulation, node_names) if simulation is not None else ()
 
 
@@ -53,7 +45,7 @@ def order_workloads(
         for name in sorted(node_names)
         for pod in simulation.get_displaced_pods(name)
         if (owner := pod.metadata.controller) and pod.node_name == name
-        if not (drain.get_tier(pod) or tolerates_cordon(pod))  # R19, R1
+        if not (drain.get_tier(pod) or tolerates_cordon(pod))
     }
     prices = [simulation.get_core_price(pod) for _, pod in pods.values()]
     lowest = min(prices, default=inf)

@@ -140,7 +140,7 @@ class TypeSelector:
             affordable = (n for n in type_names if _get_price(simulation, node_claim, n) <= limit)
             wide.append(replace(node_claim, instance_types=tuple(affordable)))
         node_names = [candidate.node.name for candidate in self._nodes]
-        # A spot node is only replaced by one of the 15 cheapest types (R9).
+        # A spot node is only replaced by one of the 15 cheapest types.
         for choice in (narrow,) if self._replaces_spot else (wide, narrow):
             if not reservations.find_over_limits(self._ctx.view, node_names, choice):
                 return choice
@@ -151,7 +151,7 @@ class TypeSelector:
         return any(map(cooldown.is_spot, self._nodes))
 
     def _take_required(self, node_claim: NewNodeClaim, options: list[str]) -> NewNodeClaim | None:
-        """Return the NodeClaim with as few types as minValues and the spot rule allow (R9)."""
+        """Return the NodeClaim with as few types as minValues and the spot rule allow."""
         is_spot = node_claim.requirements.labels().get(names.CAPACITY_TYPE) == names.SPOT
         if self._replaces_spot and not is_spot:
             return None

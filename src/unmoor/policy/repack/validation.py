@@ -4,20 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from unmoor.engine.results import NewNodeClaim, placeholder_name
 from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.requirement import RequirementError, Requirements
-from unmoor.policy.disruption import buffer_room, cooldown, pool_limits
+from unmoor.policy.disruption import buffer_room, cooldown, objective, pool_limits
 from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import get_total_price
 from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.repack import estimate, replacements
+from unmoor.policy.repack import replacements
 from unmoor.policy.repack.eviction_batches import order_workloads
-from unmoor.policy.repack.search import EVICTION_ORDERS
-from unmoor.policy.rescheduling.prediction import build_expected_node
+from unmoor.policy.repack.packing import EVICTION_ORDERS
+from unmoor.policy.rescheduling.prediction import build_expected_node, get_expected_name
 
 
 def simulate_drain(
@@ -33,6 +35,19 @@ def simulate_drain(
         if outcome.is_feasible and not outcome.node_claims:
             return outcome
     return simulation.simulate_ordered_removal(node_names, first)
+
+
+def simulate_with_replacements(
+    simulation: SchedulingSimulation, node_names: Sequence[str], claims: Sequence[NewNodeClaim]
+) -> SchedulingOutcome:
+    """Like ``simulate_drain``, with replacements that are not launched yet."""
+    expected = (build_expected_node(simulation, claim) for claim in claims)
+    outcome = simulate_drain(
+        simulation.with_nodes((*simulation.state.nodes, *expected)), node_names
+    )
+    renamed = {get_expected_name(claim): claim.name for claim in claims}
+    placements = {key: renamed.get(to, to) for key, to in outcome.plan.placements.items()}
+    return SchedulingOutcome(replace(outcome.plan, placements=placements))
 
 
 def check_before_launch(
@@ -60,17 +75,14 @@ def check_before_launch(
         get_total_price(nodes, simulation),
         replacements.get_worst_price(simulation, node_claims),
     )
-    if price is None or price - worst <= ctx.view.settings.min_savings_ratio * price:
+    if price is None or worst >= price * (1 - objective.get_min_savings_ratio(ctx.view, nodes)):
         return (
             f"its replacements may now cost {format_usd_per_h(worst)}, which saves too little of "
             f"the {format_usd_per_h(price)} that its nodes cost"
         )
     if violation := pool_limits.check_launch_limits(ctx, nodes, node_claims):
         return violation.message
-    expected = (build_expected_node(simulation, node_claim) for node_claim in node_claims)
-    outcome = simulate_drain(
-        simulation.with_nodes((*simulation.state.nodes, *expected)), [c.node.name for c in nodes]
-    )
+    outcome = simulate_with_replacements(simulation, [c.node.name for c in nodes], node_claims)
     for key in (*outcome.unschedulable, *(key for m in outcome.node_claims for key in m.pods)):
         return f"pod {'/'.join(key)} would no longer fit on the other nodes or its replacements"
     stranded = list_stranded_buffers(outcome.plan)
@@ -81,7 +93,7 @@ def _check_rules(
     ctx: DisruptionContext, nodes: Sequence[Candidate], node_claims: Sequence[NewNodeClaim]
 ) -> str:
     for candidate in nodes:
-        if not estimate.is_enabled(ctx.view, candidate.node_pool):
+        if not objective.allows_repack(ctx.view, candidate.node_pool):
             return f"unmoor.repack is off for {candidate.node_pool.display_name}"
         if cooldown.is_spot(candidate) and not ctx.view.settings.spot_to_spot:
             return f"node {candidate.node.name} is a spot node, and unmoor.spotToSpot is off"

@@ -106,7 +106,7 @@ class ReservationInvariant(_ConcurrencyInvariant):
                 yield from self._check_node(node, command, launching)
 
     def _may_share(self, command: JSON, uid: str) -> bool:
-        if self._history.tolerances.cooldown_s:
+        if self._history.tolerances.cooldown_s and self._history.tolerances.is_cooldown_set:
             return False
         for ref in command["spec"]["nodes"]:
             node = self._truth.get("Node", ref["name"])

@@ -212,7 +212,7 @@ def _pdb_selects(pdb: JSON, pod: JSON) -> bool:
 
 class CooldownInvariant:
     """A consolidation that launches replacements does not move a workload again within its
-    cooldown.
+    cooldown. On NodePools, that holds only if a user has set the cooldown.
 
     A workload counts as moved when the server admits the eviction of one of its pods from a
     command's node.
@@ -231,6 +231,9 @@ class CooldownInvariant:
         tolerances = self._history.tolerances
         for node, command in self._history.deletions_by_command(entry):
             if not command["spec"].get("replacements") or not is_cost_driven(command):
+                continue
+            pool = self._truth.node_pool_for(node) or {}
+            if not tolerances.is_cooldown_set and pool.get("kind") != "Provisioner":
                 continue
             validated_s = self._history.knowledge_cutoff_s(command) + tolerances.staleness_s
             after_s = validated_s - max(tolerances.cooldown_s - tolerances.skew_s, 0.0)
@@ -270,6 +273,48 @@ class CooldownInvariant:
         """
         for moved in self._moved.values():
             moved.pop(command, None)
+
+
+class OscillationInvariant:
+    """Consolidation does not go round in circles.
+
+    Every command lowers the price, as ``no-bill-rises`` checks. An earlier state can therefore
+    return only if a moved pod finds no room and a node is launched for it. After that, no
+    consolidation that begins within the cooldown moves its workload again.
+    """
+
+    name = "consolidation-does-not-oscillate"
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._history = history
+        self._stranded: dict[str, tuple[float, list[str]]] = {}
+        """By command UID: when it succeeded, and the owners whose pods found no room."""
+        self._created_at: dict[str, float] = {}
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        del writer
+        history, tolerances = self._history, self._history.tolerances
+        for node, command in history.deletions_by_command(entry):
+            if not is_cost_driven(command):
+                continue
+            owners = {owner_uid(pod): pod for pod in history.known_pods(node, command)}
+            known_until_s = self._created_at.get(uid_of(command), -inf) - tolerances.staleness_s
+            since_s = history.truth.time_s() - tolerances.cooldown_s + tolerances.skew_s
+            for at_s, uids in self._stranded.values():
+                for uid in owners.keys() & uids if since_s < at_s < known_until_s else ():
+                    yield f"the workload of pod {name_of(owners[uid])} had no room at t={at_s:.0f}s"
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        del writer
+        command, now_s = entry.obj, self._history.truth.time_s()
+        if command.get("kind") != "Disruption":
+            return
+        self._created_at.setdefault(uid_of(command), now_s)
+        if entry.type == "DELETED":
+            self._stranded.pop(uid_of(command), None)
+        elif command_history.command_phase(command) == "Succeeded":
+            owners = list(get_status(command).get("homeless") or ())
+            self._stranded.setdefault(uid_of(command), (now_s, owners))
 
 
 def _is_in_moved_status(pod: JSON, command: JSON) -> bool:
@@ -504,6 +549,7 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         WindowInvariant(history),
         CooldownInvariant(history),
         CostInvariant(history),
+        OscillationInvariant(history),
         concurrency.CommandLimitInvariant(history),
         concurrency.ReservationInvariant(history),
         LastReplicaInvariant(history),

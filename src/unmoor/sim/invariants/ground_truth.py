@@ -51,6 +51,8 @@ class InvariantTolerances(msgspec.Struct, kw_only=True):
     """
     cooldown_s: float = 1800.0
     """The shortest workload cooldown ever set."""
+    is_cooldown_set: bool = True
+    """Whether a user has set the cooldown. Otherwise it does not hold back NodePools."""
     max_concurrent_commands: int | None = None
     """The value of ``unmoor.maxConcurrentCommands``, if it is set."""
     last_replica_wait_s: float = 300.0

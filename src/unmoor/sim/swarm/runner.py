@@ -139,6 +139,7 @@ class SwarmRun:
             watch_lag_s=_watch_lag_s(scenario),
             staleness_s=_staleness_s(scenario),
             cooldown_s=_cooldown_s(scenario),
+            is_cooldown_set="unmoor.workloadMoveCooldown" in scenario.settings,
             invisible_s=_invisible_s(scenario),
             max_concurrent_commands=int(scenario.settings.get(CONCURRENCY_SETTING, 0)) or None,
         )

@@ -1,0 +1,155 @@
+"""What a consolidation command is worth, in USD.
+
+A command is worth its saving for as long as the saving is likely to last, less a cost for each pod
+that it moves and for running its replacements while the old nodes still exist. Only commands that
+are worth something run, so each one lowers the price and none can undo another.
+
+Provisioners follow fixed thresholds instead, unless ``unmoor.repack`` is on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+from functools import cached_property
+from itertools import chain
+
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import format_usd_per_h, pluralize
+from unmoor.model.karpenter.api import Origin
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.moment import HOUR
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import cooldown, cost
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.verdict import Reason
+
+SETTING = "unmoor.evictionCost"
+PROVISIONER_MIN_SAVINGS_RATIO = 0.1
+HORIZON_H = 1.0
+"""Scaling and rollouts undo a packing, so no saving is expected to last longer than this."""
+OVERLAP_H = 0.05
+"""A replacement is paid for about this long before the nodes that it replaces are gone."""
+RECENT_MOVE_FACTOR = 3.0
+"""Moving a pod costs this many times as much if a recent command has already moved it."""
+MIN_WORTH_USD = 1e-6
+"""Anything less is a rounding error."""
+
+
+def applies_to(view: View, pool: NodePool) -> bool:
+    return pool.origin is not Origin.PROVISIONER or bool(view.settings.repack)
+
+
+def allows_repack(view: View, pool: NodePool) -> bool:
+    """Return whether a command may replace nodes of the pool by more than one node."""
+    override = view.settings.repack
+    return pool.origin is Origin.NODE_POOL if override is None else override
+
+
+def get_min_savings_ratio(view: View, nodes: Sequence[Candidate]) -> float:
+    if (ratio := view.settings.min_savings_ratio) is not None:
+        return ratio
+    return PROVISIONER_MIN_SAVINGS_RATIO if any(map(cooldown.has_thresholds, nodes)) else 0.0
+
+
+def get_objective(ctx: DisruptionContext) -> Objective:
+    if ctx.objective is None:
+        ctx.objective = Objective(ctx)
+    return ctx.objective
+
+
+class Objective:
+    """Values removals in one pass, which must have a simulation."""
+
+    def __init__(self, ctx: DisruptionContext) -> None:
+        assert ctx.simulation is not None, "prices come from the simulation"
+        self._ctx, self._simulation = ctx, ctx.simulation
+        self._move_costs: dict[str, float] = {}
+
+    @cached_property
+    def usd_per_move(self) -> float:
+        """What it costs to move an ordinary pod. It scales with the cluster's price per pod."""
+        simulation = self._simulation
+        prices = {n.name: simulation.get_price(n.labels) for n in simulation.state.nodes}
+        pods = sum(len(simulation.get_displaced_pods(name)) for name in prices if prices[name])
+        usd_per_pod_h = sum(filter(None, prices.values())) / max(pods, 1)
+        return usd_per_pod_h * self._ctx.view.settings.eviction_cost_s / HOUR
+
+    def get_move_cost(self, nodes: Sequence[Candidate], *, is_repack: bool = False) -> float:
+        per_pod = self._ctx.view.settings.repack_min_saving_per_pod
+        if is_repack and per_pod is not None:
+            return per_pod * HORIZON_H * sum(len(candidate.pods) for candidate in nodes)
+        nodes = [c for c in nodes if applies_to(self._ctx.view, c.node_pool)]
+        for candidate in nodes:
+            if candidate.node.name not in self._move_costs:
+                self._move_costs[candidate.node.name] = sum(map(self._get_pod_cost, candidate.pods))
+        return sum(self._move_costs[candidate.node.name] for candidate in nodes)
+
+    def _get_pod_cost(self, pod: Pod) -> float:
+        factor = RECENT_MOVE_FACTOR if self._was_moved(pod) else 1.0
+        return self.usd_per_move * factor * max(cost.get_eviction_cost(pod), 0.0)
+
+    def _was_moved(self, pod: Pod) -> bool:
+        owner, created_at = pod.metadata.controller, pod.metadata.creation_timestamp
+        periods = self._moves.get(owner.uid, ()) if owner else ()
+        return created_at is not None and any(start <= created_at <= end for start, end in periods)
+
+    @cached_property
+    def _moves(self) -> dict[str, list[tuple[datetime, datetime]]]:
+        """When recent and running commands moved each workload, by the UID of the owner."""
+        ctx, periods = self._ctx, dict[str, list[tuple[datetime, datetime]]]()
+        recent = chain.from_iterable(cooldown.get_workload_cooldowns(ctx).values())
+        moves = [(move.command_name, move.owner) for move in recent]
+        moves += [
+            (command.name, owner) for command in ctx.other_commands for owner in command.moved
+        ]
+        for name, owner in moves:
+            command = ctx.view.disruption(name)
+            if command is not None and (start := command.metadata.creation_timestamp):
+                end = command.status.finished_at or ctx.moment.wall
+                periods.setdefault(owner.uid, []).append((start, end))
+        return periods
+
+    def get_worth(
+        self,
+        nodes: Sequence[Candidate],
+        price_usd_per_h: float,
+        replacements_usd_per_h: float,
+        *,
+        is_repack: bool = False,
+    ) -> float:
+        saving = (price_usd_per_h - replacements_usd_per_h) * HORIZON_H
+        overlap = replacements_usd_per_h * self._get_overlap_h(is_repack=is_repack)
+        return saving - overlap - self.get_move_cost(nodes, is_repack=is_repack)
+
+    def _get_overlap_h(self, *, is_repack: bool) -> float:
+        """A minimum saving per pod that a user has set is all that a repack must reach."""
+        is_set = self._ctx.view.settings.repack_min_saving_per_pod is not None
+        return 0.0 if is_repack and is_set else OVERLAP_H
+
+    def get_max_repack_price(self, nodes: Sequence[Candidate], price_usd_per_h: float) -> float:
+        """Return the most that replacements may cost per hour for a repack to be worth running."""
+        spare_usd = self.get_worth(nodes, price_usd_per_h, 0.0, is_repack=True) - MIN_WORTH_USD
+        by_ratio = price_usd_per_h * (1.0 - get_min_savings_ratio(self._ctx.view, nodes))
+        return min(spare_usd / (HORIZON_H + self._get_overlap_h(is_repack=True)), by_ratio)
+
+    def check(
+        self, nodes: Sequence[Candidate], price_usd_per_h: float, saving_usd_per_h: float
+    ) -> RemovalRejection | None:
+        """Return why a removal with at most one replacement is not worth its evictions."""
+        if not any(c.pods and applies_to(self._ctx.view, c.node_pool) for c in nodes):
+            return None
+        replacements_usd_per_h = price_usd_per_h - saving_usd_per_h
+        worth = self.get_worth(nodes, price_usd_per_h, replacements_usd_per_h)
+        if worth >= MIN_WORTH_USD:
+            return None
+        pods = [pod for candidate in nodes for pod in candidate.pods]
+        moved = sum(map(self._was_moved, pods))
+        message = (
+            f"removing it would save {format_usd_per_h(saving_usd_per_h)}, but moving "
+            f"{pluralize(len(pods), 'pod')}{f' ({moved} moved recently)' if moved else ''} must "
+            f"save {format_usd_per_h(saving_usd_per_h - worth / HORIZON_H)}; lower {SETTING} to "
+            "accept smaller savings"
+        )
+        return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, {"setting": SETTING})

@@ -1,0 +1,117 @@
+"""Tests what consolidation of NodePools is worth, and the waves that follow from it."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.support.builders import at, disruption, replace_fields
+from tests.support.engine.states import instance_type
+from tests.support.policy.priced_cluster import (
+    MEDIUM,
+    SMALL,
+    consolidate,
+    consolidating_pool,
+    disrupted_nodes,
+    get_verdict,
+    node,
+    pod,
+    replacement_types,
+)
+from unmoor.model import names
+from unmoor.model.config.settings import Settings
+from unmoor.model.disruption import DisruptionPhase, MovedOwner
+from unmoor.model.karpenter.api import Origin
+from unmoor.model.karpenter.node_pool import Budget, with_disruption
+from unmoor.model.kinds import to_core
+from unmoor.policy.verdict import Reason
+
+POOL = replace(to_core(consolidating_pool()), origin=Origin.NODE_POOL)
+WEB = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="uid-ReplicaSet-web")
+MOVE = replace_fields(
+    disruption("earlier", phase=DisruptionPhase.SUCCEEDED, finished_at=at(0)),
+    metadata__creation_timestamp=at(-60),
+    spec__moved=(WEB,),
+)
+
+
+def shrink(*others, created_s=-600, **settings):
+    """A smaller node would save 0.1 USD/h, and the only pod costs 0.2 USD/h."""
+    web = replace_fields(pod("web-1", "a"), metadata__creation_timestamp=at(created_s))
+    return consolidate(POOL, node("a", MEDIUM), web, *others, settings=Settings(**settings))
+
+
+@pytest.mark.parametrize(("minutes", "removed"), [(0, ["a"]), (28, ["a"]), (29, [])])
+def test_a_saving_must_exceed_the_cost_of_its_evictions_and_overlap(minutes, removed):
+    assert disrupted_nodes(shrink(eviction_cost_s=60 * minutes)) == removed
+
+
+def test_the_verdict_names_the_setting_and_the_saving_that_is_needed():
+    verdict = get_verdict(shrink(eviction_cost_s=3600), "a")
+
+    assert verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN
+    assert "save 0.1 USD/h, but moving 1 pod must save 0.205 USD/h" in verdict.message
+    assert verdict.evidence["setting"] == "unmoor.evictionCost"
+
+
+@pytest.mark.parametrize(
+    ("created_s", "settings", "removed"),
+    [
+        (-600, {}, ["a"]),
+        (-30, {}, []),
+        (-30, {"eviction_cost_s": 300}, ["a"]),
+        (-600, {"workload_move_cooldown_s": 1800}, []),
+    ],
+)
+def test_a_moved_pod_costs_more_and_a_cooldown_holds_only_if_set(created_s, settings, removed):
+    assert disrupted_nodes(shrink(MOVE, created_s=created_s, **settings)) == removed
+
+
+def test_a_workload_that_found_no_room_is_left_alone():
+    stranded = replace_fields(MOVE, status__unschedulable={WEB.uid: "shop/web-7"})
+
+    assert "was unschedulable" in get_verdict(shrink(stranded), "a").message
+
+
+def test_a_prepaid_node_stays_although_it_has_fewer_pods():
+    prepaid = instance_type("prepaid", cpu=4, memory_gib=16, pods=100, price=0.002)
+    pods = (pod("web-1", "p"), pod("api-1", "s"), pod("api-2", "s"))
+
+    proposal = consolidate(
+        POOL, node("p", prepaid), node("s", MEDIUM), *pods, types=(prepaid, MEDIUM)
+    )
+
+    assert (disrupted_nodes(proposal), replacement_types(proposal)) == (["s"], [])
+
+
+def test_a_node_is_replaced_by_nodes_of_two_weighted_pools():
+    def pool(name, weight, *types):
+        only = {"key": names.INSTANCE_TYPE, "operator": "In", "values": list(types)}
+        provisioner = consolidating_pool(name, weight=weight, requirements=[only])
+        return replace(to_core(provisioner), origin=Origin.NODE_POOL)
+
+    pools = (pool("small", 10, "small"), pool("default", 1, "medium", "large"))
+    pods = (pod("web-1", "a", "1500m"), pod("db-1", "a", "3"))
+
+    proposal = consolidate(*pools, node("a"), *pods)
+
+    assert disrupted_nodes(proposal) == ["a"]
+    assert sorted(types[0] for types in replacement_types(proposal)) == ["medium", "small"]
+
+
+def test_a_wave_fits_the_budget_and_moves_pods_only_to_nodes_that_stay():
+    limited = with_disruption(POOL, budgets=(Budget(nodes="2"),))
+    nodes = [node(name, SMALL) for name in "abcdefgh"]
+    pods = [pod(f"{name}-1", name, "300m") for name in "abcdefgh"]
+
+    command = consolidate(limited, *nodes, *pods).command
+
+    assert len(command.nodes) == 2
+    assert len(command.next_nodes) >= 3
+    assert set(command.plan.placements.values()).isdisjoint(command.next_nodes)
+
+
+def test_the_last_wave_keeps_a_node_instead_of_launching_the_same_type():
+    nodes = [node(name, SMALL) for name in "abcdefgh"]
+
+    proposal = consolidate(POOL, *nodes, *(pod(f"{n}-1", n, "300m") for n in "abcdefgh"))
+
+    assert (len(disrupted_nodes(proposal)), replacement_types(proposal)) == (6, [])
