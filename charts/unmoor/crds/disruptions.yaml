@@ -35,6 +35,9 @@ spec:
     - jsonPath: .status.phase
       name: Phase
       type: string
+    - jsonPath: .status.outcome
+      name: Outcome
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -104,6 +107,25 @@ spec:
                   type: array
                 description: 'Expected placements: pods by target node or Machine.'
                 type: object
+              nextNodes:
+                description: The nodes that later commands are expected to remove.
+                items:
+                  type: string
+                type: array
+              nodePools:
+                additionalProperties:
+                  properties:
+                    nodes:
+                      description: Names of the nodes.
+                      items:
+                        type: string
+                      type: array
+                    priceUSDPerHour:
+                      description: Their total hourly price; empty if unknown.
+                      type: string
+                  type: object
+                description: The nodes to remove, by pool.
+                type: object
               nodes:
                 description: The nodes to remove, with their UIDs.
                 items:
@@ -127,6 +149,10 @@ spec:
               reason:
                 description: Human-readable reason.
                 type: string
+              repack:
+                description: If true, its replacements are sized for a set eviction
+                  order.
+                type: boolean
               replacementSummary:
                 description: Abbreviated list of the replacements, for display.
                 type: string
@@ -190,6 +216,7 @@ spec:
                 type: string
             type: object
           status:
+            default: {}
             description: Progress of the command.
             properties:
               actual:
@@ -276,6 +303,7 @@ spec:
                       - Inconclusive
                       - NodeNotReady
                       - PodNotReady
+                      - AlertFiring
                       type: string
                   required:
                   - result
@@ -319,6 +347,11 @@ spec:
                   type: object
                 description: Nodes that were dropped from the command, by name.
                 type: object
+              matchedNodes:
+                description: Nodes that something else removed.
+                items:
+                  type: string
+                type: array
               message:
                 description: Human-readable explanation of the outcome.
                 type: string
@@ -345,7 +378,12 @@ spec:
                   - uid
                   type: object
                 type: array
+              outcome:
+                description: 'How an observed command ended: Matched, PartlyMatched,
+                  Withdrawn.'
+                type: string
               phase:
+                default: Pending
                 description: Current phase.
                 enum:
                 - Pending
@@ -360,6 +398,12 @@ spec:
                 description: When the current phase began.
                 format: date-time
                 type: string
+              skipped:
+                description: Replacements that were not launched, since nodes were
+                  dropped.
+                items:
+                  type: string
+                type: array
               stalled:
                 description: Set while the drain makes no progress. Other commands
                   may start meanwhile.
