@@ -198,3 +198,28 @@ def test_a_node_does_not_wait_if_it_would_not_go_or_its_capacity_is_needed(other
 
     assert names.WAITING in explain([drift_pool(), *items], "node/a")
     assert names.WAITING not in explain([*others, *items], "node/a")
+
+
+@pytest.mark.parametrize(
+    ("value", "is_moved"),
+    [("5", False), ("1e300", False), ("0.01", True), ("-1", True), ("nan", True), ("$5", True)],
+)
+def test_consolidation_must_repay_a_restart_cost_and_drift_ignores_it(value, is_moved):
+    web = pod("web", "a", {names.RESTART_COST: value})
+    items = [pool(), *member("a"), web, *SPARE]
+
+    assert bool(removed(items)) == is_moved
+    assert ("pod shop/web has a unmoor.dev/restart-cost" in explain(items, "node/a")) != is_moved
+    assert removed([pool(), *member("a", "Drifted"), web, *SPARE]) == [["a"]]
+
+
+def test_the_work_that_a_job_would_lose_counts_unless_it_states_its_cost():
+    owner, work = job("a")
+    old = merge(work, {"status": {"startTime": after(hours=-20)}})
+    saved = merge(old, {"metadata": {"annotations": {names.RESTART_COST: "0"}}})
+    items = [pool(), *member("a"), owner, *SPARE]
+
+    assert removed([*items, old]) == []
+    assert "pod shop/j-0 would lose work" in explain([*items, old], "node/a")
+    assert removed([*items, saved]) == [["a"]]
+    assert removed([*items, old, settings(runningJobs="evict")]) == [["a"]]

@@ -14,8 +14,9 @@ import pytest
 from tests.support.engine import mutants
 from tests.support.sim import disruption_bugs, planted_bugs, provisioning_bugs, replacement_bugs
 from tests.support.sim.engine_bugs import BuggyEngine
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.sim.invariants import holds
-from unmoor.sim.swarm import stalls
+from unmoor.sim.swarm import stalls, work
 from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.sim.swarm.runner import SeedResult
 
@@ -128,3 +129,16 @@ def _failure_without_bug(failure: SeedResult, hours: float) -> str:
     """Return the seed's failure summary without the bug, or "" if it passes."""
     result = planted_bugs.run_swarm_seed(failure.seed, min(failure.violated_at_s / 3600.0, hours))
     return "" if result.ok else result.summary
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_evicting_work_that_is_not_retried_is_found_on_v1() -> None:
+    results = (
+        planted_bugs.run_swarm_seed(
+            seed, HOURS, disruption_bugs.RunningWorkIgnored(), KarpenterApi.V1
+        )
+        for seed in filter(work.has_work, range(4, MAX_SEED + 1))
+    )
+
+    assert any(result.invariant == "running-work-finishes" for result in results)

@@ -250,6 +250,13 @@ class LastReplicaEvicted(_ViewBug):
         return {"settings": msgspec.structs.replace(view.settings, last_replica_wait_s=None)}
 
 
+class RunningWorkIgnored(_ViewBug):
+    """Takes a node although an eviction ends work that is not retried."""
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        return {"settings": msgspec.structs.replace(view.settings, running_jobs="evict")}
+
+
 class BudgetNeverReleased(_ViewBug):
     """Goes on counting a node against its budget after the node is gone."""
 

@@ -132,8 +132,12 @@ def _without_own_controls(initial: Projection) -> Projection:
         paused="",
         observe=(),
     )
-    controls = dict.fromkeys((names.PAUSED, names.OBSERVE))
-    for obj in (*projection.sorted(kinds.NODE_POOLS), *projection.sorted(kinds.NODES)):
+    controls = dict.fromkeys((names.RESTART_COST, names.PAUSED, names.OBSERVE))
+    for obj in (
+        *projection.sorted(kinds.NODE_POOLS),
+        *projection.sorted(kinds.NODES),
+        *projection.sorted(kinds.PODS),
+    ):
         if controls.keys() & obj.metadata.annotations.keys():
             projection.annotate(obj, controls)
     return projection

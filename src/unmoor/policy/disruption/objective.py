@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from datetime import datetime
 from functools import cached_property
 from itertools import chain
+from operator import itemgetter
 
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_usd_per_h, pluralize
@@ -20,7 +21,7 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import HOUR
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import cooldown, cost
+from unmoor.policy.disruption import cooldown, cost, restart_cost
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Reason
@@ -79,12 +80,17 @@ class Objective:
     def get_move_cost(self, nodes: Sequence[Candidate], *, is_repack: bool = False) -> float:
         per_pod = self._ctx.view.settings.repack_min_saving_per_pod
         if is_repack and per_pod is not None:
-            return per_pod * HORIZON_H * sum(len(candidate.pods) for candidate in nodes)
+            pods = sum(len(candidate.pods) for candidate in nodes)
+            return per_pod * HORIZON_H * pods + sum(map(self._get_restart_cost, nodes))
         nodes = [c for c in nodes if applies_to(self._ctx.view, c.node_pool)]
         for candidate in nodes:
             if candidate.node.name not in self._move_costs:
-                self._move_costs[candidate.node.name] = sum(map(self._get_pod_cost, candidate.pods))
+                usd = sum(map(self._get_pod_cost, candidate.pods))
+                self._move_costs[candidate.node.name] = usd + self._get_restart_cost(candidate)
         return sum(self._move_costs[candidate.node.name] for candidate in nodes)
+
+    def _get_restart_cost(self, candidate: Candidate) -> float:
+        return sum(usd for usd, _ in restart_cost.list_costs(self._ctx, candidate))
 
     def _get_pod_cost(self, pod: Pod) -> float:
         factor = RECENT_MOVE_FACTOR if self._was_moved(pod) else 1.0
@@ -144,6 +150,15 @@ class Objective:
         worth = self.get_worth(nodes, price_usd_per_h, replacements_usd_per_h)
         if worth >= MIN_WORTH_USD:
             return None
+        restarts = [found for c in nodes for found in restart_cost.list_costs(self._ctx, c)]
+        if (
+            restart_usd := sum(usd for usd, _ in restarts)
+        ) and worth + restart_usd >= MIN_WORTH_USD:
+            message = (
+                f"removing it would save {format_usd_per_h(saving_usd_per_h)}, which does not "
+                f"repay its evictions: {restart_cost.describe(*max(restarts, key=itemgetter(0)))}"
+            )
+            return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message)
         pods = [pod for candidate in nodes for pod in candidate.pods]
         moved = sum(map(self._was_moved, pods))
         message = (
