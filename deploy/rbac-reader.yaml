@@ -7,7 +7,7 @@ metadata:
   name: unmoor-reader
 rules:
   - apiGroups: [""]
-    resources: [nodes, pods, podtemplates, namespaces, persistentvolumeclaims, persistentvolumes]
+    resources: [nodes, pods, podtemplates, services, namespaces, persistentvolumeclaims, persistentvolumes]
     verbs: [list]
   - apiGroups: [""]
     resources: [configmaps]
@@ -21,6 +21,9 @@ rules:
     verbs: [list]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
+    verbs: [list]
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
     verbs: [list]
   - apiGroups: [scheduling.k8s.io]
     resources: [priorityclasses]

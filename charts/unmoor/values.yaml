@@ -4,6 +4,13 @@ mode: beside
 # Records what would be done, without permission to modify nodes, pods or claims. Works in either mode.
 observe: false
 
+surge:
+  # Lets unmoor start a pod's replacement before it evicts the pod. This grants patch on pods, which a
+  # ValidatingAdmissionPolicy confines to the marks of a surge, so it needs Kubernetes 1.30.
+  enabled: false
+  # Also grants delete on pods, which the admission plugin OwnerReferencesPermissionEnforcement requires.
+  ownerReferencesEnforced: false
+
 image:
   # Required. No image is published: build the Containerfile and push it.
   repository: ""

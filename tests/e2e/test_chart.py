@@ -4,11 +4,12 @@ import json
 import subprocess
 from pathlib import Path
 
+import msgspec
 import pytest
 import yaml
 
 from hack.manifests import CHART, MANIFESTS, render_manifest
-from tests.support.controlplane import ControlPlane
+from tests.support.controlplane import ControlPlane, eventually
 from tests.support.docs.maintenance import ALERT_VALUES
 from tests.support.e2e.chart import (
     MODES,
@@ -22,8 +23,13 @@ from tests.support.e2e.chart import (
 from tests.support.e2e.deployment import DEPLOY, UNMOOR
 from unmoor.app import pricing
 from unmoor.app.operator import permissions
+from unmoor.lifecycle.termination import surge
 from unmoor.model.config import settings
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import Deployment
 from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.policy.verdict import Method
+from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.operator import OperatorOptions
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
@@ -265,6 +271,53 @@ def test_dry_run_rejects_a_pod_that_is_not_restricted(plane):
     result = dry_run(plane, manifests)
     assert result.returncode != 0
     assert "would violate PodSecurity" in result.stderr
+
+
+def test_surge_policy_admits_only_the_patches_of_a_surge(plane):
+    manifests = render("beside", {"surge": {"enabled": True}}, release="surging")
+    plane.create(*(m for m in manifests if m["metadata"]["name"] == "surging-surge"))
+    meta = {"name": "web", "namespace": "default", "labels": {"pod-template-hash": "1", "a": "b"}}
+    spec = {"containers": [{"name": "main", "image": "app"}]}
+    plane.kubectl("create", "serviceaccount", "default", "--namespace=default", check=False)
+    plane.create({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec})
+    plane.kubectl("create", "clusterrole", "surging-read", "--verb=get", "--resource=pods")
+    account = "--serviceaccount=karpenter:surging"
+    plane.kubectl("create", "clusterrolebinding", "r", "--clusterrole=surging-read", account)
+
+    def patch(body, *options):
+        args = ("pod/web", "--namespace=default", "--type=merge", f"--patch={json.dumps(body)}")
+        user = "--as=system:serviceaccount:karpenter:surging"
+        return plane.kubectl("patch", *args, user, *options, check=False).stderr
+
+    def read_pod():
+        return msgspec.convert(plane.get("pod/web", "--namespace=default"), Pod)
+
+    image = {"spec": {"containers": [{"name": "main", "image": "other"}]}}
+    relabel = {"metadata": {"labels": {"a": "c"}}}
+    eventually("the policy", lambda: "unmoor may" in patch(relabel, "--dry-run=server"))
+    owner = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": "1"}
+    for metadata in (
+        {"labels": {"a": None}},
+        {"labels": {"pod-template-hash": "2"}},
+        {"annotations": {"a": "b"}},
+        {"finalizers": ["example.com/keep"]},
+        {"ownerReferences": [owner | {"controller": True}]},
+        {"ownerReferences": [owner | {"kind": "StatefulSet"}]},
+    ):
+        assert "unmoor may" in patch({"metadata": metadata}), metadata
+    assert patch(image)
+    assert "unmoor may" in patch({"spec": {"activeDeadlineSeconds": 5}})
+
+    created = plane.kubectl(
+        "create", "deployment", "owner", "--image=app", "--replicas=0", "-ojson"
+    )
+    deployment = msgspec.json.decode(created.stdout, type=Deployment)
+    now = SystemClock().now()
+    assert patch(surge.release(read_pod(), deployment, Method.TERMINATION, now).body) == ""
+    assert read_pod().is_released
+    assert patch(surge.restore(read_pod()).body) == ""
+    assert read_pod().metadata.labels == meta["labels"]
+    plane.kubectl("delete", "pod/web", "deployment/owner", "--namespace=default")
 
 
 def test_aws_kustomization_runs_what_the_chart_runs(plane):

@@ -149,9 +149,12 @@ class ExclusionReason(StrEnum):
     """Its replacement failed to initialize or was unsuitable; the method retries later."""
     LIMIT_EXCEEDED = "LimitExceeded"
     """Its replacement would have exceeded a NodePool's limits; the method retries later."""
+    SURGE_FAILED = "SurgeFailed"
+    """One of its pods could not be replaced before its eviction."""
 
 
 _REPLACEMENT_FAILURES = (ExclusionReason.REPLACEMENT_FAILED, ExclusionReason.LIMIT_EXCEEDED)
+_COOLDOWN_REASONS = tuple(set(ExclusionReason) - {ExclusionReason.INELIGIBLE})
 
 
 class NodeExclusion(Struct):
@@ -386,10 +389,12 @@ class Disruption(Object):
         return self._excluded_uids(*_REPLACEMENT_FAILURES)
 
     @property
+    def failed_surge_uids(self) -> tuple[str, ...]:
+        return self._excluded_uids(ExclusionReason.SURGE_FAILED)
+
+    @property
     def cooldown_uids(self) -> tuple[str, ...]:
-        return self._excluded_uids(
-            ExclusionReason.UNCORDONED, ExclusionReason.WRITE_REFUSED, *_REPLACEMENT_FAILURES
-        )
+        return self._excluded_uids(*_COOLDOWN_REASONS)
 
     def _excluded_uids(self, *reasons: ExclusionReason) -> tuple[str, ...]:
         excluded = self.status.excluded

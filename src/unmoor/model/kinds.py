@@ -14,7 +14,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 import msgspec
 
 from unmoor.model import capacity_buffer, cluster, disruption
-from unmoor.model.core import node, pdb, pod, storage, workload
+from unmoor.model.core import network, node, pdb, pod, storage, workload
 from unmoor.model.core.meta import JSON, Object, Ref
 from unmoor.model.karpenter import machine, node_template, provisioner, v1alpha1, v1alpha5
 from unmoor.model.karpenter.api import KarpenterApi
@@ -73,6 +73,10 @@ PVCS = Resource(
 )
 VOLUMES = Resource(
     "PersistentVolume", "persistentvolumes", "", "v1", False, storage.PersistentVolume
+)
+SERVICES = Resource("Service", "services", "", "v1", True, network.Service)
+NETWORK_POLICIES = Resource(
+    "NetworkPolicy", "networkpolicies", "networking.k8s.io", "v1", True, network.NetworkPolicy
 )
 POD_TEMPLATES = Resource("PodTemplate", "podtemplates", "", "v1", True, capacity_buffer.PodTemplate)
 REPLICA_SETS = Resource("ReplicaSet", "replicasets", "apps", "v1", True, workload.ReplicaSet)
@@ -136,6 +140,8 @@ KINDS: dict[str, Resource[Any]] = {
 OPTIONAL_RESOURCES: tuple[Resource[Any], ...] = (NODE_OVERLAYS, CAPACITY_BUFFERS, POD_TEMPLATES)
 OPTIONAL_KINDS = frozenset(resource.kind for resource in OPTIONAL_RESOURCES)
 """The kinds that a cluster need not serve. One that is not served has no objects."""
+SURGE_RESOURCES: tuple[Resource[Any], ...] = (DEPLOYMENTS, SERVICES, NETWORK_POLICIES)
+"""The kinds that the controller needs only once a surge is requested."""
 ALL_BUFFERS = CAPACITY_BUFFERS.ref("*")
 """While CapacityBuffers cannot be listed, the view has an unreadable one under this name."""
 OLDER_VERSIONS = {CAPACITY_BUFFERS.kind: ("v1alpha1",)}

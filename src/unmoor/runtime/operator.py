@@ -15,7 +15,9 @@ import msgspec
 from unmoor.model import kinds, names
 from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.config import settings as config_settings
+from unmoor.model.config.parsers import ALL
 from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import Object
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import OperatorIdentity
@@ -75,6 +77,8 @@ WATCHED_KINDS: tuple[Resource[Any], ...] = (
 
 On v1, it watches the successor of each v1alpha5 kind instead.
 """
+_SURGE_ANNOTATED_KINDS = {kinds.PODS.kind, kinds.REPLICA_SETS.kind, kinds.NAMESPACES.kind}
+"""A Deployment's annotations are copied to its ReplicaSet."""
 
 
 OnLeadership = Callable[[bool], None]
@@ -159,6 +163,7 @@ class Operator:
                 name=OBSERVER_LEASE_NAME if options.is_observing else LEASE_NAME,
                 times=options.lease,
             )
+        self._surge_requested = asyncio.Event()
         self._report = report or ignore_error
         self._on_leadership = on_leadership or _noop
         self._on_lease_problem = on_lease_problem or _noop
@@ -189,11 +194,14 @@ class Operator:
         """Run until cancelled; a clean stop releases the Lease."""
         self.store.subscribe(self._reload_settings)
         self.store.subscribe(self._record_renewal)
+        self.store.subscribe(self._notice_surge)
+        self._notice_surge(kinds.CONFIG_MAPS.kind, None, None)
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(
                     self.informer.run(self.options.watched_kinds, self._watch_queries())
                 )
+                tasks.create_task(self._watch_surge_kinds())
                 await self.informer.wait_synced()
                 # Join the election only now: a replica that cannot list must not hold the Lease.
                 self._on_leadership(self.leader is None)
@@ -205,6 +213,35 @@ class Operator:
         finally:
             if self.leader is not None:
                 await self.leader.release()
+
+    def _notice_surge(self, kind: str, _old: Any | None, new: Any | None) -> None:
+        if self._surge_requested.is_set():
+            return
+        is_marked = kind in _SURGE_ANNOTATED_KINDS and new is not None and _requests_surge(new)
+        if is_marked or self.store.settings.surge == ALL:
+            self._surge_requested.set()
+            self._set_awaits_surge_kinds(is_waiting=True)
+
+    async def _watch_surge_kinds(self) -> None:
+        """Watch the kinds that only a surge needs, so that other clusters need no permission."""
+        await self._surge_requested.wait()
+        ports, store = self.ports, self.store
+        informer = Informer(
+            ports.api,
+            store,
+            ports.clock,
+            jitter=ports.jitter,
+            report=self._report,
+            timing=lambda: store.settings.timing,
+        )
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(informer.run(kinds.SURGE_RESOURCES))
+            await informer.wait_synced()
+            self._set_awaits_surge_kinds(is_waiting=False)
+
+    def _set_awaits_surge_kinds(self, *, is_waiting: bool) -> None:
+        identity = self.store.identity
+        self.store.identity = msgspec.structs.replace(identity, awaits_surge_kinds=is_waiting)
 
     def _watch_queries(self) -> Mapping[str, Query]:
         return {
@@ -250,6 +287,11 @@ class Operator:
             self.store.identity = msgspec.structs.replace(identity, cluster=parsed.aws.cluster_name)
         self.store.configure(parsed)
         self.loop.enqueue_all()
+
+
+def _requests_surge(obj: Object) -> bool:
+    value = obj.metadata.annotations.get(names.SURGE, names.FALSE)
+    return value != names.FALSE or names.SURGE_HASH in obj.metadata.annotations
 
 
 def _build_identity(ports: OperatorPorts, options: OperatorOptions) -> OperatorIdentity:

@@ -65,13 +65,18 @@ class DrainHarness:
         return [pod.name for pod in page.items if pod.is_ready]
 
     async def drain(
-        self, *, deadline_s: float | None = None, timeout_s: float | None = None
+        self,
+        *,
+        deadline_s: float | None = None,
+        timeout_s: float | None = None,
+        surge: bool = False,
     ) -> DrainResult:
         recorder = EventRecorder(self.api, self.env.clock)
         ports = DrainPorts(self.api, self.env.clock, recorder)
-        result = await NodeDrainer(ports, "a", self.events.append).run(
-            deadline_s=deadline_s, timeout_s=timeout_s
-        )
+        drainer = NodeDrainer(ports, "a", self.events.append)
+        if surge:
+            drainer.enable_surges("all", 60)
+        result = await drainer.run(deadline_s=deadline_s, timeout_s=timeout_s)
         await recorder.flush()
         return result
 
@@ -96,6 +101,50 @@ async def _harness() -> AsyncIterator[DrainHarness]:
         harness = DrainHarness(env)
         await harness.create_node("a")
         yield harness
+
+
+async def create_surging_workload(harness: DrainHarness) -> None:
+    await harness.create_workload(1, available=1)
+    annotations = {"metadata": {"annotations": {names.SURGE: "true"}}}
+    await harness.api.patch(Ref("Deployment", APP, namespace="default"), annotations)
+
+
+def test_surge_moves_a_single_replica_past_its_pdb() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await create_surging_workload(harness)
+        await harness.create_node("b")
+        preview = await dry_run_drain(harness.api, "a", harness.env.clock.now(), surge=True)
+
+        result = await harness.drain(surge=True)
+
+        assert [pod.action for pod in preview.pods] == ["surged"]
+        assert (result.is_drained, len(await harness.ready_pods("b"))) == (True, 1)
+        assert any("is replaced by a ready pod" in line for line in harness.printed_lines())
+
+    run_scenario(scenario)
+
+
+@pytest.mark.parametrize("ending", ["surge timeout", "drain timeout", "interrupt"])
+def test_surge_without_room_is_undone_however_the_drain_ends(ending: str) -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await create_surging_workload(harness)
+        before = await harness.ready_pods()
+
+        timeout_s = 20 if ending == "drain timeout" else None
+        task = asyncio.create_task(harness.drain(surge=True, timeout_s=timeout_s))
+        if ending == "interrupt":
+            await harness.env.clock.sleep(20)
+            task.cancel()
+        await asyncio.wait({task})
+        await harness.env.clock.sleep(5)
+
+        pods = (await harness.api.list(PODS)).items
+        assert [(pod.name, pod.is_released) for pod in pods] == [(before[0], False)]
+        assert "returned pod default/" in harness.printed_lines()[-1]
+        if ending == "surge timeout":
+            assert "was not scheduled within 1m" in task.result().blockers[0]
+
+    run_scenario(scenario)
 
 
 def test_pods_are_evicted_within_pdb_and_progress_is_reported() -> None:

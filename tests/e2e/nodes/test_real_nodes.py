@@ -31,6 +31,7 @@ VALUES = {
     "cloud": "simulated",
     "clusterName": "shop",
     "nodeSelector": SYSTEM,
+    "surge": {"enabled": True},
     "settings": FAST_SETTINGS,
 }
 
@@ -76,8 +77,8 @@ def build_pod_spec(mode, **spec):
     return {"containers": [{"name": "main", "image": POD_IMAGE, "args": [mode]}], **spec}
 
 
-def deploy_server(cluster, name, node_selector, **spec):
-    """Run two replicas with a PDB and a Service, and return them once they receive requests."""
+def deploy_server(cluster, name, node_selector, *, replicas=2, **spec):
+    """Run replicas with a PDB and a Service, and return them once they receive requests."""
     spec = build_pod_spec("serve", nodeSelector=node_selector, **spec)
     spec["containers"][0] |= {
         "readinessProbe": {"tcpSocket": {"port": PORT}, "periodSeconds": 2, "timeoutSeconds": 10},
@@ -85,10 +86,10 @@ def deploy_server(cluster, name, node_selector, **spec):
         "lifecycle": {"preStop": {"sleep": {"seconds": 5}}},
     }
     plane = cluster.plane
-    plane.create(karpenter.deployment(name, pool="", replicas=2, **spec))
+    plane.create(karpenter.deployment(name, pool="", replicas=replicas, **spec))
     plane.kubectl("create", "pdb", name, f"--selector=app={name}", "--min-available=1")
     plane.kubectl("create", "service", "clusterip", name, f"--tcp={PORT}")
-    pods = cluster.wait_for_pods(name, 2)
+    pods = cluster.wait_for_pods(name, replicas)
     with send_requests(cluster.endpoints, name) as traffic:
         cluster.until("first response", lambda: traffic.served)
     return pods
@@ -154,6 +155,50 @@ def test_drain_moves_both_replicas_and_the_leader_and_no_request_fails(cluster, 
     assert [cluster.wait_for_exit_code(name_of(pod)) for pod in (*pods, leader)] == [0, 0, 0]
     assert find_leader(cluster)["spec"]["nodeName"] == other
     plane.kubectl("uncordon", node)
+
+
+def move_single_replica(cluster, name, *prepare):
+    """Have the controller replace the node of one replica, and return the traffic meanwhile."""
+    plane = cluster.plane
+    node_class, pool, _ = yaml.safe_load_all(POOLS.read_text())
+    node_class["metadata"]["name"] = pool["metadata"]["name"] = name
+    pool["spec"]["template"]["spec"]["nodeClassRef"]["name"] = name
+    taint = {"key": name, "effect": "NoSchedule"}
+    pool["spec"]["template"]["spec"]["taints"] = [taint]
+    plane.create(node_class, pool)
+    [pod] = deploy_server(cluster, name, {names.NODE_POOL: name}, replicas=1, tolerations=[taint])
+    plane.kubectl(*prepare)
+
+    with send_requests(cluster.endpoints, name) as traffic:
+        drift = json.dumps({"spec": {"template": {"metadata": {"labels": {"revision": "2"}}}}})
+        plane.kubectl("patch", "nodepool", name, "--type=merge", "--patch", drift)
+        old = pod["spec"]["nodeName"]
+        cluster.until("removal of the node", lambda: old not in cluster.nodes.current())
+        cluster.wait_for_pods(name, 1)
+
+    before = set(cluster.running)
+    plane.kubectl("delete", "deployment,pdb,nodepool", name, "--ignore-not-found")
+    cluster.until("removal of the pool's node", lambda: set(cluster.running) < before)
+    return traffic
+
+
+@pytest.mark.usefixtures("controllers")
+def test_surge_moves_a_single_replica_past_its_pdb_and_no_request_fails(cluster, record_property):
+    traffic = move_single_replica(
+        cluster, "admin", "annotate", "deployment/admin", f"{names.SURGE}=true"
+    )
+
+    record_property("traffic", traffic)
+    assert (traffic.failed, len(traffic.served)) == ({}, 2)
+
+
+@pytest.mark.usefixtures("controllers")
+def test_control_moving_a_single_replica_without_a_surge_loses_requests(cluster, record_property):
+    traffic = move_single_replica(cluster, "forum", "delete", "pdb/forum")
+
+    record_property("traffic", traffic)
+    assert traffic.served
+    assert traffic.failed
 
 
 def test_control_deleting_both_replicas_loses_requests(cluster, record_property):

@@ -272,6 +272,7 @@ UNMOOR_TIMINGS = {
     "max_unavailable_offering_ttl_s": 900,
     "provisioner_status_interval_s": 1,
     "workload_recovery_timeout_s": 600,
+    "surge_timeout_s": 600,
     "replacement_backoff_s": 60,
     "max_replacement_backoff_s": 1800,
     "rejected_write_timeout_s": 60,

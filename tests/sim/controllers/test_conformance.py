@@ -18,10 +18,13 @@ from tests.support import controlplane
 from tests.support.sim.cluster import TYPES_BY_NAME, workload
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
+from unmoor.lifecycle.effects import Patch
+from unmoor.lifecycle.termination import surge
 from unmoor.model import kinds
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds.definitions import all_crds
 from unmoor.model.kinds import Resource
+from unmoor.policy.verdict import Method
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, ApiError, Clock, Query
 from unmoor.sim import virtual_time
@@ -30,6 +33,7 @@ from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.controller import ControllerContext
 from unmoor.sim.controllers.daemonset import DaemonSetController
 from unmoor.sim.controllers.deployment import DeploymentController, ReplicaSetController
+from unmoor.sim.controllers.garbage_collector import GarbageCollector
 from unmoor.sim.controllers.job import JobController
 from unmoor.sim.controllers.node_lifecycle import NodeLifecycleController
 from unmoor.sim.controllers.pdb import PdbController
@@ -304,6 +308,48 @@ async def pods_of_a_deleted_node_are_removed(harness: Harness) -> None:
     await harness.until("ready", ready, [])
 
 
+@case
+async def released_pod_is_replaced_and_adopted_again(harness: Harness) -> None:
+    """The patches of a surge, under a PDB that allows nothing."""
+    api, name = harness.api, f"{harness.namespace}-node"
+    await harness.node(name)
+    await harness.create(kinds.DEPLOYMENTS, "web", harness.workload("web", 1))
+    selector = {"matchLabels": {"app": "web"}}
+    await harness.create(kinds.PDBS, "web", {"selector": selector, "maxUnavailable": 0})
+
+    async def list_pods() -> list[Any]:
+        pods = (await api.list(kinds.PODS, Query(harness.namespace))).items
+        return [pod for pod in pods if not pod.is_deleting]
+
+    async def state() -> tuple[list[tuple[bool, bool]], int]:
+        """Return whether each pod is ready and has a controller, and the allowed disruptions."""
+        pods = sorted((pod.is_ready, not pod.is_unmanaged) for pod in await list_pods())
+        return pods, (await harness.status(kinds.PDBS, "web")).get("disruptionsAllowed", 0)
+
+    async def send(patch: Patch) -> None:
+        await api.patch(patch.ref, patch.body)
+
+    async def release(pod: Any) -> None:
+        [deployment] = (await api.list(kinds.DEPLOYMENTS, Query(harness.namespace))).items
+        await send(surge.release(pod, deployment, Method.DRAIN, harness.clock.now()))
+
+    await harness.until("state", state, ([(True, True)], 0))
+    [old] = await list_pods()
+    await api.patch(kinds.NODES.ref(name), {"spec": {"unschedulable": True}})
+    await release(old)
+    await harness.until("state", state, ([(False, True), (True, False)], 0))
+    await send(surge.restore(next(pod for pod in await list_pods() if pod.is_released)))
+    await harness.until("state", state, ([(True, True)], 0))
+    [restored] = await list_pods()
+    assert (restored.uid, restored.metadata.labels) == (old.uid, old.metadata.labels)
+
+    await api.patch(kinds.NODES.ref(name), {"spec": {"unschedulable": None}})
+    await release(restored)
+    await harness.until("state", state, ([(True, False), (True, True)], 1))
+    await api.delete(kinds.DEPLOYMENTS.ref("web", harness.namespace))
+    await harness.until("pods", list_pods, [])
+
+
 async def namespace(api: Api, name: str) -> None:
     meta = {"name": name}
     body = {"apiVersion": "v1", "kind": "Namespace", "metadata": meta}
@@ -326,7 +372,9 @@ async def run_controllers(ctx: ControllerContext, *controllers: Any) -> AsyncIte
 def test_simulated_controllers(name: str) -> None:
     async def main() -> None:
         clock = virtual_time.VirtualClock()
-        api = DirectApi(ApiServer(clock=clock.wall))
+        server = ApiServer(clock=clock.wall)
+        api = DirectApi(server)
+        collector = asyncio.create_task(GarbageCollector(api, clock, resources=server.kinds).run())
         ctx = ControllerContext(api, clock, Random(0))
         kubelets = HollowKubelets(ctx, TYPES_BY_NAME, QUICK)
         controller_types = (
@@ -344,6 +392,7 @@ def test_simulated_controllers(name: str) -> None:
         ):
             await namespace(api, "case")
             await CASES[name](Harness(api, clock, kubelets, "case"))
+        collector.cancel()
 
     virtual_time.run(main())
 

@@ -78,7 +78,7 @@ def test_not_served_by_default_and_never_watched_by_unmoor() -> None:
     server = ApiServer(lambda: NOW, features=LENIENT)
 
     with pytest.raises(ApiError):
-        server.has(PASSIVE_KINDS["Service"].ref("a", "default"))
-    assert not PASSIVE_KINDS.keys() & KINDS.keys()
+        server.has(PASSIVE_KINDS["Secret"].ref("a", "default"))
+    assert PASSIVE_KINDS.keys() & KINDS.keys() == {"Service", "NetworkPolicy"}  # For surges.
     assert SERVED_KINDS.keys() == PASSIVE_KINDS.keys() | (V1ALPHA5_KINDS.keys() - OPTIONAL_KINDS)
     assert not {resource.kind for resource in WATCHED_KINDS} & PASSIVE_KINDS.keys()

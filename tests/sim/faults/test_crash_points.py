@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
 from tests.support.scenarios import objects
+from tests.support.scenarios.surge import prepare_standalone
 from tests.support.scenarios.virtual_cluster import NAMESPACE
 from tests.support.sim.crash_harness import (
     POOL,
@@ -130,6 +133,23 @@ def is_replaced(harness: CrashHarness) -> bool:
     phases = {(obj.get("status") or {}).get("phase") for obj in harness.all("Disruption")}
     is_done = phases == {"Succeeded"} and types == ["m5.large"]
     return is_done and has_node_count(harness, 1) and len(harness.running()) == 1
+
+
+async def surge(harness: CrashHarness, *, is_failing: bool = False) -> None:
+    """Replace the node of a single replica whose PDB allows nothing."""
+    cluster = await prepare_standalone(harness)
+    if is_failing:
+        cluster.keep_new_pods_unready()
+        cluster.configure({"timing.surgeTimeout": "8s"})
+    harness.arm()
+    cluster.expire()
+    await cluster.until(lambda: cluster.most_released and not cluster.released())
+    if cluster.fewest_ready < 1:
+        harness.failures.append("the workload had no ready pod")
+
+
+def is_surge_undone(harness: CrashHarness) -> bool:
+    return has_node_count(harness, 1) and len(harness.all("Pod")) == 1
 
 
 async def expire(harness: CrashHarness) -> None:
@@ -277,12 +297,14 @@ SCENARIOS: dict[str, CrashScenario] = {
     ),
     "deadline": CrashScenario(deadline, lambda harness: has_node_count(harness, 0), 17),
     "volume": CrashScenario(volume, lambda harness: has_node_count(harness, 0), 10),
+    "surge": CrashScenario(surge, is_replaced, 25),
+    "failed surge": CrashScenario(partial(surge, is_failing=True), is_surge_undone, 25),
     "tiers": CrashScenario(tiers, lambda harness: has_node_count(harness, 0), 13),
     "returning": CrashScenario(returning, is_gone_with_its_pods, 13),
 }
 
 
-E2E_ONLY = frozenset({"expiration", "drift", "steering", "observing"})
+E2E_ONLY = frozenset({"expiration", "drift", "steering", "observing", "failed surge"})
 """They add few distinct writes, so they run only with the end-to-end tests."""
 
 

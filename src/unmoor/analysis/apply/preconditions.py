@@ -62,6 +62,7 @@ TRANSIENT_REASONS = frozenset(
         Reason.LOW_SAVINGS_OR_COOLDOWN,
         Reason.PDB_BLOCKED,
         Reason.REPLICAS_LOST,
+        Reason.SURGE_BLOCKED,
         Reason.BUDGET_EXHAUSTED,
         Reason.OUTSIDE_WINDOW,
         Reason.CONCURRENCY_LIMIT,

@@ -56,6 +56,8 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     ),
     "restart-cost-invalid": (Severity.WARNING, "consolidation moves its pods like any others"),
     "scheduler-not-simulated": (Severity.WARNING, "these nodes are never replaced or consolidated"),
+    "surge-impossible": (Severity.WARNING, "its pods are evicted as usual, or keep their nodes"),
+    "surge-would-help": (Severity.INFO, "each of them is down while its pod moves"),
     "pod-tolerates-cordon": (Severity.WARNING, "one drain may evict its pods several times"),
     "grace-exceeds-deadline": (
         Severity.WARNING,

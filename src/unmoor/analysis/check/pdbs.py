@@ -18,7 +18,7 @@ from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.kinds import KINDS, PDBS
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, surge_eligibility
 
 _AMOUNT = re.compile(r"([0-9]{1,10})(%?)")
 
@@ -67,19 +67,34 @@ def _check_pdb(
         fix = "correct the selector, or delete the PDB if its workload is gone"
         yield cluster.make_finding("pdb-selects-nothing", name, message, fix)
     elif nodes and pdb.status.disruptions_allowed <= 0:
-        replicas = max(len(pods), _count_desired_replicas(cluster.view, pods))
-        if error := drain.get_sync_error(pdb, pods):
-            message = f"its status cannot be computed ({error})"
-            yield cluster.make_finding(
-                "pdb-never-allows", name, message, drain.SYNC_ERROR_REMEDY, nodes
-            )
-        elif replicas == 1 and _scale_amount(spec.min_available, 1) == 1:
-            message = f"minAvailable is {spec.min_available}, and {pods[0].name} is its only pod"
-            relaxed = "maxUnavailable: 1" if _has_scale(pods) else "minAvailable: 0"
-            fix = f"run 2 replicas with minAvailable: 1, or accept downtime with {relaxed}"
-            yield cluster.make_finding("pdb-single-replica", name, message, fix, nodes)
-        elif diagnosis := _explain_never_allows(pdb, pods, replicas):
-            yield cluster.make_finding("pdb-never-allows", name, *diagnosis, nodes)
+        yield from _check_exhausted(cluster, pdb, pods, nodes)
+
+
+def _check_exhausted(
+    cluster: CheckContext, pdb: PodDisruptionBudget, pods: list[Pod], nodes: list[str]
+) -> Iterator[Finding]:
+    spec, name = pdb.spec, _format_name(pdb)
+    view = cluster.view
+    replicas = max(len(pods), _count_desired_replicas(view, pods))
+    ready = [pod for pod in pods if pod.is_ready and not pod.is_released]
+    held = [pod for pod in ready if not surge_eligibility.passes_pdb(view, pod, pdb)]
+    if not held and (ready or any(pod.is_released for pod in pods)):
+        return
+    may_surge = held and surge_eligibility.is_one_pod_short(pdb, held[0])
+    option = surge_eligibility.describe_option(view, held[0]) if may_surge else ""
+    if error := drain.get_sync_error(pdb, pods):
+        message = f"its status cannot be computed ({error})"
+        yield cluster.make_finding(
+            "pdb-never-allows", name, message, drain.SYNC_ERROR_REMEDY, nodes
+        )
+    elif replicas == 1 and _scale_amount(spec.min_available, 1) == 1:
+        message = f"minAvailable is {spec.min_available}, and {pods[0].name} is its only pod"
+        relaxed = "maxUnavailable: 1" if _has_scale(pods) else "minAvailable: 0"
+        fix = f"run 2 replicas with minAvailable: 1, or accept downtime with {relaxed}{option}"
+        yield cluster.make_finding("pdb-single-replica", name, message, fix, nodes)
+    elif diagnosis := _explain_never_allows(pdb, pods, replicas):
+        message, fix = diagnosis
+        yield cluster.make_finding("pdb-never-allows", name, message, fix + option, nodes)
 
 
 def _explain_never_allows(

@@ -11,6 +11,7 @@ from unmoor.analysis.check import (
     node_pools,
     pdbs,
     shutdowns,
+    surges,
     workloads,
 )
 from unmoor.analysis.check.finding import CheckContext, Finding, Severity
@@ -25,6 +26,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     workloads.check_run_once_pods,
     workloads.check_restart_costs,
     workloads.check_schedulers,
+    surges.check_surges,
     workloads.check_cordon_tolerations,
     workloads.check_grace_periods,
     workloads.check_protected_nodes,

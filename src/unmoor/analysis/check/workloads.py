@@ -39,7 +39,7 @@ pod.
 
 
 def check_bare_pods(cluster: CheckContext) -> Iterator[Finding]:
-    for pod in (pod for pod in cluster.evictable if pod.is_unmanaged):
+    for pod in (pod for pod in cluster.evictable if pod.is_bare):
         message = f"it runs on {pod.node_name} and has no controller to recreate it"
         fix = "run it from a Deployment, StatefulSet or Job"
         yield cluster.make_finding("pod-without-owner", f"pod/{'/'.join(pod.key)}", message, fix)

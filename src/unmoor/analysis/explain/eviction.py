@@ -8,6 +8,7 @@ from unmoor.analysis.explain import gates, timing
 from unmoor.analysis.explain.schema import GateCheck, GateResult, GateSection
 from unmoor.lifecycle.termination import volume_detach
 from unmoor.lifecycle.termination.events import describe_eviction_priority, describe_stuck_pod
+from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import join_limited, pluralize
@@ -15,7 +16,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.rescheduling import eviction_order
-from unmoor.policy.termination import drain, forced_drain, last_replica
+from unmoor.policy.termination import drain, forced_drain, last_replica, surge, surge_eligibility
 from unmoor.policy.verdict import Reason
 
 
@@ -32,10 +33,16 @@ def describe_allowed_evictions(view: View, selected: Iterable[Pod]) -> str:
     return message or "no PodDisruptionBudget applies"
 
 
+def _describe_surge(pdb: Key) -> str:
+    return f"{'/'.join(pdb)} allows the eviction once the pod's replacement is ready (surge)"
+
+
 def build_pdb_gate(view: View, pod: Pod) -> GateCheck:
     pdbs = drain.get_pdbs(view, pod)
     if not drain.is_blocked_by_pdbs(pod, pdbs):
         return GateCheck(gates.PDBS, GateResult.PASS, describe_allowed_evictions(view, [pod]))
+    if len(pdbs) == 1 and surge_eligibility.passes_pdb(view, pod, pdbs[0]):
+        return GateCheck(gates.PDBS, GateResult.PASS, _describe_surge(pdbs[0].key))
     message = drain.describe_pdb_block(pod, pdbs)
     if len(pdbs) > 1:
         return GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.MULTIPLE_PDBS))
@@ -49,6 +56,9 @@ def build_drain_section(ctx: DisruptionContext, node: Node) -> GateSection:
 
 def _last_replica_gates(view: View, node: Node, waiting: Iterable[Pod]) -> Iterator[GateCheck]:
     command = last_replica.get_draining_command(view, node)
+    for pod in surge.list_released(view, node.name):
+        message = f"pod {'/'.join(pod.key)} keeps running until its replacement is ready"
+        yield GateCheck("surge", GateResult.REFUSE, message, str(Reason.SURGING))
     wait_s = view.settings.last_replica_wait_s
     if command is None or wait_s is None:
         return

@@ -80,7 +80,7 @@ PROTECTION = (
     GateSpec(
         WORKLOADS,
         "its pods use a simulated scheduler, and their workloads have recovered",
-        (Reason.OTHER_SCHEDULER, Reason.REPLICAS_LOST),
+        (Reason.OTHER_SCHEDULER, Reason.REPLICAS_LOST, Reason.SURGE_BLOCKED, Reason.SURGE_FAILED),
     ),
 )
 """The gates that protect a node from every method. All are evaluated, so that no failure hides

@@ -67,7 +67,7 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
         checks.append(eviction.build_pdb_gate(view, pod))
         checks += _workload_gates(ctx, node, pod)
         plan = _simulate_move(ctx, pod)
-        if pod.is_unmanaged:
+        if pod.is_bare:
             message = "it has no controller, so it is not recreated after eviction"
             checks.append(GateCheck(gates.PLACEMENT, GateResult.INFO, message))
         if failure := job_failure.describe_job_failure(view, pod):

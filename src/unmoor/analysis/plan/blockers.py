@@ -27,8 +27,9 @@ from unmoor.analysis.plan.projection import TIME_BASED_CONDITIONS, Projection
 from unmoor.analysis.plan.schema import PlanBlocker, PlanDocument
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import EVICT, SETTINGS
-from unmoor.model.core.meta import Object
-from unmoor.model.core.pdb import ignores_pdbs
+from unmoor.model.core.meta import Key, Object
+from unmoor.model.core.pdb import PodDisruptionBudget, ignores_pdbs
+from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter import node_pool
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
@@ -50,7 +51,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.pool_limits import ALL_LIMITS
 from unmoor.policy.disruption.savings import sum_usd
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, surge_eligibility
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_NODE_PASSES = 4_000
@@ -275,6 +276,7 @@ def _collect_causes(
         by_node.setdefault(verdict.subject.name, []).append(verdict)
     blocked: dict[_Cause, dict[str, None]] = {}
     edits: dict[_Cause, list[_Edit]] = {}
+    pdb_remedies: dict[Key, str] = {}
     timeouts = pods.get_stuck_timeouts(projection)
     pools = projection.sorted(kinds.NODE_POOLS)
     budget_remedies = {pool.name: _describe_budget_remedy(projection, pool) for pool in pools}
@@ -287,7 +289,8 @@ def _collect_causes(
         candidate = Candidate(node, node_claim, node_pool, blocking)
         reasons = {verdict.reason for verdict in by_node[node.name]}
         for cause, edit in (
-            *_pod_causes(projection, candidate),
+            *_pod_causes(projection, candidate, pdb_remedies),
+            *_surge_causes(projection, candidate),
             *_annotation_causes(projection, candidate, budget_remedies[node_pool.name]),
             *_pool_limit_causes(projection, by_node[node.name]),
             *_setting_causes(node_pool, by_node[node.name]),
@@ -298,7 +301,23 @@ def _collect_causes(
     return blocked, edits
 
 
-def _pod_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Edit]]:
+def _describe_pdb_remedy(view: Projection, pod: Pod, pdb: PodDisruptionBudget) -> str:
+    may_surge = pdb.needs_all_pods and surge_eligibility.is_one_pod_short(pdb, pod)
+    option = surge_eligibility.describe_option(view, pod) if may_surge else ""
+    return f"allow one eviction: {drain.get_pdb_remedy(pdb)}{option}"
+
+
+def _surge_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Edit]]:
+    for pod in candidate.pods:
+        if (decision := surge_eligibility.decide(view, pod)) and decision.keeps_node:
+            cause = _Cause(*pods.get_workload(view, pod), Reason.SURGE_BLOCKED, decision.obstacle)
+            yield cause, _annotate(pod, {names.SURGE: names.FALSE})
+
+
+def _pod_causes(
+    view: Projection, candidate: Candidate, remedies: dict[Key, str]
+) -> Iterator[tuple[_Cause, _Edit]]:
+    """``remedies`` keeps the first remedy for each PDB, so that all its nodes share one cause."""
     get_pdbs = partial(drain.get_pdbs, view)
     deadlocked = pdb_deadlock.find_deadlocked_pdbs(candidate.pods, get_pdbs)
     too_strict = pdb_deadlock.find_too_strict_pdbs(
@@ -311,7 +330,10 @@ def _pod_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause
             elif drain.is_pdb_exhausted(pdb, pod) and drain.get_sync_error(pdb, [pod]):
                 details = (Reason.PDB_BLOCKED, drain.SYNC_ERROR_REMEDY)
             elif drain.is_pdb_exhausted(pdb, pod):
-                details = (Reason.PDB_BLOCKED, f"allow one eviction: {drain.get_pdb_remedy(pdb)}")
+                if surge_eligibility.passes_pdb(view, pod, pdb):
+                    continue
+                remedy = remedies.setdefault(pdb.key, _describe_pdb_remedy(view, pod, pdb))
+                details = (Reason.PDB_BLOCKED, remedy)
             elif pdb in deadlocked:
                 details = (Reason.PDB_BLOCKED, "allow more evictions at a time: relax the PDB")
             elif pdb.key in too_strict:
@@ -440,10 +462,14 @@ def _delete_object(obj: Object) -> _Edit:
 
 
 def _remove_annotations(obj: Object, *annotations: str) -> _Edit:
+    return _annotate(obj, dict.fromkeys(annotations))
+
+
+def _annotate(obj: Object, annotations: dict[str, str | None]) -> _Edit:
     def edit(projection: Projection) -> None:
         # Before the first command, the object may differ or not exist yet.
         if current := projection.all(kinds.KINDS[kinds.KIND_BY_TYPE[type(obj)]]).get(obj.key):
-            projection.annotate(current, dict.fromkeys(annotations))
+            projection.annotate(current, annotations)
 
     return edit
 

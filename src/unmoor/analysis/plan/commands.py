@@ -39,7 +39,7 @@ from unmoor.policy.disruption.savings import compute_saving_usd_per_h, sum_usd
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.rescheduling.eviction_order import is_stateful
-from unmoor.policy.termination import drain, last_replica
+from unmoor.policy.termination import drain, last_replica, surge_eligibility
 from unmoor.policy.verdict import Method
 
 LAUNCH_S = 60
@@ -358,12 +358,17 @@ def _find_downtime(
     """Yield a risk if the pod's workload has no ready pod while the command moves it."""
     if not pod.is_ready:
         return
+    # A deleted node is drained without a command, and so without surges.
+    is_voluntary = command.method is not Method.TERMINATION
+    if is_voluntary and surge_eligibility.will_surge(view, pod):
+        return
     workload = f"{owner.qualified_kind} {owner.name}"
     owned = view.pods_owned_by(owner.uid)
     others = (p for p in owned if p is not pod and p.is_ready and not p.is_deleting)
     if (sibling := next(others, None)) is None:
         message = f"the only ready pod of {workload}, which is down while the pod moves"
-        yield RiskKind.SINGLE_REPLICA, message
+        option = surge_eligibility.describe_option(view, pod) if is_voluntary else ""
+        yield RiskKind.SINGLE_REPLICA, message + option
     elif view.settings.last_replica_wait_s is None and not drain.get_pdbs(view, pod):
         nodes = {ref.name for ref in command.nodes}
         if sibling.node_name in nodes and all(other.node_name in nodes for other in others):

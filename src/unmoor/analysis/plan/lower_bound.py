@@ -50,6 +50,7 @@ PERMANENT_BLOCKERS = frozenset(
         Reason.OTHER_SCHEDULER,
         Reason.RUNNING_WORK,
         Reason.GANG,
+        Reason.SURGE_BLOCKED,
     }
 )
 """Reasons that block a node until a user changes something, unless they have an end time."""

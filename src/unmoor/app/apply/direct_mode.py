@@ -26,6 +26,7 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES, PODS, object_ref
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.termination import surge
 from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query
 from unmoor.runtime.recorder import EventRecorder
 
@@ -122,8 +123,7 @@ class NodeRemover:
                 f"another `unmoor apply` is draining node {other.name}: wait for it to finish",
                 direct_mode.describe_skip_remedy(other),
             )
-        wait_s = None if view is None else view.settings.last_replica_wait_s
-        await self._drain(node, node_claim, moved, wait_s)
+        await self._drain(node, node_claim, moved, view)
         if moved:  # Keep the node as a fallback until the moved pods are ready.
             await self.wait_for_recovery(moved, direct_mode.describe_skip_remedy(node))
             await self._record_moved_owners(node, ())
@@ -135,11 +135,12 @@ class NodeRemover:
         )
 
     async def _drain(
-        self, node: Node, node_claim: NodeClaim, moved: Sequence[MovedOwner], wait_s: float | None
+        self, node: Node, node_claim: NodeClaim, moved: Sequence[MovedOwner], view: View | None
     ) -> None:
         """Evict the pods, respecting PDBs, with no deadline; stop if the user intervenes.
 
-        The last ready replica of a workload waits up to ``wait_s`` for another one.
+        The last ready replica of a workload waits for another one, and pods surge, as the settings
+        in ``view`` say.
         """
         api, clock = self._target.api, self._target.clock
         recorder = EventRecorder(api, clock, component="unmoor-apply")
@@ -149,8 +150,10 @@ class NodeRemover:
             drainer = NodeDrainer(
                 DrainPorts(api, clock, recorder), node.name, self._report_drain_event, abort_reason
             )
-            if wait_s is not None:
+            if view is not None and (wait_s := view.settings.last_replica_wait_s) is not None:
                 drainer.keep_last_replicas(moved, wait_s)
+            if view is not None and surge.is_requested_on(view, node.name):
+                drainer.enable_surges(view.settings.surge, view.settings.timing.surge_timeout_s)
             result = await drainer.run(deadline_s=None, timeout_s=None)
         finally:
             recorder_task.cancel()

@@ -44,6 +44,7 @@ class DrainCliOptions(msgspec.Struct, frozen=True, kw_only=True):
     selector: str | None = None
     deadline_s: float | None
     timeout_s: float | None
+    surge: bool = False
     output: str
 
 
@@ -71,6 +72,7 @@ def _validate_timeout(
     examples=(
         "unmoor drain node/ip-10-0-1-7",
         "unmoor drain worker-1 worker-2 --timeout 15m",
+        "unmoor drain worker-1 --surge",
         "unmoor drain worker-1 --dry-run",
         "unmoor drain -l topology.kubernetes.io/zone=us-east-1a --dry-run",
         "unmoor drain worker-1 --deadline 10m -o json",
@@ -106,6 +108,15 @@ def _validate_timeout(
     help=(
         "Give up on a node after this long and leave it cordoned. Must be more than 5 s. No "
         "timeout by default."
+    ),
+)
+@click.option(
+    "--surge",
+    is_flag=True,
+    help=(
+        "Start the replacement of each single replica of a Deployment, and of each pod with the "
+        "annotation unmoor.dev/surge, before evicting it. If that is not ready within 10 minutes, "
+        "the old pod stays and the drain fails."
     ),
 )
 @click.option(
@@ -203,12 +214,15 @@ class _DrainSession:
         self, api: KubeApi, clock: Clock, name: str, printer: DrainPrinter
     ) -> DrainResult:
         from unmoor.app.drain.runner import DrainPorts, NodeDrainer  # noqa: PLC0415
+        from unmoor.model.config.timing import Timing  # noqa: PLC0415
         from unmoor.runtime.recorder import EventRecorder  # noqa: PLC0415
 
         recorder = EventRecorder(api, clock, component="unmoor-drain")
         recorder_task = asyncio.create_task(recorder.run())
         try:
             self._current = NodeDrainer(DrainPorts(api, clock, recorder), name, printer.print_event)
+            if self._options.surge:
+                self._current.enable_surges("all", Timing().surge_timeout_s)
             return await self._current.run(
                 deadline_s=self._options.deadline_s, timeout_s=self._options.timeout_s
             )
@@ -267,7 +281,8 @@ class _DrainSession:
         # Otherwise a user may have set the cordon.
         is_own_cordon = last.is_cordoned or self._may_have_written
         advice = f"resume, or `kubectl uncordon {name}` to cancel" if is_own_cordon else "retry"
-        return (f"run `unmoor drain {name}` to {advice}", *self._describe_other_nodes())
+        flag = " --surge" if self._options.surge else ""
+        return (f"run `unmoor drain {name}{flag}` to {advice}", *self._describe_other_nodes())
 
     def _describe_other_nodes(self) -> tuple[str, ...]:
         """Return a line each for the nodes already drained and those not started."""
@@ -319,7 +334,10 @@ async def _dry_run(options: DrainCliOptions) -> bool:
     clock = SystemClock()
     async with connect(options.kubeconfig, options.context, clock) as api:
         options = await _resolve_selector(api, options)
-        results = [await dry_run_drain(api, name, clock.now()) for name in options.nodes]
+        results = [
+            await dry_run_drain(api, name, clock.now(), surge=options.surge)
+            for name in options.nodes
+        ]
     for result in results:
         if options.output == "json":
             print_json(msgspec.to_builtins(result))
@@ -336,6 +354,7 @@ def _print_dry_run(result: NodeDryRun) -> None:
     terminal.echo(f"node/{result.node} {cordon_state}")
     width = max((len(pod.pod) for pod in result.pods), default=0)
     labels = {"evicted": "would evict", "awaited": "would await", "held": "blocked"}
+    labels["surged"] = "would surge"
     for pod in result.pods:
         action = labels.get(pod.action, pod.action)
         terminal.echo(f"  {action:<11} {pod.pod:<{width}}  {pod.reason}")

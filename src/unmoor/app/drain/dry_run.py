@@ -18,8 +18,11 @@ from typing import TypeVar
 import msgspec
 
 from unmoor.analysis.explain import outage
+from unmoor.app.drain import surges
 from unmoor.app.errors import Failure
 from unmoor.engine.pods.replacement import OWNER_KINDS, describe_pinned_node
+from unmoor.model.config.parsers import ALL
+from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
@@ -32,7 +35,7 @@ from unmoor.policy import pods
 from unmoor.policy.disruption import pdb_deadlock
 from unmoor.policy.disruption.job_failure import describe_job_failure
 from unmoor.policy.rescheduling.prediction import may_deadlock
-from unmoor.policy.termination import drain, drain_warnings
+from unmoor.policy.termination import drain, drain_warnings, surge_eligibility
 from unmoor.runtime.ports import Api, ApiError, Query, Undecodable
 
 T = TypeVar("T")
@@ -44,8 +47,8 @@ PAGE_SIZE = 500
 class PodDryRun(msgspec.Struct, frozen=True, kw_only=True):
     """The prediction for one pod.
 
-    ``action`` is "evicted", "held" (its eviction is blocked), "awaited" (the drain waits for it
-    without evicting it) or "stays".
+    ``action`` is "evicted", "surged" (its replacement starts first), "held" (its eviction is
+    blocked), "awaited" (the drain waits for it without evicting it) or "stays".
     """
 
     pod: str
@@ -67,12 +70,16 @@ class NodeDryRun(msgspec.Struct, frozen=True, kw_only=True):
         return all(pod.action != "held" for pod in self.pods)
 
 
-async def dry_run_drain(api: Api, name: str, moment: Moment) -> NodeDryRun:
+async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = False) -> NodeDryRun:
     """Predict the drain of one node. Raises Failure if it does not exist."""
     node = await get_node(api, name)
     on_node, broken = await _list_all(api, PODS, Query(fields=f"spec.nodeName={name}"))
     pdbs, _ = await _list_all(api, PDBS, Query())
     view = View.from_objects(node, *on_node, *pdbs)
+    if surge:
+        await surges.check_access(api)
+        others = [obj for kind in surges.KINDS for obj in (await _list_all(api, kind, Query()))[0]]
+        view = View.from_objects(node, *on_node, *pdbs, *others, settings=Settings(surge=ALL))
     semaphore = asyncio.Semaphore(MAX_CONCURRENT_EVICTIONS)
     evicted = pods.filter_evictable(view.pods_on(name), moment, pods.get_stuck_timeouts(view))
     deadlocked = pdb_deadlock.find_deadlocked_pdbs(evicted, partial(drain.get_pdbs, view))
@@ -84,7 +91,7 @@ async def dry_run_drain(api: Api, name: str, moment: Moment) -> NodeDryRun:
         if stalled and result.action == "evicted":
             reason = pdb_deadlock.describe_deadlock(stalled[0])
             return PodDryRun(pod=result.pod, action="held", reason=reason)
-        return result
+        return _apply_surge(view, pod, result)
 
     predictions = await asyncio.gather(*(predict(pod) for pod in view.pods_on(name)))
     unreadable = [
@@ -103,6 +110,23 @@ async def dry_run_drain(api: Api, name: str, moment: Moment) -> NodeDryRun:
         + _describe_limiting_pdbs(view, view.pods_on(name), moment)
         + _describe_topology_risk(view, name)
         + await _describe_lost_pods(api, evicted),
+    )
+
+
+def _apply_surge(view: View, pod: Pod, result: PodDryRun) -> PodDryRun:
+    decision = surge_eligibility.decide(view, pod) if result.action in {"evicted", "held"} else None
+    if decision is None:
+        return result
+    if decision.obstacle:
+        reason = f"{result.reason}; it cannot surge: {decision.obstacle}"
+        action = "held" if decision.keeps_node else result.action
+        return PodDryRun(pod=result.pod, action=action, reason=reason)
+    pdbs = drain.get_pdbs(view, pod)
+    is_held = result.action == "held"
+    if is_held and not (len(pdbs) == 1 and surge_eligibility.passes_pdb(view, pod, pdbs[0])):
+        return result
+    return PodDryRun(
+        pod=result.pod, action="surged", reason="evicted once its replacement is ready"
     )
 
 

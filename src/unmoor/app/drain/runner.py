@@ -2,7 +2,8 @@
 
 Each node gets its own watches (the node, its pods, all PDBs), store and loop. A voluntary drain
 watches all nodes, pods and their owners instead, to keep one replica of each workload ready.
-Nothing is labelled, deleted or terminated. A node that is not fully drained stays cordoned: some
+So does a drain with surges, which restores its released pods whenever it ends early.
+No node is labelled, deleted or terminated. A node that is not fully drained stays cordoned: some
 pods may have moved already, and the user must decide how to continue.
 """
 
@@ -16,9 +17,11 @@ from random import Random
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from unmoor.analysis.explain import outage
 from unmoor.app.api_availability import ApiAvailabilityMonitor
+from unmoor.app.drain import surges
 from unmoor.app.errors import Failure
 from unmoor.app.observability.logging import Deduplicator
 from unmoor.lifecycle.effects import Patch
@@ -26,7 +29,6 @@ from unmoor.lifecycle.step import Step
 from unmoor.lifecycle.termination import drain
 from unmoor.lifecycle.termination.events import describe_stuck_pod
 from unmoor.lifecycle.termination.eviction import Memory
-from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.kinds import NODES, PDBS, PODS, REPLICA_SETS, STATEFUL_SETS, Resource
 from unmoor.model.moment import Moment
@@ -45,6 +47,7 @@ from unmoor.runtime.reconcile.loop import InlineExecutor, ReconcileLoop
 from unmoor.runtime.reconcile.reconciler import Reconciler, WatchSpec
 from unmoor.runtime.trace import StepRecord, Trace, format_trace
 
+RESTORE_TIMEOUT_S = 10.0
 PERMANENT_ERRORS = frozenset({ProblemKind.FORBIDDEN, ProblemKind.INVALID})
 """Errors that a retry of the patch cannot fix."""
 BLOCKING_REASONS = frozenset(
@@ -116,6 +119,7 @@ class NodeDrainer:
         self._abort_reason = abort_reason
         self._store = Store()
         self._moved_owners: tuple[MovedOwner, ...] | None = None
+        self._surges = False
         self._trace = Trace()
         self._deduplicator = Deduplicator()
         self._warnings: dict[DrainWarning, tuple[str, ...]] = {}
@@ -132,10 +136,18 @@ class NodeDrainer:
         ``moved`` are the owners of the node's pods. Call this before ``run``.
         """
         self._moved_owners = tuple(moved)
-        self._store.configure(Settings(last_replica_wait_s=wait_s))
+        self._store.configure(replace(self._store.settings, last_replica_wait_s=wait_s))
+
+    def enable_surges(self, scope: str, timeout_s: float) -> None:
+        """Start replacements first, as ``unmoor.surge: SCOPE`` does. Call this before ``run``."""
+        self._surges, settings = True, self._store.settings
+        timing = replace(settings.timing, surge_timeout_s=timeout_s)
+        self._store.configure(replace(settings, surge=scope, timing=timing))
 
     async def run(self, *, deadline_s: float | None, timeout_s: float | None) -> DrainResult:
         """Drain the node; return when it is drained, has failed or has timed out."""
+        if self._surges:
+            await surges.check_access(self._ports.api)
         self._started = self._ports.clock.now()
         at = None if deadline_s is None else self._started.plus(deadline_s)
         loop_task = asyncio.create_task(self._run_loop(DrainDeadline(at=at, length_s=deadline_s)))
@@ -147,8 +159,20 @@ class NodeDrainer:
             is_drained = self._finished.result() if self._finished.done() else False
         finally:
             loop_task.cancel()
+            if self._surges and self.may_have_written:
+                await self._restore_pods(loop_task)
         await asyncio.wait({loop_task})
         return self.current_result(is_drained=is_drained)
+
+    async def _restore_pods(self, loop_task: asyncio.Task[None]) -> None:
+        await asyncio.wait({loop_task})
+        try:
+            async with asyncio.timeout(RESTORE_TIMEOUT_S):
+                notes = await surges.restore_pods(self._ports.api, self.node)
+        except TimeoutError:
+            notes = [f"a pod may still be released; run `unmoor drain --surge {self.node}` again"]
+        for note in notes:
+            self._emit("note", note)
 
     def current_result(self, *, is_drained: bool = False) -> DrainResult:
         """Return the result so far; also valid while the drain is running."""
@@ -187,6 +211,8 @@ class NodeDrainer:
         watched: tuple[Resource[Any], ...] = (NODES, PODS, PDBS)
         if self._moved_owners is not None:
             watched, queries = (*watched, REPLICA_SETS, STATEFUL_SETS), {}
+        if self._surges:
+            watched, queries = tuple(dict.fromkeys((*watched, *surges.KINDS))), {}
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(informer.run(watched, queries))
             await informer.wait_synced()
@@ -199,7 +225,7 @@ class NodeDrainer:
             WatchSpec(resource.kind, lambda _view, _old, _new: (self.node,))
             for resource in (NODES, PODS, PDBS)
         )
-        reconcile = drain.manual_drain_step(deadline, self._moved_owners)
+        reconcile = drain.manual_drain_step(deadline, self._moved_owners, surges=self._surges)
 
         def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
             if reason := self._abort_reason(view, moment):
@@ -248,7 +274,7 @@ class NodeDrainer:
         for outcome in record.outcomes:
             if isinstance(outcome.effect, Patch) and outcome.problem is not None:
                 problem = outcome.problem
-                if problem.kind in PERMANENT_ERRORS:
+                if problem.kind in PERMANENT_ERRORS and outcome.effect.ref.kind == NODES.kind:
                     self._fail(f"cannot cordon node/{self.node}: {problem.message}")
         was_cordoned, self.is_cordoned = self.is_cordoned, is_cordoned
         if is_cordoned and not was_cordoned:
@@ -306,6 +332,10 @@ class NodeDrainer:
             self._finish(is_drained=True)
         elif is_about_node and verdict.reason is Reason.DRAIN_DEADLINE:
             self._finish(is_drained=False)
+        elif verdict.reason is Reason.SURGE_FAILED:
+            self._finish(is_drained=False, reason=verdict.message)
+        elif verdict.reason in {Reason.SURGING, Reason.SURGE_SKIPPED}:
+            self._emit_note_once(verdict.message, verdict.message)
         elif verdict.reason not in ROUTINE_REASONS:
             owner = verdict.evidence.get("owner", "")
             self._emit_note_once((verdict.subject, verdict.reason, owner), verdict.message)

@@ -218,9 +218,10 @@ _VERBATIM_ANNOTATIONS = {
     names.REPLACED_TYPES,
     names.LAST_POD_EVENT,
     names.OBSERVE,
+    names.SURGE_SINCE,
     names.VOLUNTARY_DISRUPTION,
 }
-_FLAG_OR_NUMBER = re.compile(r"true|false|on-completion|Never|-?[0-9]{1,10}(\.[0-9]+)?")
+_FLAG_OR_NUMBER = re.compile(r"true|false|best-effort|on-completion|Never|-?[0-9]{1,10}(\.[0-9]+)?")
 _AWS_ID = re.compile(r"\s*((?:subnet|sg|ami)-)([0-9a-z]+)\s*")
 _ORDINAL = re.compile(r"-[0-9]+(?=-|$)")
 _TAG_MAPS = ("tags", "subnetSelector", "securityGroupSelector", "amiSelector")
@@ -297,6 +298,8 @@ class Anonymizer:
             result["metadata"]["name"] = name
         if kind in {"Pod", "Node"} and (conditions := result.get("status", {}).get("conditions")):
             conditions[:] = [c for c in conditions if _STANDARD_CONDITION.fullmatch(c["type"])]
+        if kind == "Service" and (selector := body.get("spec", {}).get("selector")):
+            result["spec"]["selector"] = self._labels(selector)
         # Storage driver names are kept, although these fields hold object names elsewhere.
         if kind == "StorageClass":
             result["provisioner"] = body.get("provisioner", "")

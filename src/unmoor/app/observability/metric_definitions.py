@@ -288,6 +288,8 @@ UNMOOR_METRICS = (
         "volumes_force_detached_total",
         "Mounted volumes force-detached from a lost node without the out-of-service taint.",
     ),
+    _counter("surges_started_total", "Pods released so that their replacement starts first."),
+    _counter("surges_undone_total", "Released pods that were returned to their ReplicaSet."),
     _counter(
         "last_replica_waits_total",
         "Pods whose eviction waited for another replica of their workload to be ready.",

@@ -87,6 +87,8 @@ BLOCKING_REASONS = {
     Reason.RUNNING_WORK,
     Reason.GANG,
     Reason.OTHER_SCHEDULER,
+    Reason.SURGE_BLOCKED,
+    Reason.SURGE_FAILED,
     Reason.REPLICAS_LOST,
     Reason.PAUSED,
     Reason.NODE_POOL_CONSTRAINT,

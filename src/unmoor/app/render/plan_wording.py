@@ -66,6 +66,8 @@ REASON_PHRASES: dict[str, str] = {
     Reason.CIRCUIT_BREAKER_OPEN: "a circuit breaker is open",
     Reason.PAUSED: "disruption is paused",
     Reason.OBSERVED: "unmoor only observes",
+    Reason.SURGE_BLOCKED: "a pod cannot surge yet",
+    Reason.SURGE_FAILED: "the surge of a pod has failed",
     Reason.OTHER_SCHEDULER: "a pod uses a scheduler that is not simulated",
     Reason.UNREADABLE_POD: "a pod cannot be read",
     Reason.REPLICAS_LOST: "pods that were evicted earlier have not come back",

@@ -21,7 +21,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import do_not_disrupt
-from unmoor.policy.termination import drain, last_replica
+from unmoor.policy.termination import drain, last_replica, surge
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.controller import Key
 from unmoor.sim.controllers.replay import workload_uid
@@ -85,7 +85,7 @@ class ViolationWatcher:
             self._record(pod, kind, message)
 
     def _check_removal(self, pod: Pod, *, is_eviction: bool) -> Iterator[tuple[ViolationKind, str]]:
-        view, owner = self._view, pod.metadata.controller
+        view = self._view
         node_claim = view.node_claim_for_node(node) if (node := view.node(pod.node_name)) else None
         origin = node_claim.origin if node_claim else Origin.PROVISIONER
         if blocker := do_not_disrupt.get_pod_protection(pod, self._env.clock.now(), origin):
@@ -96,7 +96,16 @@ class ViolationWatcher:
                     ViolationKind.PDB,
                     f"deleted while PodDisruptionBudget {pdb.name} allowed none",
                 )
-        if owner is None:
+        yield from self._check_availability(pod)
+
+    def _check_availability(self, pod: Pod) -> Iterator[tuple[ViolationKind, str]]:
+        view, owner = self._view, pod.metadata.controller
+        if pod.is_released:
+            replica_sets = surge.list_replica_sets(view, pod)
+            replicas = (p for rs in replica_sets for p in view.pods_owned_by(rs.uid))
+            if not any(p.is_ready and p.uid not in self.removed for p in replicas):
+                yield ViolationKind.WORKLOAD_DOWN, "its surge ended without another ready pod"
+        elif owner is None:
             yield ViolationKind.BARE_POD, "no controller recreates it"
         elif pod.is_ready and not any(
             sibling.is_ready and not sibling.is_deleting and sibling.uid not in self.removed

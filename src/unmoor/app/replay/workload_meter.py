@@ -49,7 +49,9 @@ class WorkloadMeter:
         self._used_nodes = {name for _, name in store.all(kinds.NODES)}
         self._unreplaced: defaultdict[str, list[tuple[float, Key]]] = defaultdict(list)
         self._ready: defaultdict[str, set[str]] = defaultdict(set)
-        self._workload_names: dict[str, str] = {}
+        self._workloads: dict[str, Workload] = {}
+        """The workload of each ready pod, by UID. A released pod no longer names it."""
+        self._released: set[str] = set()
         self._replicated: set[str] = set()
         self._down_since: dict[str, tuple[float, bool]] = {}
         self._outages: list[tuple[str, float, bool]] = []
@@ -107,6 +109,9 @@ class WorkloadMeter:
             self.evicted.add(pod.uid)
             if owner is not None:
                 self._unreplaced[owner.uid].append((now_s, self.origins.get(pod.key, pod.key)))
+        elif pod.is_released and owner is not None and pod.uid not in self._released:
+            self._released.add(pod.uid)
+            self._unreplaced[owner.uid].append((now_s, self.origins.get(pod.key, pod.key)))
         elif is_new and owner is not None and owner.uid in self._unreplaced:
             evictions = self._unreplaced.pop(owner.uid)
             if recent := [e for e in evictions if now_s - e[0] <= REPLACEMENT_WINDOW_S]:
@@ -115,18 +120,18 @@ class WorkloadMeter:
 
     def _track_readiness(self, pod: Pod, *, is_ready: bool) -> None:
         now_s = self._clock.now().mono
-        if is_ready == (pod.uid in self._workload_names):
+        if is_ready == (pod.uid in self._workloads):
             return
-        workload = get_workload(self._store, pod)
+        workload = get_workload(self._store, pod) or self._workloads.get(pod.uid)
         if is_ready and workload is not None:
-            name = self._workload_names[pod.uid] = str(workload)
+            self._workloads[pod.uid], name = workload, str(workload)
             self._ready[name].add(pod.uid)
             if len(self._ready[name]) > 1:
                 self._replicated.add(name)
             if outage := self._down_since.pop(name, None):
                 self._outages.append((name, now_s - outage[0], outage[1]))
         elif workload is not None:
-            name = self._workload_names.pop(pod.uid)
+            name = str(self._workloads.pop(pod.uid))
             self._ready[name].discard(pod.uid)
             if not self._ready[name] and (replicas := self._count_replicas(workload)):
                 self._down_since[name] = (now_s, replicas > 1)

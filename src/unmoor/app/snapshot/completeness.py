@@ -38,7 +38,7 @@ OPTIONAL_KINDS = {
     "VolumeAttachment": "volumes that are still attached",
     "ReplicaSet": "replica counts and pod templates",
     "StatefulSet": "replica counts and pod templates",
-    "Deployment": "replica counts",
+    "Deployment": "replica counts, and which pods can surge",
     "Job": "which jobs have finished, and which an eviction would fail",
     "AWSNodeTemplate": "the disks, images and zones of new nodes",
     "EC2NodeClass": "the kubelet settings, disks, images and zones of new nodes",

@@ -21,6 +21,7 @@ from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, Leas
 from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions, Query
 
 ORDER: tuple[Resource[Any], ...] = (
+    kinds.PODS,
     kinds.NODES,
     kinds.MACHINES,
     kinds.NODE_CLAIMS,
@@ -41,6 +42,12 @@ class UninstallEntry(msgspec.Struct, frozen=True):
     object: str
     changes: tuple[str, ...]
     stays: tuple[str, ...]
+
+
+def _describe(resource: Resource[Any], body: JSON) -> str:
+    meta = body["metadata"]
+    scope = f" -n {meta['namespace']}" if resource.is_namespaced else ""
+    return f"{resource.kind.lower()}/{meta['name']}{scope}"
 
 
 class Uninstaller:
@@ -91,7 +98,7 @@ class Uninstaller:
             bodies = leftovers.objects[resource.kind]
             for count, body in enumerate(bodies, start=1):
                 self._progress(f"{resource.plural}: {count:,} of {len(bodies):,}")
-                subject = f"{resource.kind.lower()}/{body['metadata']['name']}"
+                subject = _describe(resource, body)
                 if dry_run:
                     finding = leftovers.examine(resource.kind, body, self._clock.now().wall)
                 else:
@@ -120,9 +127,9 @@ class Uninstaller:
 
     async def _clean(self, leftovers: Leftovers, resource: Resource[Any], body: JSON) -> Finding:
         """Patch the object as it was read. If it has changed since, read it and decide again."""
-        ref = resource.ref(body["metadata"]["name"])
+        ref = resource.ref(body["metadata"]["name"], body["metadata"].get("namespace", ""))
         subresource = "status" if resource is kinds.DISRUPTIONS else ""
-        subject = f"{resource.kind.lower()}/{ref.name}"
+        subject = _describe(resource, body)
         try:
             for _ in range(MAX_ATTEMPTS):
                 finding = leftovers.examine(resource.kind, body, self._clock.now().wall)
@@ -150,6 +157,9 @@ class Uninstaller:
 
     async def _read(self, *, keeps_finalizers: bool) -> Leftovers:
         objects = {resource.kind: await self._list(resource) for resource in ORDER}
+        objects[kinds.REPLICA_SETS.kind] = (
+            await self._list(kinds.REPLICA_SETS) if objects[kinds.PODS.kind] else []
+        )
         leftovers = Leftovers(objects, keeps_finalizers=keeps_finalizers)
         for claim in leftovers.claims:
             is_replacement = names.REPLACEMENT_FOR in handover.get_annotations(claim)
@@ -163,11 +173,13 @@ class Uninstaller:
 
     async def _list(self, resource: Resource[Any]) -> list[JSON]:
         items: list[JSON] = []
-        token = ""
+        token, query = "", Query(labels=names.SURGING if resource is kinds.PODS else "")
         while True:
             self._progress(f"reading {resource.plural}: {len(items):,}")
             try:
-                page = await self._api.list(resource.raw(), limit=PAGE_SIZE, continue_token=token)
+                page = await self._api.list(
+                    resource.raw(), query, limit=PAGE_SIZE, continue_token=token
+                )
             except ApiError as error:
                 if error.code == HTTPStatus.NOT_FOUND and resource.group:
                     self._unserved.add(resource.kind)

@@ -14,7 +14,7 @@ from unmoor.lifecycle.beside.objections import check_node
 from unmoor.lifecycle.disruption import events, replacements
 from unmoor.lifecycle.effects import Delete, MetricSample, Publish, announce_drain
 from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination import drain
+from unmoor.lifecycle.termination import drain, surge
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
@@ -32,9 +32,14 @@ OPTIONS = drain.DrainOptions(method=Method.TERMINATION, excludes_from_load_balan
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     """Drain the node named ``key``. The orchestrator excludes a node whose drain must stop."""
-    node = view.node(key)
-    command = view.disruption(node.disruption) if node else None
-    if node is None or command is None or not command.is_running:
+    if (node := view.node(key)) is None:
+        return Step()
+    return join(_drain(view, node, memory, moment), surge.undo_abandoned(view, node, moment))
+
+
+def _drain(view: View, node: Node, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    command = view.disruption(node.disruption)
+    if command is None or not command.is_running:
         return Step()
     if ownership.is_being_removed(view, node):
         early = _report_early_deletion(view, command, node, moment)
@@ -59,7 +64,9 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         return progress.step
     # A finished StatefulSet pod still counts as demand for Karpenter while its object exists.
     timeouts = pods.get_stuck_timeouts(view)
-    terminating = (p for p in view.pods_on(key) if p.is_deleting and not p.is_daemon_or_static)
+    terminating = (
+        p for p in view.pods_on(node.name) if p.is_deleting and not p.is_daemon_or_static
+    )
     if any(pod.is_terminal and not timeouts.is_stuck(pod, moment) for pod in terminating):
         return Step(memory=progress.memory, wake_at=poll_at)
     return join(progress.step, _delete_claim(view, command, node, claim))

@@ -19,7 +19,7 @@ from unmoor.policy.beside import permission
 from unmoor.policy.disruption import do_not_disrupt, zonal_shift
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods.registry import get_method
-from unmoor.policy.termination import forced_drain
+from unmoor.policy.termination import forced_drain, surge
 from unmoor.policy.verdict import Reason, Verdict
 
 
@@ -27,7 +27,7 @@ def check_node(view: View, command: Disruption, node: Node, moment: Moment) -> V
     """Return why the command must keep a node whose claim it has not deleted yet, or None."""
     cause = next(filter(None, _list_objections(view, command, node, moment)), "")
     if not cause:
-        return None
+        return surge.check_node(view, command, node, moment)
     pool = view.node_pool(node.node_pool_name)
     is_released = pool is not None and names.ADOPTED not in pool.metadata.annotations
     return Verdict(

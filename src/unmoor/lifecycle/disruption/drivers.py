@@ -17,6 +17,7 @@ from unmoor.lifecycle.effects import (
     AnyEffect,
     MetricSample,
     Patch,
+    announce_drain,
     cordon,
     delete_node,
     taint_disrupted,
@@ -26,7 +27,7 @@ from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
 from unmoor.lifecycle.step import Step, join
 from unmoor.model.core.meta import Object
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import Disruption, ReplacementSpec
+from unmoor.model.disruption import Disruption, DisruptionPhase, ReplacementSpec
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
@@ -34,15 +35,20 @@ from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import modes
 from unmoor.policy.beside import limits
+from unmoor.policy.disruption import do_not_disrupt
 from unmoor.policy.provisioning import reservations
+from unmoor.policy.termination import surge, surge_eligibility
 from unmoor.policy.verdict import Verdict
 
 
 class NodeDriver(Protocol):
     """Each ``check_`` method returns the reason why the command cannot go on, if there is one."""
 
-    drains_before_deleting: bool
-    """Whether pods are evicted while the node still exists, so that a drain can be cancelled."""
+    def drains_before_deleting(self, view: View, command: Disruption, node: Node) -> bool:
+        """Return whether pods are evicted before the deletion, so the drain can be cancelled."""
+
+    def may_cancel_drains(self, view: View) -> bool:
+        """Return whether ``drains_before_deleting`` may hold for any node."""
 
     def mark(self, node: Node, command: Disruption, cause: str) -> Patch:
         """Keep new pods off the node, and set the disruption annotation in the same patch."""
@@ -92,9 +98,16 @@ class NodeDriver(Protocol):
 
 
 class StandaloneDriver(NodeDriver):
-    """Cordons a node and then deletes it. The termination controller drains it."""
+    """Cordons a node and then deletes it. The termination controller drains it.
 
-    drains_before_deleting = False
+    A deletion cannot be undone, so it waits for the surges on the node.
+    """
+
+    def drains_before_deleting(self, view: View, command: Disruption, node: Node) -> bool:
+        return surge.delays_deletion(view, command, node)
+
+    def may_cancel_drains(self, view: View) -> bool:
+        return surge_eligibility.is_possible(view)
 
     def mark(self, node: Node, command: Disruption, cause: str) -> Patch:
         return cordon(node, disruption=command.name, cause=cause)
@@ -102,7 +115,12 @@ class StandaloneDriver(NodeDriver):
     def check_node(
         self, view: View, command: Disruption, node: Node, moment: Moment
     ) -> Verdict | None:
-        return None
+        if command.phase is not DisruptionPhase.DELETING:
+            return None
+        is_surging = surge.delays_deletion(view, command, node)
+        if is_surging and (cause := do_not_disrupt.describe_protection(view, node, moment)):
+            return events.kept_verdict(command, node, cause)
+        return surge.check_node(view, command, node, moment)
 
     def find_over_limits(
         self, view: View, command: Disruption, pending: Sequence[ReplacementSpec]
@@ -148,6 +166,9 @@ class StandaloneDriver(NodeDriver):
         return False
 
     def delete(self, view: View, command: Disruption, node: Node) -> tuple[AnyEffect, ...]:
+        if surge.delays_deletion(view, command, node):
+            announcement = announce_drain(node, cause=f"{command.name}: announcing the drain")
+            return (announcement,) if announcement else ()
         labels = {"reason": command.action, "provisioner": node.node_pool_name}
         count = (MetricSample("machines_terminated", labels),)
         cause = f"{command.name}: {command.spec.reason}"
@@ -167,7 +188,11 @@ class BesideDriver(NodeDriver):
     ``beside/drain.py`` drains each node and then deletes its NodeClaim.
     """
 
-    drains_before_deleting = True
+    def drains_before_deleting(self, view: View, command: Disruption, node: Node) -> bool:
+        return True
+
+    def may_cancel_drains(self, view: View) -> bool:
+        return True
 
     def mark(self, node: Node, command: Disruption, cause: str) -> Patch:
         return taint_disrupted(node, command.name, cause=cause)

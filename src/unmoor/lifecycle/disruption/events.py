@@ -173,6 +173,7 @@ _EXCLUSION_REASONS = {
     Reason.CANCELLED_BY_UNCORDON: ExclusionReason.UNCORDONED,
     Reason.NODE_UPDATE_REJECTED: ExclusionReason.WRITE_REFUSED,
     Reason.REPLACEMENT_FAILED: ExclusionReason.REPLACEMENT_FAILED,
+    Reason.SURGE_FAILED: ExclusionReason.SURGE_FAILED,
 }
 """Maps a verdict's reason to an exclusion reason. Each of these starts a cooldown for the node."""
 
@@ -200,6 +201,17 @@ def replacement_lost_verdict(command: Disruption, node: Node, cause: str) -> Ver
         method=get_method(command),
         reason=Reason.REPLACEMENT_FAILED,
         message=f"{command.name} continues without this node: {cause}",
+        evidence={"disruption": command.name},
+        event="DeprovisioningCancelled",
+    )
+
+
+def kept_verdict(command: Disruption, node: Node, cause: str) -> Verdict:
+    return Verdict(
+        subject=object_ref(node),
+        method=get_method(command),
+        reason=Reason.VALIDATION_FAILED,
+        message=f"{command.name} keeps node {node.name}: {cause}",
         evidence={"disruption": command.name},
         event="DeprovisioningCancelled",
     )

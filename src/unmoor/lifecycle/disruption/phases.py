@@ -16,6 +16,7 @@ the command, it is cancelled.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, NamedTuple, TypeAlias, assert_never
 
 import msgspec
@@ -409,8 +410,8 @@ def _unmarked(nodes: Sequence[Node], command: Disruption) -> tuple[Node, ...]:
 
 
 def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Moment) -> Situation:
-    is_cancellable = get_driver(view).drains_before_deleting
-    if (command.unreplaced_uids or is_cancellable) and not command.nodes:
+    driver = get_driver(view)
+    if not command.nodes and (command.unreplaced_uids or driver.may_cancel_drains(view)):
         return NoCandidatesLeft()
     nodes = stall.list_remaining_nodes(view, command)
     if not nodes:
@@ -425,8 +426,9 @@ def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Mom
     verdicts = [check_still_removable(view, command, node) for node in remaining]
     if blocked := tuple(verdict for verdict in verdicts if verdict is not None):
         return ExcludingNodes(blocked)
+    is_cancellable = partial(driver.drains_before_deleting, view, command)
     undeleted = tuple(
-        node for node in remaining if is_cancellable or node.uid not in memory.writing_uids
+        node for node in remaining if node.uid not in memory.writing_uids or is_cancellable(node)
     )
     # A replacement can be interrupted after it was ready, and the pods would then have no node.
     if undeleted and (cause := replacements.describe_lost(view, command)):

@@ -28,7 +28,7 @@ from unmoor.lifecycle.effects import (
     remove_finalizer,
 )
 from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination import drain, volume_detach
+from unmoor.lifecycle.termination import drain, surge, volume_detach
 from unmoor.lifecycle.termination.eviction import Memory, memory_for_node
 from unmoor.model import names
 from unmoor.model.core.node import Node
@@ -38,11 +38,13 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import do_not_disrupt
 from unmoor.policy.managed_by import is_managed_scheme
 from unmoor.policy.node_heartbeat import find_liveness_evidence
 from unmoor.policy.ownership import explain_unmanaged_node, is_managed_node, is_managed_node_claim
 from unmoor.policy.shutdown.non_graceful import format_items
-from unmoor.policy.termination import forced_drain
+from unmoor.policy.termination import forced_drain, last_replica
+from unmoor.policy.termination import surge as surge_policy
 from unmoor.policy.termination.drain import find_deadline
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -194,10 +196,32 @@ def drain_options(view: View, node: Node) -> drain.DrainOptions:
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    step, node = _reconcile_phase(view, key, memory, moment), view.node(key)
+    return step if node is None else join(step, surge.undo_abandoned(view, node, moment))
+
+
+def _drain_for_surge(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Drain a command's node until its surges are done. Only then does the command delete it."""
+    node = view.node(key)
+    command = last_replica.get_draining_command(view, node) if node else None
+    if node is None or command is None or not node.has_drain_signal:
+        return Step()
+    # The orchestrator is about to release or delete the node, but may be busy with a search.
+    if (
+        not (node.is_cordoned and surge_policy.delays_deletion(view, command, node))
+        or surge_policy.check_node(view, command, node, moment)
+        or do_not_disrupt.describe_protection(view, node, moment)
+    ):
+        return Step(memory=memory, wake_at=moment.after(view.settings.timing.drain_poll_interval_s))
+    options = drain.DrainOptions(method=Method.TERMINATION, excludes_from_load_balancers=True)
+    return drain.reconcile(view, node, options, memory, moment).step
+
+
+def _reconcile_phase(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     phase = determine_phase(view, key, memory, moment)
     match phase:
         case NodeIgnored():
-            return Step()
+            return _drain_for_surge(view, key, memory, moment)
         case UnmanagedNode(node):
             return _report(view, node, _unmanaged_verdict(view, node), memory, moment)
         case InstanceGone(node):

@@ -20,7 +20,7 @@ from unmoor.lifecycle import event_dedupe, live_reads
 from unmoor.lifecycle.effects import AnyEffect, Delete, cordon, publish_all
 from unmoor.lifecycle.rejected_writes import check_rejected_write
 from unmoor.lifecycle.step import Step, join, report_step
-from unmoor.lifecycle.termination import events, eviction, replica_wait
+from unmoor.lifecycle.termination import events, eviction, replica_wait, surge
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
 from unmoor.model.core import taint
@@ -52,6 +52,8 @@ class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
     deadline: DrainDeadline = DrainDeadline()
     moved: tuple[MovedOwner, ...] | None = None
     """The owners of the node's pods, if the drain is voluntary although it has no Disruption."""
+    surges: bool = False
+    """Pods may surge although the drain has no Disruption."""
     is_node_claim: bool = False
     """The node is terminated as in Karpenter v1: it gets the disrupted taint, and pods with
     ``karpenter.sh/do-not-disrupt`` stay until the deadline is near.
@@ -375,12 +377,8 @@ def _evict(
     plan = _select_evictions(view, node, plan, memory, left_s, moment)
     if options.is_forced:
         plan = _bypass_pdbs(view, plan, left_s)
-    wait_step = Step(memory=memory)
-    command = last_replica.get_draining_command(view, node)
-    if (moved := options.moved if command is None else command.moved) is not None:
-        voluntary = replica_wait.VoluntaryDrain(node, options.method, moved, left_s)
-        plan, wait_step = replica_wait.keep_last_replicas(view, voluntary, plan, memory, moment)
-        memory = wait_step.memory or memory
+    plan, wait_step = _keep_serving(view, node, options, plan, memory, moment)
+    memory = wait_step.memory or memory
     read_step: Step[Memory] | None = None
     if memory.deadline_passed_at is None and left_s is not None and left_s <= 0:
         # Pods that the watch missed must be deleted too.
@@ -406,6 +404,7 @@ def _evict(
     step = Step(
         effects=(
             *evicts.effects,
+            *wait_step.effects,
             *(delete for delete, _ in deletions),
             *publish_all(verdicts, events.MAX_POD_EVENTS_PER_STEP + MAX_LISTED_NAMES),
         ),
@@ -415,6 +414,23 @@ def _evict(
         metrics=wait_step.metrics,
     )
     return _to_progress(step if read_step is None else join(step, read_step), observed)
+
+
+def _keep_serving(
+    view: View, node: Node, options: DrainOptions, plan: DrainPlan, memory: Memory, moment: Moment
+) -> tuple[DrainPlan, Step[Memory]]:
+    """In a voluntary drain, put off the evictions that would take a workload down."""
+    command, step = last_replica.get_draining_command(view, node), Step(memory=memory)
+    moved = options.moved if command is None else command.moved
+    left_s = options.deadline.get_remaining_s(moment.wall)
+    voluntary = replica_wait.VoluntaryDrain(node, options.method, moved or (), left_s)
+    if command is not None or options.surges:
+        plan, surge_step = surge.start_before_evicting(view, voluntary, plan, moment)
+        step = join(step, surge_step)
+    if moved is not None:
+        plan, wait_step = replica_wait.keep_last_replicas(view, voluntary, plan, memory, moment)
+        step = join(step, wait_step)
+    return plan, step
 
 
 def _select_evictions(
@@ -465,9 +481,12 @@ def _drained(verdict: Verdict, observed: eviction.EvictionUpdate) -> DrainProgre
 
 
 def manual_drain_step(
-    deadline: DrainDeadline = DrainDeadline(), moved: tuple[MovedOwner, ...] | None = None
+    deadline: DrainDeadline = DrainDeadline(),
+    moved: tuple[MovedOwner, ...] | None = None,
+    *,
+    surges: bool = False,
 ) -> Callable[[View, str, Memory | None, Moment], Step[Memory]]:
-    options = DrainOptions(deadline=deadline, moved=moved)
+    options = DrainOptions(deadline=deadline, moved=moved, surges=surges)
 
     def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
         node = view.node(key)

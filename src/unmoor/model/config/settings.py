@@ -154,6 +154,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "how long a command keeps the last ready pod of a workload with several replicas, until "
         "another one is ready; off: not at all",
     ] = 300.0
+    surge: Annotated[
+        str,
+        "unmoor.surge",
+        parsers.choice_parser(("annotated", parsers.ALL)),
+        "which pods are replaced before their eviction; annotated: those with unmoor.dev/surge; "
+        "all: also every single replica that can be",
+    ] = "annotated"
     equivalent_schedulers: Annotated[
         tuple[str, ...],
         "unmoor.equivalentSchedulers",

@@ -52,6 +52,9 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
         float,
         "a replacement pod still Unschedulable this long after the drain is considered not to fit",
     ] = 15.0
+    surge_timeout_s: Annotated[
+        float, "how long a surge waits for the new pod before the old one is restored"
+    ] = 10 * MINUTE
     drain_stall_timeout_s: Annotated[
         float, "a command whose drain makes no progress for this long lets other commands start"
     ] = 10 * MINUTE

@@ -62,8 +62,13 @@ class Node(Object):
     @property
     def has_command_marks(self) -> bool:
         """Whether the node has a taint or label that a command sets beside Karpenter."""
-        has_signal = self.has_drain_label or any(map(is_drain_signal, self.spec.taints))
+        has_signal = self.has_drain_label or self.has_drain_signal
         return has_signal or self.has_disrupted_taint
+
+    @property
+    def has_drain_signal(self) -> bool:
+        """Whether a command has announced that it drains the node before deleting it."""
+        return bool(self.spec.taints) and any(map(is_drain_signal, self.spec.taints))
 
     def has_taint(self, key: str) -> bool:
         return bool(self.spec.taints) and any(taint.key == key for taint in self.spec.taints)

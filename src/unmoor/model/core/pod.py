@@ -164,6 +164,16 @@ class Pod(Object):
     is_naked = is_unmanaged  # Release 0.1.0 used this name.
 
     @property
+    def is_released(self) -> bool:
+        """A surge took the pod from its ReplicaSet, which has created its replacement already."""
+        return names.SURGING in self.metadata.labels
+
+    @property
+    def is_bare(self) -> bool:
+        """Evicting the pod leaves its workload one pod short for good."""
+        return self.is_unmanaged and not self.is_released
+
+    @property
     def has_empty_dir(self) -> bool:
         return any(volume.empty_dir is not None for volume in self.spec.volumes)
 

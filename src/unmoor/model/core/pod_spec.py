@@ -224,6 +224,7 @@ class PodResourceClaim(Struct):
     """API reference: v1.PodResourceClaim (dynamic resource allocation)."""
 
     name: str = ""
+    resource_claim_name: str | None = None
 
 
 KUBELET_PLUGINS = "/kubelet/plugins/"

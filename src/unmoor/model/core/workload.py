@@ -9,7 +9,8 @@ from __future__ import annotations
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.label_selector import LabelSelector
-from unmoor.model.core.meta import Object, Struct, TimedCondition
+from unmoor.model.core.meta import ConditionState, Object, Struct, TimedCondition
+from unmoor.model.core.pdb import scale_int_or_percent
 from unmoor.model.core.pod import Pod, PodSpec
 from unmoor.model.core.taint import Toleration
 from unmoor.model.requirement import parse_int
@@ -26,7 +27,6 @@ DAEMON_TOLERATIONS = tuple(
     )
 )
 """The tolerations that the DaemonSet controller adds to every pod."""
-_TEMPLATE_HASH = "pod-template-hash"
 _REVISION_HASH = "controller-revision-hash"
 
 
@@ -56,25 +56,60 @@ class WorkloadStatus(Struct):
     available_replicas: int = 0
 
 
+class ReplicaSetStatus(WorkloadStatus):
+    """Observed counts of a ReplicaSet, and whether it fails to create pods."""
+
+    conditions: tuple[ConditionState, ...] = ()
+
+
 class ReplicaSet(Object):
     """API reference: apps/v1 ReplicaSet."""
 
     spec: WorkloadSpec = WorkloadSpec()
-    status: WorkloadStatus = WorkloadStatus()
+    status: ReplicaSetStatus = ReplicaSetStatus()
 
     def is_current(self, pod: Pod) -> bool:
         """Return whether the pod is known to come from the present template.
 
         A Deployment creates another ReplicaSet instead of changing a template.
         """
-        revision = self.metadata.labels.get(_TEMPLATE_HASH)
-        return revision is not None and revision == pod.metadata.labels.get(_TEMPLATE_HASH)
+        revision = self.metadata.labels.get(names.POD_TEMPLATE_HASH)
+        return revision is not None and revision == pod.metadata.labels.get(names.POD_TEMPLATE_HASH)
+
+
+class RollingUpdateDeployment(Struct):
+    """API reference: apps/v1 RollingUpdateDeployment."""
+
+    max_surge: int | str = "25%"
+    max_unavailable: int | str = "25%"
+
+
+class DeploymentStrategy(Struct):
+    """API reference: apps/v1 DeploymentStrategy."""
+
+    type: str = "RollingUpdate"
+    rolling_update: RollingUpdateDeployment = RollingUpdateDeployment()
+
+
+class DeploymentSpec(WorkloadSpec):
+    """API reference: apps/v1 DeploymentSpec."""
+
+    strategy: DeploymentStrategy = DeploymentStrategy()
+    min_ready_seconds: int = 0
+    paused: bool = False
+
+    @property
+    def max_surge(self) -> int:
+        """How many pods may run in addition to the desired ones."""
+        if self.strategy.type == "Recreate":
+            return 0
+        return max(scale_int_or_percent(self.strategy.rolling_update.max_surge, self.desired), 0)
 
 
 class Deployment(Object):
     """API reference: apps/v1 Deployment."""
 
-    spec: WorkloadSpec = WorkloadSpec()
+    spec: DeploymentSpec = DeploymentSpec()
     status: WorkloadStatus = WorkloadStatus()
 
 

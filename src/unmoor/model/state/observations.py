@@ -38,7 +38,7 @@ class QueryKind(StrEnum):
     WRITE = "write"
     """Object UID -> the problem if its last write was rejected, otherwise True.
 
-    Nothing is stored for pods, or until a write is first rejected.
+    Nothing is stored for a pod's eviction or deletion, or until a write is first rejected.
     """
     CREATION = "creation"
     """Owner UID -> the problem if creating an object for it was last rejected, otherwise True.

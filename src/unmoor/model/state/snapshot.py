@@ -21,6 +21,7 @@ from unmoor.model.cloudprovider.types import CloudInstance
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE, Settings
 from unmoor.model.core.label_selector import check_selector
 from unmoor.model.core.meta import Key, Object, Ref
+from unmoor.model.core.network import NetworkPolicy, Service
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
@@ -42,6 +43,7 @@ from unmoor.model.kinds import (
     to_core,
 )
 from unmoor.model.label_aliases import LabelAliases, learn_labels
+from unmoor.model.names import POD_TEMPLATE_HASH
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.versioned_table import TableSnapshot, VersionedTable
 
@@ -79,6 +81,8 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     """Set in reports on a cluster with a pool that was handed over, whose commands would run beside
     Karpenter. Unlike ``is_beside``, it leaves every pool in the report.
     """
+    awaits_surge_kinds: bool = False
+    """A surge is requested, but the kinds that it needs have not been listed yet."""
 
 
 class DecodeFailure(msgspec.Struct, frozen=True):
@@ -127,6 +131,12 @@ def _index_pdb_label(pdb: PodDisruptionBudget) -> list[tuple[str, str, str]]:
     return [(pdb.namespace, *label)]
 
 
+def _index_template_hash(obj: Service | NetworkPolicy) -> tuple[str, ...]:
+    keys = [key for selector in obj.selectors for key in selector.match_labels]
+    keys += [term.key for selector in obj.selectors for term in selector.match_expressions]
+    return ("",) if POD_TEMPLATE_HASH in keys else ()
+
+
 INDEXES: tuple[Index, ...] = (
     Index("pods_by_node", "Pod", lambda pod: _non_empty(pod.spec.node_name)),
     Index("pods_by_nomination", "Pod", lambda pod: _non_empty(pod.nominated_to)),
@@ -152,6 +162,8 @@ INDEXES: tuple[Index, ...] = (
     Index("pdbs_by_namespace", "PodDisruptionBudget", lambda pdb: [pdb.namespace]),
     Index("pdbs_by_label", "PodDisruptionBudget", _index_pdb_label),
     Index("disruptions_by_cooldown_uid", "Disruption", lambda disruption: disruption.cooldown_uids),
+    Index("services_by_template_hash", "Service", _index_template_hash),
+    Index("policies_by_template_hash", "NetworkPolicy", _index_template_hash),
     Index("claims_by_volume", "PersistentVolumeClaim", lambda c: _non_empty(c.spec.volume_name)),
     Index("attachments_by_node", "VolumeAttachment", lambda a: _non_empty(a.spec.node_name)),
 )
@@ -340,6 +352,11 @@ class View:
         keys = [key for entry in entries for key in index.get(entry, ())]
         pdbs = self._objects["PodDisruptionBudget"]
         return tuple([pdbs[key] for key in sorted(set(keys))])
+
+    def selecting_by_template_hash(self) -> tuple[Service | NetworkPolicy, ...]:
+        """The Services and NetworkPolicies that have a selector on ``pod-template-hash``."""
+        services = self._lookup("services_by_template_hash", "Service", "")
+        return services + self._lookup("policies_by_template_hash", "NetworkPolicy", "")
 
     def attachments_on(self, node_name: str) -> tuple[VolumeAttachment, ...]:
         return self._lookup("attachments_by_node", "VolumeAttachment", node_name)

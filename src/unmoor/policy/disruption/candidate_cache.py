@@ -1,8 +1,8 @@
 """Per-node data that all disruption methods share within one pass over the cluster.
 
 A node's entry is reused in the next pass if it has the same pod objects, none of them is
-terminating or has a do-not-disrupt annotation with a duration, no PDB changed in their
-namespaces, and neither a pod template nor the accepted schedulers changed.
+terminating or has a do-not-disrupt annotation with a duration, no PDB or input of a surge changed
+in their namespaces, and neither a pod template nor the accepted schedulers changed.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, validate
-from unmoor.model.kinds import NODES, PDBS
+from unmoor.model.kinds import NAMESPACES, NODES, PDBS, REPLICA_SETS, SURGE_RESOURCES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError
@@ -29,7 +29,7 @@ from unmoor.policy.beside.conditions import with_derived_conditions
 from unmoor.policy.disruption import do_not_disrupt, running_work, workload_recovery
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.modes import get_mode
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, surge_eligibility
 from unmoor.policy.verdict import Method, Verdict
 
 _Key: TypeAlias = tuple[Method, str, str, str]
@@ -55,6 +55,21 @@ def _are_schedulers_unchanged(view: View, earlier: View) -> bool:
     return is_same and are_templates_unchanged(view, earlier)
 
 
+def _list_stale_namespaces(view: View, earlier: View) -> frozenset[str] | None:
+    """Return the namespaces in which other pods may block a node now, or None for all."""
+    if (view.settings.surge, view.identity) != (earlier.settings.surge, earlier.identity):
+        return None
+    may_surge = surge_eligibility.is_possible(view) or surge_eligibility.is_possible(earlier)
+    changes = [view.changed_since(earlier, PDBS)]
+    if may_surge:
+        changes += [view.changed_since(earlier, resource) for resource in SURGE_RESOURCES]
+        changes.append(view.changed_since(earlier, NAMESPACES))
+        changes.append(view.changed_since(earlier, REPLICA_SETS))
+    if None in changes:
+        return None
+    return frozenset(namespace or name for keys in changes for namespace, name in keys or ())
+
+
 class CandidateCache:
     """Method-independent node data for one view and moment."""
 
@@ -78,8 +93,8 @@ class CandidateCache:
         """The entries computed so far, by node name. Later passes never modify them."""
         if previous and not _are_schedulers_unchanged(view, previous.view):
             previous = None
-        changed = None if previous is None else view.changed_since(previous.view, PDBS)
-        self._stale_namespaces = frozenset(namespace for namespace, _ in changed or ())
+        changed = None if previous is None else _list_stale_namespaces(view, previous.view)
+        self._stale_namespaces = changed or frozenset()
         self._previous_entries = {} if previous is None or changed is None else previous.entries
         self._pdbs: dict[tuple[str, int], tuple[PodDisruptionBudget, ...]] = {}
         self.candidates: dict[str, Candidate] = {}

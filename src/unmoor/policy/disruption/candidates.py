@@ -26,7 +26,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import object_ref
-from unmoor.model.moment import Moment, add_seconds, rfc3339
+from unmoor.model.moment import HOUR, Moment, add_seconds, exponential_delay_s, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pause, pods
 from unmoor.policy.disruption import (
@@ -51,7 +51,7 @@ from unmoor.policy.modes import get_mode
 from unmoor.policy.provisioning import nomination
 from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize
 from unmoor.policy.shutdown import status
-from unmoor.policy.termination import drain, forced_drain
+from unmoor.policy.termination import drain, forced_drain, surge_eligibility
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 REQUIRED_LABELS = (names.CAPACITY_TYPE, names.ZONE)
@@ -60,6 +60,7 @@ ShouldDisrupt: TypeAlias = Callable[[Candidate, Moment], Verdict]
 """A method's eligibility test. It returns a non-blocking verdict if the node is eligible."""
 MAX_VERDICTS_PER_REASON = 3
 """The most pods that are reported as blocking one node for the same reason."""
+MAX_SURGE_BACKOFF_S = 4 * HOUR
 OVERRIDES = "overrides"
 """The evidence key for the first blocker that a ``terminationGracePeriod`` overrides."""
 
@@ -252,7 +253,7 @@ def _check_node_state(
         yield block(Reason.NOMINATED, message)
     elif get_mode(view.identity).may_be_nominated(view, node_claim, moment):
         yield block(Reason.NOMINATED, "it is new, and Karpenter may expect pending pods on it")
-    for check in (_check_replacement_backoff, _check_exclusion_cooldown):
+    for check in (_check_replacement_backoff, _check_exclusion_cooldown, _check_surge_backoff):
         if (verdict := check(view, candidate, method, moment)) is not None:
             yield verdict
 
@@ -284,6 +285,8 @@ def _check_exclusion_cooldown(
         is_expired = since is None or not moment.is_recent(since, cooldown_s)
         if since is None or is_expired or node.uid in command.unreplaced_uids:
             continue
+        if node.uid in command.failed_surge_uids:
+            continue
         if node.uid in command.uncordoned_uids:
             reason = Reason.MANUALLY_UNCORDONED
             cause = f"it was manually uncordoned during disruption {command.name}"
@@ -293,6 +296,31 @@ def _check_exclusion_cooldown(
         until = add_seconds(since, cooldown_s)
         return _skipped_verdict(candidate, method, reason, cause, command.name, until)
     return None
+
+
+def _check_surge_backoff(
+    view: View, candidate: Candidate, method: Method, moment: Moment
+) -> Verdict | None:
+    """Return a blocking verdict after a failed surge, for twice as long with each failure.
+
+    The backoff ends early once no pod on the node would surge.
+    """
+    node = candidate.node
+    failed = [c for c in view.disruptions_excluding(node.uid) if node.uid in c.failed_surge_uids]
+    if not failed or forced_drain.is_forced(view, node, method):
+        return None
+    if not any(p.is_released or surge_eligibility.will_surge(view, p) for p in candidate.pods):
+        return None
+    last, cooldown_s = (
+        max(failed, key=lambda c: c.sort_key),
+        view.settings.timing.uncordon_cooldown_s,
+    )
+    delay_s = exponential_delay_s(cooldown_s, len(failed) - 1, MAX_SURGE_BACKOFF_S)
+    since = last.status.finished_at or moment.wall
+    if not moment.is_recent(since, delay_s):
+        return None
+    cause, until = last.status.excluded[node.name].message, add_seconds(since, delay_s)
+    return _skipped_verdict(candidate, method, Reason.SURGE_FAILED, cause, last.name, until)
 
 
 def _skipped_verdict(
@@ -355,6 +383,17 @@ def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> 
             node, node_claim, method, Reason.DO_NOT_EVICT, message, **evidence
         )
     yield from islice(check_schedulers(cache, candidate, blocking, method), MAX_VERDICTS_PER_REASON)
+    yield from islice(check_surges(cache, candidate, blocking, method), MAX_VERDICTS_PER_REASON)
+
+
+def check_surges(
+    cache: CandidateCache, candidate: Candidate, blocking: Sequence[Pod], method: Method
+) -> Iterator[Verdict]:
+    view, node, node_claim = cache.view, candidate.node, candidate.node_claim
+    for pod in blocking if surge_eligibility.is_possible(view) else ():
+        if (decision := surge_eligibility.decide(view, pod)) and decision.keeps_node:
+            message = surge_eligibility.describe_obstacle(pod, decision.obstacle)
+            yield build_blocked_verdict(node, node_claim, method, Reason.SURGE_BLOCKED, message)
 
 
 def check_schedulers(
@@ -411,6 +450,8 @@ def _check_pdbs(
         if pdb_names in reported or not drain.is_blocked_by_pdbs(pod, pdbs):
             continue
         if not has_multiple and concurrency.is_pdb_in_use(cache.view, candidate, pod, pdbs[0]):
+            continue
+        if not has_multiple and surge_eligibility.passes_pdb(cache.view, pod, pdbs[0]):
             continue
         reported.add(pdb_names)
         message = drain.describe_pdb_block(pod, pdbs)

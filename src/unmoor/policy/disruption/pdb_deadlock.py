@@ -164,7 +164,7 @@ def describe_deadlock(pdb: PodDisruptionBudget) -> str:
 
 
 def _is_ready_bare_pod(pod: Pod) -> bool:
-    return pod.is_unmanaged and pod.is_ready and not pod.is_deleting
+    return pod.is_bare and pod.is_ready and not pod.is_deleting
 
 
 def _get_pdb_keys(pods: Iterable[Pod], get_pdbs: PdbLookup) -> set[Key]:

@@ -333,7 +333,9 @@ def _list_moves(view: View, command: Disruption) -> Iterator[tuple[Key, str]]:
     for replacement in command.replacements:
         for name in command.spec.moves.get(f"{NODE_CLAIM_PREFIX}{replacement.name}", ()):
             pod = view.all(PODS).get(parse_key(name))
-            if pod and pod.node_name in sources and not (pod.is_deleting or pod.is_terminal):
+            if pod is None or pod.is_deleting or pod.is_terminal or pod.is_released:
+                continue
+            if pod.node_name in sources:
                 yield pod.key, replacement.name
 
 

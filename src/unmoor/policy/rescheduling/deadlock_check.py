@@ -8,6 +8,8 @@ and with it the node, in place, and no NodeClaim is launched to end that.
 The wait for a ready replica holds a pod in the same way. It has a time limit, so that drain ends,
 but with the workload down.
 
+A pod that surges holds its node too: its replacement must fit while it still runs.
+
 Only pods that can take part in such a deadlock are simulated. The others are assumed to be on their
 planned nodes. Most drains have no such pods and need no simulation.
 """
@@ -41,6 +43,7 @@ from unmoor.model.core.pdb import PodDisruptionBudget, PodDisruptionBudgetStatus
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import PODS
+from unmoor.model.names import SURGE
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership
 from unmoor.policy.disruption import pdb_deadlock
@@ -50,7 +53,7 @@ from unmoor.policy.disruption.pod_constraints import list_repelled, list_selecto
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.rescheduling.drain_simulation import Drain, as_drained, list_nodes
 from unmoor.policy.rescheduling.remaining_pods import make_group_lookup
-from unmoor.policy.termination import drain, last_replica
+from unmoor.policy.termination import drain, last_replica, surge_eligibility
 
 
 class TopologyDeadlock(NamedTuple):
@@ -75,6 +78,11 @@ class TopologyDeadlock(NamedTuple):
     @property
     def message(self) -> str:
         pdb, held, waiting = self.deadlock
+        if held == waiting:
+            return (
+                f"the surge has no room: the replacement of {self.cause}; relax the constraint, or "
+                f'set the annotation {SURGE} to "false"'
+            )
         pdb_name, needed = "/".join(pdb.key), pluralize(len(waiting) + len(held), "disruption")
         return (
             f"the drain would never finish: {self.cause}, and "
@@ -107,7 +115,8 @@ def select_pods_at_risk(
     """Return the pods of these nodes that a deadlock could involve, in node order.
 
     They are the pods of each PDB that cannot release them all at once and covers a pod with a
-    topology constraint, and the pods that those constraints count.
+    topology constraint, the surging pods with such a constraint, and the pods that those
+    constraints count.
     """
     pods = [
         predict_replacement(view, pod)
@@ -131,8 +140,12 @@ def select_pods_at_risk(
         and (selectors[pod.key] or any(s.matches_pod(pod) for s in repelled))
     }
     index = PodIndex(pods)
+    surging = [
+        pod for pod in pods if selectors[pod.key] and surge_eligibility.will_surge(view, pod)
+    ]
     while True:  # A counted pod can be held by another PDB, whose pods then matter too.
         covered = [pod for pod in pods if any(pdb.key in at_risk for pdb in pdbs[pod.key])]
+        covered += surging
         counted = {s.content: s for pod in covered for s in selectors[pod.key]}.values()
         keys = {pod.key for pod in covered}
         keys |= {pod.key for selector in counted for pod in index.select(selector)}
@@ -176,6 +189,8 @@ class DeadlockCheck(NamedTuple):
         must finish in all of them.
         """
         nodes, get_pdbs = self._build_nodes(pods), get_pdbs or partial(drain.get_pdbs, self.view)
+        if found := self._find_surge_without_room(pods, nodes):
+            return found
         for order in _list_orders(pods):
             cluster = _DrainingCluster(self, nodes)
             for deadlock in pdb_deadlock.simulate_evictions(order, get_pdbs, cluster):
@@ -183,6 +198,30 @@ class DeadlockCheck(NamedTuple):
                     return TopologyDeadlock(
                         deadlock, pod, cluster.find_failure(pod), cluster.list_nodes()
                     )
+        return None
+
+    def _find_surge_without_room(
+        self, pods: Sequence[Pod], nodes: Sequence[StateNode]
+    ) -> TopologyDeadlock | None:
+        """Start the replacement of each surging pod while it runs, after all others have moved."""
+        waiting = [pod for pod in pods if surge_eligibility.will_surge(self.view, pod)]
+        if not waiting:
+            return None
+        cluster = _DrainingCluster(self, nodes)
+        others = [pod for pod in pods if pod not in waiting]
+        for pod in others:
+            cluster.evict(pod)
+        while True:
+            others, count = cluster.schedule(others), len(waiting)
+            for pod in [*waiting]:
+                if not cluster.schedule([pod]):
+                    cluster.evict(pod)
+                    waiting.remove(pod)
+            if len(waiting) in {0, count}:
+                break
+        for pod in waiting:
+            held = Deadlock(PodDisruptionBudget(), [pod], [pod])
+            return TopologyDeadlock(held, pod, cluster.find_failure(pod), cluster.list_nodes())
         return None
 
     def _build_nodes(self, pods: Sequence[Pod]) -> list[StateNode]:

@@ -147,6 +147,8 @@ class DrainPrediction:
             "budget": "/".join(found.deadlock.pdb.key),
             HELD_NODE: found.deadlock.held[0].node_name,
         }
+        if not found.deadlock.pdb.name:
+            del evidence["budget"]  # A surge holds the pod.
         if found.failure is not None:
             evidence |= {
                 "constraint": str(found.failure.constraint),
@@ -162,6 +164,8 @@ class DrainPrediction:
         # Only a real PDB has a namespace.
         if found is None or found.failure is None or found.deadlock.pdb.namespace:
             return None
+        if not found.deadlock.pdb.name:
+            return None  # ``deadlock`` reports a surge without room.
         message = (
             f"{found.deadlock.pdb.name} would have no ready pod: {found.cause}, and the last "
             "replica is evicted after unmoor.lastReplicaWait; relax the constraint"

@@ -183,8 +183,8 @@ def is_unbound_replacement(command: Disruption, pod: Pod) -> bool:
 
 
 def is_draining(node: Node) -> bool:
-    """Beside Karpenter, a command drains its nodes before they are deleted."""
-    return node.is_deleting or node.has_disrupted_taint
+    """Beside Karpenter, and for a surge, a command drains its nodes before they are deleted."""
+    return node.is_deleting or node.has_disrupted_taint or node.has_drain_signal
 
 
 def is_workload(pod: Pod) -> bool:

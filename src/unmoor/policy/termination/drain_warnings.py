@@ -43,7 +43,7 @@ SUMMARY_MESSAGES = {
 
 def get_warnings(pod: Pod) -> tuple[DrainWarning, ...]:
     checks = {
-        DrainWarning.BARE: pod.is_unmanaged,
+        DrainWarning.BARE: pod.is_bare,
         DrainWarning.EMPTY_DIR: pod.has_empty_dir,
         DrainWarning.DO_NOT_EVICT: pod.is_do_not_evict,
     }

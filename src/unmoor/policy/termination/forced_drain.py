@@ -19,7 +19,9 @@ from unmoor.policy.termination.drain import DrainDeadline
 from unmoor.policy.termination.last_replica import get_draining_command
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
 
-OVERRIDDEN_REASONS = frozenset({Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS, Reason.DO_NOT_EVICT})
+OVERRIDDEN_REASONS = frozenset(
+    {Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS, Reason.DO_NOT_EVICT, Reason.SURGE_BLOCKED}
+)
 """The blockers that only delay a forced drain."""
 
 

@@ -96,10 +96,10 @@ def get_draining_command(view: View, node: Node) -> Disruption | None:
     command = _get_command(view, node)
     if command is None or command.phase in _BEFORE_DRAIN:
         return None
-    return None if _is_interrupted(view, node) else command
+    return None if is_interrupted(view, node) else command
 
 
-def _is_interrupted(view: View, node: Node) -> bool:
+def is_interrupted(view: View, node: Node) -> bool:
     return any(
         claim.reclaim_at is not None or names.INTERRUPTED in claim.metadata.annotations
         for claim in view.node_claims_by_provider_id(node.provider_id)
@@ -122,7 +122,7 @@ def find_kept_workload(view: View, pod: Pod, moved: Iterable[MovedOwner]) -> Wor
     if view.settings.last_replica_wait_s is None or pod.is_deleting or not pod.is_ready:
         return None
     workload = get_workload(view, pod)
-    if workload is None or _was_evicted(view, pod):
+    if workload is None or was_evicted(view, pod):
         return None
     others = (other for other in workload.list_pods(view) if other.uid != pod.uid)
     if any(other.is_ready and _outlasts(view, other, pod) for other in others):
@@ -130,19 +130,19 @@ def find_kept_workload(view: View, pod: Pod, moved: Iterable[MovedOwner]) -> Wor
     return workload if workload.has_several_replicas(view, moved) else None
 
 
-def _was_evicted(view: View, pod: Pod) -> bool:
+def was_evicted(view: View, pod: Pod) -> bool:
     observation = view.observation(QueryKind.EVICTION, pod.uid)
     return observation is not None and observation.result is True
 
 
 def _outlasts(view: View, other: Pod, pod: Pod) -> bool:
     """Return whether ``other`` keeps running after ``pod`` is evicted."""
-    if _was_evicted(view, other):
+    if was_evicted(view, other):
         return False
     if other.node_name == pod.node_name:
         return _get_age_key(other) > _get_age_key(pod)
     node = view.node(other.node_name)
-    if node is None or _is_interrupted(view, node):
+    if node is None or is_interrupted(view, node):
         return False
     if get_mode(view.identity).is_disrupted_by_another(view, node):
         return False  # Karpenter does not follow the eviction order, even on a node of a command.

@@ -240,7 +240,7 @@ class Interpreter:
     async def _dispatch(self, effect: _AsyncEffect) -> Problem | None:
         match effect:
             case Patch():
-                return await self._write(effect.ref, lambda: self._patch(effect))
+                return await self._write_patch(effect)
             case Create():
                 return await self._create(effect)
             case Delete():
@@ -274,6 +274,12 @@ class Interpreter:
             self._record_result(QueryKind.DESTINATION, uid, destination, None)
 
     # The API server.
+
+    async def _write_patch(self, effect: Patch) -> Problem | None:
+        problem = await self._write(effect.ref, lambda: self._patch(effect))
+        if effect.ref.kind == PODS.kind:  # ``_write`` does not track the many evictions of pods.
+            self._track_rejection(QueryKind.WRITE, effect.ref.uid, problem)
+        return problem
 
     async def _patch(self, effect: Patch) -> None:
         preconditions = {"uid": effect.ref.uid}

@@ -133,7 +133,12 @@ SHUTDOWN_RECONCILERS: tuple[Reconciler, ...] = (
 
 def map_deleting_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
     del view, old
-    return (new.name,) if new is not None and new.is_deleting else ()
+    return (new.name,) if new is not None and (new.is_deleting or new.has_drain_signal) else ()
+
+
+def map_released_pod(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    del view, old
+    return (new.node_name,) if new is not None and new.is_released else ()
 
 
 def map_pod_to_deleting_node(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
@@ -165,7 +170,8 @@ def map_attachment_to_deleting_node(
 
 
 def _filter_deleting(view: View, names: set[str]) -> Iterable[str]:
-    return sorted(name for name in names if (node := view.node(name)) and node.is_deleting)
+    nodes = filter(None, map(view.node, names))
+    return sorted(node.name for node in nodes if node.is_deleting or node.has_drain_signal)
 
 
 # Beside Karpenter.
@@ -421,6 +427,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
             WatchSpec("Node", map_deleting_node),
             WatchSpec("Pod", map_pod_to_deleting_node, at_start=False),
             WatchSpec("Pod", map_pod_to_later_nodes, at_start=False),
+            WatchSpec("Pod", map_released_pod),
             WatchSpec("NodeClaim", map_node_claim_to_deleting_nodes),
             WatchSpec("VolumeAttachment", map_attachment_to_deleting_node),
         ),
@@ -570,6 +577,7 @@ BESIDE_RECONCILERS: tuple[Reconciler, ...] = (
             WatchSpec("Disruption", map_disruption_to_nodes, at_start=False),
             WatchSpec("Pod", map_pod_to_tainted_node, at_start=False),
             WatchSpec("Pod", map_pod_to_later_nodes, at_start=False),
+            WatchSpec("Pod", map_released_pod),
         ),
     ),
     Reconciler(

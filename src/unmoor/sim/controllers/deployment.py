@@ -9,15 +9,20 @@ It does not simulate minReadySeconds, progress deadlines and proportional scalin
 from __future__ import annotations
 
 from collections.abc import Sequence
+from http import HTTPStatus
 from typing import Any, ClassVar, NamedTuple
 
+import msgspec
+
 from unmoor.model import names
+from unmoor.model.core import label_selector
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pdb import scale_int_or_percent
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment, ReplicaSet
 from unmoor.model.kinds import DEPLOYMENTS, PODS, REPLICA_SETS
 from unmoor.model.moment import Moment, rfc3339
+from unmoor.runtime.ports import ApiError
 from unmoor.sim.controller import ControllerContext, Key
 from unmoor.sim.controllers.pod_control import (
     WorkloadController,
@@ -103,7 +108,7 @@ def _resolve_bound(value: Any, desired: int, *, round_up: bool) -> int:
     return scale_int_or_percent(value, 100 * desired) // 100
 
 
-TEMPLATE_HASH = "pod-template-hash"
+TEMPLATE_HASH = names.POD_TEMPLATE_HASH
 REVISION = "deployment.kubernetes.io/revision"
 """The ReplicaSet's revision number within its Deployment."""
 DESIRED_REPLICAS = "deployment.kubernetes.io/desired-replicas"
@@ -119,16 +124,61 @@ _NOT_COPIED = {
 
 
 class ReplicaSetController(WorkloadController):
-    """Creates and deletes pods to match each ReplicaSet's replica count."""
+    """Creates and deletes pods to match each ReplicaSet's replica count.
+
+    It releases a pod that loses its ``pod-template-hash``, and adopts one that regains it. Other
+    changes to labels are not noticed.
+    """
 
     owner = REPLICA_SETS
     kinds: ClassVar[tuple[str, ...]] = (REPLICA_SETS.kind, PODS.kind)
+
+    def __init__(self, ctx: ControllerContext) -> None:
+        super().__init__(ctx)
+        self._to_release: set[str] = set()
+        self._to_adopt: dict[Key, list[tuple[str, str]]] = {}
+
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        super().on_event(kind, old, new)
+        if kind != PODS.kind or old is None or new is None:
+            return
+        before, after = (pod.metadata.labels.get(TEMPLATE_HASH) for pod in (old, new))
+        if before and not after:
+            self._to_release.add(new.uid)
+        elif after and not before:
+            self._to_release.discard(new.uid)
+            for owner in self.store.sorted(REPLICA_SETS):
+                if owner.namespace == new.namespace and _selects(owner, new):
+                    self._to_adopt.setdefault(owner.key, []).append(new.key)
+                    self.enqueue(owner.key)
+
+    async def _claim_pods(self, owner: ReplicaSet) -> None:
+        for pod in self.active_pods(owner) if self._to_release else ():
+            if pod.uid in self._to_release and not _selects(owner, pod):
+                self.reserve_pod_names(owner)
+                await self._set_owners(pod, owner, [])
+        for key in self._to_adopt.get(owner.key, ()):
+            orphan = self.store.all(PODS).get(key)
+            if (
+                orphan
+                and orphan.is_unmanaged
+                and not orphan.is_deleting
+                and _selects(owner, orphan)
+            ):
+                await self._set_owners(orphan, owner, [controller_reference(REPLICA_SETS, owner)])
+        self._to_adopt.pop(owner.key, None)
+
+    async def _set_owners(self, pod: Pod, owner: ReplicaSet, added: list[JSON]) -> None:
+        others = [ref for ref in pod.metadata.owner_references if ref.uid != owner.uid]
+        body = {"metadata": {"ownerReferences": [*msgspec.to_builtins(others), *added] or None}}
+        await self.ctx.patch(pod, body, precondition="this version")
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
         del moment
         owner = self.store.get(REPLICA_SETS, key[1], key[0])
         if owner is None or owner.is_deleting:
             return None
+        await self._claim_pods(owner)
         desired = owner.spec.desired
         pods = self.active_pods(owner)
         if len(pods) < desired:
@@ -145,13 +195,18 @@ class ReplicaSetController(WorkloadController):
 
     async def _create_pods(self, owner: ReplicaSet, count: int) -> None:
         template = (await self.get_spec(owner))["template"]
-        for _ in range(count):
-            await self.create_numbered_pod(owner, template)
+        try:
+            for _ in range(count):
+                await self.create_numbered_pod(owner, template)
+        except ApiError as error:
+            if error.code == HTTPStatus.FORBIDDEN:
+                await self._update_status(owner, error.message)
+            raise
 
-    async def _update_status(self, owner: ReplicaSet) -> None:
+    async def _update_status(self, owner: ReplicaSet, failure: str = "") -> None:
         pods = self.active_pods(owner)
         ready = sum(pod.is_ready for pod in pods)
-        status = {
+        status: JSON = {
             "replicas": len(pods),
             "fullyLabeledReplicas": len(pods),
             "readyReplicas": ready,
@@ -159,6 +214,11 @@ class ReplicaSetController(WorkloadController):
             "terminatingReplicas": self.count_terminating(owner),
             "observedGeneration": owner.metadata.generation,
         }
+        if failure:
+            condition = {"type": "ReplicaFailure", "status": "True", "reason": "FailedCreate"}
+            status["conditions"] = [{**condition, "message": failure}]
+        elif owner.status.conditions:
+            status["conditions"] = None
         await self.update_status(owner, status)
 
 
@@ -334,6 +394,10 @@ class DeploymentController(WorkloadController):
             "lastTransitionTime": transition[1],
             "lastUpdateTime": transition[1],
         }
+
+
+def _selects(owner: ReplicaSet, pod: Pod) -> bool:
+    return label_selector.matches(owner.spec.selector, pod.metadata.labels)
 
 
 def _revision(rs: ReplicaSet) -> int:

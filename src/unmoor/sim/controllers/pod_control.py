@@ -82,9 +82,13 @@ class WorkloadController(SimController):
             PODS.ref(name, owner.namespace), build_pod(self.owner, owner, name, template, overrides)
         )
 
-    async def create_numbered_pod(self, owner: Object, template: JSON) -> None:
+    def reserve_pod_names(self, owner: Object) -> None:
+        """Keep new pods from getting the name of a pod that the owner has now."""
         if owner.uid not in self._next_suffix:
             self._next_suffix[owner.uid] = next_name_suffix(self.store.pods_owned_by(owner.uid))
+
+    async def create_numbered_pod(self, owner: Object, template: JSON) -> None:
+        self.reserve_pod_names(owner)
         await self.create_pod(owner, f"{owner.name}-{self._next_suffix[owner.uid]}", template)
         self._next_suffix[owner.uid] += 1
 

@@ -10,7 +10,7 @@ It does not simulate rollouts, Job completion, owner status and volume attachmen
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, ClassVar
 
 import msgspec
@@ -19,7 +19,7 @@ from unmoor.analysis.plan.scale_up import get_ready_at
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.snapshot.daemon_overhead import DaemonSetTracker
 from unmoor.model import kinds, names
-from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.core.meta import JSON, OwnerReference, Ref
 from unmoor.model.core.node import Node
 from unmoor.model.core.node_selector import FIELD_NAME
 from unmoor.model.core.pdb import PodDisruptionBudget
@@ -49,7 +49,10 @@ def _keeps_name(pod: Pod) -> bool:
 
 
 class PodReplacer(SimController):
-    """Replaces a pod when it starts terminating; a StatefulSet pod once it is gone."""
+    """Replaces a pod when it starts terminating; a StatefulSet pod once it is gone.
+
+    A pod that a surge releases is replaced at once, and if it is restored, its copy is deleted.
+    """
 
     kinds: ClassVar[tuple[str, ...]] = ("Pod",)
 
@@ -60,6 +63,8 @@ class PodReplacer(SimController):
         self._bodies: dict[Key, JSON] = {}
         self._to_replace: dict[str, Pod] = {}
         self._handled: set[str] = set()
+        self._released: dict[str, tuple[Pod, tuple[str, str]]] = {}
+        """By UID: each released pod as it was before, and the key of its copy."""
         self._created_count = 0
         self.origin: dict[Key, Key] = {}
         """Maps each pod's key to the key of the original pod that it replaces."""
@@ -78,20 +83,45 @@ class PodReplacer(SimController):
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         del kind
+        if old is not None and new is not None and old.is_released and not new.is_released:
+            self.enqueue((old.uid, "restored"))
         if old is None or old.key not in self._bodies or old.uid in self._handled:
             return
-        if new is None or (new.is_deleting and not _keeps_name(old)):
+        if new is None or new.is_released or (new.is_deleting and not _keeps_name(old)):
             self._handled.add(old.uid)
             self._to_replace[old.uid] = old
             self.enqueue((old.uid,))
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
         del moment
+        if key[1:]:
+            await self._adopt(key[0])
+            return None
         pod = self._to_replace[key[0]]
+        current = self.store.get_by_ref(kinds.object_ref(pod))
+        is_released = current is not None and current.is_released
+        if current is not None and is_released:
+            owners = [owner for owner in current.metadata.owner_references if not owner.controller]
+            await self._set_owners(pod, owners)
         if self._has_owner(pod):
-            await self._create_copy(pod, self.origin[pod.key])
+            copy = await self._create_copy(pod, self.origin[pod.key])
+            self._released |= {pod.uid: (pod, copy)} if is_released else {}
         del self._to_replace[key[0]]
         return None
+
+    async def _adopt(self, uid: str) -> None:
+        if uid not in self._released:
+            return
+        pod, copy_key = self._released[uid]
+        await self._set_owners(pod, pod.metadata.owner_references)
+        self._handled.discard(uid)
+        if (copy := self.store.all(kinds.PODS).get(copy_key)) is not None:
+            self._handled.add(copy.uid)
+            await self.ctx.delete(copy)
+        del self._released[uid]
+
+    async def _set_owners(self, pod: Pod, owners: Sequence[OwnerReference]) -> None:
+        await self.ctx.patch(pod, {"metadata": {"ownerReferences": msgspec.to_builtins([*owners])}})
 
     def _has_owner(self, pod: Pod) -> bool:
         """Return False if the pod's controller is gone or going, as an evicted Spark driver is."""
@@ -115,7 +145,7 @@ class PodReplacer(SimController):
         self._handled.add(pod.uid)
         await self.ctx.delete(pod)
 
-    async def _create_copy(self, pod: Pod, origin: Key | None) -> None:
+    async def _create_copy(self, pod: Pod, origin: Key | None) -> tuple[str, str]:
         body = self._bodies[pod.key]
         self._created_count += 1
         name = body["metadata"]["name"]
@@ -128,6 +158,7 @@ class PodReplacer(SimController):
         spec = {key: value for key, value in body.get("spec", {}).items() if key not in _NOT_COPIED}
         spec |= _get_template_changes(pod, predict_replacement(self.store, pod), spec)
         await self.ctx.create(ref, {"metadata": meta | {"name": name}, "spec": spec})
+        return ref.key
 
 
 def _get_template_changes(pod: Pod, replacement: Pod, body: JSON) -> JSON:

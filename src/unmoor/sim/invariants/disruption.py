@@ -15,7 +15,7 @@ from typing import Any, Protocol
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import command_history, concurrency
+from unmoor.sim.invariants import command_history, concurrency, surge
 from unmoor.sim.invariants.availability import LastReplicaInvariant, is_deadline_near
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
@@ -106,6 +106,7 @@ class ProtectionInvariant:
     by more than one PDB. A node is protected by ``do-not-disrupt``. Protection counts if it began
     before validation and still holds when the node is deleted. A PDB does not count while a
     command that has evicted one of its pods is running, since later commands queue behind that one.
+    Nor does it count for a pod whose owner has asked for a surge.
 
     Expiration and drift may take a node with protected pods if its NodeClaim has a
     ``terminationGracePeriod``. An annotated pod then stays until it needs the rest of the drain to
@@ -163,7 +164,7 @@ class ProtectionInvariant:
         if len(pdbs) > 1:
             yield f"pod {name} is covered by {len(pdbs)} PDBs"
         is_ready = self._ready_at.get(uid_of(pod), cutoff_s) < cutoff_s
-        for pdb in pdbs if is_ready else ():
+        for pdb in pdbs if is_ready and not surge.is_annotated(self._truth, pod) else ():
             users = self._pdb_users.get(uid_of(pdb), set()) - {uid_of(command)}
             is_in_use = any(self._ended_at.get(uid, cutoff_s) >= cutoff_s for uid in users)
             if self._pdb_exhausted_at.get(uid_of(pdb), cutoff_s) < cutoff_s and not is_in_use:
@@ -554,4 +555,5 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         concurrency.ReservationInvariant(history),
         LastReplicaInvariant(history),
         RunningWorkInvariant(history),
+        surge.SurgeInvariant(history),
     )

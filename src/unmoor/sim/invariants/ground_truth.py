@@ -128,6 +128,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     """By node or NodeClaim name: when capacity was last freed, other than by unmoor creating the
     NodeClaim.
     """
+    announced_nodes: set[str] = set()
+    """Names of the nodes that a command has drained before their deletion, for a surge."""
     deleted_nodes: set[str] = set()
     """Names of managed nodes that were deleted, directly or through their NodeClaim. Names are
     never reused.
@@ -337,6 +339,11 @@ class GroundTruth(msgspec.Struct, eq=False):
             self.cordoned_by[uid_of(node)] = writer or USER
         if is_deleting(node) and self.is_managed_node(node):
             self.deleted_nodes.add(name_of(node))
+        is_announced = any(
+            t["key"] == names.TO_BE_DELETED for t in node["spec"].get("taints") or ()
+        )
+        if is_announced and writer and self.is_managed_node(node):
+            self.announced_nodes.add(name_of(node))
 
     def record_eviction(self, pod: JSON) -> None:
         if uid_of(pod) in self.evicted:

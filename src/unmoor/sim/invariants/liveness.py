@@ -12,7 +12,7 @@ from unmoor.model import names, quantity
 from unmoor.model.cluster import SIMULATED_SCHEME
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON, Ref
-from unmoor.sim.invariants import command_history, replacements
+from unmoor.sim.invariants import command_history, replacements, surge
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
     USER,
@@ -247,6 +247,11 @@ def _no_pod_is_orphaned(truth: GroundTruth) -> Iterator[LivenessGap]:
         yield f"pod {name_of(pod)} is bound to deleted node {node}", _ref(pod)
 
 
+def _no_pod_stays_released(truth: GroundTruth) -> Iterator[LivenessGap]:
+    for pod in surge.list_forgotten_pods(truth):
+        yield f"pod {name_of(pod)} is still released from its ReplicaSet", _ref(pod)
+
+
 def _node_pool_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]:
     """The CPU in a NodePool's status is the sum over its instances, each counted once.
 
@@ -309,6 +314,7 @@ LIVENESS_CHECKS: dict[str, LivenessCheck] = {
     "commands-end": _commands_are_finished,
     "nodes-go-in-time": _no_node_is_overdue,
     "no-pod-is-forgotten": _no_pod_is_orphaned,
+    "no-released-pod-outlives-its-command": _no_pod_stays_released,
     "pods-find-a-place": _pods_are_scheduled,
     "provisioners-say-what-they-have": _node_pool_status_is_accurate,
 }

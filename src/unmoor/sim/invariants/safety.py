@@ -19,7 +19,14 @@ from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import Resource
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import disruption, methods, provisioning, replacements, spare_capacity
+from unmoor.sim.invariants import (
+    disruption,
+    methods,
+    provisioning,
+    replacements,
+    spare_capacity,
+    surge,
+)
 from unmoor.sim.invariants.audit import CLOUD_SUFFIX, AuditedWrite, AuditLog
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
@@ -58,7 +65,9 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
         case "Instance":
             is_managed = obj["spec"].get("cluster") == truth.cluster
         case "Pod":
-            is_managed = obj["spec"].get("nodeName", "") in truth.deleted_nodes
+            node = obj["spec"].get("nodeName", "")
+            is_drained = node in truth.deleted_nodes or node in truth.announced_nodes
+            is_managed = is_drained or surge.is_released(obj)
         case "PodDisruptionBudget":
             is_managed = write.call.subresource == "eviction"
         case "Lease":
@@ -254,6 +263,8 @@ def _pod_leaves_by_eviction(
     pod = entry.old or entry.obj
     if write.call.subresource == "eviction":
         checker.truth.record_eviction(pod)
+        return
+    if write.call.verb == "patch" and surge.is_surge_patch(entry):
         return
     node = checker.history.recent_node(pod["spec"].get("nodeName", ""))
     has_deadline = checker.tolerances.deadline_s is not None or (

@@ -33,7 +33,7 @@ from unmoor.sim.invariants.audit import AuditLog
 from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances, name_of, uid_of
 from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
 from unmoor.sim.node.kubelet import KubeletDelays
-from unmoor.sim.swarm import interruptions, spread, stalls, versions, work
+from unmoor.sim.swarm import interruptions, spread, stalls, surges, versions, work
 from unmoor.sim.swarm.chaos import ChaosRunner, Interceptor
 from unmoor.sim.swarm.provisioning_scenario import ShortageInjector
 from unmoor.sim.swarm.scenario import (
@@ -119,6 +119,8 @@ class SwarmRun:
         interceptor: Interceptor,
     ) -> None:
         """Faults and user actions last for ``seconds``; nothing happens before ``run``."""
+        self._surges = surges.draw_request(scenario.seed) if self._may_stall else surges.NONE
+        scenario = replace(scenario, settings=scenario.settings | self._surges.settings)
         self._scenario = scenario
         self._seconds = seconds
         boot_s = scenario.provisioning.boot_s
@@ -230,7 +232,9 @@ class SwarmRun:
         user, scenario = self._user, self._scenario
         await user.apply(
             fixtures.manifest(kinds.NAMESPACES, NAMESPACE),
-            fixtures.manifest(kinds.NAMESPACES, APPS_NAMESPACE),
+            fixtures.manifest(
+                kinds.NAMESPACES, APPS_NAMESPACE, annotations=self._surges.annotations
+            ),
             fixtures.settings_config_map(CONFIG_MAP_NAME, NAMESPACE, scenario.settings),
             *((versions.NODE_CLASS,) if user.is_v1 else ()),
             *scenario.node_pools,

@@ -132,6 +132,20 @@ class DisruptionRules:
             if not self._allowed[key]:
                 self._allowed[key] = max(healthy - status.get("desiredHealthy", 0), 0)
 
+    def _passes_by_surge(self, pod: Pod, key: str) -> bool:
+        """An annotated pod of a Deployment passes a PDB that lacks just one more ready pod."""
+        objects = self._cluster.objects
+        status, owners = dig(objects["PodDisruptionBudget"][key], "status"), [pod.raw]
+        for kind in ("ReplicaSet", "Deployment"):
+            names = (o["name"] for o in dig(owners[-1], "metadata.ownerReferences"))
+            if (owner := objects[kind].get(f"{pod.namespace}/{next(names, '')}")) is None:
+                return False
+            owners.append(owner)
+        sources = (pod.raw, owners[-1], objects["Namespace"].get(pod.namespace, {}))
+        values = (dig(obj, "metadata.annotations").get("unmoor.dev/surge") for obj in sources)
+        is_annotated = next(filter(None, values), "") in {"true", "best-effort"}
+        return is_annotated and status.get("currentHealthy", 0) >= status.get("desiredHealthy", 0)
+
     def check_pdbs(self, command: JSON, evicted: list[Pod]) -> Violations:
         """Recreated pods are evicted in batches, so one allowed disruption suffices for all."""
         used = Counter(key for pod in evicted for key in self._pdbs[pod])
@@ -147,7 +161,8 @@ class DisruptionRules:
                 spec = self._cluster.objects["PodDisruptionBudget"][key]["spec"]
                 is_healthy = is_ready(pod.raw)
                 counts = is_healthy or spec.get("unhealthyPodEvictionPolicy") != "AlwaysAllow"
-                is_rejected = len(self._pdbs[pod]) > 1 or (counts and not self._allowed[key])
+                is_held = counts and not (self._allowed[key] or self._passes_by_surge(pod, key))
+                is_rejected = len(self._pdbs[pod]) > 1 or is_held
                 may_wait = command["method"] == "termination" or self._is_forced(command, pod)
                 if is_rejected and not may_wait:
                     yield "pdb", f"{key} refuses the eviction of {pod.key}"

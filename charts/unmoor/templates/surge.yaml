@@ -1,0 +1,84 @@
+{{- if (.Values.surge).enabled }}
+{{- $name := printf "%s-surge" .Release.Name -}}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $name }}
+rules:
+  # These show whether a pod can surge.
+  - apiGroups: [apps]
+    resources: [deployments]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list, watch]
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [list, watch]
+  {{- if not .Values.observe }}
+  # The policy below confines the patches. Where the API server enforces the permissions for owner
+  # references, changing those of a pod also needs the permission to delete it.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [patch{{ if .Values.surge.ownerReferencesEnforced }}, delete{{ end }}]
+  {{- end }}
+---
+{{ include "unmoor.binding" (list . $name "") }}
+{{- if not .Values.observe }}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: {{ $name }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        operations: [UPDATE]
+        resources: [pods]
+  matchConditions:
+    - name: is-unmoor
+      expression: request.userInfo.username == 'system:serviceaccount:{{ .Release.Namespace }}:{{ .Release.Name }}'
+  variables:
+    {{- range $prefix, $object := dict "new" "object" "old" "oldObject" }}
+    - name: {{ $prefix }}Labels
+      expression: "{{ $object }}.metadata.?labels.orValue({})"
+    - name: {{ $prefix }}Annotations
+      expression: "{{ $object }}.metadata.?annotations.orValue({})"
+    - name: {{ $prefix }}Owners
+      expression: "{{ $object }}.metadata.?ownerReferences.orValue([])"
+    {{- end }}
+  validations:
+    - message: unmoor may change only the metadata that a surge needs
+      expression: >-
+        object.spec == oldObject.spec &&
+        object.metadata.?finalizers.orValue([]) == oldObject.metadata.?finalizers.orValue([]) &&
+        object.metadata.?generateName.orValue('') == oldObject.metadata.?generateName.orValue('')
+    {{- range $field, $keys := dict "Labels" "['pod-template-hash', 'unmoor.dev/surging']" "Annotations" "['unmoor.dev/surge-hash', 'unmoor.dev/surge-since']" }}
+    - message: "unmoor may change only the {{ lower $field }} {{ $keys }}"
+      expression: >-
+        variables.new{{ $field }}.all(key, key in {{ $keys }} ||
+          (key in variables.old{{ $field }} && variables.old{{ $field }}[key] == variables.new{{ $field }}[key])) &&
+        variables.old{{ $field }}.all(key, key in {{ $keys }} || key in variables.new{{ $field }})
+    {{- end }}
+    - message: unmoor may only move pod-template-hash to the annotation unmoor.dev/surge-hash and back
+      expression: >-
+        variables.newLabels[?'pod-template-hash'].orValue(variables.newAnnotations[?'unmoor.dev/surge-hash'].orValue('')) ==
+        variables.oldLabels[?'pod-template-hash'].orValue(variables.oldAnnotations[?'unmoor.dev/surge-hash'].orValue(''))
+    - message: unmoor may only add or remove a Deployment as an owner that is not the controller
+      expression: >-
+        (variables.newOwners + variables.oldOwners).all(owner,
+          (owner in variables.newOwners && owner in variables.oldOwners) ||
+          (owner.apiVersion == 'apps/v1' && owner.kind == 'Deployment' && !owner.?controller.orValue(false)))
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: {{ $name }}
+spec:
+  policyName: {{ $name }}
+  validationActions: [Deny]
+{{- end }}
+{{- end }}

@@ -1,0 +1,47 @@
+"""Checks for outages that a surge would prevent, and for requested surges that cannot happen."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.model import names
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import join_limited, pluralize
+from unmoor.policy.termination import drain, surge_eligibility
+from unmoor.policy.termination.surge_eligibility import SETTING
+
+
+def check_surges(cluster: CheckContext) -> Iterator[Finding]:
+    view = cluster.view
+    obstacles: dict[str, str] = {}
+    exposed: list[Pod] = []
+    for pod in cluster.evictable if surge_eligibility.is_possible(view) else ():
+        decision = surge_eligibility.decide(view, pod) if pod.is_ready else None
+        if decision is not None and decision.obstacle:
+            obstacles[pod.uid] = decision.obstacle
+        elif decision is None and _is_exposed(cluster, pod):
+            exposed.append(pod)
+    refused = (pod for pod in cluster.evictable if pod.uid in obstacles)
+    for name, pods in cluster.group_by_workload(refused).items():
+        message = surge_eligibility.describe_obstacle(pods[0], obstacles[pods[0].uid])
+        fix = f'remove the obstacle, or set its annotation {names.SURGE} to "false"'
+        yield cluster.make_finding("surge-impossible", name, message, fix)
+    if workloads := sorted(cluster.group_by_workload(exposed)):
+        message = (
+            f"a surge would keep {pluralize(len(workloads), 'single replica')} running during a "
+            f"drain: {join_limited(workloads)}"
+        )
+        fix = f'set {SETTING} to all, or annotate them with {names.SURGE}: "true"'
+        yield cluster.make_finding("surge-would-help", f"setting/{SETTING}", message, fix)
+
+
+def _is_exposed(cluster: CheckContext, pod: Pod) -> bool:
+    """Return whether a drain takes the pod's workload down, although the pod could surge."""
+    view = cluster.view
+    deployment = surge_eligibility.get_deployment(view, pod)
+    if deployment is None or deployment.spec.desired != 1:
+        return False
+    if surge_eligibility.get_annotation(view, pod) or surge_eligibility.find_refusal(view, pod):
+        return False
+    return not drain.is_blocked_by_pdbs(pod, cluster.ctx.candidate_cache.get_pdbs(pod))

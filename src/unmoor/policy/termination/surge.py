@@ -1,0 +1,224 @@
+"""Judges the progress of a surge, from the marks on the released pod and from its Deployment.
+
+A *released* pod has lost its ``pod-template-hash`` label, so its ReplicaSet has let go of it and
+created another. Services and PDBs still select it. Everything is recorded on the pod, so any
+process can finish or undo the surge.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+
+from unmoor.model import kinds, names
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import Deployment, ReplicaSet
+from unmoor.model.disruption import Disruption
+from unmoor.model.duration import format_duration
+from unmoor.model.moment import MIN_TIME, Moment, to_utc
+from unmoor.model.state.observations import ProblemKind, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
+from unmoor.policy.modes import get_mode
+from unmoor.policy.termination import forced_drain, last_replica, surge_eligibility
+from unmoor.policy.termination.surge_eligibility import BEST_EFFORT, PERMISSION_REMEDY
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+REJECTION_TTL_S = 30.0
+"""A rejected patch fails the pod's surge for this long. Then the next one is sent."""
+
+
+def list_released(view: View, node_name: str) -> list[Pod]:
+    return [pod for pod in view.pods_on(node_name) if pod.is_released and not pod.is_deleting]
+
+
+def is_requested_on(view: View, node_name: str) -> bool:
+    pods = view.pods_on(node_name)
+    return any(pod.is_released or surge_eligibility.decide(view, pod) for pod in pods)
+
+
+def list_replica_sets(view: View, pod: Pod) -> list[ReplicaSet]:
+    """Return the ReplicaSets of a released pod's Deployment."""
+    owners = (ref for ref in pod.metadata.owner_references if not ref.controller)
+    return [rs for ref in owners for rs in view.replica_sets_owned_by(ref.uid)]
+
+
+def can_be_adopted(view: View, pod: Pod) -> bool:
+    """Return whether the released pod's ReplicaSet still exists, with or without an owner."""
+    revision = pod.metadata.annotations.get(names.SURGE_HASH)
+    return revision is not None and any(
+        rs.metadata.labels.get(names.POD_TEMPLATE_HASH) == revision and not rs.is_deleting
+        for rs in view.all(kinds.REPLICA_SETS).values()
+        if rs.namespace == pod.namespace
+    )
+
+
+def is_leaving(view: View, node: Node) -> bool:
+    """Return whether the node goes whatever happens to its surges."""
+    mode = get_mode(view.identity)
+    is_removed = mode.is_being_removed(view, node) or mode.is_disrupted_by_another(view, node)
+    return is_removed or last_replica.is_interrupted(view, node)
+
+
+def _list_replicas(view: View, replica_sets: Iterable[ReplicaSet]) -> Iterator[Pod]:
+    for replica_set in replica_sets:
+        owned = view.pods_owned_by(replica_set.uid)
+        yield from (p for p in owned if not (p.is_released or p.is_deleting or p.is_terminal))
+
+
+def _is_serving(view: View, replica: Pod) -> bool:
+    node = view.node(replica.node_name)
+    if node is None or not replica.is_ready or last_replica.was_evicted(view, replica):
+        return False
+    # A replica on the node of a command surges in its turn.
+    return not is_leaving(view, node) or last_replica.get_draining_command(view, node) is not None
+
+
+def get_desired(view: View, pod: Pod) -> int:
+    """Return how many ready pods must take over from a released pod."""
+    if (deployment := surge_eligibility.get_deployment(view, pod)) is not None:
+        return 0 if deployment.is_deleting else deployment.spec.desired
+    return sum(rs.spec.desired for rs in list_replica_sets(view, pod))
+
+
+def is_replaced(view: View, pod: Pod) -> bool:
+    """Return whether the Deployment has all its replicas available without the released pod."""
+    if not list_replica_sets(view, pod) and can_be_adopted(view, pod):
+        return False  # The Deployment was deleted with --cascade=orphan.
+    serving = sum(
+        _is_serving(view, replica) for replica in _list_replicas(view, list_replica_sets(view, pod))
+    )
+    deployment = surge_eligibility.get_deployment(view, pod)
+    if deployment is None or deployment.spec.min_ready_seconds:
+        # Only the ReplicaSets know which pods have been ready for long enough.
+        replica_sets = list_replica_sets(view, pod)
+        serving = min(serving, sum(rs.status.available_replicas for rs in replica_sets))
+    return serving >= get_desired(view, pod)
+
+
+def has_timed_out(view: View, pod: Pod, moment: Moment, margin_s: float = 0.0) -> bool:
+    try:
+        since = to_utc(datetime.fromisoformat(pod.metadata.annotations.get(names.SURGE_SINCE, "")))
+    except ValueError:
+        since = MIN_TIME
+    return not moment.is_recent(since, view.settings.timing.surge_timeout_s + margin_s)
+
+
+def find_failure(view: View, pod: Pod, moment: Moment) -> str:
+    """Return why the pod's surge cannot start or has failed, or ""."""
+    if not pod.is_released:
+        decision = surge_eligibility.decide(view, pod)
+        if decision is None or decision.obstacle:
+            return decision.obstacle if decision and decision.keeps_node else ""
+        return describe_rejected_patch(view, pod, moment)
+    is_late = has_timed_out(view, pod, moment)
+    if is_replaced(view, pod):
+        eviction = view.observation(QueryKind.EVICTION, pod.uid) if is_late else None
+        if eviction is None or eviction.problem is None:
+            return ""
+        return f"its eviction is still refused: {truncate_text(eviction.problem.message)}"
+    for replica_set in list_replica_sets(view, pod):
+        failure = find_condition(replica_set.status.conditions, "ReplicaFailure")
+        if failure is not None and failure.is_true:
+            return f"its replacement cannot be created: {truncate_text(failure.message)}"
+    return _describe_timeout(view, pod) if is_late else ""
+
+
+def describe_rejected_patch(view: View, pod: Pod, moment: Moment) -> str:
+    write = view.observation(QueryKind.WRITE, pod.uid)
+    if write is None or write.problem is None or moment.mono >= write.at.after(REJECTION_TTL_S):
+        return ""
+    if write.problem.kind not in {ProblemKind.FORBIDDEN, ProblemKind.INVALID}:
+        return ""
+    return f"unmoor may not patch it ({truncate_text(write.problem.message)}); {PERMISSION_REMEDY}"
+
+
+def _describe_timeout(view: View, pod: Pod) -> str:
+    limit = f"{format_duration(view.settings.timing.surge_timeout_s)} (timing.surgeTimeout)"
+    late = next(
+        (p for p in _list_replicas(view, list_replica_sets(view, pod)) if not _is_serving(view, p)),
+        None,
+    )
+    if late is None:
+        return f"its Deployment did not become available within {limit}"
+    if not late.node_name:
+        return f"pod {late.name} was not scheduled within {limit}; see its events"
+    return (
+        f"pod {late.name} did not become ready within {limit}; if only one pod can be ready at a "
+        f'time, set the annotation {names.SURGE} to "false" or "{BEST_EFFORT}"'
+    )
+
+
+def is_best_effort(view: View, node: Node, pod: Pod) -> bool:
+    """Return whether the pod is evicted even if its surge fails."""
+    annotation = surge_eligibility.get_annotation(view, pod)
+    return (annotation is not None and annotation[0] == BEST_EFFORT) or _must_go(view, node)
+
+
+def _must_go(view: View, node: Node) -> bool:
+    return is_leaving(view, node) or forced_drain.get_deadline(view, node).at is not None
+
+
+def may_release(view: View, pod: Pod, deployment: Deployment, releasing: int) -> bool:
+    """Return whether the Deployment's ``maxSurge`` allows one more released pod.
+
+    ``releasing`` of its pods are released in the same step. Nodes drain in parallel, so the pods on
+    the command's earlier nodes count too.
+    """
+    released = sum(p.is_released and not p.is_deleting for p in view.pods_owned_by(deployment.uid))
+    node = view.node(pod.node_name)
+    command = last_replica.get_draining_command(view, node) if node else None
+    order = [ref.name for ref in command.nodes] if command else [pod.node_name]
+    earlier = set(order[: order.index(pod.node_name)])
+    siblings = _list_replicas(view, view.replica_sets_owned_by(deployment.uid))
+    ahead = sum(surge_eligibility.will_surge(view, p) for p in siblings if p.node_name in earlier)
+    return released + releasing + ahead < deployment.spec.max_surge
+
+
+def delays_deletion(view: View, command: Disruption, node: Node) -> bool:
+    """Return whether the node is drained before its deletion, so a failed surge can keep it."""
+    if not surge_eligibility.is_possible(view) or _must_go(view, node):
+        return False
+    if list_released(view, node.name):
+        return True
+    # A drain deadline counts from the deletion, so a stalled drain must not put that off.
+    pods = () if command.stall else view.pods_on(node.name)
+    decisions = filter(None, (surge_eligibility.decide(view, pod) for pod in pods))
+    return any(decision.keeps_node or not decision.obstacle for decision in decisions)
+
+
+def check_node(view: View, command: Disruption, node: Node, moment: Moment) -> Verdict | None:
+    """Return why a command that drains the node must keep it for the sake of a surge, or None."""
+    if not surge_eligibility.is_possible(view) or _must_go(view, node):
+        return None
+    if last_replica.get_draining_command(view, node) is None or _is_starting(view, command, moment):
+        return None
+    for pod in view.pods_on(node.name):
+        cause = "" if pod.is_deleting else find_failure(view, pod, moment)
+        if cause and not is_best_effort(view, node, pod):
+            return build_failure_verdict(node, pod, Method.TERMINATION, cause)
+    return None
+
+
+def _is_starting(view: View, command: Disruption, moment: Moment) -> bool:
+    """Return whether the Deployments may be missing only because of a restart."""
+    timeout_s = view.settings.timing.surge_timeout_s
+    return view.identity.awaits_surge_kinds and moment.is_recent(
+        command.status.phase_since, timeout_s
+    )
+
+
+def build_failure_verdict(node: Node, pod: Pod, method: Method, cause: str) -> Verdict:
+    name = "/".join(pod.key)
+    return Verdict(
+        subject=kinds.object_ref(node),
+        method=method,
+        reason=Reason.SURGE_FAILED,
+        message=f"the surge of pod {name} failed, so it stays on node {node.name}: {cause}",
+        evidence={"pod": name},
+        event="SurgeFailed",
+        is_warning=True,
+        also_publish_on=(kinds.object_ref(pod),),
+    )

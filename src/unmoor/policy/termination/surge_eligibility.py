@@ -1,0 +1,200 @@
+"""Decides whether a pod surges: its replacement is started before it is evicted.
+
+A pod that cannot surge is evicted as usual. If the obstacle is temporary or a mistake, its node is
+kept instead, since the eviction would cause the outage that the surge was meant to prevent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from unmoor.engine.pods.replacement import get_owner
+from unmoor.model import kinds, names
+from unmoor.model.config.parsers import ALL
+from unmoor.model.core.label_selector import LabelSelector, check_selector
+from unmoor.model.core.network import NetworkPolicy
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import Volume
+from unmoor.model.core.workload import Deployment, ReplicaSet
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
+from unmoor.policy import pods
+from unmoor.policy.termination import drain
+
+SETTING = "unmoor.surge"
+BEST_EFFORT = "best-effort"
+"""The annotation value that evicts the old pod even if its surge fails."""
+PERMISSION_REMEDY = "set the chart value surge.enabled=true, or grant the same permissions"
+_SHARED_ACCESS_MODES = frozenset({"ReadWriteMany", "ReadOnlyMany"})
+
+
+class SurgeDecision(NamedTuple):
+    """The decision on a pod for which a surge is requested. ``obstacle`` is "" if it surges."""
+
+    is_annotated: bool
+    obstacle: str = ""
+    keeps_node: bool = False
+
+
+def is_possible(view: View) -> bool:
+    """Return False if no pod can surge. The controller lists Deployments only once one may."""
+    return view.identity.awaits_surge_kinds or bool(view.all(kinds.DEPLOYMENTS))
+
+
+def get_deployment(view: View, pod: Pod) -> Deployment | None:
+    """Return the Deployment of a pod, which may be released."""
+    owner = get_owner(view, pod) if not pod.is_released else None
+    for ref in (owner or pod).metadata.owner_references if owner or pod.is_released else ():
+        deployment = view.get(kinds.DEPLOYMENTS, ref.name, pod.namespace)
+        if deployment is not None and deployment.uid == ref.uid:
+            return deployment
+    return None
+
+
+def get_annotation(view: View, pod: Pod) -> tuple[str, str] | None:
+    """Return the value of the most specific surge annotation, and the object that has it."""
+    # A Deployment's annotations are copied to its ReplicaSet, but never removed from it.
+    workload = get_deployment(view, pod) or get_owner(view, pod)
+    for obj in (pod, workload, view.get(kinds.NAMESPACES, pod.namespace)):
+        if obj is not None and (value := obj.metadata.annotations.get(names.SURGE)) is not None:
+            return value, str(kinds.object_ref(obj))
+    return None
+
+
+def decide(view: View, pod: Pod) -> SurgeDecision | None:
+    """Return the decision on a pod that is about to be evicted, or None if it need not surge."""
+    if not is_possible(view) or pod.is_released or pod.is_deleting or pod.is_daemon_or_static:
+        return None
+    value, source = get_annotation(view, pod) or (None, "")
+    if value == names.FALSE or (value is None and not _is_covered_by_setting(view, pod)):
+        return None
+    is_annotated = value is not None
+    if refusal := find_refusal(view, pod):
+        return SurgeDecision(is_annotated, refusal)
+    if value not in {None, names.TRUE, BEST_EFFORT}:
+        blocker = (
+            f'annotation {names.SURGE} of {source} is "{truncate_text(value or "")}": use "true", '
+            f'"false" or "{BEST_EFFORT}"'
+        )
+    else:
+        blocker = _find_blocker(view, pod)
+    return SurgeDecision(is_annotated, blocker, bool(blocker) and value != BEST_EFFORT)
+
+
+def will_surge(view: View, pod: Pod) -> bool:
+    decision = decide(view, pod)
+    return decision is not None and not decision.obstacle
+
+
+def passes_pdb(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
+    """Return whether the pod's surge makes an exhausted PDB allow its eviction.
+
+    Owners use such a PDB to forbid evictions, so only their annotation lets a surge pass it.
+    """
+    decision = decide(view, pod)
+    is_surging = decision is not None and decision.is_annotated and not decision.obstacle
+    return is_surging and is_one_pod_short(pdb, pod)
+
+
+def is_one_pod_short(pdb: PodDisruptionBudget, pod: Pod) -> bool:
+    """Return whether one more ready pod would make the PDB allow an eviction."""
+    is_known = not (pdb.is_stale or drain.get_sync_error(pdb, [pod]))
+    return is_known and pdb.status.current_healthy >= pdb.status.desired_healthy
+
+
+def _is_covered_by_setting(view: View, pod: Pod) -> bool:
+    if view.settings.surge != ALL or not isinstance(owner := get_owner(view, pod), ReplicaSet):
+        return False
+    return (get_deployment(view, pod) or owner).spec.desired == 1
+
+
+def find_refusal(view: View, pod: Pod) -> str:
+    """Return why the pod cannot surge, whether or not it is asked to, or ""."""
+    return next(filter(None, _list_refusals(view, pod)), "")
+
+
+def _list_refusals(view: View, pod: Pod) -> Iterator[str]:
+    kind, name = pods.get_workload(view, pod)
+    if kind != kinds.DEPLOYMENTS.kind or names.POD_TEMPLATE_HASH not in pod.metadata.labels:
+        owner = "no controller" if pod.is_unmanaged else f"{kind} {name}"
+        yield f"only the pods of a Deployment can surge, and it belongs to {owner}"
+    if not pod.is_ready:
+        yield "it is not ready"
+    if pods.tolerates_cordon(pod):
+        yield "it tolerates the cordon, so its replacement may start on the same node"
+    yield from (_explain_volume(view, pod, volume) for volume in pod.spec.volumes)
+    for claim in filter(None, (c.resource_claim_name for c in pod.spec.resource_claims)):
+        yield f"its replacement could not use ResourceClaim {claim} on another node"
+    if not view.identity.awaits_surge_kinds:
+        yield from _list_deployment_refusals(view, pod, name)
+
+
+def _list_deployment_refusals(view: View, pod: Pod, name: str) -> Iterator[str]:
+    if (deployment := get_deployment(view, pod)) is None:
+        yield f"Deployment {name} was not found"
+        return
+    if deployment.spec.paused:
+        yield f"Deployment {name} is paused"
+    if not deployment.spec.desired:
+        yield f"Deployment {name} is scaled to zero"
+    if not deployment.spec.max_surge:
+        yield f"Deployment {name} forbids a second pod with the strategy Recreate or maxSurge: 0"
+    for subject in _list_selecting_hash(view, pod):
+        yield f"{subject} selects it by {names.POD_TEMPLATE_HASH}, which a surge removes"
+
+
+def _explain_volume(view: View, pod: Pod, volume: Volume) -> str:
+    if (source := volume.persistent_volume_claim) is not None:
+        claim = view.get(kinds.PVCS, source.claim_name, pod.namespace)
+        if claim is None or _SHARED_ACCESS_MODES.isdisjoint(claim.spec.access_modes):
+            return f"PersistentVolumeClaim {source.claim_name} cannot be used on two nodes at once"
+    disks = (volume.aws_elastic_block_store, volume.gce_persistent_disk, volume.azure_disk)
+    has_disk = any((*disks, volume.cinder, volume.portworx_volume, volume.iscsi, volume.rbd))
+    return f"its volume {volume.name} cannot be used on two nodes at once" if has_disk else ""
+
+
+def _list_selecting_hash(view: View, pod: Pod) -> Iterator[str]:
+    """Yield the objects whose selectors treat the pod differently without its hash label."""
+    labels = pod.metadata.labels
+    released = {key: value for key, value in labels.items() if key != names.POD_TEMPLATE_HASH}
+
+    def differs(selector: LabelSelector | None) -> bool:
+        if selector is None or check_selector(selector):
+            return False
+        return selector.matches(labels) != selector.matches(released)
+
+    for pdb in view.pdbs_in(pod.namespace):
+        if differs(pdb.spec.selector):
+            yield f"PDB {'/'.join(pdb.key)}"
+    for obj in view.selecting_by_template_hash():
+        # The peers of a NetworkPolicy may be in any namespace.
+        is_in_scope = obj.namespace == pod.namespace or isinstance(obj, NetworkPolicy)
+        if is_in_scope and any(map(differs, obj.selectors)):
+            yield f"{type(obj).__name__} {'/'.join(obj.key)}"
+
+
+def _find_blocker(view: View, pod: Pod) -> str:
+    if (deployment := get_deployment(view, pod)) is None or view.identity.awaits_surge_kinds:
+        return (
+            f"unmoor has not listed Deployments, Services and NetworkPolicies; {PERMISSION_REMEDY}"
+        )
+    active = [rs for rs in view.replica_sets_owned_by(deployment.uid) if rs.spec.desired]
+    if len(active) > 1:
+        return f"Deployment {'/'.join(deployment.key)} is rolling out; finish or undo the rollout"
+    return ""
+
+
+def describe_obstacle(pod: Pod, obstacle: str) -> str:
+    return f"pod {'/'.join(pod.key)} cannot surge: {obstacle}"
+
+
+def describe_option(view: View, pod: Pod) -> str:
+    """Say how to make a pod surge that does not, or why it cannot. Return "" if that is unknown."""
+    if not is_possible(view):
+        return ""
+    decision = decide(view, pod)
+    if obstacle := (decision and decision.obstacle) or find_refusal(view, pod):
+        return f"; it cannot surge: {obstacle}"
+    return f'; with the annotation {names.SURGE}: "true", its replacement would start first'

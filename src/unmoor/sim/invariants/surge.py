@@ -1,0 +1,105 @@
+"""The invariants of surges. They read raw objects and share no code with the policy."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import inf
+
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants.command_history import CommandHistory, evicting_command
+from unmoor.sim.invariants.ground_truth import (
+    GroundTruth,
+    get_annotations,
+    has_condition,
+    is_active,
+    is_deleting,
+    name_of,
+    owner_uid,
+    uid_of,
+)
+
+
+def is_released(pod: JSON) -> bool:
+    return names.SURGING in (pod["metadata"].get("labels") or {})
+
+
+def is_surge_patch(entry: WriteRecord) -> bool:
+    """Return whether the write releases or restores a pod, and leaves its spec alone."""
+    old, new = entry.old, entry.obj
+    return old is not None and is_released(old) != is_released(new) and old["spec"] == new["spec"]
+
+
+def is_annotated(truth: GroundTruth, pod: JSON) -> bool:
+    """Return whether the pod, its Deployment or its namespace asks for a surge."""
+    owners = (rs for rs in truth.all("ReplicaSet") if uid_of(rs) == owner_uid(pod))
+    namespace = truth.get("Namespace", pod["metadata"]["namespace"])
+    sources = [obj for rs in owners for obj in (pod, rs, namespace) if obj is not None]
+    return any(get_annotations(obj).get(names.SURGE) == names.TRUE for obj in sources)
+
+
+def list_forgotten_pods(truth: GroundTruth) -> Iterator[JSON]:
+    """Yield the released pods whose node no running command drains."""
+    for pod in truth.all("Pod"):
+        if is_released(pod) and not is_deleting(pod):
+            command = evicting_command(truth, pod)
+            if command is None or not is_active(command):
+                yield pod
+
+
+class SurgeInvariant:
+    """A released pod is evicted only while its Deployment has all its replicas ready without it.
+
+    A node that is being deleted or interrupted goes regardless, and so does a pod whose owner asks
+    for that. A pod that something else took away, or a change of the replica count, is an excuse
+    for as long as unmoor may not know about it.
+    """
+
+    name = "a-surge-keeps-its-replicas-ready"
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._history, self._truth = history, history.truth
+        self._disturbed_at: dict[str, float] = {}
+        """By UID: when a Deployment was last scaled, or a ReplicaSet last lost a ready pod."""
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        pod, truth = entry.old, self._truth
+        if pod is None or not (is_released(pod) and _is_serving(pod) and _stops_serving(entry)):
+            return
+        found = self._history.voluntary_drain(pod, writer)
+        if found is None or is_deleting(found[0]) or self._history.is_forced(*found):
+            return
+        owners = {owner["uid"] for owner in pod["metadata"].get("ownerReferences") or ()}
+        for deployment in (d for d in truth.all("Deployment") if uid_of(d) in owners):
+            if get_annotations(deployment).get(names.SURGE) == "best-effort":
+                continue
+            uids = {uid_of(rs) for rs in truth.all("ReplicaSet") if owner_uid(rs) in owners}
+            others = (p for p in truth.all("Pod") if owner_uid(p) in uids and not is_released(p))
+            ready, desired = sum(map(_is_serving, others)), deployment["spec"].get("replicas", 1)
+            changed_at = max(self._disturbed_at.get(uid, -inf) for uid in (*uids, *owners))
+            is_known = changed_at < truth.time_s() - self._history.tolerances.staleness_s
+            if ready < desired and is_known:
+                yield f"Deployment {name_of(deployment)} has {ready} of {desired} pods ready"
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        del writer
+        obj, old, now_s = entry.obj, entry.old, self._truth.time_s()
+        if old is None:
+            return
+        if obj.get("kind") == "Deployment" and old["spec"] != obj["spec"]:
+            self._disturbed_at[uid_of(obj)] = now_s
+        elif obj.get("kind") == "Pod" and _is_serving(old) and _stops_serving(entry):
+            self._disturbed_at[owner_uid(old)] = now_s
+        elif obj.get("kind") == "Pod" and is_released(obj) and not is_released(old):
+            self._history.coverage["surges started"] += 1
+        elif obj.get("kind") == "Pod" and is_released(old) and not is_released(obj):
+            self._history.coverage["surges undone"] += 1
+
+
+def _is_serving(pod: JSON) -> bool:
+    return has_condition(pod, "Ready") and not is_deleting(pod)
+
+
+def _stops_serving(entry: WriteRecord) -> bool:
+    return entry.type == "DELETED" or not _is_serving(entry.obj)

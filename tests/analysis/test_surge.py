@@ -1,0 +1,161 @@
+"""Which pods can surge, and what ``plan``, ``check`` and ``sim replay`` say about them."""
+
+import json
+
+import pytest
+from click.testing import CliRunner
+
+from tests.support.app import node_group_dumps as dumps
+from unmoor.analysis.check.runner import run_checks
+from unmoor.app.cli import main
+from unmoor.app.replay.run import ReplayScenario, replay
+from unmoor.model import kinds, names
+from unmoor.policy.termination import surge_eligibility
+from unmoor.sim import virtual_time
+
+SURGE = {names.SURGE: "true"}
+LABELS = {"app": "web", names.POD_TEMPLATE_HASH: "1"}
+BY_HASH = {"matchLabels": LABELS}
+
+
+def build(resource, name, spec, **meta):
+    metadata = {"name": name, "namespace": "default", "uid": f"{resource.kind}-{name}", **meta}
+    head = {"apiVersion": resource.api_version, "kind": resource.kind}
+    return head | {"metadata": metadata, "spec": spec}
+
+
+def owned_by(owner):
+    meta = owner["metadata"]
+    reference = {key: owner[key] for key in ("apiVersion", "kind")}
+    return [reference | {"name": meta["name"], "uid": meta["uid"], "controller": True}]
+
+
+def cluster(annotations=SURGE, pod_spec=None, **spec):
+    """Return one replica on node b, which fits on node a."""
+    spec = {"replicas": 1, "selector": {"matchLabels": {"app": "web"}}, **spec}
+    deployment = build(kinds.DEPLOYMENTS, "web", spec, annotations=annotations)
+    meta = {"labels": LABELS, "ownerReferences": owned_by(deployment)}
+    replica_set = build(kinds.REPLICA_SETS, "web-1", {"replicas": 1, "selector": BY_HASH}, **meta)
+    pod = dumps.pod("web-0", "b", **pod_spec or {})
+    pod["metadata"] |= {"labels": LABELS, "ownerReferences": owned_by(replica_set)}
+    return [dumps.protected_node("a"), dumps.node("b"), deployment, replica_set, pod]
+
+
+def strict_pdb(selector=None):
+    spec = {"minAvailable": 1, "selector": selector or {"matchLabels": {"app": "web"}}}
+    status = {"currentHealthy": 1, "desiredHealthy": 1, "expectedPods": 1, "disruptionsAllowed": 0}
+    return build(kinds.PDBS, "web", spec) | {"status": status}
+
+
+def with_claim(mode):
+    volume = {"name": "data", "persistentVolumeClaim": {"claimName": "data"}}
+    claim = build(kinds.PVCS, "data", {"accessModes": [mode]})
+    return [*cluster(pod_spec={"volumes": [volume]}), claim]
+
+
+def decide(tmp_path, objects):
+    view = dumps.load_snapshot(tmp_path, *objects).store
+    return surge_eligibility.decide(view, view.get(kinds.PODS, "web-0", "default"))
+
+
+def check(tmp_path, objects):
+    snapshot = dumps.load_snapshot(tmp_path, *objects)
+    findings = run_checks(snapshot.store, snapshot.moment)
+    return {f.rule: f for f in findings if f.rule.startswith(("surge", "pdb"))}
+
+
+def plan(tmp_path, objects, *options):
+    path = dumps.write_dump(tmp_path, *objects)
+    result = CliRunner().invoke(main, ["plan", "--from", str(path), "-o", "json", *options])
+    assert result.exit_code == 0, result.output
+    return json.loads(result.stdout)
+
+
+PEER = {"podSelector": {}, "ingress": [{"from": [{"podSelector": BY_HASH}]}]}
+REFUSALS = [
+    (cluster(strategy={"type": "Recreate"}), "Recreate"),
+    (cluster(strategy={"rollingUpdate": {"maxSurge": "0%"}}), "maxSurge: 0"),
+    (cluster(paused=True), "is paused"),
+    (cluster(pod_spec={"tolerations": [{"operator": "Exists"}]}), "tolerates the cordon"),
+    (with_claim("ReadWriteOnce"), "PersistentVolumeClaim data"),
+    (with_claim("ReadWriteOncePod"), "PersistentVolumeClaim data"),
+    (cluster(pod_spec={"resourceClaims": [{"name": "a", "resourceClaimName": "gpu"}]}), "gpu"),
+    ([*cluster(), strict_pdb(BY_HASH)], "PDB default/web selects it"),
+    ([*cluster(), build(kinds.SERVICES, "web", {"selector": LABELS})], "Service default/web"),
+    ([*cluster(), build(kinds.NETWORK_POLICIES, "db", PEER)], "NetworkPolicy default/db"),
+]
+
+
+@pytest.mark.parametrize(("objects", "cause"), REFUSALS)
+def test_check_says_why_a_workload_cannot_surge(tmp_path, objects, cause):
+    assert cause in check(tmp_path, objects)["surge-impossible"].why
+    assert not decide(tmp_path, objects).keeps_node
+
+
+@pytest.mark.parametrize(
+    "objects",
+    [
+        with_claim("ReadWriteMany"),
+        cluster(pod_spec={"volumes": [{"name": "tmp", "ephemeral": {}}]}),
+        [*cluster(), build(kinds.SERVICES, "web", {"selector": {"app": "web"}})],
+    ],
+)
+def test_shared_and_ephemeral_volumes_and_ordinary_services_are_no_obstacle(tmp_path, objects):
+    assert decide(tmp_path, objects).obstacle == ""
+
+
+def test_only_the_pods_of_a_deployment_surge(tmp_path):
+    stateful = dumps.pod("db-0", "b", owner="StatefulSet")
+    stateful["metadata"]["annotations"] = SURGE
+
+    finding = check(tmp_path, [*cluster(), stateful])["surge-impossible"]
+
+    assert "it belongs to StatefulSet default/db" in finding.why
+
+
+def test_an_unfinished_rollout_keeps_the_node(tmp_path):
+    objects = cluster()
+    newer = build(
+        kinds.REPLICA_SETS, "web-2", {"replicas": 1}, ownerReferences=owned_by(objects[2])
+    )
+
+    document = plan(tmp_path, [*objects, newer])
+
+    assert document["commands"] == []
+    assert any("is rolling out" in blocker["remedy"] for blocker in document["blockers"])
+
+
+def test_check_offers_a_surge_and_accepts_a_surging_workload(tmp_path):
+    assert "default/web" in check(tmp_path, cluster({}))["surge-would-help"].why
+    assert names.SURGE in check(tmp_path, [*cluster({}), strict_pdb()])["pdb-single-replica"].fix
+    assert check(tmp_path, [*cluster(), strict_pdb()]) == {}
+    assert check(tmp_path, cluster({names.SURGE: "false"})) == {}
+
+
+def test_plan_prices_the_pdb_that_a_surge_would_pass(tmp_path):
+    blockers = plan(tmp_path, [*cluster({}), strict_pdb()])["blockers"]
+    [blocker] = (blocker for blocker in blockers if blocker["name"] == "default/web")
+    [command] = plan(tmp_path, [*cluster(), strict_pdb()])["commands"]
+
+    assert names.SURGE in blocker["remedy"]
+    assert blocker["savingPerHour"] == command["savingPerHour"] > 0
+
+
+def test_plan_names_the_outage_that_a_surge_would_remove(tmp_path):
+    [exposed] = plan(tmp_path, cluster({}))["commands"]
+    [surging] = plan(tmp_path, cluster({}), "--set", "settings.unmoor.surge=all")["commands"]
+
+    assert names.SURGE in json.dumps(exposed["risks"])
+    assert surging["risks"] == []
+
+
+@pytest.mark.parametrize(("scope", "is_down"), [("annotated", True), ("all", False)])
+def test_replay_reports_no_downtime_with_surges(tmp_path, scope, is_down):
+    scenario = ReplayScenario(hours=0.05, churn=0, settings={"unmoor.surge": scope})
+
+    report = virtual_time.run(replay(dumps.load_snapshot(tmp_path, *cluster({})), scenario))
+
+    assert (report.removed_nodes, report.stats.evictions) == (("b",), 1)
+    assert (report.stats.single_replica_downtime_seconds > 0) is is_down
+    assert not report.crashes
+    assert bool(report.violations) is is_down

@@ -1,0 +1,315 @@
+"""Surges in both modes, in virtual time. The number of ready pods is checked at every write."""
+
+import functools
+import inspect
+
+import pytest
+
+from tests.support.scenarios.surge import SURGE, TIMEOUT_S, surge_cluster
+from unmoor.app.uninstall.runner import Uninstaller
+from unmoor.model import kinds, names
+from unmoor.runtime.middleware import ApiMiddleware
+from unmoor.runtime.ports import ApiError
+from unmoor.sim.node.kubelet import READY
+from unmoor.sim.swarm.chaos import Interceptor
+from unmoor.sim.virtual_time import run
+
+MODES = ["standalone", "beside"]
+
+
+def scenario(annotations=SURGE, modes=MODES, **options):
+    """Run an async test, whose first argument is a SurgeCluster, in each mode."""
+
+    def decorate(test):
+        @functools.wraps(test)
+        def wrapper(tmp_path, mode, **parameters):
+            async def main():
+                async with surge_cluster(mode, tmp_path, annotations, **options) as cluster:
+                    await test(cluster, **parameters)
+
+            run(main())
+
+        first, *others = inspect.signature(test).parameters.values()
+        own = [first.replace(name=name) for name in ("tmp_path", "mode")]
+        wrapper.__signature__ = inspect.Signature([*own, *others])
+        del wrapper.__wrapped__
+        return pytest.mark.parametrize("mode", modes)(wrapper)
+
+    return decorate
+
+
+async def start_slow_surge(cluster):
+    cluster.keep_new_pods_unready()
+    cluster.expire()
+    await cluster.until(lambda: cluster.released() and len(cluster.pods()) == 2)
+    await cluster.env.clock.sleep(3)
+
+
+async def expect_moved(cluster, replicas=1):
+    await cluster.until(lambda: not cluster.has_old_node())
+    assert len(cluster.ready()) == len(cluster.pods()) == replicas
+    assert not cluster.released()
+
+
+@scenario()
+async def test_a_single_replica_passes_its_pdb_and_is_never_down(cluster):
+    spec = cluster.server.get(cluster.deployment)["spec"]
+    cluster.expire()
+
+    await expect_moved(cluster)
+
+    assert cluster.fewest_ready == 1
+    assert cluster.server.get(cluster.deployment)["spec"] == spec
+    assert len(cluster.events("Surging")) == len(cluster.events("Surged")) == 1
+
+
+@scenario({}, has_pdb=False)
+async def test_the_setting_covers_a_single_replica_without_the_annotation(cluster):
+    cluster.configure({"unmoor.surge": "all"})
+    cluster.expire()
+
+    await expect_moved(cluster)
+
+    assert cluster.fewest_ready == 1
+
+
+@scenario({}, has_pdb=False)
+async def test_by_default_nothing_surges_and_no_deployment_is_watched(cluster):
+    cluster.expire()
+
+    await cluster.until(lambda: not cluster.has_old_node())
+
+    assert (cluster.fewest_ready, cluster.most_released) == (0, 0)
+    assert not cluster.process().controller.store.all(kinds.DEPLOYMENTS)
+
+
+@scenario({})
+async def test_only_the_annotation_passes_a_pdb_that_allows_nothing(cluster):
+    cluster.configure({"unmoor.surge": "all"})
+    cluster.expire()
+    await cluster.env.clock.sleep(30)
+    assert not cluster.all(kinds.DISRUPTIONS)
+
+    namespace = kinds.NAMESPACES.ref(cluster.namespace)
+    cluster.server.patch(namespace, {"metadata": {"annotations": SURGE}})
+
+    await expect_moved(cluster)
+
+
+@scenario()
+async def test_several_replicas_surge_within_max_surge(cluster):
+    cluster.edit_template({"spec": {"containers": [{"name": "main", "image": "app"}]}})
+    cluster.server.patch(cluster.deployment, {"spec": {"replicas": 3}})
+    cluster.server.patch(
+        kinds.PDBS.ref("web", cluster.namespace), {"spec": {"minAvailable": "100%"}}
+    )
+    await cluster.until(lambda: len(cluster.ready()) == 3)
+    cluster.fewest_ready = 3
+    cluster.expire()
+
+    await expect_moved(cluster, 3)
+
+    assert (cluster.fewest_ready, cluster.most_released) == (3, 1)
+
+
+@scenario()
+async def test_a_pod_that_never_becomes_ready_is_undone_and_the_node_backs_off(cluster):
+    await start_slow_surge(cluster)
+
+    await cluster.expect_undone()
+    await cluster.env.clock.sleep(TIMEOUT_S)
+
+    (event,) = cluster.events("SurgeFailed")
+    assert "did not become ready within 1m (timing.surgeTimeout)" in event
+    nodes = [node["name"] for c in cluster.all(kinds.DISRUPTIONS) for node in c["spec"]["nodes"]]
+    assert nodes.count(cluster.node) == 1
+
+
+@scenario({names.SURGE: "best-effort"}, has_pdb=False)
+async def test_best_effort_evicts_at_the_timeout(cluster):
+    await start_slow_surge(cluster)
+
+    await cluster.until(lambda: not cluster.has_old_node())
+
+    assert len(cluster.events("SurgeSkipped")) == len(cluster.pods()) == 1
+
+
+@scenario()
+async def test_a_refused_pod_ends_the_surge_before_the_timeout(cluster):
+    cluster.edit_template({"spec": {"priorityClassName": "missing"}})
+    cluster.expire()
+
+    await cluster.expect_undone()
+
+    (event,) = cluster.events("SurgeFailed")
+    assert "its replacement cannot be created" in event
+
+
+@pytest.mark.parametrize("action", ["uncordon", "protect", "pause and delete the command"])
+@scenario()
+async def test_a_cancelled_surge_is_undone(cluster, action):
+    await start_slow_surge(cluster)
+
+    if action == "uncordon":
+        node = cluster.server.get(kinds.NODES.ref(cluster.node))
+        taints = [t for t in node["spec"]["taints"] if t["key"] == names.TO_BE_DELETED]
+        body = {"spec": {"unschedulable": None, "taints": taints}}
+        cluster.server.patch(kinds.NODES.ref(cluster.node), body)
+    elif action == "protect":
+        body = {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}}
+        cluster.server.patch(kinds.NODES.ref(cluster.node), body)
+    else:
+        cluster.configure({"unmoor.paused": "true"})
+        name = cluster.all(kinds.DISRUPTIONS)[0]["metadata"]["name"]
+        cluster.server.delete(kinds.DISRUPTIONS.ref(name))
+
+    await cluster.expect_undone(timeout_s=20)
+
+
+@scenario()
+async def test_a_restart_finishes_the_surge(cluster):
+    await start_slow_surge(cluster)
+
+    await cluster.restart()
+    await cluster.env.clock.sleep(5)
+    cluster.make_pods_ready()
+
+    await expect_moved(cluster)
+    assert cluster.fewest_ready == 1
+
+
+@scenario()
+async def test_a_rollout_during_the_surge_replaces_the_released_pod(cluster):
+    await start_slow_surge(cluster)
+
+    template = {"metadata": {"annotations": {READY: None, "edition": "2"}}}
+    cluster.server.patch(cluster.deployment, {"spec": {"template": template}})
+
+    await expect_moved(cluster)
+    assert (cluster.fewest_ready, len(cluster.events("Surged"))) == (1, 1)
+
+
+@pytest.mark.parametrize("action", ["scale to zero", "delete"])
+@scenario(has_pdb=False)
+async def test_a_released_pod_goes_with_its_deployment(cluster, action):
+    await start_slow_surge(cluster)
+
+    if action == "delete":
+        cluster.server.delete(cluster.deployment)
+    else:
+        cluster.server.patch(cluster.deployment, {"spec": {"replicas": 0}})
+
+    await expect_moved(cluster, 0)
+    assert not cluster.events("SurgeFailed")
+
+
+@scenario()
+async def test_scaling_to_zero_under_a_pdb_leaves_no_released_pod(cluster):
+    await start_slow_surge(cluster)
+
+    cluster.server.patch(cluster.deployment, {"spec": {"replicas": 0}})
+
+    await cluster.until(lambda: not cluster.pods(), timeout_s=20)
+    await expect_moved(cluster, 0)
+    assert not cluster.events("SurgeFailed")
+
+
+@scenario(modes=["standalone"], has_pdb=False)
+async def test_a_spot_warning_evicts_the_released_pod_and_keeps_its_replacement(cluster):
+    await start_slow_surge(cluster)
+    (new,) = {pod["metadata"]["name"] for pod in cluster.pods()} - {cluster.old}
+
+    machine = kinds.MACHINES.ref("m1")
+    cluster.server.patch(machine, {"metadata": {"annotations": {names.INTERRUPTED: "spot"}}})
+    cluster.server.delete(machine)
+
+    await cluster.until(lambda: not cluster.has_old_node(), timeout_s=30)
+    assert [pod["metadata"]["name"] for pod in cluster.pods()] == [new]
+    assert len(cluster.events("SurgeSkipped")) == 1
+
+
+@scenario({names.SURGE: "yes"}, has_pdb=False)
+async def test_a_malformed_annotation_keeps_the_node_until_it_is_corrected(cluster):
+    cluster.expire()
+    await cluster.env.clock.sleep(30)
+    (event,) = {e for e in cluster.events("DeprovisioningBlocked") if "surge" in e}
+    assert f'unmoor.dev/surge of deployment/{cluster.namespace}/web is "yes": use "true"' in event
+
+    cluster.server.patch(cluster.deployment, {"metadata": {"annotations": SURGE}})
+
+    await expect_moved(cluster)
+
+
+class Forbidding(Interceptor):
+    def __init__(self, verb, kind):
+        self._call = verb, kind
+
+    def wrap_api(self, api):
+        forbidden = self._call
+
+        class Restricted(ApiMiddleware):
+            async def _intercept(self, call, send):
+                if (call.verb, call.ref.kind) == forbidden:
+                    raise ApiError(403, "Forbidden", f"cannot {call.verb} {call.ref.kind}")
+                return await send()
+
+        return Restricted(api)
+
+
+@scenario(modes=["standalone"], interceptor=Forbidding("patch", "Pod"))
+async def test_without_the_permission_to_patch_pods_the_node_stays(cluster):
+    cluster.expire()
+
+    await cluster.expect_undone()
+
+    (event,) = cluster.events("SurgeFailed")
+    assert "surge.enabled=true" in event
+
+
+@scenario(modes=["standalone"], has_pdb=False, interceptor=Forbidding("list", "Service"))
+async def test_without_the_permission_to_list_services_no_command_starts(cluster):
+    cluster.expire()
+    await cluster.env.clock.sleep(30)
+
+    (event,) = cluster.events("DeprovisioningBlocked")
+    assert "surge.enabled=true" in event
+    assert not cluster.all(kinds.DISRUPTIONS)
+
+
+@scenario(has_pdb=False)
+async def test_a_service_that_selects_by_the_hash_leaves_a_plain_eviction(cluster):
+    labels = cluster.pods()[0]["metadata"]["labels"]
+    spec = {"selector": labels, "ports": [{"port": 80}]}
+    service = {"metadata": {"name": "web"}, "spec": spec}
+    cluster.server.create(kinds.SERVICES.ref("web", cluster.namespace), service)
+    cluster.expire()
+
+    await cluster.until(lambda: not cluster.has_old_node())
+
+    (event,) = cluster.events("SurgeSkipped")
+    assert f"Service {cluster.namespace}/web selects it by pod-template-hash" in event
+    assert cluster.most_released == 0
+
+
+@scenario()
+async def test_a_pod_that_repels_its_replacement_from_the_only_zone_keeps_its_node(cluster):
+    term = {"topologyKey": names.ZONE, "labelSelector": {"matchLabels": {"app": "web"}}}
+    repelling = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    cluster.edit_template({"spec": {"affinity": repelling}})
+    cluster.expire()
+    await cluster.env.clock.sleep(30)
+
+    assert not cluster.all(kinds.DISRUPTIONS)
+    assert any("the surge has no room" in event["message"] for event in cluster.all(kinds.EVENTS))
+
+
+@scenario()
+async def test_uninstall_undoes_the_surge(cluster):
+    await start_slow_surge(cluster)
+    await cluster.process().kill()
+
+    uninstaller = Uninstaller(cluster.env.api, cluster.env.clock, lambda _: None)
+    entries = [entry async for entry in uninstaller.run(dry_run=False, keeps_finalizers=True)]
+
+    assert entries[0].object == f"pod/{cluster.old} -n {cluster.namespace}"
+    await cluster.expect_undone()
