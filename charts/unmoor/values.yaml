@@ -47,6 +47,8 @@ prometheus:
 
 # Your own prices in USD per hour, such as {m5.large: {"*": {on-demand: 0.088}}}.
 prices: {}
+# This cluster's share of Savings Plans and Reserved Instances: --set-file commitments=commitments.csv.
+commitments: ""
 # Keys of docs/reference/settings.md, such as {unmoor.minSavingsRatio: "0.2"}.
 settings: {}
 settingsName: karpenter-global-settings

@@ -6,7 +6,8 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "unmoor.label" . | nindent 4 }}
-{{- with .Values.settings }}
+{{- $commitments := empty .Values.commitments | ternary (dict) (dict "unmoor.commitments" .Values.commitments) }}
+{{- with merge $commitments .Values.settings }}
 data:
   {{- range $key, $value := . }}
   {{ $key }}: {{ kindIs "string" $value | ternary $value (toJson $value) | toJson }}

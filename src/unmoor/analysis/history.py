@@ -8,6 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime
 
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.model.disruption import Disruption, DisruptionPhase, Stall
 from unmoor.model.kinds import DISRUPTIONS
@@ -22,7 +25,8 @@ class HistoryEntry(ReportStruct):
     unknown.
 
     ``unplaced_pods`` were unschedulable after eviction. The cost of nodes launched for them is not
-    subtracted from the savings.
+    subtracted from the savings. If the command ran with commitments, its savings are those on the
+    bill, and it also has the actual saving at list prices and the commitment that it left unused.
     """
 
     name: str
@@ -41,6 +45,8 @@ class HistoryEntry(ReportStruct):
     message: str
     stalled: Stall | None = None
     outcome: str = ""
+    list_saving_per_hour: float | UnsetType = UNSET
+    unused_commitment_per_hour: float | UnsetType | None = UNSET
 
 
 class HistoryTotals(ReportStruct):
@@ -94,7 +100,7 @@ def build_entry(command: Disruption) -> HistoryEntry:
     starts = filter(None, (command.metadata.creation_timestamp, status.started_at))
     started_at, finished_at = min(starts, default=None), status.finished_at
     saving, pods = _get_actual_result(command)
-    return HistoryEntry(
+    entry = HistoryEntry(
         name=command.name,
         action=command.action,
         phase=str(DisruptionPhase.OBSERVED if command.is_observed else command.phase),
@@ -113,6 +119,16 @@ def build_entry(command: Disruption) -> HistoryEntry:
         message=status.message,
         stalled=command.stall,
         outcome=command.status.outcome,
+    )
+    if saving is None or status.actual is None or (bill := status.actual.bill) is None:
+        return entry
+    # The recorded saving is that of all nodes together, so it is unknown for a part of them.
+    is_whole = status.excluded.keys().isdisjoint(node.name for node in status.actual.nodes)
+    return replace(
+        entry,
+        real_saving_per_hour=parse_usd(bill.saving_per_hour) if is_whole else None,
+        list_saving_per_hour=saving,
+        unused_commitment_per_hour=parse_usd(bill.unused_commitment_per_hour),
     )
 
 

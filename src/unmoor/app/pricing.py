@@ -17,6 +17,8 @@ from unmoor.inputs.files import InputError, read_text
 from unmoor.model.cloudprovider import price_file, pricing
 from unmoor.model.cloudprovider.pricing import PriceBook, PriceError
 from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.config.commitments import Commitments
+from unmoor.model.config.commitments_file import CommitmentError, parse_commitments
 from unmoor.model.formatting import escape_unprintable
 
 _NUMBER = re.compile(r"([+-]?)[0-9]+(?:\.[0-9]+)?")
@@ -86,6 +88,14 @@ def read_price_text(spec: str) -> str:
             remedy = f"write {spec if number[1] else f'+{spec}'}% for a percentage"
             raise Failure(f"--prices: file {spec} not found: {remedy}") from None
         raise Failure(f"--prices: {spec}: {error}") from None
+
+
+def read_commitments(file: str) -> Commitments:
+    """Read the file of ``--commitments``. Raises Failure."""
+    try:
+        return parse_commitments(read_text(file))
+    except (InputError, CommitmentError) as error:
+        raise Failure(f"--commitments: {file}: {error}") from None
 
 
 def _parse_price_file(file: str, text: str, fallback: PriceBook | None) -> PriceBook:

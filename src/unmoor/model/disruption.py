@@ -172,11 +172,19 @@ class PricedNode(Struct):
     pods: int = 0
 
 
+class BillChange(Struct):
+    """What a command saves on a bill with commitments, and what it leaves of them unused."""
+
+    saving_per_hour: str = ""
+    unused_commitment_per_hour: str = ""
+
+
 class ActualCosts(Struct):
     """The removed nodes and their replacements, recorded when deletion began."""
 
     nodes: tuple[PricedNode, ...] = ()
     replacements: tuple[PricedNode, ...] = ()
+    bill: BillChange | None = None
 
 
 class StallReason(StrEnum):

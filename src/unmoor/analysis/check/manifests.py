@@ -11,7 +11,12 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption import budgets
 
-SKIPPED_RULES = ("alert-query-holds", "pdb-selects-nothing", "adopt-value-ignored")
+SKIPPED_RULES = (
+    "alert-query-holds",
+    "commitment-unused",
+    "pdb-selects-nothing",
+    "adopt-value-ignored",
+)
 """The rules that need pods or a controller, or that ``manifest-invalid`` repeats."""
 
 

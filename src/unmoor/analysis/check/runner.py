@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterator
 
 from unmoor.analysis.check import (
     adoption,
+    commitments,
     maintenance,
     manifests,
     node_pools,
@@ -43,6 +44,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     node_pools.check_rollouts,
     maintenance.check_backlog,
     maintenance.check_alert_query,
+    commitments.check_commitments,
     shutdowns.check_outages,
     shutdowns.check_leftover_pods,
 )

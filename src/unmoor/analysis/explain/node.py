@@ -30,6 +30,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import budget_accounting, candidates, causes
+from unmoor.policy.disruption.bill import read_bill
 from unmoor.policy.disruption.concurrency import CommandLocks
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.savings import NodePricer
@@ -269,11 +270,18 @@ def _add_details(
     if gate.name != gates.SAVING or ctx.simulation is None:
         return gate
     needed = _describe_plan(ctx.view, ctx.simulation.simulate_removal([candidate.node.name]).plan)
-    price = format_cost(NodePricer(ctx.view).get_price(candidate.node))
+    price = _describe_cost(ctx, candidate.node)
     message = f"{gate.message}. Node cost: {price}. If the node were removed, {needed}"
     if extra := describe_extra_nodes(ctx, [candidate.node.name]):
         message += f"; {extra[1]}"
     return replace(gate, message=message)
+
+
+def _describe_cost(ctx: DisruptionContext, node: Node) -> str:
+    price, bill = NodePricer(ctx.view).get_price(node), read_bill(ctx.view, ctx.moment.wall)
+    if price is None or bill is None or (billed := bill.get_saving([node])) >= round(price, 9):
+        return format_cost(price)
+    return f"{format_cost(price)} at list price; {format_cost(billed)} beyond commitments"
 
 
 def _get_pass_messages(view: View, command: Command | None) -> dict[str, str]:
@@ -371,7 +379,7 @@ def _summarize(ctx: DisruptionContext, node: Node) -> dict[str, str]:
         if node.node_pool_name
         else "none",
         "state": ("Ready" if node.is_ready else "NotReady") + ", cordoned" * node.is_cordoned,
-        "cost": format_cost(NodePricer(ctx.view).get_price(node)),
+        "cost": _describe_cost(ctx, node),
         "pods": (
             f"{len(node_pods)}, of which {len(ctx.candidate_cache.get_counted_pods(node.name))} "
             "would be evicted"

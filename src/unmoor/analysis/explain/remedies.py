@@ -108,14 +108,17 @@ def list_remedies(
         result = removal.evaluate_outcome(changed, simulation, (candidate,), outcome)
         if isinstance(result, removal.Removal):
             yield remedy
-    yield from _suggest_types(ctx.view, simulation, candidate, outcome.node_claims[0])
+    yield from _suggest_types(ctx, simulation, candidate, outcome.node_claims[0])
 
 
 def _suggest_types(
-    view: View, simulation: SchedulingSimulation, candidate: Candidate, planned: NewNodeClaim
+    ctx: DisruptionContext,
+    simulation: SchedulingSimulation,
+    candidate: Candidate,
+    planned: NewNodeClaim,
 ) -> Iterator[str]:
     """Name the types that would be a cheaper replacement if the NodePool allowed them."""
-    price = removal.get_total_price([candidate], simulation) or 0.0
+    view, price = ctx.view, removal.get_billed_price(ctx, [candidate]) or 0.0
     max_price = price * (1 - objective.get_min_savings_ratio(view, [candidate]))
     kept = Requirements.all_of(req for req in planned.requirements if req.key in _KEPT_KEYS)
     pods = causes.find_pods(simulation, candidate.node.name, planned.pods)

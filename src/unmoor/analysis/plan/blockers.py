@@ -47,6 +47,7 @@ from unmoor.policy.disruption import (
     unsimulated,
     windows,
 )
+from unmoor.policy.disruption.bill import read_bill
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.pool_limits import ALL_LIMITS
 from unmoor.policy.disruption.savings import sum_usd
@@ -118,6 +119,9 @@ def rank_blockers(
     unblocked = _find_unblocked_nodes(blocked)
     prices = {node.name: projection.get_price(node) for node in projection.sorted(kinds.NODES)}
     upper = {cause: sum_usd(prices[name] for name in nodes) for cause, nodes in unblocked.items()}
+    if bill := read_bill(projection, projection.moment.wall):
+        for cause in (cause for cause in unblocked if upper[cause]):
+            upper[cause] = bill.get_saving(filter(None, map(projection.node, unblocked[cause])))
     passes, blockers = MAX_NODE_PASSES // max(len(prices), 1), list[PlanBlocker]()
     is_large = len(prices) > MAX_FULLY_ESTIMATED_NODES and not planner.scope.price_all_blockers
     excess = _estimate_excess_costs(planner, unblocked.values(), prices) if is_large else {}
@@ -131,7 +135,7 @@ def rank_blockers(
         exact = None if saving is None else _get_replanned_saving(initial, planner, edits[cause])
         obstacle, is_approximate = "", bool(saving and excess)
         if is_approximate:
-            saving = sum(excess[name] for name in unblocked[cause])
+            saving = min(sum(excess[name] for name in unblocked[cause]), saving or 0.0)
         # Prices do not show whether the rules for spot allow any replacement, but one pass does.
         can_skip = is_approximate and cause.name != removal.SPOT_TO_SPOT_SETTING
         if saving and not (exact or can_skip) and (passes > 1 or planner.scope.price_all_blockers):
@@ -260,11 +264,14 @@ def _get_replanned_saving(
     replanner = Planner(_apply_edits(initial, edits), planner.scope)
     replanner.projection.update_conditions(TIME_BASED_CONDITIONS)
     list(replanner)
-    old, new = (
-        sum(projection.get_price(node) or 0.0 for node in projection.sorted(kinds.NODES))
-        for projection in (planner.projection, replanner.projection)
-    )
+    old, new = map(_get_total_price, (planner.projection, replanner.projection))
     return old - new if replanner.is_complete else None
+
+
+def _get_total_price(projection: Projection) -> float:
+    if bill := read_bill(projection, projection.moment.wall):
+        return bill.get_totals().usd_per_h
+    return sum(projection.get_price(node) or 0.0 for node in projection.sorted(kinds.NODES))
 
 
 def _collect_causes(

@@ -26,6 +26,7 @@ from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.bill import BillTotals, has_commitments, read_bill
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.pods import get_workload
@@ -116,11 +117,21 @@ def _count_unscheduled_pods(planner: Planner, commands: list[schema.PlanCommand]
 
 def build_totals(projection: Projection) -> schema.PlanTotals:
     prices = [projection.get_price(node) for node in projection.sorted(NODES)]
+    if bill := read_bill(projection, projection.moment.wall):
+        totals = bill.get_totals()
+        hourly, monthly = round_hourly(totals.usd_per_h), to_monthly(totals.usd_per_h)
+        commitments = describe_commitments(totals)
+        return schema.PlanTotals(len(prices), prices.count(None), hourly, monthly, commitments)
     is_known = any(prices) or None not in prices
     known_price = sum(filter(None, prices), 0.0) if is_known else None
     return schema.PlanTotals(
         len(prices), prices.count(None), round_hourly(known_price), to_monthly(known_price)
     )
+
+
+def describe_commitments(totals: BillTotals) -> schema.PlanCommitments:
+    amounts = (totals.committed_usd_per_h, totals.unused_usd_per_h, totals.list_usd_per_h)
+    return schema.PlanCommitments(*(round(amount, MONEY_DIGITS) for amount in amounts))
 
 
 def includes_consolidation(scope: PlanScope) -> bool:
@@ -134,6 +145,8 @@ def _is_cost_driven(command: schema.PlanCommand) -> bool:
 def _build_bound(
     projection: Projection, commands: list[schema.PlanCommand]
 ) -> schema.PlanLowerBound | None:
+    if has_commitments(projection, projection.moment.wall):
+        return None  # The bound is at list prices, which says nothing about the bill.
     removed = {name for c in commands if not _is_cost_driven(c) for name in c.nodes}
     bound = compute_lower_bound(DisruptionContext(projection, projection.moment), removed=removed)
     if bound is None:

@@ -33,6 +33,7 @@ from unmoor.policy.disruption import (
     running_work,
     unsimulated,
 )
+from unmoor.policy.disruption.bill import Bill, read_bill
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.cost import get_disruption_cost
 from unmoor.policy.disruption.savings import compute_saving_usd_per_h, sum_usd
@@ -93,11 +94,11 @@ def execute_and_describe(
     grace_s += (pod.wait_s for pod in held)
     duration_s = _estimate_duration_s(projection, command, grace_s, budgets)
     duration_s += _estimate_replica_wait_s(projection, tuple(pods_by_node), evicted.values())
-    worst_case_saving = compute_saving_usd_per_h(projection, command)
+    bill = read_bill(projection, projection.moment.wall)
+    worst_case_saving = compute_saving_usd_per_h(projection, command, bill)
     stage, bake_s = _get_stage(projection, command)
     launched = projection.execute(command, duration_s)
-    old, new = (sum_usd(map(projection.get_price, group)) for group in (nodes, launched.values()))
-    saving = None if old is None or new is None else old - new
+    saving, list_saving = _get_savings(projection, bill, nodes, [*launched.values()])
     return schema.PlanCommand(
         method=str(command.method),
         reason=command.cause or command.reason,
@@ -116,8 +117,21 @@ def execute_and_describe(
         duration_seconds=duration_s,
         stage=stage,
         bake_seconds=bake_s,
+        list_saving_per_hour=list_saving,
         is_repack=command.is_repack,
     )
+
+
+def _get_savings(
+    view: Projection, bill: Bill | None, removed: Sequence[Node], launched: Sequence[Node]
+) -> tuple[float | None, float | UnsetType]:
+    """Return the saving, and the saving at list prices if there are commitments."""
+    old, new = (sum_usd(map(view.get_price, group)) for group in (removed, launched))
+    if old is None or new is None:
+        return None, UNSET
+    if bill is None:
+        return old - new, UNSET
+    return bill.get_saving(removed, map(bill.get_charge, launched)), round(old - new, MONEY_DIGITS)
 
 
 def _list_evictable(view: Projection, node: Node) -> tuple[Pod, ...]:

@@ -52,6 +52,7 @@ class KarpenterPlanner(Planner):
         self._commands_until_prefix = 0
 
     def _propose(self, ctx: DisruptionContext) -> Proposal:
+        ctx.bill = None  # Karpenter goes by list prices.
         specs = registry.select_methods(self.scope.methods)
         others = [spec.method for spec in specs if not spec.is_cost_driven]
         proposal = registry.propose(ctx, others) if others else Proposal()

@@ -135,6 +135,8 @@ class PlanCommand(ReportStruct):
 
     With isRepack, the replacements are sized for pods that are evicted in that order.
 
+    With commitments, both are savings on the bill, and listSavingPerHour is that at list prices.
+
     stage is set in a rollout: canary or wave. A canary that launches a node is followed by a wait
     of bakeSeconds.
     """
@@ -160,16 +162,32 @@ class PlanCommand(ReportStruct):
     evict_first: tuple[EvictionPriority, ...] = ()
     stage: str | msgspec.UnsetType = msgspec.UNSET
     bake_seconds: int | msgspec.UnsetType = msgspec.UNSET
+    list_saving_per_hour: float | msgspec.UnsetType = msgspec.UNSET
+
+
+class PlanCommitments(ReportStruct):
+    """What Savings Plans and Reserved Instances cost, and how much of that is unused.
+
+    listPricePerHour is what all nodes would cost without them.
+    """
+
+    price_per_hour: float
+    unused_per_hour: float
+    list_price_per_hour: float
     is_repack: bool = False
 
 
 class PlanTotals(ReportStruct):
-    """Totals for the cluster. Prices exclude the unpricedNodes."""
+    """Totals for the cluster. Prices exclude the unpricedNodes.
+
+    With commitments, the price is the bill: the commitments, and the usage that they do not cover.
+    """
 
     nodes: int
     unpriced_nodes: int
     price_per_hour: float | None
     price_per_month: float | None
+    commitments: PlanCommitments | msgspec.UnsetType = msgspec.UNSET
 
 
 class PlanBaseline(ReportStruct):

@@ -31,7 +31,9 @@ def history(since: float | None, node: str, source: SourceOptions, output: str) 
     """
     from unmoor.analysis import pool_history  # noqa: PLC0415 - heavy
     from unmoor.analysis.history import build_entry, list_commands, sum_entries  # noqa: PLC0415
+    from unmoor.analysis.plan.build import describe_commitments  # noqa: PLC0415
     from unmoor.app.render import history_text, reports  # noqa: PLC0415 - heavy
+    from unmoor.policy.disruption import bill  # noqa: PLC0415
 
     snapshot = read_snapshot(source)
     start = None if since is None else snapshot.moment.plus(-since)
@@ -47,6 +49,9 @@ def history(since: float | None, node: str, source: SourceOptions, output: str) 
     if not node:
         pools = pool_history.add_blockers(pools, view, moment)
     report = {"commands": entries, "totals": totals, "pools": pools}
+    current = bill.read_bill(view, moment.wall)
+    commitments = describe_commitments(current.get_totals()) if current else None
+    lines = history_text.format_history(entries, totals, pools, commitments)
     reports.print_report(
-        snapshot, output, report, history_text.format_history(entries, totals, pools)
+        snapshot, output, report | ({"commitments": commitments} if commitments else {}), lines
     )

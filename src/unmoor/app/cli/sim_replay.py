@@ -217,6 +217,12 @@ def _format_report(report: ReplayReport, snapshot: ClusterSnapshot) -> Iterator[
     yield f"  nodes         {stats.nodes_before:,} -> {stats.nodes_after:,}"
     yield f"  price         {before} -> {after}"
     yield f"  spent         {spent} (prices: {format_price_book(snapshot.prices)})"
+    if bill := report.bill:
+        yield (
+            f"  bill          {format_usd_per_h(bill.per_hour_before)} -> "
+            f"{format_usd_per_h(bill.per_hour_after)} with commitments; {_format_spent(bill.spent)} "
+            f"spent, {_format_spent(bill.unused)} of it unused"
+        )
     last_end = timedelta(seconds=stats.last_command_end_seconds)
     yield (
         f"  commands      {stats.commands:,}, {stats.unfinished_commands:,} unfinished"

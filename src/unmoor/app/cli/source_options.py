@@ -42,6 +42,7 @@ class SourceOptions(NamedTuple):
     settings_name: str = CONFIG_MAP_NAME
     sample: bool = False
     karpenter_metrics: str = ""
+    commitments: str = ""
 
 
 def settings_options(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -110,6 +111,16 @@ _LIVE_OPTIONS: tuple[Callable[[Any], Any], ...] = (
     karpenter_metrics_option,
 )
 
+_commitments_option = click.option(
+    "--commitments",
+    default="",
+    metavar="FILE",
+    help=(
+        "A CSV file with this cluster's share of Savings Plans and Reserved Instances. Replaces "
+        "the setting unmoor.commitments."
+    ),
+)
+
 
 set_option = click.option(
     "--set",
@@ -137,7 +148,7 @@ def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
             raise click.UsageError("--from cannot be combined with --kubeconfig or --context")
         return function(*args, source=source, **kwargs)
 
-    for option in reversed((*_DUMP_OPTIONS, *_LIVE_OPTIONS)):
+    for option in reversed((*_DUMP_OPTIONS, *_LIVE_OPTIONS, _commitments_option)):
         option(command)
     return command
 
@@ -154,13 +165,18 @@ def live_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 def read_prices(source: SourceOptions) -> PriceSource:
     """Read the prices that the options select. Raises Failure and API client errors."""
+    from unmoor.app.pricing import read_commitments  # noqa: PLC0415
     from unmoor.app.snapshot.instance_types import PriceSource  # noqa: PLC0415
 
     book = read_karpenter_prices(
         source.karpenter_metrics, source.kubeconfig, source.context, has_prices=bool(source.prices)
     )
     return PriceSource(
-        source.prices, keep_rest=source.keep_rest, cloud=source.cloud, karpenter_book=book
+        source.prices,
+        keep_rest=source.keep_rest,
+        cloud=source.cloud,
+        karpenter_book=book,
+        commitments=read_commitments(source.commitments) if source.commitments else None,
     )
 
 

@@ -25,6 +25,8 @@ from unmoor.app.snapshot.types import INPUT_KINDS, Inventory
 from unmoor.model import duration, names, requirement
 from unmoor.model.capacity_buffer import ACTIVE_CAPACITY
 from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.config import commitments
+from unmoor.model.config.commitments_file import CommitmentError, parse_commitments
 from unmoor.model.config.parsers import parse_names
 from unmoor.model.core.meta import JSON, ObjectMeta
 from unmoor.model.core.node import Node
@@ -414,6 +416,7 @@ class Anonymizer:
             "aws.clusterName": self.anonymize_name,
             "unmoor.paused": _anonymize_pause,
             alerts.SETTING: _redact,
+            commitments.SETTING: _anonymize_commitments,
             "unmoor.equivalentSchedulers": lambda value: ",".join(
                 name if name == "*" else self.anonymize_name(name) for name in parse_names(value)
             ),
@@ -439,6 +442,14 @@ def _is_non_identifying(value: str) -> bool:
     except duration.DurationError:
         return _FLAG_OR_NUMBER.fullmatch(value) is not None
     return True
+
+
+def _anonymize_commitments(text: str) -> str:
+    """Keep the amounts, which plans depend on; drop titles, IDs and other columns."""
+    try:
+        return str(parse_commitments(text))
+    except CommitmentError:
+        return _redact(text)
 
 
 def _redact(text: str) -> str:

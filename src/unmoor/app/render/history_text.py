@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from unmoor.analysis.history import HistoryEntry, HistoryTotals
+from unmoor.analysis.plan.schema import PlanCommitments
 from unmoor.analysis.pool_history import ObservedPool, PoolHistory, PoolSavings
 from unmoor.app.render.reports import wrap
 from unmoor.model.disruption import DisruptionPhase
@@ -18,11 +19,19 @@ MAX_BLOCKERS = 4
 
 
 def format_history(
-    entries: Sequence[HistoryEntry], totals: HistoryTotals, pools: PoolHistory
+    entries: Sequence[HistoryEntry],
+    totals: HistoryTotals,
+    pools: PoolHistory,
+    commitments: PlanCommitments | None = None,
 ) -> Iterator[str]:
     if not entries:
         yield "No commands are recorded. A running unmoor keeps each as a Disruption object."
     yield from _format_totals(entries, totals)
+    if commitments is not None:
+        yield (
+            f"Commitments cost {format_usd(commitments.price_per_hour)} USD/h, of which "
+            f"{format_usd(commitments.unused_per_hour)} USD/h is unused now."
+        )
     if pools.is_truncated:
         yield "Older commands may have been deleted; unmoor.disruptionHistoryLimit keeps more."
     for observed in pools.observed:
@@ -48,6 +57,14 @@ def _format_totals(entries: Sequence[HistoryEntry], totals: HistoryTotals) -> It
         yield f"Observe mode recorded {pluralize(observed, 'command')} that did not run."
     if totals.without_real_saving < totals.succeeded:
         yield f"Actual saving: {format_cost(totals.real_saving_per_hour)}."
+    billed = [e for e in entries if e.phase == DisruptionPhase.SUCCEEDED and _has_bill(e)]
+    if billed:
+        on_bill = sum(entry.real_saving_per_hour or 0.0 for entry in billed)
+        listed = sum(entry.list_saving_per_hour or 0.0 for entry in billed)
+        yield (
+            f"With commitments ({pluralize(len(billed), 'command')}): {format_usd(on_bill)} USD/h "
+            f"saved on the bill, {format_usd(listed)} USD/h at list prices."
+        )
     if totals.without_real_saving:
         yield (
             f"No actual saving is recorded for {pluralize(totals.without_real_saving, 'command')}."
@@ -58,6 +75,10 @@ def _format_totals(entries: Sequence[HistoryEntry], totals: HistoryTotals) -> It
             f"{format_usd(totals.compared_predicted_per_hour)} USD/h predicted, "
             f"{format_usd(totals.compared_real_per_hour)} USD/h actual."
         )
+
+
+def _has_bill(entry: HistoryEntry) -> bool:
+    return isinstance(entry.list_saving_per_hour, float) and entry.real_saving_per_hour is not None
 
 
 def describe_observed(pool: ObservedPool) -> Iterator[str]:

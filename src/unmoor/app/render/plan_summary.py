@@ -134,6 +134,7 @@ def summarize(plan: PlanDocument, limit: int | None = None) -> Summary:
     sections = (
         Section("What if", describe_what_if(plan)),
         Section("What happens", " ".join(filter(None, events))),
+        Section("Commitments", _describe_commitments(plan)),
         _build_outages(plan, limit),
         _build_fixes(plan),
     )
@@ -227,6 +228,26 @@ def list_costs(plan: PlanDocument) -> list[CostRow]:
             text = f"{label} ({remark})" if remark else label
             rows.append(CostRow(text, outcome.after, outcome.pod_moves))
     return rows
+
+
+def _describe_commitments(plan: PlanDocument) -> str:
+    if not (before := plan.before.commitments):
+        return ""
+
+    def monthly(usd_per_h: float) -> str:
+        return format_monthly(usd_per_h * HOURS_PER_MONTH)
+
+    text = (
+        "Costs and savings are those on the bill. Savings Plans and Reserved Instances cost "
+        f"{monthly(before.price_per_hour)}, of which {monthly(before.unused_per_hour)} is unused"
+    )
+    if not (plan.commands and (after := plan.after.commitments)):
+        return f"{text}."
+    return (
+        f"{text} now and {monthly(after.unused_per_hour)} after this plan. At list prices the "
+        f"nodes would cost {monthly(before.list_price_per_hour)} now and "
+        f"{monthly(after.list_price_per_hour)} afterwards."
+    )
 
 
 def describe_what_if(plan: PlanDocument) -> str:

@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from unmoor.app.demo.cost_report import CostTracker
+from unmoor.app.replay.bill_meter import BillMeter, ReplayBill
 from unmoor.app.replay.churn import Churn
 from unmoor.app.replay.trace_cluster import TraceCluster
 from unmoor.app.replay.violations import ReplayViolation, ViolationKind, ViolationWatcher
@@ -19,10 +20,13 @@ from unmoor.app.replay.world import Restored
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.engine.node_prices import NodePrices
 from unmoor.model import kinds, names
+from unmoor.model.config import settings as config_settings
+from unmoor.model.config.commitments import Charge
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import HOUR
+from unmoor.policy.disruption.bill import has_commitments
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.faults.crash_points import ApiGate
@@ -105,6 +109,7 @@ class ReplayReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     warnings: tuple[str, ...]
     crashes: tuple[str, ...]
     price_series: tuple[PriceSample, ...]
+    bill: ReplayBill | msgspec.UnsetType = msgspec.UNSET
 
 
 async def replay(
@@ -119,7 +124,7 @@ async def replay(
     trace = scenario.generate_trace() if scenario.trace else None
     cluster = TraceCluster if trace else Restored
     async with cluster(snapshot, seed=scenario.seed, settings=scenario.settings) as env:
-        recorder, churn = _Recorder(env), Churn(env, scenario.seed)
+        recorder, churn = _Recorder(env, scenario.settings), Churn(env, scenario.seed)
         unmoor = env.unmoor(
             recorder.on_step, api=ApiGate(env.api, after=recorder.watcher.after_call)
         )
@@ -147,7 +152,7 @@ async def replay(
 class _Recorder:
     """Records node costs, commands and crashes."""
 
-    def __init__(self, env: Restored) -> None:
+    def __init__(self, env: Restored, overrides: dict[str, str]) -> None:
         self._env, self._costs = env, CostTracker()
         self._meter = WorkloadMeter(env.ctx.store, env.clock)
         is_trace = isinstance(env, TraceCluster)
@@ -160,11 +165,17 @@ class _Recorder:
         self._last_command_end_s = 0
         self._crashes: dict[str, None] = {}
         self._prices = NodePrices(env.survey.store, {t.name: t for t in env.survey.types})
+        self._charges: dict[str, Charge] = {}
+        self._bill: BillMeter | None = None
         for node in env.survey.store.sorted(kinds.NODES):
             self._on_change("Node", None, node)
         self._before = self._costs.hourly_cost()
         for instance in env.ctx.store.sorted(kinds.INSTANCES):
             self._on_change("Instance", None, instance)
+        view, now = env.survey.store.freeze(), env.clock.now().wall
+        if commitments := config_settings.read(overrides)[0].commitments:
+            view.settings = msgspec.structs.replace(view.settings, commitments=commitments)
+        self._bill = BillMeter(view, self._charges, now) if has_commitments(view, now) else None
         env.ctx.store.subscribe(self._on_change)
         env.server.observers.append(self._on_write)
 
@@ -189,7 +200,10 @@ class _Recorder:
         if kind not in {"Node", "Instance"}:
             return
         now_s = self._env.clock.now().mono
+        if self._bill is not None and (old is None or new is None or kind == "Instance"):
+            self._bill.advance(self._env.clock.now().wall)
         if new is None or (kind == "Instance" and new.spec.is_terminating):
+            self._charges.pop((new or old).name, None)
             self._costs.stop((new or old).name, now_s)
         elif old is None and kind == "Instance":
             claim = self._env.ctx.store.node_claim(new.spec.node_claim)
@@ -198,9 +212,14 @@ class _Recorder:
                 names.ZONE: new.spec.zone,
                 names.CAPACITY_TYPE: new.spec.capacity_type,
             }
-            self._costs.start(new.name, now_s, self._prices.get(labels))
+            self._start(new.name, now_s, labels)
         elif old is None:
-            self._costs.start(new.name, now_s, self._prices.get(new.metadata.labels))
+            self._start(new.name, now_s, new.metadata.labels)
+
+    def _start(self, name: str, now_s: float, labels: dict[str, str]) -> None:
+        price = self._prices.get(labels)
+        self._costs.start(name, now_s, price)
+        self._charges.setdefault(name, Charge.from_labels(labels, price))
 
     def _on_write(self, resource: kinds.Resource[Any], entry: WriteRecord) -> None:
         if resource.kind != kinds.DISRUPTIONS.kind or entry.type == "DELETED":
@@ -225,6 +244,7 @@ class _Recorder:
         downtime = self._meter.get_downtime()
         return ReplayReport(
             scenario=scenario,
+            bill=self._bill.report(env.clock.now().wall) if self._bill else msgspec.UNSET,
             stats=ReplayStats(
                 nodes_before=len(before.all(kinds.NODES)),
                 nodes_after=len(after.all(kinds.NODES)),

@@ -24,8 +24,9 @@ from unmoor.app.snapshot.types import ClusterSnapshot, Inventory, NodeAutoscaler
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.pricing import PriceBook
 from unmoor.model.cloudprovider.types import InstanceType
-from unmoor.model.cluster import AWS_SCHEME, SIMULATED_SCHEME
-from unmoor.model.config import settings
+from unmoor.model.cluster import AWS_SCHEME, SIMULATED_SCHEME, ConfigMap
+from unmoor.model.config import commitments, settings
+from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.formatting import format_names, join_limited
 from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.karpenter.ignored_fields import (
@@ -35,6 +36,7 @@ from unmoor.model.moment import Moment, to_utc
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy.beside import permission
+from unmoor.policy.disruption import bill
 from unmoor.policy.managed_by import check_cluster_name, get_scheme
 from unmoor.policy.provisioning import buffers
 from unmoor.runtime.cache.store import Store
@@ -120,7 +122,10 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
     skipped_before = len(found.skipped)
     moment = Moment(to_utc(found.taken_at or found.newest or FALLBACK_TIME), MONOTONIC_S)
     completeness.report_inconsistencies(found)
-    controller, store = _detect_autoscaler(found), _build_store(found, cluster_name)
+    controller, store = (
+        _detect_autoscaler(found),
+        _build_store(found, cluster_name, prices.commitments),
+    )
     is_managed = controller is NodeAutoscaler.UNMOOR
     has_pools = bool(found.objects["NodePool"] or found.objects["Provisioner"])
     if not is_managed and not has_pools:
@@ -149,7 +154,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         adoption.set_conditions(store, moment)
         revisions.update_converted(found, store)
     _report_ignored_values(found, is_managed=is_managed)
-    notes += _list_notes(found, store, catalog.types)
+    notes += _list_notes(found, store, catalog.types, moment)
     skipped = tuple(found.skipped)
     del found.skipped[skipped_before:]
     namespace_warning = completeness.single_namespace_warning(found)
@@ -172,12 +177,16 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
     )
 
 
-def _list_notes(inventory: Inventory, store: Store, types: Sequence[InstanceType]) -> Iterator[str]:
+def _list_notes(
+    inventory: Inventory, store: Store, types: Sequence[InstanceType], moment: Moment
+) -> Iterator[str]:
     """Yield the notes that apply whichever autoscaler manages the cluster."""
     yield from node_classes.describe_assumed_zones(inventory)
     yield from node_classes.describe_unusable_pools(store)
     yield from _check_buffers(inventory, store)
     yield from cost_notes.describe(store, types)
+    for message, remedy in bill.list_ignored(store, moment.wall):
+        yield f"{message}, so it does not count; {remedy}"
     if counts := sorted(inventory.ignored.items()):
         ignored = join_limited(f"{count:,} {kind}" for kind, count in counts)
         yield f"ignored kinds that planning does not use: {ignored}"
@@ -281,10 +290,22 @@ def _most_common(values: Iterable[str]) -> str:
     return max(sorted(counts), key=counts.__getitem__, default="")
 
 
-def _build_store(inventory: Inventory, cluster_name: str) -> Store:
+def _with_commitments(inventory: Inventory, value: commitments.Commitments) -> ConfigMap:
+    namespace, name = inventory.settings_key
+    empty = ConfigMap(metadata=ObjectMeta(name=name, namespace=namespace))
+    config = inventory.objects["ConfigMap"].get(inventory.settings_key, empty)
+    return msgspec.structs.replace(config, data=config.data | {commitments.SETTING: str(value)})
+
+
+def _build_store(
+    inventory: Inventory, cluster_name: str, override: commitments.Commitments | None
+) -> Store:
     objects, (namespace, name) = inventory.objects, inventory.settings_key
     parsed = settings.DEFAULTS
-    if (config := objects["ConfigMap"].get(inventory.settings_key)) is not None:
+    config = objects["ConfigMap"].get(inventory.settings_key)
+    if override is not None:
+        config = _with_commitments(inventory, override)
+    if config is not None:
         parsed, errors = settings.read(config.data, name=name)
         for error in errors:
             inventory.report(config, str(error).removeprefix(f"{error.object}: "))
@@ -307,6 +328,8 @@ def _build_store(inventory: Inventory, cluster_name: str) -> Store:
     for kind, resource in stored.items():
         for obj in inventory.sorted(resource) if kind in objects else ():
             store.put(resource, obj)
+    if config is not None and override is not None:
+        adoption.overwrite(store, config)
     for broken in inventory.broken:
         if broken.ref.kind in stored:
             store.mark_undecodable(stored[broken.ref.kind], broken)

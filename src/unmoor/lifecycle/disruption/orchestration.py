@@ -213,7 +213,7 @@ def _transition(
                 _late_workloads(view, command, moment) if target is DisruptionPhase.DELETING else ()
             )
             actual = (
-                NodePricer(view).record_actual(command)
+                NodePricer(view).record_actual(command, moment.wall)
                 if target is DisruptionPhase.DELETING
                 else ()
             )

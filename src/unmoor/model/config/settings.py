@@ -15,6 +15,8 @@ import msgspec
 from unmoor.model import duration, names
 from unmoor.model.config import parsers
 from unmoor.model.config.aliases import ALIASES, IGNORED_KEYS, current_key
+from unmoor.model.config.commitments import Commitments
+from unmoor.model.config.commitments_file import CommitmentError, parse_commitments
 from unmoor.model.config.parsers import AUTO, OFF
 from unmoor.model.config.timing import Timing
 from unmoor.model.moment import HOUR, MINUTE
@@ -275,6 +277,12 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         parsers.parse_bool,
         "allow replacing a spot node with a cheaper spot node",
     ] = False
+    commitments: Annotated[
+        Commitments,
+        "unmoor.commitments",
+        parse_commitments,
+        "this cluster's share of Savings Plans and Reserved Instances, as CSV; empty: none",
+    ] = Commitments()
     min_savings_ratio: Annotated[
         float | None,
         "unmoor.minSavingsRatio",
@@ -470,6 +478,12 @@ def read(
         except ValueError as error:
             value = setting.value(fallback)
             problem = f"invalid value{_KEEPING}{setting.text(fallback) or 'it unset'}"
+            if isinstance(error, CommitmentError):
+                # The error quotes the cell. Without earlier commitments, any node may be prepaid.
+                has_earlier = bool(fallback.commitments.entries)
+                value = fallback.commitments if has_earlier else Commitments(problem=str(error))
+                kept = "the last valid one" if has_earlier else "on-demand nodes that have pods"
+                raw, problem = "", f"invalid value{_KEEPING}{kept}"
             errors.append(FieldError("", f"data[{key}]", raw or "", problem, str(error)))
         values[setting.group][setting.attribute] = value
     settings = Settings(
@@ -486,7 +500,8 @@ def format_flag_error(error: FieldError, prefix: str = "") -> str:
     """Format an error of ``read`` for the command line, without the note on which value is kept."""
     key = error.field.removeprefix("data[").removesuffix("]")
     problem = error.problem.partition(_KEEPING)[0]
-    return f"{prefix}{key} is {error.value!r}: {problem}; {error.remedy}"
+    value = "" if key == "unmoor.commitments" else f" is {error.value!r}"
+    return f"{prefix}{key}{value}: {problem}; {error.remedy}"
 
 
 def _get_group(settings: Settings, group: str) -> Settings | AWSSettings | Timing:

@@ -248,6 +248,13 @@ def _disruption_status() -> JSON:
         "The removed nodes and their replacements, recorded when deletion began.",
         nodes=schema.array_type(priced, "The nodes to delete."),
         replacements=schema.array_type(priced, "The replacements, as the cloud launched them."),
+        bill=schema.object_type(
+            "The effect on the bill; absent without Savings Plans or Reserved Instances.",
+            savingPerHour=schema.string("Savings in USD per hour; negative if the bill rose."),
+            unusedCommitmentPerHour=schema.string(
+                "Unused commitments afterwards, in USD per hour."
+            ),
+        ),
     )
     phases = {"enum": [p.value for p in DisruptionPhase], "default": DisruptionPhase.PENDING.value}
     status = schema.object_type(

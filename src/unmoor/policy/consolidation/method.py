@@ -29,6 +29,7 @@ from unmoor.policy.disruption import (
     buffer_room,
     candidates,
     causes,
+    committed_capacity,
     cost,
     do_not_disrupt,
     objective,
@@ -106,12 +107,18 @@ def propose(ctx: DisruptionContext) -> Proposal:
     full_scan = buffer_room.keep_for_unreadable(ctx, full_scan)
     order = ctx.view.settings.consolidation_order or FEWEST_PODS
     ordered = cost.sort_candidates(full_scan.candidates, order, ctx.moment)
-    # Empty reserved nodes go last, since they can take the pods of nodes that cost money.
-    billed = [c for c in ordered if not names.is_reserved(c.node.metadata.labels)]
+    # Empty prepaid nodes go last, since they can take the pods of nodes that cost money.
+    billed = [c for c in ordered if not _is_prepaid(ctx, c)]
     proposal = _propose_among(ctx, full_scan, billed)
     if proposal.command is None and len(billed) < len(ordered):
         return _propose_among(ctx, full_scan, ordered)
     return proposal
+
+
+def _is_prepaid(ctx: DisruptionContext, candidate: Candidate) -> bool:
+    if names.is_reserved(candidate.node.metadata.labels):
+        return True
+    return not candidate.pods and ctx.bill is not None and not ctx.bill.get_saving([candidate.node])
 
 
 def _propose_among(
@@ -291,7 +298,14 @@ def validate(
         if name not in cheaper_types:
             message = f"its replacement may launch as {name}, which is no longer cheaper"
             return _to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))
-    return None
+    return _validate_bill(ctx, command, nodes)
+
+
+def _validate_bill(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> Verdict | None:
+    rejection = committed_capacity.check_bill(ctx, command, nodes) if nodes else None
+    return _to_event_verdict(nodes[0], rejection) if rejection else None
 
 
 def validate_savings(
@@ -308,6 +322,8 @@ def validate_savings(
     ]
     costs = sum(amount or 0.0 for amount in prices)
     is_known = None not in prices
+    if price is not None and is_known and ctx.bill is not None:
+        return _validate_bill(ctx, command, nodes)
     if price is not None and is_known and price > costs:
         return None
     only = "only " if command.status.excluded else ""

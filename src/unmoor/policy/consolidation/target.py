@@ -19,6 +19,7 @@ from unmoor.model import names, resources
 from unmoor.policy.disruption import cooldown
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.objective import HORIZON_H, OVERLAP_H, allows_repack, get_objective
+from unmoor.policy.disruption.removal import get_billed_price
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
 
@@ -122,7 +123,7 @@ class _PoolEstimate:
             shares = [requests.get(r, 0) / max(self._requests.get(r, 0), 1) for r in requested]
             is_restricted = core_price > MAX_FLEXIBLE_MARKUP * self._lowest
             loads[is_restricted] = loads[is_restricted].plus(Load(fmean(shares), usd_per_h))
-        price = simulation.get_price(candidate.node.metadata.labels) or 0.0
+        price = get_billed_price(self._ctx, [candidate]) or 0.0
         is_repack = allows_repack(self._ctx.view, candidate.node_pool)
         move_usd = get_objective(self._ctx).get_move_cost([candidate], is_repack=is_repack)
         return NodeValue(
@@ -154,6 +155,8 @@ class _PoolEstimate:
         room, restricted, flexible = dict(self._room), Load(), Load()
         taken: list[NodeValue] = []
         gains, launched_usd_per_h = [0.0], 0.0
+        bill = self._ctx.bill
+        coverage = bill.without(()) if bill else None
         for value in filter(self._has_known_cost, ranked):
             is_spot = cooldown.is_spot(value.candidate)
             left = room | {is_spot: room[is_spot] - value.room}
@@ -167,7 +170,10 @@ class _PoolEstimate:
             room, (restricted, flexible), launched_usd_per_h = left, loads, needed_usd_per_h
             taken.append(value)
             new_usd = added_usd_per_h * (HORIZON_H + OVERLAP_H)
-            gains.append(value.usd_per_h * HORIZON_H - new_usd - value.move_usd)
+            usd_per_h = value.usd_per_h
+            if bill and coverage:  # Nodes save money only until commitments cover the rest.
+                usd_per_h = coverage.remove(bill.get_charge(value.candidate.node))
+            gains.append(usd_per_h * HORIZON_H - new_usd - value.move_usd)
         totals = list(accumulate(gains))
         return taken[: totals.index(max(totals))]
 

@@ -23,7 +23,7 @@ from unmoor.policy.consolidation.target import Target
 from unmoor.policy.disruption import budget_accounting, budgets, cooldown, pdb_deadlock
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.objective import MIN_WORTH_USD, allows_repack, get_objective
-from unmoor.policy.disruption.removal import Removal, get_total_price, try_removal
+from unmoor.policy.disruption.removal import Removal, get_billed_price, try_removal
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate, CandidateScan
 from unmoor.policy.repack.packing import Draft, Packer
@@ -209,7 +209,7 @@ class _Search:
 
     def _get_worth(self, option: Removal | Draft) -> float:
         nodes, objective = option.nodes, get_objective(self._ctx)
-        price = get_total_price(nodes, self._simulation)
+        price = get_billed_price(self._ctx, nodes)
         if price is None:  # Without prices, fewer nodes are the only saving that can be seen.
             return MIN_WORTH_USD * len(nodes)
         if isinstance(option, Draft):

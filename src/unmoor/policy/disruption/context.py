@@ -17,10 +17,11 @@ from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption
-from unmoor.model.kinds import NODE_POOLS, NODES
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import concurrency, pool_breaker, rollout
+from unmoor.policy.disruption.bill import Bill, predict_bill
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.simulation import (
     SchedulingOutcome,
@@ -98,6 +99,20 @@ class DisruptionContext:
     def other_commands(self) -> list[Disruption]:
         """The running commands whose claims and reservations this pass must respect."""
         return concurrency.list_running(self.view, before=self._command)
+
+    @cached_property
+    def bill(self) -> Bill | None:
+        """The bill once the other commands have finished, or None without commitments."""
+        if not self.view.settings.commitments:
+            return None
+        observed = [
+            command
+            for command in self.view.sorted(DISRUPTIONS)
+            if command.is_active_observation
+            and any(node.name in self.assumed_removed for node in command.nodes)
+        ]
+        commands = [*self.other_commands, *observed]
+        return predict_bill(self.view, self.moment.wall, commands, self._command)
 
     @cached_property
     def locks(self) -> concurrency.CommandLocks:

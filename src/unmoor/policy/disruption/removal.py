@@ -24,6 +24,7 @@ from unmoor.model.requirement import Requirements
 from unmoor.policy.disruption import (
     balanced,
     capacity_reservations,
+    committed_capacity,
     cooldown,
     objective,
     pool_limits,
@@ -43,7 +44,8 @@ class Removal(msgspec.Struct, frozen=True):
     """Nodes that can be removed, and the plan for their pods.
 
     ``price_usd_per_h`` and ``saving_usd_per_h`` are None if a node's price is unknown. The saving
-    assumes the most expensive offering of the replacement's type. ``is_repack`` and ``next_nodes``
+    assumes the most expensive offering of the replacement's type. With commitments, both are
+    changes in the bill. ``is_repack`` and ``next_nodes``
     are as in a Disruption's spec.
     """
 
@@ -108,7 +110,31 @@ def evaluate_outcome(
 ) -> Removal | RemovalRejection:
     if not outcome.is_feasible:
         return reject_infeasible(ctx, nodes, outcome)
-    price = get_total_price(nodes, simulation)
+    price = get_billed_price(ctx, nodes)
+    usual = _evaluate_feasible(ctx, simulation, nodes, outcome, price)
+    if ctx.bill is None or price is None:
+        return usual
+    if len(outcome.node_claims) == 1:
+        capacity = committed_capacity.CommittedCapacity(ctx, ctx.bill, nodes)
+        to_beat = (usual.saving_usd_per_h or 0.0) if isinstance(usual, Removal) else 0.0
+        cooling_down = cooldown.get_instance_type_cooldowns(ctx, nodes)
+        if pinned := capacity.pin(outcome.node_claims[0], price - to_beat, cooling_down):
+            plan = msgspec.structs.replace(outcome.plan, node_claims=(pinned,))
+            covered = _check_replacement(ctx, nodes, plan, price, price - capacity.get_cost(pinned))
+            usual = covered if isinstance(covered, Removal) or not to_beat else usual
+    return (
+        usual if isinstance(usual, Removal) else committed_capacity.explain(ctx.bill, usual, nodes)
+    )
+
+
+def _evaluate_feasible(
+    ctx: DisruptionContext,
+    simulation: SchedulingSimulation,
+    nodes: tuple[Candidate, ...],
+    outcome: SchedulingOutcome,
+    price: float | None,
+) -> Removal | RemovalRejection:
+    """Evaluate a removal whose replacement, if it has one, is paid at its list price."""
     if not outcome.node_claims:
         if rejection := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=True):
             return rejection
@@ -123,13 +149,25 @@ def evaluate_outcome(
     reserved = capacity_reservations.pin(simulation, planned)
     cheaper = (
         reserved
-        if reserved and not pool_limits.check_launch_limits(ctx, nodes, [reserved])
+        if reserved
+        and (price or not ctx.bill)
+        and not pool_limits.check_launch_limits(ctx, nodes, [reserved])
         else _filter_cheaper_types(simulation, nodes, planned, price, ctx)
     )
     if isinstance(cheaper, RemovalRejection):
         return cheaper
     plan = msgspec.structs.replace(outcome.plan, node_claims=(cheaper,))
     saving = price - _get_replacement_price(simulation, cheaper)
+    return _check_replacement(ctx, nodes, plan, price, saving)
+
+
+def _check_replacement(
+    ctx: DisruptionContext,
+    nodes: tuple[Candidate, ...],
+    plan: SchedulingResult,
+    price: float,
+    saving: float,
+) -> Removal | RemovalRejection:
     if saving < (ratio := objective.get_min_savings_ratio(ctx.view, nodes)) * price:
         message = (
             f"a replacement would save {format_usd_per_h(saving)} of {format_usd_per_h(price)}, "
@@ -161,6 +199,14 @@ def check_limits_and_balance(
             return violation.rejection
     message = balanced.check_balance(ctx, removal.nodes, removal.saving_usd_per_h)
     return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message) if message else removal
+
+
+def get_billed_price(ctx: DisruptionContext, nodes: Collection[Candidate]) -> float | None:
+    """Return what deleting these nodes saves: their price, less what commitments pay anyway."""
+    price = get_total_price(nodes, ctx.simulation) if ctx.simulation else None
+    if price is None or ctx.bill is None:
+        return price
+    return ctx.bill.get_saving(candidate.node for candidate in nodes)
 
 
 def get_total_price(nodes: Iterable[Candidate], simulation: SchedulingSimulation) -> float | None:

@@ -7,20 +7,26 @@ Amounts are in USD per hour, or None if unknown. No disruption decision uses the
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from math import inf, isfinite
+from operator import attrgetter
 
 from unmoor.engine import node_classes
 from unmoor.engine.node_prices import NodePrices
 from unmoor.model import names
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import ActualCosts, Disruption, PricedNode
+from unmoor.model.disruption import ActualCosts, BillChange, Disruption, PricedNode
 from unmoor.model.formatting import format_usd
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import concurrency
+from unmoor.policy.disruption.bill import Bill, list_charges, predict_bill
 from unmoor.policy.disruption.removal import get_worst_launch_price
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.provisioning import offerings
+
+_get_list_price = attrgetter("usd_per_h")
 
 
 def parse_usd(text: str) -> float | None:
@@ -51,7 +57,7 @@ class NodePricer:
     def get_total_price(self, nodes: Iterable[Node]) -> float | None:
         return sum_usd(map(self.get_price, nodes))
 
-    def record_actual(self, command: Disruption) -> ActualCosts:
+    def record_actual(self, command: Disruption, at: datetime) -> ActualCosts:
         """Return the actual prices and pod counts of a command that is about to delete nodes."""
         view, nodes, replacements = self._view, [], []
         for ref in command.nodes:
@@ -62,12 +68,25 @@ class NodePricer:
             node_claim = view.node_claim(replacement.name)
             price = self._lookup(node_claim.metadata.labels, node_claim) if node_claim else None
             replacements.append(_build_price_record(replacement.name, price))
-        return ActualCosts(nodes=tuple(nodes), replacements=tuple(replacements))
+        return ActualCosts(tuple(nodes), tuple(replacements), _record_bill(view, command, at))
 
     def _lookup(self, labels: Mapping[str, str], node_claim: NodeClaim | None) -> float | None:
         at_launch = node_claim.metadata.annotations.get(names.PRICE, "") if node_claim else ""
         price = self._prices.get(labels)
         return (parse_usd(at_launch) or None) if price is None else price
+
+
+def _record_bill(view: View, command: Disruption, at: datetime) -> BillChange | None:
+    commitments = view.settings.commitments
+    others = concurrency.list_running(view, before=command) if commitments.entries else []
+    if commitments.problem or (bill := predict_bill(view, at, others, command)) is None:
+        return None
+    before = bill.get_totals()
+    claims = filter(None, (view.node_claim(spec.name) for spec in command.replacements))
+    bill.remove(filter(None, (view.node(ref.name) for ref in command.nodes)))
+    after = bill.add(map(bill.get_charge, claims)).get_totals()
+    amounts = (before.usd_per_h - after.usd_per_h, after.unused_usd_per_h)
+    return BillChange(*(str(round(amount, 6) + 0.0) for amount in amounts))
 
 
 def _build_price_record(name: str, price: float | None, pods: int = 0) -> PricedNode:
@@ -76,17 +95,19 @@ def _build_price_record(name: str, price: float | None, pods: int = 0) -> Priced
     )
 
 
-def compute_saving_usd_per_h(view: View, command: Command) -> float | None:
+def compute_saving_usd_per_h(
+    view: View, command: Command, bill: Bill | None = None
+) -> float | None:
     """Return the price of the nodes minus that of the replacements, or None if unknown.
 
     The result is negative if the replacements cost more. As in consolidation, each replacement is
-    priced as its cheapest type at that type's most expensive offering.
+    priced as its cheapest type at that type's most expensive offering. With a ``bill``, it is the
+    saving on that bill.
     """
     pools = {node_claim.node_pool for node_claim in command.replacements}
     types = {pool: node_classes.resolve_for_pool(view, pool) for pool in pools}
-    before = NodePricer(view).get_total_price(
-        filter(None, (view.node(ref.name) for ref in command.nodes))
-    )
+    nodes = [*filter(None, (view.node(ref.name) for ref in command.nodes))]
+    before = NodePricer(view).get_total_price(nodes)
     after = sum(
         min(
             (
@@ -97,4 +118,16 @@ def compute_saving_usd_per_h(view: View, command: Command) -> float | None:
         )
         for node_claim in command.replacements
     )
-    return before - after if before is not None and isfinite(after) else None
+    if before is None or not isfinite(after):
+        return None
+    if bill is None or bill.problem:
+        return before - after
+    charges = []
+    for claim in command.replacements:
+        options = (
+            list_charges(types[claim.node_pool], [name], claim.requirements)
+            for name in claim.instance_types
+        )
+        worst = (max(o, key=_get_list_price, default=None) for o in options)
+        charges.append(min(filter(None, worst), key=_get_list_price))
+    return bill.get_saving(nodes, charges)

@@ -147,15 +147,15 @@ def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
         verdicts += proposal.verdicts
         eligible |= proposal.eligible
         if proposal.command is not None:
-            return Proposal(_with_saving(ctx.view, proposal.command), tuple(verdicts), eligible)
+            return Proposal(_with_saving(ctx, proposal.command), tuple(verdicts), eligible)
     return Proposal(verdicts=tuple(verdicts), eligible=eligible)
 
 
-def _with_saving(view: View, command: Command) -> Command:
+def _with_saving(ctx: DisruptionContext, command: Command) -> Command:
     if command.saving_usd_per_h is not None:
         return command
     return msgspec.structs.replace(
-        command, saving_usd_per_h=savings.compute_saving_usd_per_h(view, command)
+        command, saving_usd_per_h=savings.compute_saving_usd_per_h(ctx.view, command, ctx.bill)
     )
 
 

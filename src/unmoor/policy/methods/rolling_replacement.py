@@ -31,6 +31,7 @@ from unmoor.policy.disruption import (
     candidates,
     capacity_reservations,
     causes,
+    committed_capacity,
     concurrency,
     pdb_deadlock,
     pool_limits,
@@ -200,6 +201,7 @@ def propose(
         work = _describe_work(batch, len(chosen.node_claims))
         reason = format_reason(reasons[candidate.node.uid], work)
         plan = capacity_reservations.list_reserved_types(ctx.simulation, chosen.plan)
+        plan = committed_capacity.prefer_committed(ctx, batch, plan)
         return build_proposal(scan.with_verdicts(rejections), batch, reason, plan)
     return build_proposal(scan.with_verdicts(rejections), (), "")
 

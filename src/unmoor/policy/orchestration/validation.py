@@ -45,7 +45,7 @@ def can_skip_simulation(view: View, command: Disruption, nodes: Sequence[Candida
     """Return whether no pod needs rescheduling and no replacement needs revalidation."""
     spec = get_method_spec(command)
     may_lose_savings = (
-        _may_lose_savings(command) and spec is not None and spec.validate_savings is not None
+        _may_lose_savings(view, command) and spec is not None and spec.validate_savings is not None
     )
     checks_replacements = bool(command.spec.replacements) and (
         command.phase in _NOT_STARTED or may_lose_savings
@@ -54,8 +54,10 @@ def can_skip_simulation(view: View, command: Disruption, nodes: Sequence[Candida
     return not (checks_replacements or has_pods or buffers.read_buffers(view).pods)
 
 
-def _may_lose_savings(command: Disruption) -> bool:
-    return bool(command.status.excluded) or command.is_repack
+def _may_lose_savings(view: View, command: Disruption) -> bool:
+    """With commitments, the saving also depends on which other nodes exist."""
+    is_shared = bool(view.settings.commitments and command.replacements)
+    return bool(command.status.excluded) or command.is_repack or is_shared
 
 
 def _simulate(
@@ -144,7 +146,7 @@ def _validate_by_simulation(
         return spec.validate(ctx, command, nodes) if spec.validate is not None else None
     if spec.is_cost_driven and (message := cooldown.describe_repeated_move(ctx, nodes)):
         return _cancelled_verdict(command, message)
-    if spec.validate_savings is None or not _may_lose_savings(command):
+    if spec.validate_savings is None or not _may_lose_savings(ctx.view, command):
         return None  # Replacements that are already launched are not re-evaluated.
     return spec.validate_savings(ctx, command, nodes)
 

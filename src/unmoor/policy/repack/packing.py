@@ -22,7 +22,11 @@ from unmoor.model.core.meta import Key
 from unmoor.model.kinds import PODS
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.objective import get_objective
-from unmoor.policy.disruption.removal import Removal, check_limits_and_balance, get_total_price
+from unmoor.policy.disruption.removal import (
+    Removal,
+    check_limits_and_balance,
+    get_billed_price,
+)
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.repack import replacements
@@ -67,7 +71,7 @@ class Packer:
 
     def _get_max_price(self, nodes: Sequence[Candidate]) -> float:
         """Return the most that the replacements of these nodes may cost."""
-        price = get_total_price(nodes, self._simulation) or 0.0
+        price = get_billed_price(self._ctx, nodes) or 0.0
         return get_objective(self._ctx).get_max_repack_price(nodes, price)
 
     def _is_affordable(self, nodes: Sequence[Candidate], claims: Sequence[NewNodeClaim]) -> bool:
@@ -195,7 +199,7 @@ class Packer:
         renamed = {node.name: m.name for m, node in zip(node_claims, expected, strict=True)}
         placements = {key: renamed.get(to, to) for key, to in plan.placements.items()}
         plan = replace(plan, placements=placements, node_claims=tuple(listed), unschedulable={})
-        price = get_total_price(nodes, simulation) or 0.0
+        price = get_billed_price(self._ctx, nodes) or 0.0
         saving = price - (plan.price_usd_per_h or inf)
         removal = Removal(tuple(nodes), plan, price, saving, is_repack=True)
         return removal if check_limits_and_balance(self._ctx, removal) is removal else None

@@ -13,7 +13,7 @@ from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.policy.disruption import buffer_room, cooldown, objective, pool_limits
 from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import get_total_price
+from unmoor.policy.disruption.removal import get_billed_price
 from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.repack import replacements
@@ -72,7 +72,7 @@ def check_before_launch(
         for name in (name for name in spec.instance_types or ("",) if name not in suitable):
             return f'replacement {spec.name} can no longer use instance type "{name}"'
     price, worst = (
-        get_total_price(nodes, simulation),
+        get_billed_price(ctx, nodes),
         replacements.get_worst_price(simulation, node_claims),
     )
     if price is None or worst >= price * (1 - objective.get_min_savings_ratio(ctx.view, nodes)):

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from unmoor.model import kinds, names
+from unmoor.model.config import commitments
 from unmoor.model.core.meta import JSON
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.api import KarpenterApi
@@ -139,6 +140,23 @@ def _draw_repack_settings(seed: int) -> dict[str, str]:
     rng = Random(f"swarm/repack/{seed}")
     settings = {"unmoor.repack": "true", "unmoor.repackMinSavingPerPod": rng.choice(("0", "auto"))}
     return {} if rng.randrange(2) else settings
+
+
+def _draw_commitments(seed: int, types: Sequence[str]) -> dict[str, str]:
+    """A fifth of the scenarios have commitments, which cover a few of their nodes or all."""
+    rng = Random(f"swarm/commitments/{seed}")
+    if rng.randrange(5):
+        return {}
+    instance_type = rng.choice(types)
+    rows = (
+        f"compute,,,,{rng.choice((0.1, 0.3, 1, 5))},0.3,",
+        f"ec2-instance,{instance_type.partition('.')[0]},,,{rng.choice((0.1, 0.4))},0.4,",
+        f"reserved,{rng.choice(types)},,{rng.randint(1, 4)},,0.4,2100-01-01T00:00:00Z",
+        f"reserved,{instance_type},us-east-1a,{rng.randint(1, 2)},,0.4,",
+    )
+    expired = "compute,,,,100,0.3,2020-01-01T00:00:00Z"
+    chosen = (commitments.HEADER, *rng.sample(rows, rng.randint(1, 3)), expired)
+    return {commitments.SETTING: "\n".join(chosen)}
 
 
 def _draw_repack_pool(seed: int) -> tuple[list[Manifest], list[tuple[str, str]], list[Manifest]]:
@@ -288,7 +306,9 @@ class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
         yield from self.provisioning.describe()
         pdbs = ", ".join(f"{ref.name} {_describe_pdb(body)}" for ref, body in self.pdbs)
         yield f"  PDBs: {pdbs or 'none'}"
-        yield f"  settings: {', '.join(f'{k}={v}' for k, v in sorted(self.settings.items()))}"
+        yield f"  settings: {', '.join(f'{k}={v}' for k, v in sorted(self.settings.items()))}".replace(
+            "\n", "; "
+        )
         yield f"  faults: {', '.join(self.faults)}"
         actions = ", ".join(f"{action} {weight}" for action, weight in self.action_weights)
         yield f"  user actions, every {self.action_interval_s:.0f} s: {actions}"
@@ -340,7 +360,8 @@ def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
         settings=_draw_settings(rng)
         | draw_cooldown_setting(seed)
         | _draw_concurrency_setting(seed)
-        | _draw_repack_settings(seed),
+        | _draw_repack_settings(seed)
+        | _draw_commitments(seed, types),
         faults=(*faults, *(CONSISTENCY_FAULTS if consistency else ())),
         api=ApiFaults(**api),
         cloud=CloudFaults(**cloud, **consistency),

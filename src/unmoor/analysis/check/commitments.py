@@ -1,0 +1,35 @@
+"""Checks for Savings Plans and Reserved Instances that are invalid, ending or unused."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.model.config.commitments import SETTING
+from unmoor.model.formatting import format_cost
+from unmoor.policy.disruption import bill
+
+MAX_UNUSED_SHARE = 0.05
+"""Nodes come in fixed sizes, so a little of a commitment is often left over."""
+
+
+def check_commitments(cluster: CheckContext) -> Iterator[Finding]:
+    view, now = cluster.view, cluster.moment.wall
+    subject = f"configmap/{view.identity.settings_name}"
+    if problem := view.settings.commitments.problem:
+        message = f"{SETTING} is invalid: {problem}"
+        yield cluster.make_finding("commitments-invalid", subject, message, f"correct {SETTING}")
+    for message, fix in bill.list_ignored(view, now):
+        yield cluster.make_finding("commitment-ignored", subject, message, fix)
+    current = bill.read_bill(view, now)
+    for commitment, usd_per_h, unused in current.get_totals().uses if current else ():
+        if unused > MAX_UNUSED_SHARE * usd_per_h:
+            message = (
+                f"{unused / usd_per_h:.0%} of {commitment.display_name} is unused: "
+                f"{format_cost(unused)}"
+            )
+            fix = (
+                "allow on-demand nodes that it covers in a pool that consolidates, or lower this "
+                f"cluster's share in {SETTING}"
+            )
+            yield cluster.make_finding("commitment-unused", subject, message, fix)

@@ -1,0 +1,249 @@
+"""Parses the commitments file: CSV with one row for each Savings Plan or reservation.
+
+The file is read as spreadsheets save it: any common separator, title rows, further columns, totals,
+currency signs, decimal commas and local date formats. A value with two meanings is rejected.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from itertools import islice
+
+from unmoor.model.config.commitments import (
+    HEADER,
+    Commitment,
+    CommitmentKind,
+    Commitments,
+    get_family,
+)
+from unmoor.model.validation import truncate_text
+
+MAX_COMMITMENTS = 1_000
+MAX_TITLE_ROWS = 50
+MAX_AMOUNT = 1_000_000
+MAX_DISCOUNT = 0.9
+"""AWS offers up to about 72%, so a larger value is a mistake."""
+
+KIND, TYPE, FAMILY, ZONE = "kind", "instance type", "family", "zone"
+COUNT, AMOUNT, DISCOUNT, UNTIL = "count", "USD per hour", "discount", "until"
+_COLUMN_NAMES = {
+    KIND: "kind|type|(savings?)?plans?type|commitmenttype",
+    TYPE: "(ec2)?instance(type)?",
+    FAMILY: "(ec2)?(instance)?family",
+    ZONE: "(availability)?zone|az",
+    COUNT: "(instance)?count|quantity|qty|instances",
+    AMOUNT: "((hourly)?commitment|hourlycost)(usd)?((per)?h(ou)?r?)?|(usd)?(per)?h(ou)?r?|usd",
+    DISCOUNT: "discount(percent|rate)?",
+    UNTIL: "until|(end|ends|expires|expiry|expiration)(date|time|at|on)?(utc)?",
+}
+_KIND_NAMES = {
+    CommitmentKind.RESERVED: "ris?|reserved(instances?)?",
+    CommitmentKind.EC2_INSTANCE: "ec2(instance)?(savings?plans?|sp)?",
+    CommitmentKind.COMPUTE: "compute(savings?plans?|sp)?",
+}
+_UNUSED_COLUMNS = {
+    CommitmentKind.RESERVED: (),
+    CommitmentKind.EC2_INSTANCE: (ZONE, COUNT),
+    CommitmentKind.COMPUTE: (TYPE, FAMILY, ZONE, COUNT),
+}
+_EMPTY = re.compile(r"[-\u2013\u2014*]*|n/?a|null|none|any|all", re.IGNORECASE)
+_TOTAL = re.compile(r"(grand |sub-?)?(totals?|sum)(:| .*)?", re.IGNORECASE)
+_UNITS = re.compile(r"us\$|usd|\$|/h(ou)?r?|[\s']", re.IGNORECASE)
+_NUMBER = re.compile(r"(\d+\.?\d*|\.\d+)(e[+-]?\d{1,2})?", re.IGNORECASE | re.ASCII)
+_MAYBE_THOUSANDS = re.compile(r"[1-9]\d{0,2}[.,]\d{3}")
+_DECIMAL_COMMA = re.compile(r"[\d.]*,\d+%?")
+_INSTANCE_TYPE = re.compile(r"[a-z0-9-]{1,30}(\.[a-z0-9-]{1,30})?")
+_ZONE = re.compile(r"[a-z][a-z0-9-]{0,61}[a-z0-9]")
+_REGION_OR_ZONE_ID = re.compile(r"[a-z]{2}(-[a-z]+)+-\d|[a-z]+\d-az\d")
+_DATE_FORMATS = (
+    *("%Y/%m/%d", "%d.%m.%Y", "%d.%m.%y", "%m/%d/%Y", "%d/%m/%Y", "%m/%d/%y", "%d/%m/%y"),
+    *("%d-%m-%Y", "%m-%d-%Y", "%d-%b-%Y", "%d-%b-%y", "%d %b %Y", "%d %B %Y"),
+    *("%b %d, %Y", "%B %d, %Y"),
+)
+_TIME_FORMATS = ("", " %H:%M", " %H:%M:%S", " %I:%M %p", " %I:%M:%S %p")
+_SPREADSHEET_EPOCH = datetime(1899, 12, 30, tzinfo=UTC)
+_YEARS = range(2000, 2200)
+
+
+class CommitmentError(ValueError):
+    """An invalid commitments file. The message names the row, the value and the remedy."""
+
+
+def parse_commitments(text: str) -> Commitments:
+    """Parse the text of a commitments file, which may be empty. Raises CommitmentError."""
+    if not (text := text.removeprefix("\ufeff")).strip():
+        return Commitments()
+    rows = list(islice(_read_rows(text), MAX_COMMITMENTS + 1))
+    if len(rows) > MAX_COMMITMENTS:
+        raise CommitmentError(f"it has more than {MAX_COMMITMENTS:,} rows; add up similar ones")
+    numbers = [_UNITS.sub("", c.get(name, "")) for _, c in rows for name in (AMOUNT, DISCOUNT)]
+    has_commas = any(
+        _DECIMAL_COMMA.fullmatch(n) and not _MAYBE_THOUSANDS.fullmatch(n) for n in numbers
+    )
+    mark = "," if has_commas else "."
+    return Commitments(tuple(_Row(number, cells, mark).parse() for number, cells in rows))
+
+
+def _match_name(text: str, patterns: Mapping[str, str] | Mapping[CommitmentKind, str]) -> str:
+    word = re.sub(r"[^a-z0-9]", "", text.lower())
+    return next((name for name, pattern in patterns.items() if re.fullmatch(pattern, word)), "")
+
+
+def _find_header(lines: Iterator[str]) -> tuple[int, str, list[str]]:
+    """Consume the lines up to the header. Return its number, its separator and its columns."""
+    for number, line in enumerate(islice(lines, MAX_TITLE_ROWS + 1), start=1):
+        for delimiter in ",;\t|":
+            reader = csv.reader([line[:10_000]], delimiter=delimiter, skipinitialspace=True)
+            cells = next(reader, [])
+            columns = [_match_name(cell, _COLUMN_NAMES) for cell in cells]
+            if KIND not in columns or {AMOUNT, COUNT}.isdisjoint(columns):
+                continue
+            for name in (name for name in columns if name and columns.count(name) > 1):
+                raise CommitmentError(f"row {number}: two columns give the {name}; remove one")
+            return number, delimiter, columns
+    raise CommitmentError(f"it has no header; save it as CSV that starts with the line {HEADER}")
+
+
+def _read_rows(text: str) -> Iterator[tuple[int, dict[str, str]]]:
+    """Yield the number of each row with a commitment, and its non-empty cells by column."""
+    lines = io.StringIO(text, newline="")
+    first, delimiter, columns = _find_header(lines)
+    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=True, strict=True)
+    try:
+        for row in reader:
+            number, cells = first + reader.line_num, [cell.strip() for cell in row]
+            start = next(filter(None, cells), "#")
+            if start.startswith("#") or _TOTAL.fullmatch(start):
+                continue
+            if any(cells[len(columns) :]):
+                raise CommitmentError(
+                    f"row {number} has {len(cells)} cells, but the header has {len(columns)}; "
+                    f"quote the values that contain {delimiter!r}"
+                )
+            pairs = list(zip(columns, cells, strict=False))
+            named = {name: cell for name, cell in pairs if name and not _EMPTY.fullmatch(cell)}
+            if named and _match_name(named.get(KIND, ""), _COLUMN_NAMES) != KIND:
+                _check_unnamed(number, named, [cell for name, cell in pairs if not name])
+                yield number, named
+    except csv.Error as error:
+        raise CommitmentError(f"row {first + reader.line_num}: {error}; close all quotes") from None
+
+
+def _check_unnamed(number: int, named: Mapping[str, str], others: list[str]) -> None:
+    """A column under an unknown name must not silently widen what a commitment covers."""
+    for cell in others if ZONE not in named else ():
+        if _REGION_OR_ZONE_ID.fullmatch(cell[:-1]) and cell[-1].isalpha():
+            raise CommitmentError(f'row {number}: {cell!r} is a zone; name its column "{ZONE}"')
+
+
+class _Row:
+    """One row of a file whose decimal mark is ``mark``."""
+
+    def __init__(self, number: int, cells: Mapping[str, str], mark: str) -> None:
+        self._number, self._cells, self._mark = number, cells, mark
+
+    def _error(self, column: str, remedy: str) -> CommitmentError:
+        value = repr(truncate_text(self._cells[column])) if column in self._cells else "missing"
+        return CommitmentError(f"row {self._number}: {column} is {value}; {remedy}")
+
+    def parse(self) -> Commitment:
+        if not (name := _match_name(self._cells.get(KIND, ""), _KIND_NAMES)):
+            raise self._error(KIND, "use compute, ec2-instance or reserved")
+        kind = CommitmentKind(name)
+        for column in filter(self._cells.__contains__, _UNUSED_COLUMNS[kind]):
+            raise self._error(column, f"leave it empty for the kind {kind}")
+        count, amount = self._parse_amount(COUNT), self._parse_amount(AMOUNT)
+        discount = self._parse_discount()
+        if kind is CommitmentKind.RESERVED:
+            if count is None:
+                raise self._error(COUNT, "give the number of Reserved Instances")
+            if (amount is None) == (discount is None):
+                raise self._error(DISCOUNT, f"give either the discount or the total {AMOUNT}")
+        elif amount is None:
+            raise self._error(AMOUNT, "give this cluster's share of the hourly commitment")
+        elif discount is None:
+            raise self._error(DISCOUNT, "give the discount on on-demand prices, such as 28%")
+        return Commitment(
+            kind=kind,
+            instance_type=self._parse_instance_type(kind),
+            zone=self._parse_zone(),
+            count=count,
+            usd_per_h=amount,
+            discount=discount,
+            until=self._parse_until(),
+        )
+
+    def _parse_instance_type(self, kind: CommitmentKind) -> str:
+        column = FAMILY if FAMILY in self._cells and TYPE not in self._cells else TYPE
+        name = self._cells.get(column, "").lower()
+        has_size = get_family(name) != name
+        if kind is CommitmentKind.RESERVED and not (_INSTANCE_TYPE.fullmatch(name) and has_size):
+            raise self._error(column, "give the instance type with its size, such as m5.large")
+        if kind is CommitmentKind.EC2_INSTANCE and (has_size or not _INSTANCE_TYPE.fullmatch(name)):
+            raise self._error(column, "give the plan's instance family, such as m5")
+        return name
+
+    def _parse_zone(self) -> str:
+        zone = self._cells.get(ZONE, "").lower()
+        if zone and (_REGION_OR_ZONE_ID.fullmatch(zone) or not _ZONE.fullmatch(zone)):
+            raise self._error(ZONE, "use a name such as us-east-1a, or none for the whole region")
+        return zone
+
+    def _parse_number(self, column: str, example: str, suffix: str = "") -> float:
+        text = _UNITS.sub("", self._cells[column]).removesuffix(suffix)
+        if _MAYBE_THOUSANDS.fullmatch(text) and text[-4] != self._mark:
+            raise self._error(column, f"{text[-4]!r} may separate thousands, so write it without")
+        if "." in text and "," in text:
+            text = text.replace(min(".,", key=text.rindex), "")
+        if not _NUMBER.fullmatch(text := text.replace(",", ".")):
+            raise self._error(column, f"use {example}")
+        return float(text)
+
+    def _parse_amount(self, column: str) -> float | None:
+        if column not in self._cells:
+            return None
+        example = f"a number above 0 and up to {MAX_AMOUNT:,}"
+        if not 1 / MAX_AMOUNT <= (amount := self._parse_number(column, example)) <= MAX_AMOUNT:
+            raise self._error(column, f"use {example}")
+        return amount
+
+    def _parse_discount(self) -> float | None:
+        if DISCOUNT not in self._cells:
+            return None
+        example = f"a percentage up to {MAX_DISCOUNT:.0%}, such as 28%"
+        discount = self._parse_number(DISCOUNT, example, "%")
+        if self._cells[DISCOUNT].endswith("%") or discount > 1:
+            discount = round(discount / 100, 9)
+        if discount > MAX_DISCOUNT:
+            raise self._error(DISCOUNT, f"use {example}")
+        return discount
+
+    def _parse_until(self) -> datetime | None:
+        if UNTIL not in self._cells:
+            return None
+        text = " ".join(self._cells[UNTIL].split()).removesuffix(" UTC")
+        times = {time for time in _list_times(text) if time.year in _YEARS}
+        if len(times) != 1:
+            problem = "the day and the month can be swapped, so " if times else ""
+            raise self._error(UNTIL, f"{problem}use a date such as 2027-06-30")
+        # A date without a time includes that whole day.
+        return times.pop() + timedelta(days=0 if ":" in text else 1)
+
+
+def _list_times(text: str) -> Iterator[datetime]:
+    """Yield every time that the text may stand for. Without a time zone it is in UTC."""
+    if re.fullmatch(r"[0-9]{5}", text):
+        yield _SPREADSHEET_EPOCH + timedelta(days=int(text))
+    with suppress(ValueError, OverflowError):
+        time = datetime.fromisoformat(text)
+        yield time.astimezone(UTC) if time.tzinfo else time.replace(tzinfo=UTC)
+        return
+    for pattern in (date + time for date in _DATE_FORMATS for time in _TIME_FORMATS):
+        if (":" in pattern) == (":" in text):
+            with suppress(ValueError):
+                yield datetime.strptime(text, pattern).replace(tzinfo=UTC)

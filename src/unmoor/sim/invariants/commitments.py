@@ -1,0 +1,148 @@
+"""The invariant for Savings Plans and Reserved Instances. It shares no code with the policy."""
+
+from __future__ import annotations
+
+import csv
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants.command_history import CommandHistory, command_phase
+from unmoor.sim.invariants.ground_truth import GroundTruth, get_status, is_deleting, name_of, uid_of
+from unmoor.sim.invariants.methods import is_cost_driven
+
+SETTING = "unmoor.commitments"
+KINDS = ("reserved", "ec2-instance", "compute")
+Offering = tuple[str, str, str]
+
+
+def read_commitments(truth: GroundTruth) -> list[dict[str, str]]:
+    """Return the rows of the commitments that have not ended, in the order in which they apply."""
+    texts = ((config.get("data") or {}).get(SETTING, "") for config in truth.all("ConfigMap"))
+    rows = (row for text in texts for row in csv.DictReader(text.splitlines()))
+    active = (r for r in rows if not r["until"] or truth.now() < datetime.fromisoformat(r["until"]))
+    return sorted(active, key=lambda row: (KINDS.index(row["kind"]), not row["zone"]))
+
+
+class BillInvariant:
+    """With commitments, a consolidation command that launches nodes lowers the cluster's bill.
+
+    What nodes add to the bill grows with the usage of the others. The controller counts other
+    commands as finished and may have a stale cache, so the old nodes are priced beside every
+    instance that it may have counted, and the replacements beside those that it must have counted.
+    """
+
+    name = "no-committed-bill-rises"
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._truth, self._tolerances = history.truth, history.tolerances
+        self._prices = {
+            (it.name, offering.zone, offering.capacity_type): offering.price_usd_per_h or 0.0
+            for it in self._truth.types
+            for offering in it.offerings
+        }
+        self._offerings: dict[str, Offering] = {}
+        """The offering of each node, by name, and likewise when it appeared and went."""
+        self._created_at_s: dict[str, float] = {}
+        self._gone_at_s: dict[str, float] = {}
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        del writer
+        command, truth = entry.obj, self._truth
+        if command.get("kind") != "Disruption" or not is_cost_driven(command):
+            return
+        is_validated = command_phase(command) == "Deleting" != command_phase(entry.old or {})
+        launched = get_status(command).get("launched") or {}
+        if not (is_validated and launched and (commitments := read_commitments(truth))):
+            return
+        left_out = get_status(command).get("leftOut") or {}
+        old = [n["name"] for n in command["spec"]["nodes"] if n["name"] not in left_out]
+        if all(node is None or is_deleting(node) for node in (truth.get("Node", n) for n in old)):
+            return  # A user deleted the nodes, so their pods need the replacements at any price.
+        claims = [claim for claim in truth.all("NodeClaim") if uid_of(claim) in launched.values()]
+        provider_ids = [get_status(claim).get("providerID", "") for claim in claims]
+        new = [name_of(node) for i in provider_ids for node in truth.nodes_for(i)]
+        possible, certain = self._list_others(command, {*old, *new})
+        saved = self._get_cost(commitments, possible, map(self._offerings.__getitem__, old))
+        added = self._get_cost(commitments, certain, map(self._offerings.__getitem__, new))
+        if added >= saved:
+            yield f"the nodes add {saved:g} USD/h to the bill, and their replacements {added:g}"
+
+    def _list_others(self, command: JSON, own: set[str]) -> tuple[list[Offering], list[Offering]]:
+        """Return the other instances that the controller may have counted, and must have."""
+        truth, window_s = self._truth, self._tolerances.staleness_s
+        since_s = truth.time_s() - window_s
+        others = [c for c in truth.commands_since(window_s) if uid_of(c) != uid_of(command)]
+        leaving = {node["name"] for other in others for node in other["spec"].get("nodes") or ()}
+        seen = [n for n in self._offerings if self._gone_at_s.get(n, since_s) >= since_s]
+        possible = [self._offerings[name] for name in seen if name not in own]
+        unregistered = [
+            self._get_offering(provider_id)
+            for provider_id in (get_status(c).get("providerID") for c in truth.all("NodeClaim"))
+            if provider_id and not truth.nodes_for(provider_id)
+        ]
+        planned = {
+            (spec["name"], name)
+            for other in others
+            if command_phase(other) in {"Pending", "Launching"}
+            for spec in other["spec"].get("replacements") or ()
+            for name in spec.get("instanceTypes", ())[:1]
+        }
+        possible += unregistered
+        possible += (o for _, name in sorted(planned) for o in self._prices if o[0] == name)
+        certain = [
+            self._offerings[name_of(node)]
+            for node in truth.all("Node")
+            if name_of(node) not in own | leaving
+            and self._created_at_s[name_of(node)] < since_s
+            and not any(map(is_deleting, [node, *self._get_claims(node)]))
+        ]
+        return possible, certain
+
+    def _get_claims(self, node: JSON) -> list[JSON]:
+        return self._truth.node_claims_for(node["spec"].get("providerID", ""))
+
+    def _get_offering(self, provider_id: str) -> Offering:
+        spec = (self._truth.instance_for(provider_id) or {}).get("spec", {})
+        return spec.get("instanceType", ""), spec.get("zone", ""), spec.get("capacityType", "")
+
+    def _get_cost(
+        self, commitments: list[dict[str, str]], others: list[Offering], added: Iterable[Offering]
+    ) -> float:
+        """Return what the instances add to the bill of the others."""
+        before = self._sum_uncovered(commitments, others)
+        return round(self._sum_uncovered(commitments, [*others, *added]) - before, 9)
+
+    def _sum_uncovered(self, commitments: list[dict[str, str]], usage: list[Offering]) -> float:
+        left = {o: count * self._prices.get(o, 0.0) for o, count in Counter(usage).items()}
+        for row in commitments:
+            name, zone = row["instance type"], row["zone"]
+            if row["kind"] == "reserved":
+                prices = (p for o, p in self._prices.items() if o[::2] == (name, names.ON_DEMAND))
+                cover = float(row["count"]) * min(prices)
+            else:
+                cover = float(row["USD per hour"]) / (1 - float(row["discount"]))
+            for offering in (o for o in left if o[2] == names.ON_DEMAND):
+                family = offering[0].split(".")[0]
+                if offering[:2] == (name, zone) if zone else name.split(".")[0] in {"", family}:
+                    used = min(cover, left[offering])
+                    cover, left[offering] = cover - used, left[offering] - used
+        return sum(left.values())
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        del writer
+        if entry.obj.get("kind") != "Node":
+            return
+        name, now_s = name_of(entry.obj), self._truth.time_s()
+        if entry.type == "DELETED":
+            self._gone_at_s[name] = now_s
+        elif name not in self._offerings or name in self._gone_at_s:
+            self._gone_at_s.pop(name, None)
+            self._created_at_s[name] = now_s
+            labels = entry.obj["metadata"].get("labels") or {}
+            offering = self._get_offering(entry.obj["spec"].get("providerID", ""))
+            labelled = labels.get(names.INSTANCE_TYPE, ""), labels.get(names.ZONE, "")
+            self._offerings[name] = offering if offering[0] else (*labelled, names.ON_DEMAND)
