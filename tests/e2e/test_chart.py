@@ -10,6 +10,7 @@ import yaml
 
 from hack.manifests import CHART, MANIFESTS, render_manifest
 from tests.support.controlplane import ControlPlane, eventually
+from tests.support.docs.commitments import EXAMPLE
 from tests.support.docs.maintenance import ALERT_VALUES
 from tests.support.e2e.chart import (
     MODES,
@@ -368,6 +369,14 @@ def test_the_guides_alert_values_mount_the_token_and_allow_the_record(mode):
     assert f"--prometheus-token-file={mounts['prometheus-token']}/token" in container["args"]
     assert [volume["name"] for volume in volumes] == list(mounts)
     assert ("patch" in verbs) is (mode != "observe")
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_the_guides_commitments_become_a_setting(mode):
+    manifests = render(mode, {"commitments": EXAMPLE, "settings": {"unmoor.repack": False}})
+
+    data = find(manifests, "ConfigMap")["data"]
+    assert data == {"unmoor.commitments": EXAMPLE, "unmoor.repack": "false"}
 
 
 def test_an_alert_query_needs_a_url():

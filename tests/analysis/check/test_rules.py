@@ -328,6 +328,7 @@ def test_every_rule_is_tested_and_documented() -> None:
     # These need settings, facts or manifests, and are tested with them.
     elsewhere = {"manifest-invalid", "window-misses-expiry", "alert-query-holds"}
     elsewhere |= {"surge-impossible", "surge-would-help"}
+    elsewhere |= {"commitments-invalid", "commitment-ignored", "commitment-unused"}
 
     assert {rule for rule, *_ in (*CASES, *ADOPTION_CASES)} == set(RULES) - elsewhere
     assert [rule for rule, (level, _) in RULES.items() if f"`{rule}` | {level}" not in page] == []

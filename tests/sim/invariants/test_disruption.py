@@ -18,9 +18,11 @@ from tests.support.sim.commands import (
 from tests.support.sim.invariant_harness import InvariantHarness
 from tests.support.sim.nomination_harness import DEFAULT_TYPE, SMALL_TYPE, STALENESS_S
 from unmoor.model import names
+from unmoor.model.config import commitments
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import DISRUPTIONS, INSTANCES, NODES, PDBS, PODS, PROVISIONERS
 from unmoor.runtime.middleware import ApiCall
+from unmoor.sim.fixtures import settings_config_map
 
 PROTECTED = "what-is-protected-stays"
 BUDGET = "budgets-of-nodes-hold"
@@ -430,6 +432,16 @@ def test_replacement_that_is_not_cheaper_is_reported(instance_type: str) -> None
 
     [message] = harness.messages_for(COST)
     assert message.startswith("the nodes cost ")
+
+
+@pytest.mark.parametrize(("usd_per_h", "count"), [(0.0001, 0), (100, 1)])
+def test_replacing_a_prepaid_node_is_reported(usd_per_h: float, count: int) -> None:
+    harness = InvariantHarness()
+    data = {commitments.SETTING: f"{commitments.HEADER}\ncompute,,,,{usd_per_h},0.3,"}
+    harness.server.create(*settings_config_map("settings", "default", data))
+    replace_type(harness, DEFAULT_TYPE, SMALL_TYPE)
+
+    assert len(harness.messages_for("no-committed-bill-rises")) == count
 
 
 def test_unknown_price_is_reported() -> None:

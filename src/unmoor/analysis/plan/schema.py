@@ -135,7 +135,7 @@ class PlanCommand(ReportStruct):
 
     With isRepack, the replacements are sized for pods that are evicted in that order.
 
-    With commitments, both are savings on the bill, and listSavingPerHour is that at list prices.
+    With commitments, savings are those on the bill, and listSavingPerHour is that at list prices.
 
     stage is set in a rollout: canary or wave. A canary that launches a node is followed by a wait
     of bakeSeconds.
@@ -162,6 +162,7 @@ class PlanCommand(ReportStruct):
     evict_first: tuple[EvictionPriority, ...] = ()
     stage: str | msgspec.UnsetType = msgspec.UNSET
     bake_seconds: int | msgspec.UnsetType = msgspec.UNSET
+    is_repack: bool = False
     list_saving_per_hour: float | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -174,7 +175,6 @@ class PlanCommitments(ReportStruct):
     price_per_hour: float
     unused_per_hour: float
     list_price_per_hour: float
-    is_repack: bool = False
 
 
 class PlanTotals(ReportStruct):

@@ -220,8 +220,8 @@ def _format_report(report: ReplayReport, snapshot: ClusterSnapshot) -> Iterator[
     if bill := report.bill:
         yield (
             f"  bill          {format_usd_per_h(bill.per_hour_before)} -> "
-            f"{format_usd_per_h(bill.per_hour_after)} with commitments; {_format_spent(bill.spent)} "
-            f"spent, {_format_spent(bill.unused)} of it unused"
+            f"{format_usd_per_h(bill.per_hour_after)} with commitments; "
+            f"{_format_spent(bill.spent)} spent, {_format_spent(bill.unused)} of it unused"
         )
     last_end = timedelta(seconds=stats.last_command_end_seconds)
     yield (

@@ -30,6 +30,8 @@ ANY_SCOPE: Scope = ("", "")
 
 
 class CommitmentKind(StrEnum):
+    """Reserved Instances, or one of the two kinds of Savings Plan."""
+
     RESERVED = "reserved"
     EC2_INSTANCE = "ec2-instance"
     COMPUTE = "compute"

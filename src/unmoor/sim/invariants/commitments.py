@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import csv
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 
 from unmoor.model import names
@@ -19,12 +19,36 @@ KINDS = ("reserved", "ec2-instance", "compute")
 Offering = tuple[str, str, str]
 
 
-def read_commitments(truth: GroundTruth) -> list[dict[str, str]]:
+def read_commitments(config_maps: Iterable[JSON], now: datetime) -> list[dict[str, str]]:
     """Return the rows of the commitments that have not ended, in the order in which they apply."""
-    texts = ((config.get("data") or {}).get(SETTING, "") for config in truth.all("ConfigMap"))
+    texts = ((config.get("data") or {}).get(SETTING, "") for config in config_maps)
     rows = (row for text in texts for row in csv.DictReader(text.splitlines()))
-    active = (r for r in rows if not r["until"] or truth.now() < datetime.fromisoformat(r["until"]))
+    active = (row for row in rows if not row["until"] or now < datetime.fromisoformat(row["until"]))
     return sorted(active, key=lambda row: (KINDS.index(row["kind"]), not row["zone"]))
+
+
+def get_commitments(truth: GroundTruth) -> list[dict[str, str]]:
+    return read_commitments(truth.all("ConfigMap"), truth.now())
+
+
+def sum_uncovered(
+    commitments: list[dict[str, str]], usage: list[Offering], prices: Mapping[Offering, float]
+) -> float:
+    """Return the list price of the usage that the commitments do not cover."""
+    left = {o: count * prices.get(o, 0.0) for o, count in Counter(usage).items()}
+    for row in commitments:
+        name, zone = row["instance type"], row["zone"]
+        if row["kind"] == "reserved":
+            listed = (p for o, p in prices.items() if o[::2] == (name, names.ON_DEMAND))
+            cover = float(row["count"]) * min(listed)
+        else:
+            cover = float(row["USD per hour"]) / (1 - float(row["discount"]))
+        for offering in (o for o in left if o[2] == names.ON_DEMAND):
+            family = offering[0].split(".")[0]
+            if offering[:2] == (name, zone) if zone else name.split(".")[0] in {"", family}:
+                used = min(cover, left[offering])
+                cover, left[offering] = cover - used, left[offering] - used
+    return sum(left.values())
 
 
 class BillInvariant:
@@ -45,7 +69,7 @@ class BillInvariant:
             for offering in it.offerings
         }
         self._offerings: dict[str, Offering] = {}
-        """The offering of each node, by name, and likewise when it appeared and went."""
+        """The offering of each node that has ever existed, by name."""
         self._created_at_s: dict[str, float] = {}
         self._gone_at_s: dict[str, float] = {}
 
@@ -56,7 +80,7 @@ class BillInvariant:
             return
         is_validated = command_phase(command) == "Deleting" != command_phase(entry.old or {})
         launched = get_status(command).get("launched") or {}
-        if not (is_validated and launched and (commitments := read_commitments(truth))):
+        if not (is_validated and launched and (commitments := get_commitments(truth))):
             return
         left_out = get_status(command).get("leftOut") or {}
         old = [n["name"] for n in command["spec"]["nodes"] if n["name"] not in left_out]
@@ -67,7 +91,7 @@ class BillInvariant:
         new = [name_of(node) for i in provider_ids for node in truth.nodes_for(i)]
         possible, certain = self._list_others(command, {*old, *new})
         saved = self._get_cost(commitments, possible, map(self._offerings.__getitem__, old))
-        added = self._get_cost(commitments, certain, map(self._offerings.__getitem__, new))
+        added = self._get_cost(commitments, certain, map(self._get_offering, provider_ids))
         if added >= saved:
             yield f"the nodes add {saved:g} USD/h to the bill, and their replacements {added:g}"
 
@@ -113,24 +137,8 @@ class BillInvariant:
         self, commitments: list[dict[str, str]], others: list[Offering], added: Iterable[Offering]
     ) -> float:
         """Return what the instances add to the bill of the others."""
-        before = self._sum_uncovered(commitments, others)
-        return round(self._sum_uncovered(commitments, [*others, *added]) - before, 9)
-
-    def _sum_uncovered(self, commitments: list[dict[str, str]], usage: list[Offering]) -> float:
-        left = {o: count * self._prices.get(o, 0.0) for o, count in Counter(usage).items()}
-        for row in commitments:
-            name, zone = row["instance type"], row["zone"]
-            if row["kind"] == "reserved":
-                prices = (p for o, p in self._prices.items() if o[::2] == (name, names.ON_DEMAND))
-                cover = float(row["count"]) * min(prices)
-            else:
-                cover = float(row["USD per hour"]) / (1 - float(row["discount"]))
-            for offering in (o for o in left if o[2] == names.ON_DEMAND):
-                family = offering[0].split(".")[0]
-                if offering[:2] == (name, zone) if zone else name.split(".")[0] in {"", family}:
-                    used = min(cover, left[offering])
-                    cover, left[offering] = cover - used, left[offering] - used
-        return sum(left.values())
+        before = sum_uncovered(commitments, others, self._prices)
+        return round(sum_uncovered(commitments, [*others, *added], self._prices) - before, 9)
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         del writer
@@ -139,10 +147,12 @@ class BillInvariant:
         name, now_s = name_of(entry.obj), self._truth.time_s()
         if entry.type == "DELETED":
             self._gone_at_s[name] = now_s
-        elif name not in self._offerings or name in self._gone_at_s:
-            self._gone_at_s.pop(name, None)
+            return
+        if self._gone_at_s.pop(name, None) is not None or name not in self._offerings:
             self._created_at_s[name] = now_s
-            labels = entry.obj["metadata"].get("labels") or {}
-            offering = self._get_offering(entry.obj["spec"].get("providerID", ""))
-            labelled = labels.get(names.INSTANCE_TYPE, ""), labels.get(names.ZONE, "")
-            self._offerings[name] = offering if offering[0] else (*labelled, names.ON_DEMAND)
+        labels = entry.obj["metadata"].get("labels") or {}
+        offering = self._get_offering(entry.obj["spec"].get("providerID", ""))
+        labelled = labels.get(names.INSTANCE_TYPE, ""), labels.get(names.ZONE, "")
+        self._offerings[name] = (
+            offering if offering[0] else (*labelled, names.get_capacity_type(labels))
+        )

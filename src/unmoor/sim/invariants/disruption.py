@@ -18,7 +18,7 @@ from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants import command_history, concurrency, surge
 from unmoor.sim.invariants.availability import LastReplicaInvariant, is_deadline_near
 from unmoor.sim.invariants.command_history import CommandHistory
-from unmoor.sim.invariants.commitments import BillInvariant, read_commitments
+from unmoor.sim.invariants.commitments import BillInvariant, get_commitments
 from unmoor.sim.invariants.ground_truth import (
     created_at,
     get_annotations,
@@ -66,7 +66,7 @@ class CostInvariant:
             != command_history.command_phase(old or {})
         )
         launched = get_status(command).get("launched") or {}
-        if not is_validated or not launched or read_commitments(self._truth):
+        if not is_validated or not launched or get_commitments(self._truth):
             return
         left_out = get_status(command).get("leftOut") or {}
         candidates = [c for c in command["spec"].get("nodes") or () if c["name"] not in left_out]

@@ -306,9 +306,8 @@ class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
         yield from self.provisioning.describe()
         pdbs = ", ".join(f"{ref.name} {_describe_pdb(body)}" for ref, body in self.pdbs)
         yield f"  PDBs: {pdbs or 'none'}"
-        yield f"  settings: {', '.join(f'{k}={v}' for k, v in sorted(self.settings.items()))}".replace(
-            "\n", "; "
-        )
+        settings = ", ".join(f"{k}={v}" for k, v in sorted(self.settings.items()))
+        yield f"  settings: {settings}".replace("\n", "; ")
         yield f"  faults: {', '.join(self.faults)}"
         actions = ", ".join(f"{action} {weight}" for action, weight in self.action_weights)
         yield f"  user actions, every {self.action_interval_s:.0f} s: {actions}"

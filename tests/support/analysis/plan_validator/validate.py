@@ -6,6 +6,7 @@ from collections.abc import Container, Iterable
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
+from tests.support.analysis.plan_validator.bill import Bill
 from tests.support.analysis.plan_validator.cluster import Cluster
 from tests.support.analysis.plan_validator.disruption_rules import DisruptionRules, Violations
 from tests.support.analysis.plan_validator.objects import JSON, Node, Pod, dig, satisfies
@@ -24,7 +25,9 @@ class Finding(NamedTuple):
 
 def validate_plan(items: Iterable[JSON], plan: JSON, types: Iterable[JSON]) -> list[Finding]:
     """``items``: the dump's objects. ``types``: as in a ``--prices`` list. Nothing is changed."""
+    items, types = list(items), list(types)
     cluster = Cluster(items, types, plan["whatIf"])
+    cluster.bill = Bill(items, types, datetime.fromisoformat(plan["at"]))
     rules = DisruptionRules(cluster)
     findings = [
         Finding("before", *violation) for violation in _check_totals(cluster, plan["before"])
@@ -113,6 +116,11 @@ def _check_command(
         *(entry.price and -entry.price for entry in launched),
     ]
     saving = sum(filter(None, prices)) if None not in prices else None
+    if saving is not None and cluster.bill.commitments:
+        after = [*cluster.nodes.values()]
+        new = {entry["name"] for entry in command["replacements"]}
+        before = [*removed, *(node for node in after if node.name not in new)]
+        saving = cluster.bill.get_total(before) - cluster.bill.get_total(after)
     yield from _check_amount("saving", command, saving)
     if method == "consolidation" and command["replacements"] and (saving or 0) <= 0:
         yield "no-saving", f"the replacement saves {saving}"
@@ -171,9 +179,10 @@ def _check_totals(cluster: Cluster, reported: JSON) -> Violations:
     prices = [node.price for node in cluster.nodes.values()]
     if (reported["nodes"], reported["unpricedNodes"]) != (len(prices), prices.count(None)):
         yield "node-count", f"there are {len(prices)} nodes, {prices.count(None)} without a price"
-    yield from _check_amount(
-        "price", reported, None if set(prices) == {None} else sum(filter(None, prices))
-    )
+    total = None if set(prices) == {None} else sum(filter(None, prices))
+    if cluster.bill.commitments:
+        total = cluster.bill.get_total(cluster.nodes.values())
+    yield from _check_amount("price", reported, total)
 
 
 def _check_amount(rule: str, reported: JSON, usd_per_h: float | None) -> Violations:
