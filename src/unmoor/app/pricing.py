@@ -93,7 +93,9 @@ def read_price_text(spec: str) -> str:
 def read_commitments(file: str) -> Commitments:
     """Read the file of ``--commitments``. Raises Failure."""
     try:
-        return parse_commitments(read_text(file))
+        if not (text := read_text(file)).strip():
+            raise CommitmentError("it is empty; for no commitments, keep only the header")
+        return parse_commitments(text)
     except (InputError, CommitmentError) as error:
         raise Failure(f"--commitments: {file}: {error}") from None
 

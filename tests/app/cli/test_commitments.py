@@ -17,7 +17,7 @@ from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 pytestmark = pytest.mark.slow
 
 SAMPLE = ROOT / "examples/sample-cluster.json.gz"
-ROWS = f"{HEADER}\ncompute,,,,3,0.25,\n"
+ROWS = f"{HEADER}\ncompute,,,,12,0.25,\n"
 
 
 def build_settings(text):
@@ -46,7 +46,7 @@ def test_a_plan_is_priced_by_the_bill(report):
     config = build_settings(ROWS)
     items = [*json.loads(gzip.decompress(SAMPLE.read_bytes()))["items"], config]
 
-    assert plan["before"]["commitments"]["pricePerHour"] == 3
+    assert plan["before"]["commitments"]["pricePerHour"] == 12
     assert any(c["savingPerHour"] != c["listSavingPerHour"] for c in plan["commands"])
     assert validate_plan(items, plan, load_catalog()) == []
 
@@ -68,7 +68,9 @@ def test_check_reports_an_invalid_setting():
 
 
 def test_history_shows_the_unused_commitment(report):
-    assert "Commitments cost 3 USD/h, of which 0 USD/h is unused now." in report("history").stdout
+    text = report("history", text=f"{HEADER}\ncompute,,,,3,0.25,").stdout
+
+    assert "Commitments cost 3 USD/h, of which 0 USD/h is unused now." in text
 
 
 def test_a_replay_adds_up_the_bill(report):
@@ -85,3 +87,15 @@ def test_an_invalid_file_fails_before_the_cluster_is_read(report):
 
     assert result.exit_code == 1
     assert "c.csv: row 2: USD per hour is 'ten'" in result.stderr
+    assert "c.csv: it is empty" in report("plan", text="").stderr
+
+
+def test_an_anonymized_dump_keeps_only_the_amounts(tmp_path):
+    text = "Acme Corp\nid,kind,USD per hour,discount\nsp-acme,compute,3,25%"
+    arguments = ["dump", str(tmp_path / "d.json"), "--anonymise", "--verify-steps", "0"]
+    sources = ["--from", str(SAMPLE), "--from", "-"]
+    CliRunner().invoke(main, [*arguments, *sources], json.dumps(build_settings(text)))
+    dump = (tmp_path / "d.json").read_text()
+
+    assert "compute,,,,3,0.25," in dump
+    assert "acme" not in dump.lower()

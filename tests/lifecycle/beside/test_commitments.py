@@ -38,6 +38,7 @@ async def test_pods_return_from_spot_to_a_new_commitment_and_stay(cluster):
     assert list_capacity_types(cluster) == [names.SPOT]
 
     commit(cluster, 0.15)
+    cluster.launch_labels = {names.INSTANCE_TYPE: "small"}
     await cluster.until(lambda: cluster.phases() == ["Succeeded"] * 2)
     await cluster.run_for(120)
 
@@ -77,3 +78,16 @@ async def test_a_drifted_prepaid_node_is_replaced_on_demand(cluster):
 
     [claim] = cluster.created
     assert ANY_CAPACITY | {"values": [names.ON_DEMAND]} in claim["spec"]["requirements"]
+
+
+@in_virtual_time
+async def test_drift_falls_back_to_spot_if_the_covered_capacity_is_sold_out(cluster):
+    add_oversized(cluster, "small", edit=allow_spot)
+    commit(cluster, 0.1)
+    cluster.set_conditions(OLD, "Drifted")
+    cluster.sold_out = {names.ON_DEMAND}
+    await cluster.until(lambda: cluster.get_all(kinds.PODS))
+    await cluster.start()
+    await cluster.until(lambda: "Succeeded" in cluster.phases())
+
+    assert list_capacity_types(cluster) == [names.SPOT]

@@ -74,7 +74,7 @@ def test_a_prepaid_node_is_not_moved_to_spot(origin):
 
     assert disrupted_nodes(propose(cluster(4, origin=origin)))
     assert proposal.command is None
-    assert "pay for all but 1.714 USD/h of its 4 USD/h" in get_verdict(proposal, "n0").message
+    assert "pay for all but 1.7143 USD/h of its 4 USD/h" in get_verdict(proposal, "n0").message
 
 
 def test_only_the_uncovered_nodes_go_to_spot():

@@ -152,7 +152,7 @@ async def replay(
 class _Recorder:
     """Records node costs, commands and crashes."""
 
-    def __init__(self, env: Restored, overrides: dict[str, str]) -> None:
+    def __init__(self, env: Restored, overrides: Mapping[str, str]) -> None:
         self._env, self._costs = env, CostTracker()
         self._meter = WorkloadMeter(env.ctx.store, env.clock)
         is_trace = isinstance(env, TraceCluster)

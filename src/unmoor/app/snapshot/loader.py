@@ -293,7 +293,7 @@ def _most_common(values: Iterable[str]) -> str:
 def _with_commitments(inventory: Inventory, value: commitments.Commitments) -> ConfigMap:
     namespace, name = inventory.settings_key
     empty = ConfigMap(metadata=ObjectMeta(name=name, namespace=namespace))
-    config = inventory.objects["ConfigMap"].get(inventory.settings_key, empty)
+    config: ConfigMap = inventory.objects["ConfigMap"].get(inventory.settings_key, empty)
     return msgspec.structs.replace(config, data=config.data | {commitments.SETTING: str(value)})
 
 

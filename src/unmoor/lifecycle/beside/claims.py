@@ -50,6 +50,7 @@ from unmoor.model.requirement import IN, Requirement, Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.beside import limits, permission
+from unmoor.policy.disruption.bill import has_commitments
 from unmoor.policy.disruption.savings import NodePricer
 from unmoor.policy.methods.registry import get_method_spec
 from unmoor.policy.provisioning import offerings
@@ -295,7 +296,9 @@ def check_launch(view: View, command: Disruption, claim: NodeClaim, moment: Mome
         value = claim.metadata.labels.get(req.key)
         if is_priced and req.operator == IN and value is not None and value not in req.values:
             return f"Karpenter launched it with {req.key}={value}, which was not requested"
-    return _check_price(view, command) if _is_cost_driven(command) else ""
+    # With commitments, list prices prove nothing. Validation checks the bill before the drain.
+    is_by_list_price = _is_cost_driven(command) and not has_commitments(view, moment.wall)
+    return _check_price(view, command) if is_by_list_price else ""
 
 
 def _check_price(view: View, command: Disruption) -> str:

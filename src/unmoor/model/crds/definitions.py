@@ -230,13 +230,7 @@ def _health_schema() -> JSON:
     )
 
 
-def _disruption_status() -> JSON:
-    exclusion = schema.object_type(
-        required=("reason",),
-        reason=schema.string("Machine-readable reason.")
-        | {"enum": [item.value for item in ExclusionReason]},
-        message=schema.string("Human-readable explanation."),
-    )
+def _actual_costs_schema() -> JSON:
     priced = schema.object_type(
         "A node or a Machine.",
         required=("name",),
@@ -244,7 +238,7 @@ def _disruption_status() -> JSON:
         priceUSDPerHour=schema.string("Hourly price at that time; absent if unknown."),
         pods=schema.integer("Number of pods to evict from it."),
     )
-    actual = schema.object_type(
+    return schema.object_type(
         "The removed nodes and their replacements, recorded when deletion began.",
         nodes=schema.array_type(priced, "The nodes to delete."),
         replacements=schema.array_type(priced, "The replacements, as the cloud launched them."),
@@ -255,6 +249,15 @@ def _disruption_status() -> JSON:
                 "Unused commitments afterwards, in USD per hour."
             ),
         ),
+    )
+
+
+def _disruption_status() -> JSON:
+    exclusion = schema.object_type(
+        required=("reason",),
+        reason=schema.string("Machine-readable reason.")
+        | {"enum": [item.value for item in ExclusionReason]},
+        message=schema.string("Human-readable explanation."),
     )
     phases = {"enum": [p.value for p in DisruptionPhase], "default": DisruptionPhase.PENDING.value}
     status = schema.object_type(
@@ -277,7 +280,7 @@ def _disruption_status() -> JSON:
             _owner_schema(turn=schema.integer()),
             "Owners whose pods are evicted first, in ascending order of turn.",
         ),
-        actual=actual,
+        actual=_actual_costs_schema(),
         lastUnreadyAt=schema.time("When the bake time last began again."),
         health=schema.map_type(_health_schema(), "Results for the rollouts, by pool."),
         stalled=schema.object_type(

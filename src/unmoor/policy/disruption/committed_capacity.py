@@ -18,6 +18,7 @@ from unmoor.model import names
 from unmoor.model.config.commitments import MIN_USD_PER_H, SETTING, Charge
 from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import format_usd_per_h
+from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.requirement import IN, Requirement, Requirements
 from unmoor.policy.disruption import pool_limits
 from unmoor.policy.disruption.bill import Bill, list_charges, list_spec_charges, predict_charge
@@ -128,8 +129,14 @@ class CommittedCapacity:
 def prefer_committed(
     ctx: DisruptionContext, nodes: Sequence[Candidate], plan: SchedulingResult
 ) -> SchedulingResult:
-    """Put replacements that are due at any price on covered capacity, where that costs less."""
+    """Put replacements that are due at any price on covered capacity, where that costs less.
+
+    If a replacement of these nodes has failed before, the cloud keeps its full choice.
+    """
     if not plan.node_claims or ctx.bill is None:
+        return plan
+    failed = {uid for c in ctx.view.all(DISRUPTIONS).values() for uid in c.unreplaced_uids}
+    if any(candidate.node.uid in failed for candidate in nodes):
         return plan
     capacity = CommittedCapacity(ctx, ctx.bill, nodes)
     node_claims = tuple(map(capacity.take_cheapest, plan.node_claims))

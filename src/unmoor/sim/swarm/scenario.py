@@ -144,8 +144,8 @@ def _draw_repack_settings(seed: int) -> dict[str, str]:
 
 def _draw_commitments(seed: int, types: Sequence[str]) -> dict[str, str]:
     """A fifth of the scenarios have commitments, which cover a few of their nodes or all."""
-    rng = Random(f"swarm/commitments/{seed}")
-    if rng.randrange(5):
+    rng = Random(f"swarm/savings/{seed}")
+    if rng.randrange(5) != 1:
         return {}
     instance_type = rng.choice(types)
     rows = (
