@@ -93,11 +93,11 @@ def read_price_text(spec: str) -> str:
 def read_commitments(file: str) -> Commitments:
     """Read the file of ``--commitments``. Raises Failure."""
     try:
-        if not (text := read_text(file)).strip():
-            raise CommitmentError("it is empty; for no commitments, keep only the header")
-        return parse_commitments(text)
+        if (text := read_text(file)).strip():
+            return parse_commitments(text)
     except (InputError, CommitmentError) as error:
         raise Failure(f"--commitments: {file}: {error}") from None
+    raise Failure(f"--commitments: {file}: it is empty; for no commitments, keep only the header")
 
 
 def _parse_price_file(file: str, text: str, fallback: PriceBook | None) -> PriceBook:

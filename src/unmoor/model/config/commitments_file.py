@@ -39,7 +39,7 @@ _COLUMN_NAMES = {
     COUNT: "(instance)?count|quantity|qty|instances",
     AMOUNT: "((hourly)?commitment|hourlycost)(usd)?((per)?h(ou)?r?)?|(usd)?(per)?h(ou)?r?|usd",
     DISCOUNT: "discount(percent|rate)?",
-    UNTIL: "(valid)?(until|through)|(end|ends|termend|expires|expiry|expiration)(date|time|at|on)?(utc)?",
+    UNTIL: "(valid)?(until|through)|(ends?|expir(es|y|ation))(date|time|at|on)?(utc)?",
 }
 _KIND_NAMES = {
     CommitmentKind.RESERVED: "ris?|reserved(instances?)?",
