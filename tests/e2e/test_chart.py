@@ -375,7 +375,7 @@ def test_the_guides_alert_values_mount_the_token_and_allow_the_record(mode):
 def test_the_guides_commitments_become_a_setting(mode):
     manifests = render(mode, {"commitments": EXAMPLE, "settings": {"unmoor.repack": False}})
 
-    data = find(manifests, "ConfigMap")["data"]
+    data = find(manifests, "ConfigMap", "karpenter-global-settings")["data"]
     assert data == {"unmoor.commitments": EXAMPLE, "unmoor.repack": "false"}
 
 

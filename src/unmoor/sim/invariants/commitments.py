@@ -19,16 +19,13 @@ KINDS = ("reserved", "ec2-instance", "compute")
 Offering = tuple[str, str, str]
 
 
-def read_commitments(config_maps: Iterable[JSON], now: datetime) -> list[dict[str, str]]:
+def get_commitments(truth: GroundTruth) -> list[dict[str, str]]:
     """Return the rows of the commitments that have not ended, in the order in which they apply."""
+    now, config_maps = truth.now(), truth.all("ConfigMap")
     texts = ((config.get("data") or {}).get(SETTING, "") for config in config_maps)
     rows = (row for text in texts for row in csv.DictReader(text.splitlines()))
     active = (row for row in rows if not row["until"] or now < datetime.fromisoformat(row["until"]))
     return sorted(active, key=lambda row: (KINDS.index(row["kind"]), not row["zone"]))
-
-
-def get_commitments(truth: GroundTruth) -> list[dict[str, str]]:
-    return read_commitments(truth.all("ConfigMap"), truth.now())
 
 
 def sum_uncovered(

@@ -1,29 +1,46 @@
-"""The bill with Savings Plans and Reserved Instances, computed as the swarm's invariant does."""
+"""The bill with Savings Plans and Reserved Instances. Rows must be in the plain form."""
 
-from unmoor.model import names
-from unmoor.sim.invariants.commitments import read_commitments, sum_uncovered
+import csv
+from datetime import datetime
 
-KEYS = (names.INSTANCE_TYPE, names.ZONE)
+TYPE, ZONE = "node.kubernetes.io/instance-type", "topology.kubernetes.io/zone"
+KINDS = ("reserved", "ec2-instance", "compute")
 
 
 class Bill:
     def __init__(self, items, types, at):
-        self.commitments = read_commitments((i for i in items if i.get("kind") == "ConfigMap"), at)
-        self._prices = {
-            (entry["name"], o["zone"], o["capacityType"]): o.get("price") or 0.0
-            for entry in (types if self.commitments else ())
-            for o in entry["offerings"]
-        }
+        configs = (item.get("data") or {} for item in items if item.get("kind") == "ConfigMap")
+        texts = (data.get("unmoor.commitments", "") for data in configs)
+        rows = (row for text in texts for row in csv.DictReader(text.splitlines()))
+        active = (r for r in rows if not r["until"] or at < datetime.fromisoformat(r["until"]))
+        self.commitments = sorted(active, key=lambda r: (KINDS.index(r["kind"]), not r["zone"]))
+        self._offerings = {entry["name"]: entry["offerings"] for entry in types}
 
     def get_total(self, nodes):
-        labels = [node.labels for node in nodes]
-        usage = [(*map(found.get, KEYS), names.get_capacity_type(found)) for found in labels]
-        uncovered = sum_uncovered(self.commitments, usage, self._prices)
-        return uncovered + sum(map(self._get_fee, self.commitments))
+        total, left = 0.0, {node.name: node.price or 0.0 for node in nodes}
+        for row in self.commitments:
+            fee, cover = self._price(row)
+            total += fee
+            for node in (node for node in nodes if _covers(row, node.labels)):
+                used = min(cover, left[node.name])
+                cover, left[node.name] = cover - used, left[node.name] - used
+        return total + sum(left.values())
 
-    def _get_fee(self, row):
-        if row["USD per hour"]:
-            return float(row["USD per hour"])
-        key = (row["instance type"], names.ON_DEMAND)
-        price = min(price for offering, price in self._prices.items() if offering[::2] == key)
-        return float(row["count"]) * price * (1 - float(row["discount"]))
+    def _price(self, row):
+        """Return what a commitment costs, and the list price that it covers."""
+        fee, rate = float(row["USD per hour"] or 0), 1 - float(row["discount"] or 0)
+        if row["kind"] != "reserved":
+            return fee, fee / rate
+        offerings = self._offerings[row["instance type"]]
+        price = min(o["price"] for o in offerings if o["capacityType"] == "on-demand")
+        cover = float(row["count"]) * price
+        return fee or cover * rate, cover
+
+
+def _covers(row, labels):
+    name, own = row["instance type"], labels.get(TYPE, "")
+    if labels.get("karpenter.sh/capacity-type", "on-demand") != "on-demand":
+        return False
+    if row["zone"]:
+        return (name, row["zone"]) == (own, labels.get(ZONE))
+    return name.split(".")[0] in {"", own.split(".")[0]}
