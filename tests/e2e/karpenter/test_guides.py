@@ -23,7 +23,7 @@ TAINT = {"key": "guides", "effect": "NoSchedule"}
 PREAMBLE = r"""
 set -o pipefail
 cd "$HOME"
-ln -s "$CLONE/charts" "$CLONE/deploy" .
+ln -s "$CLONE/charts" "$CLONE/deploy" "$CLONE/examples" .
 is_ready() (
   exec 3<>"/dev/tcp/127.0.0.1/$HEALTH_PORT" && printf 'GET /readyz HTTP/1.0\r\n\r\n' >&3 &&
     grep -q '^HTTP/1.[01] 200' <&3
