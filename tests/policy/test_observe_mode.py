@@ -121,7 +121,7 @@ def test_pass_covers_either_observed_or_acted_on_nodes() -> None:
         ("", ()),
         ("drift", ("drift",)),
         (" consolidation , emptiness,", ("emptiness", "consolidation")),
-        ("all", ("expiration", "drift", "emptiness", "consolidation")),
+        ("all", ("repair", "expiration", "drift", "emptiness", "consolidation")),
         ("all, drift", None),
         ("every", None),
     ],

@@ -16,6 +16,7 @@ from unmoor.model.core.meta import Ref
 class Method(StrEnum):
     """The disruption methods in priority order, followed by other sources of verdicts."""
 
+    REPAIR = "repair"
     EXPIRATION = "expiration"
     DRIFT = "drift"
     EMPTINESS = "emptiness"
@@ -34,7 +35,9 @@ class Method(StrEnum):
     """The node has shut down, or lost power."""
 
 
-EVENTUAL_METHODS = frozenset({Method.EXPIRATION, Method.DRIFT})
+FORCING_METHODS = frozenset({Method.EXPIRATION, Method.DRIFT})
+"""The methods for which a ``terminationGracePeriod`` overrides PDBs and protected pods."""
+EVENTUAL_METHODS = FORCING_METHODS | {Method.REPAIR}
 """The methods that must remove a node in the end, whereas the others only save money."""
 
 
@@ -47,7 +50,7 @@ class Reason(StrEnum):
     # The node is not a candidate.
     NOT_MANAGED = "not-ours"
     NOT_INITIALIZED = "not-initialized"
-    """The node is starting. If it never finishes, only expiration and drift remove it."""
+    """The node is starting. If it never finishes, only repair, expiration and drift remove it."""
     BEING_DELETED = "being-deleted"
     IN_DISRUPTION = "in-disruption"
     DO_NOT_DISRUPT = "do-not-disrupt"
@@ -105,6 +108,21 @@ class Reason(StrEnum):
     NOT_EMPTY = "not-empty"
     TTL_NOT_EXPIRED = "ttl-running"
     EMPTY_FOR_TTL = "empty-for-ttl"
+    # Repair.
+    HEALTHY = "healthy"
+    """The node matches none of its pool's repair rules."""
+    FAULT_RECENT = "fault-recent"
+    """The node matches a repair rule, but has not done so for long enough."""
+    UNHEALTHY = "unhealthy"
+    """The node has matched a repair rule for long enough. The message gives the rule."""
+    REPLACEMENT_REQUESTED = "replacement-requested"
+    """The node has the annotation ``unmoor.dev/replace``."""
+    REPAIR_INVALID = "repair-invalid"
+    """An annotation for repair is invalid. The message gives the value and the remedy."""
+    REPAIR_OUTAGE = "repair-outage"
+    """Too many nodes of the pool or zone are unhealthy, or were a short time ago."""
+    REPAIR_HALTED = "repair-halted"
+    """A node that was launched after a repair is unhealthy too."""
     # Expiration and drift.
     NOT_EXPIRED = "not-expired"
     EXPIRED = "expired"
@@ -237,6 +255,7 @@ class Reason(StrEnum):
 
 NOT_APPLICABLE_REASONS = {
     Reason.NOT_CONFIGURED,
+    Reason.HEALTHY,
     Reason.NOT_EMPTY,
     Reason.NOT_EXPIRED,
     Reason.NOT_DRIFTED,

@@ -40,6 +40,7 @@ from unmoor.runtime.ports import (
     Prometheus,
     Query,
     Recorder,
+    StatusChecks,
 )
 from unmoor.runtime.reconcile.interpreter import Interpreter
 from unmoor.runtime.reconcile.loop import ReconcileLoop
@@ -98,6 +99,7 @@ class OperatorPorts(msgspec.Struct, frozen=True, kw_only=True):
     cloud: Cloud | None = None
     fencing: Fencing | None = None
     interruptions: Interruptions | None = None
+    status_checks: StatusChecks | None = None
     prometheus: Prometheus | None = None
     urgent_executor: Executor | None = None
     """The executor for provisioning. If it is None, provisioning shares ``executor``."""
@@ -303,6 +305,7 @@ def _build_identity(ports: OperatorPorts, options: OperatorOptions) -> OperatorI
         namespace=options.namespace,
         settings_name=options.settings_name,
         has_fencing=ports.fencing is not None,
+        has_status_checks=ports.status_checks is not None,
         has_interruptions=ports.interruptions is not None,
         has_prometheus=ports.prometheus is not None,
         api=options.api,
@@ -321,6 +324,7 @@ def _build_interpreter(ports: OperatorPorts, store: Store) -> Interpreter:
         fencing=ports.fencing,
     )
     interpreter.use_interruptions(ports.interruptions)
+    interpreter.status_checks = ports.status_checks
     interpreter.prometheus = ports.prometheus
     return interpreter
 

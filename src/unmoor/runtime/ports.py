@@ -7,7 +7,7 @@ informer, leader elector and recorder handle their own.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from datetime import datetime
 from http import HTTPStatus
 from typing import Any, Generic, Literal, Protocol, TypeAlias, TypeVar, runtime_checkable
@@ -303,6 +303,18 @@ class SendsInterruptions(Protocol):
 
 def get_interruptions(cloud: object, clock: Clock) -> Interruptions | None:
     return cloud.interruptions(clock) if isinstance(cloud, SendsInterruptions) else None
+
+
+@runtime_checkable
+class StatusChecks(Protocol):
+    """Implemented by the cloud providers that check the health of their instances."""
+
+    async def list_failed_status_checks(self) -> Mapping[str, datetime | None]:
+        """Return the IDs of failing instances, each with the start of its failure if it is known.
+
+        Raises CloudError or Unreachable and nothing else.
+        """
+        ...
 
 
 class Prometheus(Protocol):

@@ -21,7 +21,17 @@ def test_first_command_matches_plan(tmp_path: Path) -> None:
         comparison = trial.compare(PlanScope(steps=1))
         assert comparison.run == comparison.planned, f"seed {seed}"
         methods_seen.add(comparison.run[0].method)
-    assert methods_seen == {spec.method for spec in METHODS}
+    assert methods_seen == {spec.method for spec in METHODS} - {"repair"}
+
+
+def test_repair_matches_plan(tmp_path: Path) -> None:
+    items = random_dump(0)
+    for node in (item for item in items if item["kind"] == "Node"):
+        node["metadata"].setdefault("annotations", {})["unmoor.dev/replace"] = "true"
+    trial = PlanTrial(load_snapshot(tmp_path, *items), binds_as_planned=False)
+    comparison = trial.compare(PlanScope(steps=1))
+    assert comparison.run == comparison.planned
+    assert comparison.run[0].method == "repair"
 
 
 def test_new_controller_detects_drift_before_consolidating(

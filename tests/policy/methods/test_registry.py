@@ -50,7 +50,9 @@ def test_every_method_reports_when_there_is_no_command() -> None:
 
     assert proposal.command is None
     assert proposal.eligible == {spec.method: 0 for spec in METHODS}
-    assert {verdict.method for verdict in proposal.verdicts} == set(proposal.eligible)
+    assert {verdict.method for verdict in proposal.verdicts} == set(proposal.eligible) - {
+        Method.REPAIR  # It has no verdicts for pools that do not use it.
+    }
 
 
 def test_running_command_does_not_block_its_own_nodes() -> None:

@@ -263,10 +263,10 @@ def test_drift_ratio_limit(max_ratio: float, count: int) -> None:
         assert "2 of the 4 machines of provisioner default have drifted" in verdict.message
 
 
-def test_method_order_is_expiration_drift_emptiness() -> None:
+def test_method_order_is_repair_expiration_drift_emptiness() -> None:
     order = [spec.method for spec in methods_registry.METHODS]
 
-    assert order[:3] == [Method.EXPIRATION, Method.DRIFT, Method.EMPTINESS]
+    assert order[:4] == [Method.REPAIR, Method.EXPIRATION, Method.DRIFT, Method.EMPTINESS]
     both = make_context(
         EXPIRING_POOL, due_node("a", Method.DRIFT), due_node("b", Method.EXPIRATION)
     )

@@ -23,6 +23,7 @@ from tests.scenarios import (
     pods,
     provisioners,
     provisioning,
+    repair,
     replacements,
     volumes,
 )
@@ -41,6 +42,7 @@ SCENARIO_MODULES = (
     pods,
     provisioners,
     provisioning,
+    repair,
     replacements,
     volumes,
 )

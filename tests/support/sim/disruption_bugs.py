@@ -12,6 +12,7 @@ from unmoor.lifecycle.effects import AnyEffect, Create, Patch
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_pool import without_budgets
@@ -118,6 +119,22 @@ class WindowsIgnored(_ViewBug):
         def node_pool(name: str) -> Any:
             actual = view.node_pool(name)
             return None if actual is None else _without_annotation(actual, names.WINDOWS)
+
+        return {"node_pool": node_pool}
+
+
+class RepairRulesShortened(_ViewBug):
+    """Repairs a node as soon as its condition matches."""
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        def node_pool(name: str) -> Any:
+            actual = view.node_pool(name)
+            if actual is None or names.REPAIR not in actual.metadata.annotations:
+                return actual
+            rules = actual.metadata.annotations[names.REPAIR].replace('m"', 's"')
+            return with_meta(
+                actual, annotations=actual.metadata.annotations | {names.REPAIR: rules}
+            )
 
         return {"node_pool": node_pool}
 

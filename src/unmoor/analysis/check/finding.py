@@ -90,6 +90,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "commitments-invalid": (Severity.ERROR, "no on-demand node with pods is consolidated"),
     "commitment-ignored": (Severity.WARNING, "nodes that it should cover count at list prices"),
     "commitment-unused": (Severity.WARNING, "it is paid for, but covers no node"),
+    "repair-blocked": (Severity.WARNING, "the node stays in service"),
     "rollout-halted": (Severity.ERROR, "none of its nodes with pods is replaced or consolidated"),
     "expiry-too-short": (Severity.ERROR, "nodes are replaced continuously, starving other methods"),
     "handover-unserved": (Severity.ERROR, "nothing consolidates it or replaces drifted nodes"),

@@ -27,6 +27,7 @@ from unmoor.policy.disruption import (
     budget_accounting,
     budgets,
     cost,
+    node_health,
     rollout,
     windows,
 )
@@ -132,13 +133,14 @@ def check_spent_budgets(cluster: CheckContext) -> Iterator[Finding]:
 def check_initialization(cluster: CheckContext) -> Iterator[Finding]:
     """Find nodes that never finished starting, and NodeClaims that never got a node."""
     view, moment, rule = cluster.view, cluster.moment, "node-not-initialized"
-    for node in (c.node for members in cluster.managed.values() for c in members):
+    for candidate in (c for members in cluster.managed.values() for c in members):
+        node, is_repaired = candidate.node, node_health.is_enabled(candidate.node_pool)
         if has_failed_to_initialize(view, node, moment):
             age = format_duration(round(moment.since_s(node.metadata.creation_timestamp)))
             message = f"it has not initialized in {age}: {describe_initialization(view, node)}"
             fix = (
                 f"correct that, or run kubectl delete node {node.name}; otherwise it stays until "
-                "it expires or drifts"
+                f"it {'is repaired' if is_repaired else 'expires or drifts'}"
             )
             yield cluster.make_finding(rule, f"node/{node.name}", message, fix, [node.name])
     for claim in view.sorted(NODE_CLAIMS):

@@ -7,7 +7,7 @@ to do.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Iterable
 from functools import cached_property
 
 from msgspec.structs import replace
@@ -66,9 +66,6 @@ class FocusedContext(DisruptionContext):
 
 
 class _CacheWithConditions(CandidateCache):
-    named_only: Container[str] = ()
-    """The nodes that no method may choose, although they might have expired or drifted."""
-
     def get_node_claim(self, node: Node) -> NodeClaim | None:
         """Return the NodeClaim with the conditions that a running controller would have written."""
         node_claim = super().get_node_claim(node)

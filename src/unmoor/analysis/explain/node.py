@@ -87,7 +87,12 @@ def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
     if locked is not None and not cluster.failures:
         gate = gates.build_gate(ctx, node, "concurrency", locked)
         cluster = replace(cluster, gates=(gate, *cluster.gates[1:]))
-    proposals = [(spec, spec.propose(ctx)) for spec in methods_registry.METHODS]
+    specs = (
+        s
+        for s in methods_registry.METHODS
+        if candidates.select_nodes(ctx.candidate_cache, s.method)
+    )
+    proposals = [(spec, spec.propose(ctx)) for spec in specs]
     sections = [_build_method_section(ctx, candidate, spec, p) for spec, p in proposals]
     explanation = replace(explanation, sections=(cluster, common, *sections))
     command = next((p.command for _, p in proposals if p.command is not None), None)
@@ -136,7 +141,7 @@ def _always_disrupt(candidate: Candidate, _: Moment) -> Verdict:
 
 
 def _find_eventual_method(ctx: DisruptionContext, node: Node) -> Method | None:
-    """Return expiration or drift, if one of them applies to a node that has been evaluated."""
+    """Return the first of repair, expiration and drift that applies to an evaluated node."""
     candidate = ctx.candidate_cache.candidates.get(node.name)
     for spec in methods_registry.select_methods(EVENTUAL_METHODS):
         if candidate is not None and not spec.should_disrupt(candidate, ctx.moment).is_blocking:

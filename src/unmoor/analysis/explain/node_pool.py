@@ -43,7 +43,11 @@ def explain_node_pool(view: View, moment: Moment, node_pool: NodePool) -> Explan
         GateSection("Removing nodes", (*_disruption_gates(ctx, node_pool),)),
         *calendar.build_calendar(node_pool, moment.wall),
     )
-    method_sections = [_build_method_section(ctx, nodes, spec) for spec in methods_registry.METHODS]
+    method_sections = [
+        _build_method_section(ctx, nodes, spec)
+        for spec in methods_registry.METHODS
+        if not nodes or candidates.select_nodes(ctx.candidate_cache, spec.method)
+    ]
     eligible = join_limited(
         f"{gate.evidence['nodes']} for {section.method}"
         for section in method_sections

@@ -123,12 +123,13 @@ class PlanRisk(ReportStruct):
 class PlanCommand(ReportStruct):
     """Nodes that are disrupted together.
 
-    The method is expiration, drift, emptiness or consolidation, or termination for nodes that are
-    already being deleted or are named by --delete. Moves are ordered so that each is valid once all
-    nodes of the command are gone. A negative savingPerHour is a cost. Every command after the first
-    has isEstimate set, because the cluster's scheduler places the pods. Times are approximate and
-    relative to the start of the plan. The moves assume that the pending pods in reserved are on
-    their nodes. Pods of the owners in evictFirst are rescheduled before other pods are evicted.
+    The method is repair, expiration, drift, emptiness or consolidation, or termination for nodes
+    that are already being deleted or are named by --delete. Moves are ordered so that each is valid
+    once all nodes of the command are gone. A negative savingPerHour is a cost. Every command after
+    the first has isEstimate set, because the cluster's scheduler places the pods. Times are
+    approximate and relative to the start of the plan. The moves assume that the pending pods in
+    reserved are on their nodes. Pods of the owners in evictFirst are rescheduled before other pods
+    are evicted.
 
     savingPerHour prices replacements at their cheapest offering. savingAtDearestPerHour uses their
     most expensive zone, as the controller does when it decides and records a command.

@@ -37,6 +37,7 @@ COMMANDS = {
     "check": "Find configuration that blocks or harms node disruption.",
     "history": "List past commands with predicted and actual savings.",
     "drain": "Drain nodes of any cluster, respecting PDBs.",
+    "replace": "Ask the controller to replace a node, with every protection.",
     "rescue": "Fail over the pods and volumes of a powered-off node.",
     "apply": "Execute a saved plan, validating each command first.",
     "agent": "Run the graceful node shutdown agent on a node.",

@@ -8,6 +8,7 @@ re-encoded, never copied.
 
 from __future__ import annotations
 
+import json
 import re
 import uuid
 from collections.abc import Callable, Container, Iterable
@@ -32,11 +33,12 @@ from unmoor.model.core.meta import JSON, ObjectMeta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod_spec import KUBELET_PLUGINS, HostPathSource
 from unmoor.model.karpenter.ec2 import ID_FILTERS
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.label_aliases import find_aliases
 from unmoor.model.moment import rfc3339
 from unmoor.model.validation import ONE_INTEGER
 from unmoor.policy import pause
-from unmoor.policy.disruption import alerts, expiry
+from unmoor.policy.disruption import alerts, expiry, node_health
 from unmoor.policy.shutdown import agent_annotation, out_of_service_taint, status
 from unmoor.policy.shutdown.attach_detach import from_unique_name
 from unmoor.policy.shutdown.out_of_service_taint import TAINT
@@ -152,7 +154,9 @@ _ENUM_FIELD = re.compile(
 )
 _STANDARD_CONDITION = re.compile(
     r"(Containers)?Ready|Initialized|Pod(Scheduled|ResizePending|ResizeInProgress)|"
-    r"DisruptionTarget|(Memory|Disk|PID)Pressure|NetworkUnavailable"
+    r"DisruptionTarget|(Memory|Disk|PID)Pressure|NetworkUnavailable|"
+    r"(AcceleratedHardware|ContainerRuntime|Kernel|Networking|Storage)Ready|"
+    r"KernelDeadlock|ReadonlyFilesystem"
 )
 """The condition types of pods and nodes that are kept. Others may have user-chosen names."""
 _DROPPED_FIELDS = {"message", "summary", "replacementSummary", "priceBook", "clusterDNS"}
@@ -211,6 +215,7 @@ _VERBATIM_ANNOTATIONS = {
     names.ADOPTED,
     names.BUDGETS,
     names.WINDOWS,
+    names.STATUS_CHECK_FAILED,
     names.DRAIN_DEADLINE,
     names.PROVISIONER_HASH,
     names.NODE_TEMPLATE_HASH,
@@ -405,6 +410,8 @@ class Anonymizer:
             return anonymize_shutdown_annotation(key, value, self.anonymize_name)
         if key == names.ALERT_STATUS:
             return _anonymize_alert_status(value)
+        if key == names.REPAIR:
+            return _anonymize_repair_rules(value)
         if key == names.LINKED:
             return self._provider_id(value)
         if key in _VERBATIM_ANNOTATIONS or (key != names.MANAGED_BY and _is_non_identifying(value)):
@@ -454,6 +461,15 @@ def _anonymize_commitments(text: str) -> str:
 
 def _redact(text: str) -> str:
     return "redacted" if text.strip() else ""
+
+
+def _anonymize_repair_rules(value: str) -> str:
+    """Keep the rules for the conditions that are kept. An invalid value stays invalid."""
+    pool = NodePool(metadata=ObjectMeta(name="", annotations={names.REPAIR: value}))
+    if not node_health.is_enabled(pool):
+        return "invalid"
+    kept = [rule for rule in json.loads(value) if _STANDARD_CONDITION.fullmatch(rule["type"])]
+    return json.dumps(kept)
 
 
 def _anonymize_alert_status(text: str) -> str:

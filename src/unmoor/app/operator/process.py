@@ -49,7 +49,16 @@ from unmoor.runtime.operator import (
     OperatorOptions,
     OperatorPorts,
 )
-from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, CloudError, Fencing, get_interruptions
+from unmoor.runtime.ports import (
+    Api,
+    ApiError,
+    Clock,
+    Cloud,
+    CloudError,
+    Fencing,
+    StatusChecks,
+    get_interruptions,
+)
 from unmoor.runtime.reconcile.executor import ThreadExecutor
 from unmoor.runtime.reconcile.registry import select_reconcilers
 from unmoor.runtime.recorder import EventRecorder
@@ -152,6 +161,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         recorder = EventRecorder(api, clock, instance=options.identity)
         live = _LiveSettings(initial_settings, options.cluster_name)
         cloud = await _connect_cloud(stack, options, live, api, clock)
+        status_checks = cloud if isinstance(cloud, StatusChecks) else None
         catalog = options.beside and KarpenterCatalog(api, clock, options.beside, cloud)
         cloud, gc_tuner = catalog or cloud, GcTuner()
         readiness = ReadinessLog(lambda: _not_ready_reason(controller) or permissions.problem)
@@ -162,6 +172,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
                 executor=ThreadExecutor(gc_tuner=gc_tuner),
                 urgent_executor=ThreadExecutor("unmoor-provisioning", gc_tuner),
                 interruptions=get_interruptions(cloud, clock),
+                status_checks=status_checks,
                 recorder=recorder,
                 cloud=cloud and MeteredCloud(cloud, metrics, clock),
                 fencing=options.fencing,

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from datetime import datetime
 
 import msgspec
 import structlog
 
 from unmoor.cloud import offering_selection
-from unmoor.cloud.aws import fleet, instances, launch_templates
+from unmoor.cloud.aws import fleet, instances, launch_templates, status_checks
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.cluster import ClusterInfo, ClusterInfoProvider
 from unmoor.cloud.aws.discovery import Discovery
@@ -126,6 +127,9 @@ class AwsCloud:
     def interruptions(self, clock: Clock) -> AwsInterruptions:
         del clock
         return AwsInterruptions(self._client)
+
+    async def list_failed_status_checks(self) -> dict[str, datetime | None]:
+        return await status_checks.list_failed(self._client)
 
     async def aclose(self) -> None:
         await self._types.aclose()

@@ -21,7 +21,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import pool_breaker, rollout
+from unmoor.policy.disruption import pool_breaker, repair_holds, rollout
 from unmoor.policy.disruption.cooldown import get_workload_cooldown_s
 from unmoor.policy.disruption.workload_recovery import LostReplicas
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -95,6 +95,7 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     referenced = {m.replacement_for for m in replacement_cleanup.find_replacements(view)}
     needed = {*rollout.find_needed_history(view), *LostReplicas(view).list_needed_history()}
     needed |= pool_breaker.find_needed_history(view)
+    needed.update(repair_holds.find_needed_history(view, moment))
     finished = [c for c in finished if not c.is_deleting and c.name not in referenced]
     finished.sort(key=lambda command: command.sort_key)
     prunable: list[Disruption] = []

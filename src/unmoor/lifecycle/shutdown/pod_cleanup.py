@@ -14,7 +14,7 @@ from datetime import datetime
 
 from unmoor.lifecycle.effects import MetricSample, delete_if_unchanged
 from unmoor.lifecycle.step import Step
-from unmoor.model.config.settings import METHODS
+from unmoor.model.config.settings import observes_everything
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Job
 from unmoor.model.kinds import JOBS, REPLICA_SETS, STATEFUL_SETS
@@ -42,7 +42,9 @@ def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
     if not surplus:
         return Step()
     requeue_at = moment.after(view.settings.timing.resync_interval_s)
-    if pause.get_cluster_pause(view, moment) is not None or view.settings.observe == METHODS:
+    if pause.get_cluster_pause(view, moment) is not None or observes_everything(
+        view.settings.observe
+    ):
         return Step(wake_at=requeue_at)
     metrics = (MetricSample("shutdown_pods_deleted_total"),)
     effects = tuple(

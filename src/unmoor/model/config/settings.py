@@ -107,8 +107,14 @@ CONSOLIDATION_ORDERS = (FEWEST_PODS, LEAST_COST)
 
 WAIT, EVICT = "wait", "evict"
 
-METHODS = ("expiration", "drift", "emptiness", "consolidation")
+METHODS = ("repair", "expiration", "drift", "emptiness", "consolidation")
 """The disruption methods, in order of precedence."""
+
+
+def observes_everything(observed: tuple[str, ...]) -> bool:
+    """Repair need not be listed, so that a list of the other methods keeps its meaning."""
+    return {*observed, "repair"} == set(METHODS)
+
 
 _OWN_PREFIXES = ("unmoor.", "timing.", "cadence.")
 

@@ -84,6 +84,8 @@ class QueryKind(StrEnum):
     """Cluster name -> number of scheduled events; each is stored under INTERRUPTION."""
     INTERRUPTION = "interruption"
     """Notice ID -> Interruption, until it is acknowledged."""
+    STATUS_CHECKS = "status-checks"
+    """The word "all" -> the IDs of failing instances, each with the start time or None."""
     ALERTS = "alerts"
     """A Prometheus query -> the first few series that it returned, as text."""
     FIRING_ALERTS = "firing-alerts"

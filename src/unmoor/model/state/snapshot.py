@@ -73,6 +73,7 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     has_fencing: bool = False
     has_interruptions: bool = False
     has_prometheus: bool = False
+    has_status_checks: bool = False
     api: KarpenterApi = KarpenterApi.V1ALPHA5
     is_beside: bool = False
     class_kind: str = ""

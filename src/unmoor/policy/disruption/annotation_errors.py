@@ -4,6 +4,7 @@
 |---|---|
 | ``unmoor.dev/budgets`` | no node is disrupted |
 | ``unmoor.dev/windows`` | no node is disrupted |
+| ``unmoor.dev/repair`` | no node is repaired |
 | ``unmoor.dev/observe`` | treated as ``true`` |
 | ``unmoor.dev/paused`` | paused indefinitely |
 | a misspelled key | none |
@@ -19,12 +20,13 @@ from unmoor.model import names
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.validation import FieldError, truncate_text
 from unmoor.policy import pause
-from unmoor.policy.disruption import budgets, windows
+from unmoor.policy.disruption import budgets, node_health, windows
 
 _ANNOTATION_PREFIX = "unmoor.dev/"
 KNOWN_ANNOTATIONS = (
     names.BUDGETS,
     names.WINDOWS,
+    names.REPAIR,
     names.OBSERVE,
     names.PAUSED,
     names.RESUME_ROLLOUT,
@@ -34,6 +36,7 @@ KNOWN_ANNOTATIONS = (
 def validate_annotations(node_pool: NodePool) -> tuple[FieldError, ...]:
     """Return the errors in these annotations, in the order of the table."""
     errors = budgets.parse_budgets(node_pool)[1] + windows.parse_windows(node_pool)[1]
+    errors += node_health.parse_rules(node_pool)[1]
     problems = (
         *_check_observe(node_pool),
         *_check_pause(node_pool),

@@ -32,6 +32,8 @@ UNDERUTILIZED = "Underutilized"
 EXPIRED = "Expired"
 REASONS = (UNDERUTILIZED, EMPTY, DRIFTED, EXPIRED)
 """Karpenter's reasons plus Expired. In Karpenter, expiration ignores budgets."""
+UNHEALTHY = "Unhealthy"
+"""The reason of a repair. It cannot be listed, so only budgets without reasons apply to it."""
 MAX_BUDGETS = 50
 MAX_WINDOWS = 1_000
 MAX_PERCENT = 100

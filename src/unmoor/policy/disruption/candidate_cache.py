@@ -7,7 +7,7 @@ in their namespaces, and neither a pod template nor the accepted schedulers chan
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from functools import cached_property
 from operator import is_
 from typing import TypeAlias
@@ -72,6 +72,9 @@ def _list_stale_namespaces(view: View, earlier: View) -> frozenset[str] | None:
 
 class CandidateCache:
     """Method-independent node data for one view and moment."""
+
+    named_only: Container[str] = ()
+    """The nodes that no method may choose, and that are evaluated only for messages."""
 
     def __init__(
         self,

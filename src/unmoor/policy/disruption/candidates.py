@@ -6,7 +6,8 @@ as a ``DeprovisioningBlocked`` event on the Node and NodeClaim, so that no reaso
 PDBs and the do-not-evict annotation are checked here so that no method can skip them.
 
 Expiration and drift must finish, so two things that stop the other methods do not stop them: a node
-that never initialized, and pods that a ``terminationGracePeriod`` lets the drain delete.
+that never initialized, and pods that a ``terminationGracePeriod`` lets the drain delete. Repair
+also takes the former.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.kinds import object_ref
+from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import HOUR, Moment, add_seconds, exponential_delay_s, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pause, pods
@@ -33,6 +34,7 @@ from unmoor.policy.disruption import (
     backoff,
     concurrency,
     do_not_disrupt,
+    node_health,
     pdb_deadlock,
     running_work,
     unsimulated,
@@ -74,10 +76,18 @@ def scan_nodes(
 ) -> CandidateScan:
     """Evaluate every node for one method. ``cache`` must be for this view and moment."""
     node_cache = cache or CandidateCache(view, moment, index_pods=True)
-    results = (
-        evaluate_cached(node_cache, node, method, should_disrupt) for node in node_cache.nodes
-    )
+    nodes = select_nodes(node_cache, method)
+    results = (evaluate_cached(node_cache, node, method, should_disrupt) for node in nodes)
     return CandidateScan(method, tuple(results))
+
+
+def select_nodes(cache: CandidateCache, method: Method) -> list[Node]:
+    """Return the nodes that a method evaluates. Repair has no verdicts where it is not in use."""
+    if method is not Method.REPAIR:
+        return cache.nodes
+    pools = {pool.name: pool for pool in cache.view.all(NODE_POOLS).values()}
+    nodes = (node for node in cache.nodes if node.name not in cache.named_only)
+    return [n for n in nodes if node_health.is_configured(n, pools.get(n.node_pool_name))]
 
 
 def scan_pass(
@@ -138,6 +148,8 @@ def _evaluate_candidate(
     node, node_claim = candidate.node, candidate.node_claim
     verdict = should_disrupt(candidate, cache.moment)
     is_unwanted = verdict.is_blocking and not verdict.event
+    if verdict.reason is Reason.FAULT_RECENT:
+        return CandidateResult(verdict)
     if not node.is_initialized and (is_unwanted or method not in EVENTUAL_METHODS):
         message = f"node {node.name} never initialized, and stays until it expires or drifts"
         reason = Reason.NOT_INITIALIZED

@@ -1,7 +1,7 @@
 """The disruption methods in priority order.
 
-The order is expiration, drift, emptiness, consolidation. The first method with a command wins, and
-the next pass starts from the top.
+The order is repair, expiration, drift, emptiness, consolidation. The first method with a command
+wins, and the next pass starts from the top.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from unmoor.policy.disruption.types import (
     Proposal,
     reject_candidate,
 )
-from unmoor.policy.methods import drift, emptiness, expiration
+from unmoor.policy.methods import drift, emptiness, expiration, repair
 from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -73,7 +73,8 @@ class MethodSpec(msgspec.Struct, frozen=True):
 
     ``is_cost_driven`` marks a method that exists to save money, and so is subject to cooldowns.
     ``rolling_method`` is set for a method that replaces nodes in turn, and defines their
-    order. ``screen`` rejects the candidates for which the method as a whole is on hold.
+    order. ``screen`` rejects the candidates for which the method as a whole is on hold. With
+    ``is_screened_again``, it also stops a command that has not begun to drain.
     """
 
     method: Method
@@ -86,6 +87,7 @@ class MethodSpec(msgspec.Struct, frozen=True):
     is_cost_driven: bool = False
     rolling_method: RollingMethod | None = None
     screen: Callable[[DisruptionContext, CandidateScan], CandidateScan] = lambda _, scan: scan
+    is_screened_again: bool = False
 
     @property
     def is_rolling(self) -> bool:
@@ -94,6 +96,15 @@ class MethodSpec(msgspec.Struct, frozen=True):
 
 
 METHODS: tuple[MethodSpec, ...] = (
+    MethodSpec(
+        Method.REPAIR,
+        repair.propose,
+        repair.should_disrupt,
+        lambda _: budgets.UNHEALTHY,
+        rolling_method=repair.ROLLING_METHOD,
+        screen=repair.screen,
+        is_screened_again=True,
+    ),
     MethodSpec(
         Method.EXPIRATION,
         expiration.propose,
@@ -182,6 +193,9 @@ def revalidate_node(
     result = candidates.evaluate_node(
         view, node, spec.method, should_disrupt, moment, running=disruption.name
     )
+    if spec.is_screened_again:
+        ctx = DisruptionContext(view, moment).for_command(disruption)
+        (result,) = spec.screen(ctx, CandidateScan(spec.method, (result,))).results
     if result.candidate is None or disruption.is_observed:
         return result
     if result.candidate.pods and (

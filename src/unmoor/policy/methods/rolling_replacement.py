@@ -1,4 +1,4 @@
-"""Rolling replacement, shared by expiration and drift.
+"""Rolling replacement, shared by repair, expiration and drift.
 
 Empty nodes that no CapacityBuffer needs are deleted in one command. Otherwise the node that has
 waited longest is replaced, with as many NodeClaims as its pods need, whatever they cost. A node
@@ -117,11 +117,11 @@ def rank_outcomes(
 
 
 class RollingMethod(msgspec.Struct, frozen=True):
-    """What distinguishes expiration from drift: the NodeClaim condition, node annotation value and
-    budget reason.
+    """What distinguishes these methods: the NodeClaim condition and node annotation value, which
+    repair does not have, and the budget reason.
 
     With ``is_oldest_first``, the older NodeClaim goes first if two got the condition in the same
-    second.
+    second. With ``is_serial``, a command has one node.
     """
 
     method: Method
@@ -129,6 +129,7 @@ class RollingMethod(msgspec.Struct, frozen=True):
     annotation_value: str
     budget_reason: str
     is_oldest_first: bool = False
+    is_serial: bool = False
 
 
 def check_other_controller(candidate: Candidate, spec: RollingMethod) -> Verdict | None:
@@ -167,6 +168,8 @@ def propose(
     needed = buffer_room.find_needed(ctx, empties)
     empties = [c for c in empties if c.node.uid not in needed]
     scan, empty = budget_accounting.select_within_budgets(ctx, scan, empties, spec.budget_reason)
+    if empty and spec.is_serial:
+        return build_proposal(scan, empty[:1], format_reason(reasons[empty[0].node.uid], "empty"))
     if empty:
         return build_proposal(scan, empty, f"{spec.annotation_value} and empty")
     non_empty = [c for c in ordered if c.pods or c.node_pool.is_static or c.node.uid in needed]
@@ -189,7 +192,10 @@ def propose(
             rejections[candidate.node.uid] = _rejection_verdict(candidate, spec, chosen)
             continue
         others = [c for c in allowed if c.node.uid not in rejections and c is not candidate]
-        if gangs.list_linked_nodes(ctx, candidate):
+        batch: Sequence[Candidate] | RemovalRejection
+        if spec.is_serial:
+            batch = [candidate]
+        elif gangs.list_linked_nodes(ctx, candidate):
             batch = _select_gang(ctx, spec, should_disrupt, scan, candidate, others)
         else:
             others = [c for c in others if not gangs.list_linked_nodes(ctx, c)]

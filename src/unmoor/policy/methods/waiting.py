@@ -1,4 +1,4 @@
-"""Selects the drifted and expired nodes that take no new pods while their work finishes.
+"""Selects the nodes that are due for replacement, and take no new pods while their work finishes.
 
 Otherwise a stream of Jobs or of protected pods would keep a node for ever. A waiting node has a
 NoSchedule taint until a command removes it. It uses no disruption budget, since its pods keep
@@ -116,9 +116,10 @@ def _get_cap(view: View, pool: str) -> int:
 def _find_waiting(ctx: DisruptionContext, spec: MethodSpec) -> Iterator[WaitingNode]:
     assert spec.rolling_method is not None, spec.method
     cache, found, results = ctx.candidate_cache, dict[str, WaitingNode](), []
-    for node in cache.nodes:
+    condition = spec.rolling_method.condition
+    for node in candidates.select_nodes(cache, spec.method):
         claim = cache.get_node_claim(node)
-        if claim is None or not claim.has(spec.rolling_method.condition):
+        if claim is None or (condition and not claim.has(condition)):
             continue
         result = candidates.evaluate_cached(cache, node, spec.method, spec.should_disrupt)
         blockers = [verdict for verdict in result.verdicts if verdict.is_blocking]

@@ -14,7 +14,7 @@ from typing import Literal
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.config.settings import METHODS
+from unmoor.model.config.settings import observes_everything
 from unmoor.model.core.node import Node
 from unmoor.model.core.taint import NO_EXECUTE, Taint
 from unmoor.model.moment import Moment
@@ -86,7 +86,7 @@ def check_taint_blocked(view: View, node: Node, moment: Moment) -> str:
     node_pool = view.node_pool(node.node_pool_name)
     if view.identity.is_observing:
         return "unmoor runs with --observe"
-    if view.settings.observe == METHODS:
+    if observes_everything(view.settings.observe):
         return f"the setting {observe_mode.SETTING} includes all methods"
     if node_pool is not None and observe_mode.has_observe_annotation(node_pool):
         return f'{node_pool.display_name} has the annotation "{names.OBSERVE}"'

@@ -17,7 +17,7 @@ from unmoor.model.moment import add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.policy.termination.drain import DrainDeadline
 from unmoor.policy.termination.last_replica import get_draining_command
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
+from unmoor.policy.verdict import FORCING_METHODS, Method, Reason
 
 OVERRIDDEN_REASONS = frozenset(
     {Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS, Reason.DO_NOT_EVICT, Reason.SURGE_BLOCKED}
@@ -33,7 +33,7 @@ def get_grace_period_s(view: View, node: Node) -> int | None:
 
 
 def is_forced(view: View, node: Node, method: str) -> bool:
-    return method in EVENTUAL_METHODS and get_grace_period_s(view, node) is not None
+    return method in FORCING_METHODS and get_grace_period_s(view, node) is not None
 
 
 def are_all_forced(view: View, node_names: Iterable[str], method: str) -> bool:
@@ -47,7 +47,7 @@ def get_deadline(view: View, node: Node) -> DrainDeadline:
     A node that is replaced ahead of its expiry keeps its pods for the period after that expiry.
     """
     command, length_s = get_draining_command(view, node), get_grace_period_s(view, node)
-    if command is None or length_s is None or command.spec.method not in EVENTUAL_METHODS:
+    if command is None or length_s is None or command.spec.method not in FORCING_METHODS:
         return DrainDeadline()
     since = command.status.phase_since
     if since and command.spec.method == Method.EXPIRATION:

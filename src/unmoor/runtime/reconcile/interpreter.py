@@ -60,6 +60,7 @@ from unmoor.runtime.ports import (
     Prometheus,
     Query,
     Recorder,
+    StatusChecks,
     Unreachable,
 )
 from unmoor.runtime.reconcile.interruption_inbox import InterruptionInbox
@@ -156,6 +157,7 @@ class Interpreter:
         self._fencing_calls = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
         self._node_list_lock = asyncio.Lock()
         self._inbox = InterruptionInbox(None, store, clock)
+        self.status_checks: StatusChecks | None = None
         self.prometheus: Prometheus | None = None
 
     def use_interruptions(self, interruptions: Interruptions | None) -> None:
@@ -469,6 +471,9 @@ class Interpreter:
                 return await self._run_query(kind, key, lambda: self._inbox.fetch(kind, key))
             case QueryKind.ALERTS:
                 return await self._run_query(kind, key, lambda: self._query_alerts(key))
+            case QueryKind.STATUS_CHECKS if self.status_checks is not None:
+                call = self.status_checks.list_failed_status_checks
+                return await self._run_query(kind, key, call)
             case QueryKind.PODS:
                 return await self._list_node_pods(effect.subject)
             case QueryKind.NODES:

@@ -17,7 +17,7 @@ import msgspec
 
 from unmoor.lifecycle.beside import drain as beside_drain
 from unmoor.lifecycle.beside import pools as beside_pools
-from unmoor.lifecycle.disruption import alert_query, observe_mode, soft_taint
+from unmoor.lifecycle.disruption import alert_query, observe_mode, soft_taint, status_checks
 from unmoor.lifecycle.disruption import controller as disruption_controller
 from unmoor.lifecycle.interruption import controller as interruption_controller
 from unmoor.lifecycle.interruption import polling
@@ -477,6 +477,10 @@ RECONCILERS: tuple[Reconciler, ...] = (
         name="alert-query", step=alert_query.poll, is_singleton=True, observations_expire=True
     ),
     Reconciler(name="alert-status", step=alert_query.record, triggered_by=QueryKind.ALERTS),
+    Reconciler(name="status-checks", step=status_checks.poll, is_singleton=True),
+    Reconciler(
+        name="status-check-results", step=status_checks.record, triggered_by=QueryKind.STATUS_CHECKS
+    ),
     Reconciler(
         name="steering",
         step=soft_taint.reconcile,
@@ -590,6 +594,7 @@ BESIDE_RECONCILERS: tuple[Reconciler, ...] = (
         entry
         for entry in RECONCILERS
         if entry.name in {"deprovisioning", "alert-query", "alert-status", "unreadable", "settings"}
+        or entry.name in {"status-checks", "status-check-results"}
     ),
 )
 """The reconcilers that run beside Karpenter, which does everything else."""

@@ -33,6 +33,7 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 from unmoor.sim.invariants.methods import METHODS, command_method, is_cost_driven
+from unmoor.sim.invariants.repair import RepairInvariant
 from unmoor.sim.invariants.running_work import RunningWorkInvariant
 from unmoor.sim.invariants.windows import WindowInvariant
 
@@ -549,6 +550,7 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         ProtectionInvariant(history),
         BudgetInvariant(history),
         WindowInvariant(history),
+        RepairInvariant(history),
         CooldownInvariant(history),
         CostInvariant(history),
         BillInvariant(history),

@@ -33,6 +33,7 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 from unmoor.sim.invariants.methods import EMPTY_REMOVAL_SLACK_S, METHODS
+from unmoor.sim.invariants.repair import is_unhealthy_or_requested
 
 
 def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]:
@@ -184,10 +185,11 @@ def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _only_due_nodes_wait(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """A node keeps the taint of a waiting node only while it is drifted or expired."""
+    """A node keeps the taint of a waiting node only while it is due for replacement."""
     for node in truth.all("Node"):
         claims = truth.node_claims_for(node["spec"].get("providerID", ""))
         is_due = any(has_condition(c, kind) for c in claims for kind in ("Drifted", "Expired"))
+        is_due = is_due or is_unhealthy_or_requested(truth, node)
         if not is_due and any(t["key"] == names.WAITING for t in node["spec"].get("taints") or ()):
             yield f"node {name_of(node)} still has the {names.WAITING} taint", _ref(node)
 

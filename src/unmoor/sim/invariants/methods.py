@@ -12,11 +12,13 @@ from typing import cast
 
 import msgspec
 
+from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     created_at,
     deleted_at,
+    get_annotations,
     is_deleting,
     is_workload,
     name_of,
@@ -62,6 +64,11 @@ def may_evict_pods(command: JSON) -> bool:
 def is_cost_driven(command: JSON) -> bool:
     contract = METHODS.get(command_method(command))
     return contract is not None and contract.is_cost_driven
+
+
+def may_end_wait(command: JSON) -> bool:
+    """Return whether the command may evict running work when its node's wait has ended."""
+    return is_eventual(command) or command_method(command) == "repair"
 
 
 def is_eventual(command: JSON) -> bool:
@@ -153,7 +160,17 @@ def _may_drift(_node_pool: JSON) -> bool:
     return True
 
 
+def _has_repair_rules(node_pool: JSON) -> bool:
+    return names.REPAIR in get_annotations(node_pool)
+
+
 METHODS: dict[str, MethodContract] = {
+    "repair": MethodContract(
+        is_enabled=_has_repair_rules,
+        evicts_pods=True,
+        overdue_reason=_never_overdue,
+        budget_reason="Unhealthy",
+    ),
     "expiration": MethodContract(
         is_enabled=_has_lifetime,
         evicts_pods=True,

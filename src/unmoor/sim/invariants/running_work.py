@@ -20,6 +20,7 @@ from unmoor.sim.invariants.ground_truth import (
     is_workload,
     uid_of,
 )
+from unmoor.sim.invariants.methods import may_end_wait
 
 
 class RunningWorkInvariant:
@@ -27,7 +28,8 @@ class RunningWorkInvariant:
 
     The exceptions are a pod that arrived too late for the command's validation, and a forced drain
     whose deadline is near. That deadline counts from the drain's start, or from the start of the
-    wait if the node, or another one of the pod's gang, has waited.
+    wait if the node, or another one of the pod's gang, has waited. The end of a wait also
+    counts for a repair.
     """
 
     name = "running-work-finishes"
@@ -51,7 +53,8 @@ class RunningWorkInvariant:
         known_s = history.validated_at[uid_of(command)] - history.tolerances.staleness_s
         if self._truth.bound_at.get(uid_of(pod), 0.0) >= known_s:
             return
-        if not (history.is_forced(node, command) and self._is_deadline_near(node, pod)):
+        has_deadline = may_end_wait(command) and history.grace_period_s(node) is not None
+        if not (has_deadline and self._is_deadline_near(node, pod)):
             yield "it runs to completion and is not retried, but the command did not wait for it"
 
     def record(self, entry: WriteRecord, writer: str) -> None:

@@ -17,6 +17,9 @@ from unmoor.sim.invariants.command_history import CommandHistory, command_phase
 from unmoor.sim.invariants.ground_truth import get_annotations, get_status, is_deleting, uid_of
 from unmoor.sim.invariants.methods import METHODS, command_method
 
+ALL_REASONS = ("Underutilized", "Empty", "Drifted", "Expired")
+"""What a window without reasons names. No window limits repair."""
+
 
 class WindowInvariant:
     """A reason that a window names acts only inside its windows. A started drain may finish."""
@@ -72,7 +75,7 @@ class WindowInvariant:
 
     def _may_seem_allowed(self, windows: list[JSON], reason: str) -> bool:
         """Allow for a skewed clock, and for the time between a decision and its write."""
-        naming = [window for window in windows if reason in window.get("reasons", (reason,))]
+        naming = [window for window in windows if reason in window.get("reasons", ALL_REASONS)]
         late_s = int(self._history.tolerances.skew_s)
         early_s = int(self._history.tolerances.staleness_s) + late_s
         offsets = (*range(-early_s, late_s, 60), late_s)

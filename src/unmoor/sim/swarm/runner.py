@@ -45,6 +45,7 @@ from unmoor.sim.swarm.scenario import (
     SwarmScenario,
     generate_scenario,
 )
+from unmoor.sim.swarm.sick_nodes import SicknessInjector
 from unmoor.sim.swarm.user_actions import RandomUser
 
 BOOT_LIMIT_S = 600.0
@@ -190,7 +191,9 @@ class SwarmRun:
         return InvariantChecker(self._truth, self._audit_log, self._tolerances)
 
     def _background_tasks(self, end_s: float) -> dict[str, Coroutine[None, None, None]]:
+        sickness = SicknessInjector(self._user, self._truth, self._scenario.seed)
         return {
+            **({"sick nodes": sickness.run()} if sickness.pools else {}),
             "user actions": self._user.run(),
             "chaos": self._chaos.run(end_s),
             "shortages": self._shortages.run(),

@@ -43,9 +43,10 @@ def oversized_types(seed: int, choices: Sequence[str]) -> tuple[str, ...]:
 
 
 def with_disruption_settings(seed: int, node_pools: Sequence[Manifest]) -> Iterator[Manifest]:
-    """Add limits, consolidation, budgets, expiration and windows to the NodePools."""
+    """Add limits, consolidation, budgets, expiration, windows and repair rules to the NodePools."""
     consolidated = _with_consolidation(seed, _with_limits(seed, node_pools))
-    yield from _with_windows(seed, _with_expiration(seed, _with_budgets(seed, consolidated)))
+    limited = _with_windows(seed, _with_expiration(seed, _with_budgets(seed, consolidated)))
+    yield from _with_repair(seed, limited)
 
 
 def _with_limits(seed: int, node_pools: Sequence[Manifest]) -> Iterator[Manifest]:
@@ -115,6 +116,24 @@ def _with_windows(seed: int, node_pools: Iterable[Manifest]) -> Iterator[Manifes
         starts = (60 * hour + WINDOW_MINUTES[zone] for hour in range(24))
         windows = [common | {"start": _clock(at), "end": _clock(at + 30)} for at in starts]
         annotations = body["metadata"].get("annotations", {}) | {names.WINDOWS: json.dumps(windows)}
+        yield ref, {**body, "metadata": {**body["metadata"], "annotations": annotations}}
+
+
+SICK_CONDITION = "KernelDeadlock"
+
+
+def _with_repair(seed: int, node_pools: Iterable[Manifest]) -> Iterator[Manifest]:
+    """In a sixth of the scenarios, give the pools repair rules."""
+    rng = Random(f"swarm/repair rules/{seed}")
+    if rng.randrange(6):
+        yield from node_pools
+        return
+    for ref, body in node_pools:
+        rules = [
+            {"type": SICK_CONDITION, "status": "True", "for": rng.choice(("1m", "3m"))},
+            {"type": "Ready", "status": "Unknown", "for": rng.choice(("2m", "10m"))},
+        ]
+        annotations = body["metadata"].get("annotations", {}) | {names.REPAIR: json.dumps(rules)}
         yield ref, {**body, "metadata": {**body["metadata"], "annotations": annotations}}
 
 

@@ -1,0 +1,158 @@
+"""Parses a pool's repair rules, the annotation ``unmoor.dev/repair``, and finds a node's faults.
+
+A pool with the annotation also repairs nodes that never initialize or fail the cloud's status
+checks. If the annotation is invalid, no node has a fault.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from datetime import datetime
+from functools import lru_cache
+from typing import NamedTuple, TypeAlias
+
+import msgspec
+
+from unmoor.model import duration, names
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.moment import add_seconds, to_utc
+from unmoor.model.validation import FieldError, truncate_text
+
+FIELD = f"metadata.annotations[{names.REPAIR}]"
+MAX_RULES = 50
+INITIALIZATION_TIMEOUT_S = 1800.0
+STATUS_CHECK_TIMEOUT_S = 300.0
+"""A reboot, or the cloud's own recovery of the instance, fails the checks for a few minutes."""
+
+_STATUSES = ("True", "False", "Unknown")
+_CONDITION_TYPE = re.compile(r"[A-Za-z0-9][A-Za-z0-9_./-]{0,315}")
+_HEALTHY = {
+    "Ready": "True",
+    "MemoryPressure": "False",
+    "DiskPressure": "False",
+    "PIDPressure": "False",
+    "NetworkUnavailable": "False",
+}
+_EXAMPLE = '[{"type": "Ready", "status": "Unknown", "for": "30m"}]'
+
+_Problem: TypeAlias = tuple[str, str, str, str]
+"""The field, value, problem and remedy of an error."""
+
+
+class _RuleSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    type: str
+    status: str
+    length: str = msgspec.field(name="for")
+
+
+class Rule(NamedTuple):
+    """A node is due for repair once its condition has had this status for ``for_s``."""
+
+    type: str
+    status: str
+    for_s: float
+
+
+class Fault(NamedTuple):
+    """What is wrong with a node. It is repaired once that has lasted for ``timeout_s``."""
+
+    cause: str
+    since: datetime
+    timeout_s: float
+
+    @property
+    def due_at(self) -> datetime:
+        return add_seconds(self.since, self.timeout_s)
+
+
+def is_configured(node: Node, pool: NodePool | None) -> bool:
+    """Return whether the node or its pool has an annotation for repair, valid or not."""
+    has_rules = pool is not None and names.REPAIR in pool.metadata.annotations
+    return has_rules or names.REPLACE in node.metadata.annotations
+
+
+def parse_rules(pool: NodePool) -> tuple[tuple[Rule, ...], tuple[FieldError, ...]]:
+    """Return the pool's rules, or else the errors in them."""
+    rules, problems = _parse(pool.metadata.annotations.get(names.REPAIR, "[]"))
+    return rules, tuple(
+        FieldError(pool.display_ref, FIELD + path, truncate_text(value), problem, remedy)
+        for path, value, problem, remedy in problems
+    )
+
+
+def is_enabled(pool: NodePool) -> bool:
+    text = pool.metadata.annotations.get(names.REPAIR)
+    return text is not None and not _parse(text)[1]
+
+
+def find_fault(node: Node, pool: NodePool) -> Fault | None:
+    """Return the fault that is due first by this pool's rules. A node that is starting has one."""
+    if not is_enabled(pool):
+        return None
+    faults = _list_faults(node, parse_rules(pool)[0])
+    return min(faults, key=lambda fault: fault.due_at, default=None)
+
+
+def get_status_check_failure(node: Node) -> datetime | None:
+    """Return since when the node's instance has been failing a status check."""
+    try:
+        since = datetime.fromisoformat(node.metadata.annotations[names.STATUS_CHECK_FAILED])
+    except (KeyError, ValueError):
+        return None
+    return to_utc(since) if since.tzinfo else None
+
+
+def _list_faults(node: Node, rules: tuple[Rule, ...]) -> Iterator[Fault]:
+    if since := get_status_check_failure(node):
+        yield Fault("its instance fails a status check", since, STATUS_CHECK_TIMEOUT_S)
+    if not node.is_initialized:
+        # The conditions of a node that is starting do not mean that it is broken.
+        if since := node.metadata.creation_timestamp:
+            yield Fault("it has not initialized", since, INITIALIZATION_TIMEOUT_S)
+        return
+    for rule in rules:
+        condition = find_condition(node.status.conditions, rule.type)
+        if condition and condition.status == rule.status and condition.last_transition_time:
+            cause = f"its condition {rule.type} is {rule.status}"
+            yield Fault(cause, condition.last_transition_time, rule.for_s)
+
+
+@lru_cache(maxsize=1024)
+def _parse(text: str) -> tuple[tuple[Rule, ...], tuple[_Problem, ...]]:
+    try:
+        specs = msgspec.json.decode(text, type=tuple[_RuleSpec, ...])
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
+        problem = f"it cannot be parsed ({truncate_text(str(error))})"
+        return (), (("", text, problem, f"use a JSON list such as {_EXAMPLE}"),)
+    if len(specs) > MAX_RULES:
+        return (), (("", str(len(specs)), "there are too many", f"use at most {MAX_RULES} rules"),)
+    problems = tuple(
+        (f"[{index}].{field}", value, problem, remedy)
+        for index, spec in enumerate(specs)
+        for field, value, problem, remedy in _validate(spec)
+    )
+    if problems:
+        return (), problems
+    return tuple(Rule(spec.type, spec.status, duration.parse(spec.length)) for spec in specs), ()
+
+
+def _validate(spec: _RuleSpec) -> Iterator[_Problem]:
+    if not _CONDITION_TYPE.fullmatch(spec.type):
+        yield "type", spec.type, "it is not a condition type", 'use one such as "Ready"'
+    for known in _HEALTHY:
+        if spec.type != known and spec.type.lower() == known.lower():
+            yield "type", spec.type, "condition types are case-sensitive", f'use "{known}"'
+    if spec.status not in _STATUSES:
+        yield "status", spec.status, "unknown status", 'use "True", "False" or "Unknown"'
+    elif _HEALTHY.get(spec.type) == spec.status:
+        others = " or ".join(f'"{status}"' for status in _STATUSES if status != spec.status)
+        yield "status", spec.status, "every healthy node has it", f"use {others}"
+    try:
+        is_positive = duration.parse(spec.length) > 0
+    except duration.DurationError:
+        is_positive = False
+    if not is_positive:
+        yield "for", spec.length, "it is not a positive duration", 'use one such as "30m"'

@@ -1,0 +1,93 @@
+"""The repair method: replaces unhealthy nodes, and those that a user asks it to replace.
+
+It takes one node at a time, and overrides no PDB or annotation. The drain is the usual one. Pods
+on a node that does not answer get stuck terminating, and the drain then stops waiting for them.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from unmoor.model import names
+from unmoor.model.duration import format_duration
+from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.validation import truncate_text
+from unmoor.policy.disruption import budgets, node_health, repair_holds
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import (
+    Candidate,
+    CandidateScan,
+    Proposal,
+    RemovalRejection,
+    accept_candidate,
+    build_blocked_verdict,
+    reject_candidate,
+)
+from unmoor.policy.methods import rolling_replacement
+from unmoor.policy.methods.rolling_replacement import RollingMethod
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+ROLLING_METHOD = RollingMethod(Method.REPAIR, "", "", budgets.UNHEALTHY, is_serial=True)
+
+
+def propose(ctx: DisruptionContext) -> Proposal:
+    scan = screen(ctx, rolling_replacement.scan_candidates(ctx, ROLLING_METHOD, should_disrupt))
+    reasons = {r.candidate.node.uid: r.verdict.cause for r in scan.results if r.candidate}
+    return rolling_replacement.propose(ctx, ROLLING_METHOD, should_disrupt, scan, reasons)
+
+
+def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
+    node, pool = candidate.node, candidate.node_pool
+    request = node.metadata.annotations.get(names.REPLACE, names.FALSE)
+    if request == names.TRUE:
+        return _accept(candidate, Reason.REPLACEMENT_REQUESTED, f"it has {names.REPLACE}=true")
+    fault = node_health.find_fault(node, pool)
+    if fault is not None and fault.due_at <= moment.wall:
+        cause = f"{fault.cause} (for more than {format_duration(fault.timeout_s)})"
+        return _accept(candidate, Reason.UNHEALTHY, cause)
+    if request != names.FALSE:
+        cause = (
+            f'its annotation "{names.REPLACE}" is "{truncate_text(request)}"; set it to "true" to '
+            "replace the node, or remove it"
+        )
+        return build_blocked_verdict(
+            node, candidate.node_claim, Method.REPAIR, Reason.REPAIR_INVALID, cause
+        )
+    if fault is not None:
+        until = rfc3339(fault.due_at)
+        message = f"node {node.name} is repaired at {until} if it is still true that {fault.cause}"
+        return reject_candidate(candidate, Method.REPAIR, Reason.FAULT_RECENT, message, until=until)
+    if errors := node_health.parse_rules(pool)[1]:
+        message = f"no node is repaired, because a rule is invalid: {errors[0]}"
+        return reject_candidate(candidate, Method.REPAIR, Reason.REPAIR_INVALID, message)
+    if not node_health.is_enabled(pool):
+        message = f'{pool.display_name} has no annotation "{names.REPAIR}"'
+        return reject_candidate(candidate, Method.REPAIR, Reason.NOT_CONFIGURED, message)
+    message = f"node {node.name} matches no repair rule"
+    return reject_candidate(candidate, Method.REPAIR, Reason.HEALTHY, message)
+
+
+def screen(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
+    """Reject the candidates for whose pool or zone repair is on hold."""
+    holds: dict[tuple[str, str], RemovalRejection | None] = {}
+    rejected = {}
+    for candidate in scan.candidates:
+        node, pool = candidate.node, candidate.node_pool
+        zone = node.metadata.labels.get(names.ZONE, "")
+        if (key := (pool.name, zone)) not in holds:
+            holds[key] = repair_holds.find_hold(
+                ctx.view, pool, zone, ctx.other_commands, ctx.moment
+            )
+        if hold := holds[key]:
+            verdict = build_blocked_verdict(
+                node, candidate.node_claim, scan.method, hold.reason, hold.message, **hold.evidence
+            )
+            rejected[node.uid] = replace(verdict, is_warning=hold.reason is Reason.REPAIR_HALTED)
+    return scan.with_verdicts(rejected)
+
+
+def _accept(candidate: Candidate, reason: Reason, cause: str) -> Verdict:
+    if (other := rolling_replacement.check_other_controller(candidate, ROLLING_METHOD)) is not None:
+        return other
+    message = f"node {candidate.node.name} is due for replacement: {cause}"
+    return replace(accept_candidate(candidate, Method.REPAIR, reason, message), cause=cause)

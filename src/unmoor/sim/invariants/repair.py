@@ -1,0 +1,119 @@
+"""Invariant: repair takes only a node that is due, one per pool, and none in a wide outage."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from math import ceil, inf
+
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants.command_history import CommandHistory, command_phase
+from unmoor.sim.invariants.ground_truth import (
+    GroundTruth,
+    created_at,
+    get_annotations,
+    get_status,
+    is_active,
+    is_deleting,
+    name_of,
+    pool_name,
+    uid_of,
+)
+from unmoor.sim.invariants.methods import command_method
+
+INITIALIZATION_TIMEOUT_S = 1800.0
+STARTING, REQUESTED = "starting", "requested"
+
+
+class RepairInvariant:
+    """It is checked when a command is created, and again when it begins to drain."""
+
+    name = "repair-takes-one-unhealthy-node"
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._history = history
+        self._truth = history.truth
+        self._states: dict[str, dict[str, tuple[float, float]]] = {}
+        """By node UID and then by state, such as ``Ready=False``: when it last began and ended."""
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        command = entry.obj
+        if command.get("kind") != "Disruption" or not _is_repair(command):
+            return
+        starts_drain = command_phase(command) == "Deleting" != command_phase(entry.old or {})
+        if entry.type != "ADDED" and not starts_drain:
+            return
+        if len(listed := command["spec"]["nodes"]) != 1:
+            yield f"the command repairs {len(listed)} nodes"
+        node = self._truth.get("Node", listed[0]["name"])
+        if node is None or is_deleting(node) or get_status(command).get("leftOut"):
+            return
+        pool = self._truth.node_pool_for(node) or {"metadata": {}}
+        rules = json.loads(get_annotations(pool).get(names.REPAIR, "[]"))
+        if not self._may_seem_due(node, rules):
+            yield f"node {name_of(node)} is not due for repair"
+        yield from self._check_outage(node, rules)
+        staleness_s = self._history.tolerances.staleness_s
+        for other in self._truth.all("Disruption"):
+            is_rival = _is_repair(other) and is_active(other) and uid_of(other) != uid_of(command)
+            if is_rival and pool_name(node) in other["spec"].get("nodePools", ()):
+                is_seen = not self._truth.is_unseen_command(other, writer, staleness_s)
+                if command_phase(other) == "Deleting" if starts_drain else is_seen:
+                    yield f"{name_of(other)} is repairing a node of the same pool"
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        del writer
+        if (node := entry.obj).get("kind") != "Node":
+            return
+        current = {f"{c['type']}={c['status']}" for c in get_status(node).get("conditions") or ()}
+        if (node["metadata"].get("labels") or {}).get(names.INITIALIZED) != names.TRUE:
+            current = {STARTING}
+        if get_annotations(node).get(names.REPLACE) == names.TRUE:
+            current.add(REQUESTED)
+        states, now_s = self._states.setdefault(uid_of(node), {}), self._truth.time_s()
+        for state in sorted(current | states.keys()):
+            start_s, end_s = states.get(state, (now_s, inf))
+            if state not in current:
+                states[state] = (start_s, min(end_s, now_s))
+            else:
+                states[state] = (start_s if end_s == inf else now_s, inf)
+
+    def _may_seem_due(self, node: JSON, rules: list[JSON]) -> bool:
+        """A stale cache may show a state that has ended, and a skewed clock may add to its age."""
+        tolerances, now_s = self._history.tolerances, self._truth.time_s()
+        age_s = (self._truth.now() - created_at(node)).total_seconds()
+        timeouts = {f"{r['type']}={r['status']}": 60.0 * int(r["for"][:-1]) for r in rules}
+        timeouts |= {REQUESTED: 0.0, STARTING: INITIALIZATION_TIMEOUT_S}
+        for state, (start_s, end_s) in self._states.get(uid_of(node), {}).items():
+            length_s = age_s if state == STARTING else now_s - start_s
+            is_visible = end_s >= now_s - tolerances.staleness_s
+            # The API's timestamps are rounded down to whole seconds.
+            if is_visible and length_s + tolerances.skew_s + 1 >= timeouts.get(state, inf):
+                return True
+        return False
+
+    def _check_outage(self, node: JSON, rules: list[JSON]) -> Iterator[str]:
+        """Count only the faults that unmoor must have seen, among all nodes that it may count."""
+        cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
+        members = [n for n in self._truth.all("Node") if pool_name(n) == pool_name(node)]
+        unhealthy = 0
+        for member in (member for member in members if not is_deleting(member)):
+            states = self._states.get(uid_of(member), {})
+            spans = (states.get(f"{rule['type']}={rule['status']}") for rule in rules)
+            unhealthy += any(span and span[0] < cutoff_s and span[1] == inf for span in spans)
+        if unhealthy > ceil(len(members) / 5) + 1:  # One more, for a node that has just gone.
+            yield f"{unhealthy} of the {len(members)} nodes of its pool are unhealthy"
+
+
+def is_unhealthy_or_requested(truth: GroundTruth, node: JSON) -> bool:
+    pool = truth.node_pool_for(node) or {"metadata": {}}
+    rules = json.loads(get_annotations(pool).get(names.REPAIR, "[]"))
+    conditions = {(c["type"], c["status"]) for c in get_status(node).get("conditions") or ()}
+    is_unhealthy = any((rule["type"], rule["status"]) in conditions for rule in rules)
+    return is_unhealthy or get_annotations(node).get(names.REPLACE) == names.TRUE
+
+
+def _is_repair(command: JSON) -> bool:
+    return command_method(command) == "repair" and not command["spec"].get("observed")

@@ -1,0 +1,56 @@
+"""``unmoor replace`` against a loopback API server."""
+
+import asyncio
+import json
+
+import pytest
+from click.testing import CliRunner
+
+from tests.support.app import loopback_cluster
+from unmoor.app.cli import main
+from unmoor.model import names
+from unmoor.model.kinds import NODES
+
+
+@pytest.fixture
+async def cluster(tmp_path):
+    async with loopback_cluster.serve_cluster(tmp_path) as served:
+        own = {"labels": {names.NODE_POOL: "default"}, "annotations": {names.MANAGED_BY: "test"}}
+        await served.api.create(NODES.ref("a"), {"metadata": {"name": "a", **own}})
+        await served.api.create(NODES.ref("plain"), {"metadata": {"name": "plain"}})
+        yield served
+
+
+async def replace(cluster, *args):
+    argv = ("replace", *args, "--kubeconfig", str(cluster.kubeconfig))
+    return await asyncio.to_thread(CliRunner().invoke, main, argv)
+
+
+async def test_request_can_be_previewed_repeated_and_cancelled(cluster):
+    for flags, result, value in (
+        (("--dry-run",), "requested", None),
+        ((), "requested", "true"),
+        ((), "already-requested", "true"),
+        (("--cancel",), "cancelled", None),
+        (("--cancel",), "not-requested", None),
+    ):
+        output = json.loads((await replace(cluster, "node/a", "-o", "json", *flags)).stdout)
+
+        assert (output["result"], output["warnings"]) == (result, [])
+        annotations = cluster.server.get(NODES.ref("a"))["metadata"]["annotations"]
+        assert annotations.get(names.REPLACE) == value
+
+
+@pytest.mark.parametrize(
+    ("target", "code", "message"),
+    [
+        ("node/missing", 1, "does not exist"),
+        ("node/plain", 1, "use unmoor drain node/plain"),
+        ("pod/a", 2, "is not a node"),
+    ],
+)
+async def test_wrong_target_is_refused(cluster, target, code, message):
+    result = await replace(cluster, target)
+
+    assert result.exit_code == code
+    assert message in result.stderr

@@ -1,0 +1,215 @@
+"""Tests the repair method, its holds, and what the reports say about it."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+import yaml
+
+from tests.support import builders
+from tests.support.builders import at, condition, replace_fields
+from tests.support.policy.priced_cluster import (
+    EXHAUSTED_PDB,
+    MEDIUM,
+    consolidating_pool,
+    disrupted_nodes,
+    get_verdict,
+    make_context,
+    node,
+    pod,
+)
+from tests.tidy import tree
+from unmoor.analysis.check.runner import run_checks
+from unmoor.analysis.explain.node import explain_node
+from unmoor.lifecycle.disruption.cleanup import find_prunable
+from unmoor.model import names
+from unmoor.model.config.settings import Settings, observes_everything
+from unmoor.model.disruption import DisruptionPhase, PoolShare
+from unmoor.policy.disruption.annotation_errors import validate_annotations
+from unmoor.policy.methods import registry, repair
+from unmoor.policy.verdict import Reason
+
+GUIDE = (tree.ROOT / "docs/repair.md").read_text()
+[EXAMPLE] = re.findall(r"```yaml\n(.*?)```", GUIDE, re.DOTALL)
+RULES = yaml.safe_load(EXAMPLE)["metadata"]["annotations"][names.REPAIR]
+REQUEST = {names.REPLACE: "true"}
+
+
+def pool(rules=RULES, name="default"):
+    annotations = {} if rules is None else {names.REPAIR: rules}
+    plain = consolidating_pool(name, consolidation=None)
+    return replace_fields(plain, metadata__annotations=annotations)
+
+
+def sick(name, for_s=600, kind="KernelReady", status="False", **fields):
+    obj, claim = node(name, MEDIUM, **fields)
+    others = (c for c in obj.status.conditions if c.type != kind)
+    conditions = (*others, condition(kind, status, since=at(-for_s)))
+    return replace_fields(obj, status__conditions=conditions), claim
+
+
+def healthy(count, **fields):
+    return [node(f"ok{index}", MEDIUM, **fields) for index in range(count)]
+
+
+def command(name="gone", phase=DisruptionPhase.SUCCEEDED, **fields):
+    built = builders.disruption("repair-1", nodes=(name,), method="repair", phase=phase, **fields)
+    return replace_fields(built, spec__node_pools={"default": PoolShare(nodes=(name,))})
+
+
+def propose(*objects, rules=RULES):
+    return repair.propose(make_context(pool(rules), *objects))
+
+
+def reason(*objects, rules=RULES):
+    return get_verdict(propose(*objects, rules=rules), "a").reason
+
+
+def test_example_in_the_guide_launches_a_replacement():
+    proposal = propose(sick("a"), pod("web-1", "a"))
+
+    assert proposal.command.action == "repair/replace"
+    assert "KernelReady is False" in proposal.command.reason
+
+
+def starting(age_s):
+    return sick("a", age_s, "Ready", created_at=at(-age_s), labels={names.INITIALIZED: "false"})
+
+
+def failing(since):
+    return node("a", annotations={names.STATUS_CHECK_FAILED: since})
+
+
+@pytest.mark.parametrize(
+    ("pair", "expected"),
+    [
+        (node("a"), Reason.HEALTHY),
+        (sick("a", 599), Reason.FAULT_RECENT),
+        (sick("a", status="Unknown"), Reason.HEALTHY),
+        (sick("a", 1800, "Ready", "Unknown"), Reason.UNHEALTHY),
+        (starting(1799), Reason.FAULT_RECENT),
+        (starting(1800), Reason.UNHEALTHY),
+        (failing(at(-299).isoformat()), Reason.FAULT_RECENT),
+        (failing(at(-300).isoformat()), Reason.UNHEALTHY),
+        (failing("yesterday"), Reason.HEALTHY),
+        (node("a", annotations=REQUEST), Reason.REPLACEMENT_REQUESTED),
+        (node("a", annotations={names.REPLACE: "no"}), Reason.REPAIR_INVALID),
+        (sick("a", annotations={names.DO_NOT_DISRUPT: "true"}), Reason.DO_NOT_DISRUPT),
+    ],
+)
+def test_verdict(pair, expected):
+    proposal = propose(pair)
+
+    assert get_verdict(proposal, "a").reason is expected
+    is_due = expected in {Reason.UNHEALTHY, Reason.REPLACEMENT_REQUESTED}
+    assert disrupted_nodes(proposal) == ["a"] * is_due
+
+
+def test_only_a_request_acts_without_rules():
+    assert propose(sick("a", 9999, "Ready"), rules=None).verdicts == ()
+    assert disrupted_nodes(propose(node("a", annotations=REQUEST), rules=None)) == ["a"]
+
+
+def test_grace_period_does_not_override_a_pdb():
+    obj, claim = node("a", annotations=REQUEST)
+    claim = replace_fields(claim, spec__termination_grace_period="1h")
+    web = pod("web-1", "a", labels={"app": "web"})
+    web = replace_fields(web, status__conditions=(condition("Ready"),))
+
+    assert reason(obj, claim, web, EXHAUSTED_PDB) is Reason.PDB_BLOCKED
+
+
+def rule(**fields):
+    return json.dumps([{"type": "KernelReady", "status": "False", "for": "1m"} | fields])
+
+
+@pytest.mark.parametrize(
+    ("rules", "field"),
+    [
+        ("", "repair]"),
+        ("true", "repair]"),
+        (rule(status=False), "repair]"),
+        (rule(after="1m"), "repair]"),
+        (rule(type="ready"), "[0].type"),
+        (rule(status="false"), "[0].status"),
+        (rule(type="Ready", status="True"), "[0].status"),
+        *((rule(**{"for": text}), "[0].for") for text in ("30", "0s", "-1m", "soon")),
+    ],
+)
+def test_malformed_rule_allows_nothing(rules, field):
+    [error] = validate_annotations(pool(rules))
+
+    assert error.field.endswith(field)
+    assert error.remedy
+    assert reason(failing(at(-900).isoformat()), rules=rules) is Reason.REPAIR_INVALID
+
+
+@pytest.mark.parametrize("pods", [(), (pod("web-1", "a"), pod("api-1", "b"))])
+def test_one_node_per_pool(pods):
+    nodes = (sick("a"), sick("b"), *healthy(8), *pods)
+
+    assert disrupted_nodes(propose(*nodes)) == ["a"]
+    running = command("b", DisruptionPhase.DELETING)
+    assert reason(*nodes, running) is Reason.AWAITING_NEXT_COMMAND
+
+
+def test_outage_of_the_pool_holds_until_ten_minutes_after_it():
+    def others(for_s, status):
+        return (*(sick(name, for_s, status=status) for name in "bc"), *healthy(7))
+
+    assert reason(sick("a"), *others(1, "False")) is Reason.REPAIR_OUTAGE
+    assert reason(sick("a"), *others(599, "True")) is Reason.REPAIR_OUTAGE
+    assert reason(sick("a"), *others(601, "True")) is Reason.UNHEALTHY
+
+
+def test_outage_of_the_zone_counts_other_pools():
+    down = healthy(2, node_pool="other", is_ready=False)
+
+    assert reason(sick("a"), pool(None, "other"), *down) is Reason.REPAIR_OUTAGE
+
+
+def test_sick_replacement_halts_and_keeps_its_command():
+    done = command(created_at=at(-9000), finished_at=at(-8500))
+    relapsed = sick("a", 8000, created_at=at(-8900))
+    ctx = make_context(pool(), relapsed, done, settings=Settings(disruption_history_limit=0))
+
+    assert "kubectl delete disruption repair-1" in get_verdict(repair.propose(ctx), "a").message
+    assert find_prunable(ctx.view, ctx.moment) == []
+    assert reason(relapsed) is Reason.UNHEALTHY
+    assert reason(sick("a", created_at=at(-8900)), done) is Reason.UNHEALTHY
+
+
+@pytest.mark.parametrize(
+    ("status", "others", "expected"),
+    [
+        ("False", (), Reason.UNHEALTHY),
+        ("True", (), Reason.HEALTHY),
+        ("False", (sick("b"),), Reason.REPAIR_OUTAGE),
+    ],
+)
+def test_condition_and_holds_are_checked_again(status, others, expected):
+    running = command("a", DisruptionPhase.LAUNCHING)
+    pair = sick("a", status=status, disruption=running.name)
+    ctx = make_context(pool(), pair, running, *others)
+
+    result = registry.revalidate_node(ctx.view, running, pair[0], ctx.moment)
+
+    assert result.verdict.reason is expected
+    assert (result.candidate is not None) is (expected is Reason.UNHEALTHY)
+
+
+def test_explain_and_check_agree_with_the_method():
+    due, held = (make_context(pool(), sick("a"), *more) for more in ((), (sick("b"),)))
+
+    assert "by repair" in explain_node(due.view, due.moment, due.view.node("a")).answer
+    assert "repair is blocked" in explain_node(held.view, held.moment, held.view.node("a")).answer
+    for ctx, expected in ((due, []), (held, ["node/a", "node/b"])):
+        findings = run_checks(ctx.view, ctx.moment)
+        assert [f.object for f in findings if f.rule == "repair-blocked"] == expected
+
+
+def test_list_of_the_older_methods_still_observes_everything():
+    assert observes_everything(("expiration", "drift", "emptiness", "consolidation"))
+    assert not observes_everything(("repair", "drift"))
