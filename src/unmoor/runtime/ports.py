@@ -317,6 +317,10 @@ class StatusChecks(Protocol):
         ...
 
 
+def get_status_checks(cloud: object) -> StatusChecks | None:
+    return cloud if isinstance(cloud, StatusChecks) else None
+
+
 class Prometheus(Protocol):
     """A server with Prometheus's query API."""
 

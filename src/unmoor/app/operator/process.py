@@ -56,8 +56,8 @@ from unmoor.runtime.ports import (
     Cloud,
     CloudError,
     Fencing,
-    StatusChecks,
     get_interruptions,
+    get_status_checks,
 )
 from unmoor.runtime.reconcile.executor import ThreadExecutor
 from unmoor.runtime.reconcile.registry import select_reconcilers
@@ -161,7 +161,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         recorder = EventRecorder(api, clock, instance=options.identity)
         live = _LiveSettings(initial_settings, options.cluster_name)
         cloud = await _connect_cloud(stack, options, live, api, clock)
-        status_checks = cloud if isinstance(cloud, StatusChecks) else None
+        status_checks = get_status_checks(cloud)
         catalog = options.beside and KarpenterCatalog(api, clock, options.beside, cloud)
         cloud, gc_tuner = catalog or cloud, GcTuner()
         readiness = ReadinessLog(lambda: _not_ready_reason(controller) or permissions.problem)
