@@ -115,6 +115,39 @@ async def test_partitioned_node_is_not_tainted_and_force_detach_gets_a_warning()
         assert await db.is_untainted()
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("trigger", ["condition", "status check"])
+@in_virtual_time
+async def test_repair_terminates_an_unreachable_node_before_its_volume_moves(trigger: str) -> None:
+    class FailingChecks:
+        async def list_failed_status_checks(self) -> dict[str, None]:
+            return {db.node: None}
+
+    async with database_setup() as (env, unmoor, db, _):
+        rules = '[{"type": "Ready", "status": "Unknown", "for": "5m"}]'
+        if trigger == "status check":
+            await unmoor.kill()
+            rules, unmoor.status_checks = "[]", FailingChecks()
+            await unmoor.start()
+        annotated = {"metadata": {"annotations": {names.REPAIR: rules}}}
+        await env.api.patch(kinds.PROVISIONERS.ref(db.pool), annotated)
+        env.kubelets.crash(db.node, 3600)
+        await elapse(env, 290)
+        assert not await db.cluster.list_objects(kinds.DISRUPTIONS)
+
+        for _ in range(120):
+            if not await db.is_untainted():
+                break
+            assert not await db.has_moved()
+            await elapse(env, 5)
+        instances = await db.cluster.list_objects(kinds.INSTANCES)
+        assert "Running" not in {i.status.phase for i in instances if i.name == db.node}
+        await elapse(env, FAILOVER_S)
+        assert await db.has_moved()
+        [command] = await db.cluster.list_objects(kinds.DISRUPTIONS)
+        assert command.spec.method == "repair"
+
+
 @pytest.mark.parametrize("is_automatic", [True, False])
 @pytest.mark.parametrize("deleted", ["by garbage collection", "node", "machine"])
 @in_virtual_time

@@ -20,7 +20,7 @@ from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts
-from unmoor.runtime.ports import Api, Cloud, Fencing, Interruptions, Prometheus
+from unmoor.runtime.ports import Api, Cloud, Fencing, Interruptions, Prometheus, StatusChecks
 from unmoor.runtime.reconcile.loop import InlineExecutor
 from unmoor.runtime.reconcile.reconciler import Reconciler
 from unmoor.runtime.reconcile.registry import RECONCILERS
@@ -151,6 +151,8 @@ class ControllerProcess:
         """The fencing plug-in for the next start."""
         self.interruptions: Interruptions | None = None
         """The interruption queue for the next start. It outlives the process."""
+        self.status_checks: StatusChecks | None = None
+        """The cloud's status checks for the next start."""
         self.prometheus: Prometheus | None = None
         """The server that answers the alert query after the next start."""
         self.controller: Operator | None = None
@@ -181,6 +183,7 @@ class ControllerProcess:
                 cloud=self._cloud,
                 fencing=self.fencing,
                 interruptions=self.interruptions,
+                status_checks=self.status_checks,
                 prometheus=self.prometheus,
                 jitter=rng.random,
             ),

@@ -1,25 +1,23 @@
 """Repair beside Karpenter."""
 
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.beside import in_virtual_time
 from unmoor.model import kinds, names
-from unmoor.model.moment import rfc3339
 
 NODE = kinds.NODES.ref("old")
 
 
-async def start(cluster, key, value):
+async def start(cluster):
     cluster.add_pool()
     cluster.add_node("old", "small")
     cluster.deploy()
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.REPAIR: "[]"}}})
-    cluster.server.patch(NODE, {"metadata": {"annotations": {key: value}}})
+    cluster.server.patch(NODE, {"metadata": {"annotations": {names.REPLACE: "true"}}})
     await cluster.until(lambda: cluster.get_all(kinds.PODS))
     await cluster.start()
 
 
 @in_virtual_time
 async def test_a_requested_node_is_replaced_first(cluster):
-    await start(cluster, names.REPLACE, "true")
+    await start(cluster)
 
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
 
@@ -28,11 +26,11 @@ async def test_a_requested_node_is_replaced_first(cluster):
 
 
 @in_virtual_time
-async def test_a_node_that_recovers_during_the_launch_stays(cluster):
-    await start(cluster, names.STATUS_CHECK_FAILED, rfc3339(cluster.clock.now().plus(-600)))
+async def test_a_request_can_be_withdrawn_during_the_launch(cluster):
+    await start(cluster)
     await cluster.until(lambda: cluster.phases() == ["Launching"])
 
-    cluster.server.patch(NODE, {"metadata": {"annotations": {names.STATUS_CHECK_FAILED: None}}})
+    cluster.server.patch(NODE, {"metadata": {"annotations": {names.REPLACE: None}}})
 
     await cluster.until(lambda: cluster.phases()[0] == "Cancelled")
     assert "deletionTimestamp" not in cluster.server.get(NODE)["metadata"]

@@ -32,11 +32,11 @@ SUBJECT = "all"
 
 def poll(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
     del key, memory
-    if not view.identity.has_status_checks:
-        return Step()
-    if not _list_pools(view):
+    can_poll = view.identity.has_status_checks
+    if not (can_poll and _list_pools(view)):
+        # Nothing would notice the recovery of a node that was marked earlier.
         removals = tuple(islice(_annotate(view, {}, moment), MAX_PATCHES_PER_STEP))
-        return Step(effects=removals, wake_at=moment.after(POLL_INTERVAL_S))
+        return Step(effects=removals, wake_at=moment.after(POLL_INTERVAL_S) if can_poll else None)
     latest = view.observation(QueryKind.STATUS_CHECKS, SUBJECT)
     if latest is not None and moment.mono < (due_at := latest.retry_at(POLL_INTERVAL_S)):
         return Step(wake_at=due_at)
