@@ -68,7 +68,7 @@ def list_reports(fleet, *, is_live=False):
     return [planner.end_reason, str(because), str(run_checks(view, now))]
 
 
-async def wait_for_bake(fleet):
+async def _wait_for_bake(fleet):
     await fleet.edit("2")
     await fleet.wait(lambda: any(c.status.finished_at for c in fleet.commands.values()))
 
@@ -77,7 +77,9 @@ async def wait_for_bake(fleet):
 async def test_a_rollout_runs_only_in_its_window_and_finishes_a_started_drain(fleet):
     async def set_window(start, end):
         window = {"reasons": ["Drifted"], "start": f"{start:%H:%M}", "end": f"{end:%H:%M}"}
-        await fleet.patch({"metadata": {"annotations": {names.WINDOWS: json.dumps([window])}}})
+        await fleet.patch(
+            {"metadata": {"annotations": {names.MAINTENANCE_WINDOWS: json.dumps([window])}}}
+        )
 
     start = fleet.env.clock.now().wall.replace(second=0, microsecond=0) + timedelta(minutes=5)
     await set_window(start, start + timedelta(minutes=2))
@@ -114,7 +116,7 @@ async def test_an_alert_holds_commands_for_five_more_minutes_despite_a_restart(f
 
 @alert_scenario
 async def test_an_alert_during_the_bake_halts_the_rollout(fleet, prometheus):
-    await wait_for_bake(fleet)
+    await _wait_for_bake(fleet)
     prometheus.series = (ALERT,)
     await fleet.idle(31)
     prometheus.series = ()
@@ -136,7 +138,7 @@ async def test_an_alert_after_the_bake_only_holds_the_waves(fleet, prometheus):
 
 @alert_scenario
 async def test_an_error_during_the_bake_only_delays_the_rollout(fleet, prometheus):
-    await wait_for_bake(fleet)
+    await _wait_for_bake(fleet)
     prometheus.error = "connection refused"
     await fleet.idle(BAKE_S + 300)
 
@@ -148,7 +150,7 @@ async def test_an_error_during_the_bake_only_delays_the_rollout(fleet, prometheu
 @alert_scenario
 async def test_a_hanging_query_delays_no_running_command(fleet, prometheus):
     prometheus.delay_s = 10**6
-    await wait_for_bake(fleet)
+    await _wait_for_bake(fleet)
     await fleet.idle(300)
     await fleet.edit("3")
     commands = list(fleet.commands.values())

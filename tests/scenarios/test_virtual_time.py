@@ -35,7 +35,9 @@ def test_each_method_has_a_scenario_named_after_it() -> None:
 
 def test_every_scenario_is_registered_once() -> None:
     modules = [
-        import_module(f"{scenarios.__name__}.{info.name}") for info in iter_modules(PACKAGE_PATH)
+        import_module(f"{scenarios.__name__}.{info.name}")
+        for info in iter_modules(PACKAGE_PATH)
+        if not info.name.startswith("test_")
     ]
     discovered = [name for module in modules for name in find_scenarios(module)]
 

@@ -43,7 +43,9 @@ def run_check(*objects: Any) -> tuple[Finding, ...]:
 
 def windowed_node_pool(end: str) -> Any:
     window = f'[{{"reasons": ["Expired"], "start": "22:00", "end": "{end}"}}]'
-    return replace_fields(expiring_node_pool(86400), metadata__annotations={names.WINDOWS: window})
+    return replace_fields(
+        expiring_node_pool(86400), metadata__annotations={names.MAINTENANCE_WINDOWS: window}
+    )
 
 
 def two_replicas(**overrides: Any) -> tuple[Any, ...]:

@@ -9,7 +9,7 @@ from unmoor.model import kinds, names
 
 
 def set_windows(cluster, text):
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.WINDOWS: text}}})
+    cluster.server.patch(POOL, {"metadata": {"annotations": {names.MAINTENANCE_WINDOWS: text}}})
 
 
 @in_virtual_time

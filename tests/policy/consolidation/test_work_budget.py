@@ -29,15 +29,12 @@ def twenty_nodes() -> DisruptionContext:
 @pytest.mark.parametrize(
     ("placements", "removed"), [(1, 0), (10, 6), (11, 11), (27, 16), (1000, 19)]
 )
-def test_binary_search_returns_best_result_within_budget(
-    placements: int, removed: int, monkeypatch
-) -> None:
+def test_binary_search_returns_best_result_within_budget(placements: int, removed: int) -> None:
     """Covers T033."""
     ctx = twenty_nodes()
     candidates = sorted_candidates(ctx)
-    monkeypatch.setattr(multi_node, "MAX_PLACEMENTS", placements)
 
-    result = multi_node.find_best_removal(ctx, candidates)
+    result = multi_node.find_best_removal(ctx, candidates, placements)
 
     assert (0 if result is None else len(result.nodes)) == removed
 

@@ -28,7 +28,7 @@ REPORT = replace_fields(IDENTITY, reports_beside=True)
 
 def pool(days=30, windows=None):
     base = consolidating_pool(ttlSecondsUntilExpired=days * DAY_S)
-    return with_meta(base, annotations={names.WINDOWS: windows} if windows else {})
+    return with_meta(base, annotations={names.MAINTENANCE_WINDOWS: windows} if windows else {})
 
 
 def claim(uid="a"):

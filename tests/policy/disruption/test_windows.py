@@ -29,7 +29,9 @@ DRIFTED = (*due_node("old", Method.DRIFT), pod("web-1", "old"))
 
 def pool(value):
     text = value if isinstance(value, str) else json.dumps([value])
-    return replace_fields(consolidating_pool(), metadata__annotations={names.WINDOWS: text})
+    return replace_fields(
+        consolidating_pool(), metadata__annotations={names.MAINTENANCE_WINDOWS: text}
+    )
 
 
 def berlin(start, end):
@@ -99,7 +101,7 @@ def test_an_invalid_annotation_allows_nothing_and_gets_an_event(value, expected)
 
     assert proposal.command is None
     assert any(verdict.reason is Reason.OUTSIDE_WINDOW for verdict in proposal.verdicts)
-    assert names.WINDOWS in event.message
+    assert names.MAINTENANCE_WINDOWS in event.message
     assert expected in event.message
     assert len(event.message) < 700
 

@@ -34,7 +34,8 @@ class Listener:
         assert self._server is not None
         self._server.close()
         for writer in self.writers:
-            writer.transport.abort()
+            if not writer.transport.is_closing():
+                writer.transport.abort()
         await asyncio.sleep(0)
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

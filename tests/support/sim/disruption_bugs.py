@@ -118,7 +118,9 @@ class WindowsIgnored(_ViewBug):
     def overrides(self, view: View) -> dict[str, Any]:
         def node_pool(name: str) -> Any:
             actual = view.node_pool(name)
-            return None if actual is None else _without_annotation(actual, names.WINDOWS)
+            return (
+                None if actual is None else _without_annotation(actual, names.MAINTENANCE_WINDOWS)
+            )
 
         return {"node_pool": node_pool}
 

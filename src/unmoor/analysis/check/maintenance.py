@@ -40,7 +40,8 @@ def check_backlog(cluster: CheckContext) -> Iterator[Finding]:
                 f"{format_duration(round(needed_s))} ({basis}), but the window that ends at "
                 f"{rfc3339(period.end)} leaves {format_duration(round(open_s))}"
             )
-            fix = f"add or lengthen windows in {names.WINDOWS}, or raise {pool.terms.budgets}"
+            annotation = names.MAINTENANCE_WINDOWS
+            fix = f"add or lengthen windows in {annotation}, or raise {pool.terms.budgets}"
             nodes = (candidate.node.name for candidate in due)
             yield cluster.make_finding("window-too-short", pool.display_ref, message, fix, nodes)
 
@@ -85,7 +86,7 @@ def check_missed_expiry(cluster: CheckContext, facts: HandoverFacts) -> Iterator
             f"which unmoor may act, first {missed[0][1]} at {rfc3339(missed[0][0])}"
         )
         fix = f"raise {pool.terms.expiry}, or " + (
-            f"add windows for {budgets.EXPIRED} to {names.WINDOWS}"
+            f"add windows for {budgets.EXPIRED} to {names.MAINTENANCE_WINDOWS}"
             if windows.select_windows(pool, budgets.EXPIRED)
             else f"add {budgets.EXPIRED} to a window's reasons, so that nodes are replaced in it"
         )

@@ -383,10 +383,10 @@ def _annotation_causes(
             )
     if windows.has_windows(pool):
         errors = windows.parse_windows(pool)[1]
-        remedy = f"wait for its next maintenance window, or edit {names.WINDOWS}"
+        remedy = f"wait for its next maintenance window, or edit {names.MAINTENANCE_WINDOWS}"
         remedy = f"correct {errors[0].field}: {errors[0].remedy}" if errors else remedy
         cause = _Cause(pool.terms.kind, pool.name, Reason.OUTSIDE_WINDOW, remedy)
-        yield cause, _remove_annotations(pool, names.WINDOWS)
+        yield cause, _remove_annotations(pool, names.MAINTENANCE_WINDOWS)
     if budgets.has_budgets(pool):
         cause = _Cause(pool.terms.kind, pool.name, Reason.BUDGET_EXHAUSTED, budget_remedy)
         yield cause, _edit_pool(pool, node_pool.without_budgets)

@@ -214,8 +214,8 @@ _SYSTEM_KEY = re.compile(
 _VERBATIM_ANNOTATIONS = {
     names.ADOPTED,
     names.BUDGETS,
-    names.WINDOWS,
     names.STATUS_CHECK_FAILED,
+    names.MAINTENANCE_WINDOWS,
     names.DRAIN_DEADLINE,
     names.PROVISIONER_HASH,
     names.NODE_TEMPLATE_HASH,

@@ -261,8 +261,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         float,
         "unmoor.evictionCost",
         parsers.duration_parser(0.0),
-        "what moving a pod is taken to cost, as the time for which that money runs an average pod; "
-        "raise it for fewer evictions, or lower it for a lower bill",
+        "what moving a pod is taken to cost, as the time for which that money runs an average pod "
+        "of its pool; raise it for fewer evictions, or lower it for a lower bill",
     ] = 10 * MINUTE
     consolidation_order: Annotated[
         str | None,

@@ -18,7 +18,9 @@ MAX_PLACEMENTS = 60_000
 """The search may simulate this many pod placements in one pass."""
 
 
-def find_best_removal(ctx: DisruptionContext, candidates: Sequence[Candidate]) -> Removal | None:
+def find_best_removal(
+    ctx: DisruptionContext, candidates: Sequence[Candidate], max_placements: int = MAX_PLACEMENTS
+) -> Removal | None:
     """Return the longest removable prefix of the candidates that binary search finds."""
     best, placements = None, 0
     low, high = MIN_NODES, min(len(candidates), MAX_COMMAND_NODES)
@@ -26,7 +28,7 @@ def find_best_removal(ctx: DisruptionContext, candidates: Sequence[Candidate]) -
         prefix = candidates[: (low + high) // 2]
         pods = sum(len(candidate.pods) for candidate in prefix)
         removal = None
-        if placements + pods <= MAX_PLACEMENTS:
+        if placements + pods <= max_placements:
             placements += pods
             removal = try_removal(ctx, prefix)
         if removal is not None and _fits_with_default_scoring(ctx, removal):

@@ -25,8 +25,8 @@ from unmoor.policy.disruption import budgets, node_health, windows
 _ANNOTATION_PREFIX = "unmoor.dev/"
 KNOWN_ANNOTATIONS = (
     names.BUDGETS,
-    names.WINDOWS,
     names.REPAIR,
+    names.MAINTENANCE_WINDOWS,
     names.OBSERVE,
     names.PAUSED,
     names.RESUME_ROLLOUT,

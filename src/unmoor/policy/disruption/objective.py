@@ -9,6 +9,7 @@ Provisioners follow fixed thresholds instead, unless ``unmoor.repack`` is on.
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from datetime import datetime
 from functools import cached_property
@@ -69,13 +70,19 @@ class Objective:
         self._move_costs: dict[str, float] = {}
 
     @cached_property
-    def usd_per_move(self) -> float:
-        """What it costs to move an ordinary pod. It scales with the cluster's price per pod."""
-        simulation = self._simulation
-        prices = {n.name: simulation.get_price(n.labels) for n in simulation.state.nodes}
-        pods = sum(len(simulation.get_displaced_pods(name)) for name in prices if prices[name])
-        usd_per_pod_h = sum(filter(None, prices.values())) / max(pods, 1)
-        return usd_per_pod_h * self._ctx.view.settings.eviction_cost_s / HOUR
+    def usd_per_move(self) -> dict[str, float]:
+        """What it costs to move an ordinary pod, by pool. It scales with the pool's price per pod,
+        so that a pool of GPU nodes does not make every other move look expensive.
+        """
+        simulation, cache = self._simulation, self._ctx.candidate_cache
+        prices, pods = defaultdict[str, float](float), Counter[str]()
+        for node in simulation.state.nodes:
+            count = len(cache.get_counted_pods(node.name))
+            if count and (price := simulation.get_price(node.labels)):
+                prices[node.node_pool] += price
+                pods[node.node_pool] += count
+        hours = self._ctx.view.settings.eviction_cost_s / HOUR
+        return {pool: hours * price / pods[pool] for pool, price in prices.items()}
 
     def get_move_cost(self, nodes: Sequence[Candidate], *, is_repack: bool = False) -> float:
         per_pod = self._ctx.view.settings.repack_min_saving_per_pod
@@ -85,16 +92,17 @@ class Objective:
         nodes = [c for c in nodes if applies_to(self._ctx.view, c.node_pool)]
         for candidate in nodes:
             if candidate.node.name not in self._move_costs:
-                usd = sum(map(self._get_pod_cost, candidate.pods))
+                usd_per_move = self.usd_per_move.get(candidate.node_pool.name, 0.0)
+                usd = usd_per_move * sum(map(self._get_weight, candidate.pods))
                 self._move_costs[candidate.node.name] = usd + self._get_restart_cost(candidate)
         return sum(self._move_costs[candidate.node.name] for candidate in nodes)
 
     def _get_restart_cost(self, candidate: Candidate) -> float:
         return sum(usd for usd, _ in restart_cost.list_costs(self._ctx, candidate))
 
-    def _get_pod_cost(self, pod: Pod) -> float:
+    def _get_weight(self, pod: Pod) -> float:
         factor = RECENT_MOVE_FACTOR if self._was_moved(pod) else 1.0
-        return self.usd_per_move * factor * max(cost.get_eviction_cost(pod), 0.0)
+        return factor * max(cost.get_eviction_cost(pod), 0.0)
 
     def _was_moved(self, pod: Pod) -> bool:
         owner, created_at = pod.metadata.controller, pod.metadata.creation_timestamp

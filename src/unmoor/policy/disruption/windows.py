@@ -25,7 +25,7 @@ from unmoor.model.validation import FieldError, truncate_text
 
 REASONS = ("Underutilized", "Empty", "Drifted", "Expired")
 """The reasons of budgets."""
-FIELD = f"metadata.annotations[{names.WINDOWS}]"
+FIELD = f"metadata.annotations[{names.MAINTENANCE_WINDOWS}]"
 MAX_WINDOWS = 50
 HORIZON_DAYS = 14
 HORIZON_S = HORIZON_DAYS * 24 * 3600.0
@@ -73,12 +73,12 @@ class Opening(NamedTuple):
 
 
 def has_windows(pool: NodePool) -> bool:
-    return names.WINDOWS in pool.metadata.annotations
+    return names.MAINTENANCE_WINDOWS in pool.metadata.annotations
 
 
 def parse_windows(pool: NodePool) -> tuple[tuple[Window, ...], tuple[FieldError, ...]]:
     """Return the pool's windows, or else the errors in them."""
-    windows, problems = _parse(pool.metadata.annotations.get(names.WINDOWS, "[]"))
+    windows, problems = _parse(pool.metadata.annotations.get(names.MAINTENANCE_WINDOWS, "[]"))
     return windows, tuple(
         FieldError(pool.display_ref, FIELD + path, truncate_text(value), problem, remedy)
         for path, value, problem, remedy in problems
@@ -129,7 +129,7 @@ def find_last_open_time(
     pool: NodePool, reason: str, since: datetime, until: datetime
 ) -> datetime | None:
     """Return the start of the reason's last opening within the range, but at least ``since``."""
-    text = pool.metadata.annotations.get(names.WINDOWS)
+    text = pool.metadata.annotations.get(names.MAINTENANCE_WINDOWS)
     return _find_last_open_time(text, reason, since, until) if text else None
 
 

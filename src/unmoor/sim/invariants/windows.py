@@ -40,7 +40,7 @@ class WindowInvariant:
             return
         for node in self._list_nodes(command):
             pool = self._truth.node_pool_for(node) or {"metadata": {}}
-            windows = json.loads(get_annotations(pool).get(names.WINDOWS, "[]"))
+            windows = json.loads(get_annotations(pool).get(names.MAINTENANCE_WINDOWS, "[]"))
             reasons = self._list_reasons(command, node)
             if not any(self._may_seem_allowed(windows, reason) for reason in reasons):
                 action = "drains" if starts_drain else "takes"

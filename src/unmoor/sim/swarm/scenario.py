@@ -115,7 +115,9 @@ def _with_windows(seed: int, node_pools: Iterable[Manifest]) -> Iterator[Manifes
         common: JSON = {"timeZone": zone} | ({"reasons": reasons} if reasons else {})
         starts = (60 * hour + WINDOW_MINUTES[zone] for hour in range(24))
         windows = [common | {"start": _clock(at), "end": _clock(at + 30)} for at in starts]
-        annotations = body["metadata"].get("annotations", {}) | {names.WINDOWS: json.dumps(windows)}
+        annotations = body["metadata"].get("annotations", {}) | {
+            names.MAINTENANCE_WINDOWS: json.dumps(windows)
+        }
         yield ref, {**body, "metadata": {**body["metadata"], "annotations": annotations}}
 
 
@@ -339,8 +341,10 @@ def _describe_pdb(body: JSON) -> str:
 def _describe_node_pool(body: JSON) -> str:
     fields = {**body["spec"], **body["metadata"].get("annotations", {})}
     fields.pop("providerRef")
-    if names.WINDOWS in fields:
-        fields[names.WINDOWS] = f"hourly like {json.loads(fields[names.WINDOWS])[0]}"
+    if names.MAINTENANCE_WINDOWS in fields:
+        fields[names.MAINTENANCE_WINDOWS] = (
+            f"hourly like {json.loads(fields[names.MAINTENANCE_WINDOWS])[0]}"
+        )
     return " ".join(f"{k}={v}" for k, v in fields.items()) or "no disruption settings"
 
 

@@ -24,6 +24,7 @@ from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.loader import assemble
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import handover, names
+from unmoor.model.config.settings import Settings
 
 TYPES = {
     "key": names.INSTANCE_TYPE,
@@ -186,6 +187,7 @@ def test_balanced_policy_applies_to_its_own_pool(policies, expected):
     own, other = (pool(types, consolidationPolicy=policy) for policy in policies)
     other = obj("NodePool", "other", spec=other["spec"])
     snapshot = load_snapshot(own, other, *node_with_claim("a"), pod("p", "a", cpu="6"))
+    snapshot.store.configure(Settings(eviction_cost_s=0.0))
 
     assert first_command(snapshot) == expected
     assert ("consolidationPolicy Balanced requires" in str(propose(snapshot).verdicts)) != bool(

@@ -127,7 +127,7 @@ def test_a_budget_bounds_underutilized_nodes():
 
     command = propose(load_snapshot(owner, *members(10), *pods)).command
 
-    assert (command.action, len(command.nodes)) == ("consolidation/delete", 3)
+    assert (command.method, len(command.nodes)) == ("consolidation", 3)
 
 
 @pytest.mark.parametrize(

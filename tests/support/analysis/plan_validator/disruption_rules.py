@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 from math import ceil
 from typing import TypeAlias
+from zoneinfo import ZoneInfo
 
 from cronsim import CronSim
 
@@ -22,7 +23,6 @@ from tests.support.analysis.plan_validator.objects import (
     is_ready,
     parse_seconds,
 )
-from unmoor.sim.invariants.windows import is_open
 
 Violations: TypeAlias = Iterator[tuple[str, str]]
 """The name of a rule, and what breaks it."""
@@ -189,13 +189,24 @@ class DisruptionRules:
             reason = _REASONS.get(method, "Empty" if is_empty else "Underutilized")
             text = dig(self._cluster.pools[name], "metadata.annotations").get("unmoor.dev/windows")
             naming = [w for w in json.loads(text or "[]") if reason in w.get("reasons", [reason])]
-            if naming and not any(is_open(window, now) for window in naming):
+            if naming and not any(_is_window_open(window, now) for window in naming):
                 yield "node-budget", f"no maintenance window of {name} is open for {reason}"
             size_of_pool = len(members) or 1
             for size in _active_budgets(self._cluster.pools[name], reason, now):
                 limit = ceil(int(size[:-1]) * size_of_pool / 100) if "%" in size else int(size)
                 if down > limit:
                     yield "node-budget", f"{down} nodes of {name} are down, {limit} may be"
+
+
+def _is_window_open(window: dict, now: datetime) -> bool:
+    """Try the window that opened today and the one that opened yesterday."""
+    local = now.astimezone(ZoneInfo(window.get("timeZone", "UTC"))).replace(tzinfo=None)
+    for day in (local.date(), local.date() - timedelta(days=1)):
+        start, end = (datetime.fromisoformat(f"{day}T{window[k]}") for k in ("start", "end"))
+        name = f"{day:%a}".lower()
+        if name in window.get("days", [name]) and start <= local < end + timedelta(end <= start):
+            return True
+    return False
 
 
 def _is_initialized(node: Node) -> bool:
