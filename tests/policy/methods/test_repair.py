@@ -23,12 +23,13 @@ from tests.support.policy.priced_cluster import (
 from tests.tidy import tree
 from unmoor.analysis.check.runner import run_checks
 from unmoor.analysis.explain.node import explain_node
+from unmoor.app.dump.anonymize import _anonymize_repair_rules
 from unmoor.lifecycle.disruption.cleanup import find_prunable
 from unmoor.model import names
 from unmoor.model.config.settings import Settings, observes_everything
 from unmoor.model.disruption import DisruptionPhase, PoolShare
 from unmoor.policy.disruption.annotation_errors import validate_annotations
-from unmoor.policy.methods import registry, repair
+from unmoor.policy.methods import registry, repair, waiting
 from unmoor.policy.verdict import Reason
 
 GUIDE = (tree.ROOT / "docs/repair.md").read_text()
@@ -155,6 +156,15 @@ def test_one_node_per_pool(pods):
     assert reason(*nodes, running) is Reason.AWAITING_NEXT_COMMAND
 
 
+def test_node_with_a_protected_pod_waits_even_while_another_is_repaired():
+    protected = pod("web-1", "a", annotations={names.DO_NOT_DISRUPT: "true"})
+    running = command("b", DisruptionPhase.DELETING)
+    settings = Settings(running_jobs="wait")
+    ctx = make_context(pool(), sick("a"), protected, running, settings=settings)
+
+    assert list(waiting.select_nodes(ctx)) == ["a"]
+
+
 def test_outage_of_the_pool_holds_until_ten_minutes_after_it():
     def others(for_s, status):
         return (*(sick(name, for_s, status=status) for name in "bc"), *healthy(7))
@@ -213,3 +223,9 @@ def test_explain_and_check_agree_with_the_method():
 def test_list_of_the_older_methods_still_observes_everything():
     assert observes_everything(("expiration", "drift", "emptiness", "consolidation"))
     assert not observes_everything(("repair", "drift"))
+
+
+def test_anonymized_rules_name_no_custom_condition():
+    assert json.loads(_anonymize_repair_rules(RULES)) == json.loads(RULES)
+    assert _anonymize_repair_rules(rule(type="AcmeBroken")) == "[]"
+    assert validate_annotations(pool(_anonymize_repair_rules("acme")))

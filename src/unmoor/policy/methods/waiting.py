@@ -40,6 +40,7 @@ from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict
 
 SETTING = "unmoor.maxWaitingRatio"
 AWAITED_REASONS = frozenset({Reason.RUNNING_WORK, Reason.DO_NOT_EVICT})
+_NEXT_IN_LINE = Reason.AWAITING_NEXT_COMMAND
 _TOLERATED_REASONS = AWAITED_REASONS | rolling_replacement.TRANSIENT_BLOCKERS
 
 
@@ -132,7 +133,9 @@ def _find_waiting(ctx: DisruptionContext, spec: MethodSpec) -> Iterator[WaitingN
                 results.append(CandidateResult(result.verdict, waiting.candidate))
     if found:
         scan = spec.screen(ctx, CandidateScan(spec.method, tuple(results)))
-        yield from (found[candidate.node.name] for candidate in scan.candidates)
+        # A node that is only next in line keeps waiting, or its wait would start again.
+        kept = (r for r in scan.results if r.candidate or r.verdict.reason is _NEXT_IN_LINE)
+        yield from (found[result.verdict.subject.name] for result in kept)
 
 
 def _may_wait(ctx: DisruptionContext, found: WaitingNode) -> bool:
