@@ -44,6 +44,17 @@ def test_a_complete_dump_of_a_release_is_complete(release, tmp_path):
         assert (snapshot.is_safe, snapshot.unread, snapshot.left_out) == (True, (), ())
 
 
+@pytest.mark.parametrize("release", LISTED)
+def test_a_dump_of_a_release_needs_no_device_kinds_for_its_resource_claims(release, tmp_path):
+    path = write_dump(tmp_path, listed=LISTED[release])
+    dump = json.loads(path.read_text())
+    dump["items"].append(pod("gpu", "a", resourceClaims=[{"name": "gpu"}]))
+    path.write_text(json.dumps(dump))
+
+    for snapshot in (from_files([path]), from_files([rewrite(path)])):
+        assert (snapshot.is_safe, snapshot.unread, snapshot.left_out) == (True, (), ())
+
+
 @pytest.mark.parametrize("kind", sorted(INPUT_KINDS.keys() - FIRST_KINDS))
 def test_a_later_kind_is_required_only_of_a_dump_whose_release_knew_it(kind, tmp_path):
     others = sorted(INPUT_KINDS.keys() - {kind})

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sized
 import msgspec
 
 from unmoor.engine.node_prices import find_overlays
-from unmoor.model import names
+from unmoor.model import device_resources, names
 from unmoor.model.cloudprovider import capacity_reservations, node_model
 from unmoor.model.cloudprovider.overlays import apply_overlays
 from unmoor.model.cloudprovider.types import InstanceType
@@ -30,6 +30,7 @@ from unmoor.model.karpenter.node_class import NodeClass, find_unsupported_fields
 from unmoor.model.karpenter.node_overlay import Overlay
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import CSI_NODES, NODE_CLAIMS, NODE_CLASSES, NODES, served_as
+from unmoor.model.resources import Resources
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
@@ -39,7 +40,7 @@ class ResolvedNodeClass(msgspec.Struct, frozen=True):
     """A node class with the subnets, security groups and images that it selects.
 
     If ``problem`` is set, the NodePool launches nothing. ``reserved`` counts the instances in each
-    capacity reservation.
+    capacity reservation. ``devices`` are what the pool's nodes publish, by instance type.
     """
 
     node_class: LaunchConfig
@@ -49,16 +50,25 @@ class ResolvedNodeClass(msgspec.Struct, frozen=True):
     remedy: str = ""
     overlays: tuple[Overlay, ...] = ()
     reserved: Mapping[str, int] = {}
+    devices: Mapping[str, Resources] = {}
 
     def resolve(self, types: Iterable[InstanceType]) -> tuple[InstanceType, ...]:
         """Return the cloud's types, adjusted for this node class and the pool's NodeOverlays."""
         resolved = node_model.resolve_types(
             tuple(types), self.node_class, self.selection, self.settings
         )
+        if self.devices:
+            resolved = tuple(map(self._with_devices, resolved))
         sizes = self.node_class.imported.reservations
         return capacity_reservations.limit(
             apply_overlays(resolved, self.overlays), sizes, self.reserved
         )
+
+    def _with_devices(self, it: InstanceType) -> InstanceType:
+        if it.name not in self.devices:
+            return it
+        allocatable = {**device_resources.without_devices(it.allocatable), **self.devices[it.name]}
+        return msgspec.structs.replace(it, allocatable=allocatable)
 
     def explain_unusable(self, resolved: Sized, listed: Sized) -> tuple[str, str] | None:
         """Return a problem and its remedy if the node class can launch none of the ``listed``
@@ -162,8 +172,9 @@ def for_node_pool(view: View, node_pool: NodePool) -> ResolvedNodeClass:
         problem = problem and f"{subject}: {problem}"
     overlays = find_overlays(view, node_pool)
     used = count_reserved(view) if any(converted.imported.reservations.values()) else {}
+    devices = view.pool_devices.get(node_pool.name, {})
     return ResolvedNodeClass(
-        converted, view.settings.aws, selection, problem, remedy, overlays, used
+        converted, view.settings.aws, selection, problem, remedy, overlays, used, devices
     )
 
 

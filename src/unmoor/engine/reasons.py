@@ -41,7 +41,7 @@ class Constraint(StrEnum):
     DISK = "disk", "node(s) had no available disk"
     """Another pod on the node uses the same inline disk."""
     DEVICE = "device"
-    """The pod has a ResourceClaim, which is not simulated."""
+    """The pod has a resource claim of a kind that is not simulated."""
     SPREAD = "topology spread", "node(s) didn't match pod topology spread constraints"
     POD_AFFINITY = "pod affinity", "node(s) didn't match pod affinity rules"
     POD_ANTI_AFFINITY = "pod anti-affinity", "node(s) didn't match pod anti-affinity rules"

@@ -14,7 +14,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 import msgspec
 
 from unmoor.model import capacity_buffer, cluster, disruption
-from unmoor.model.core import network, node, pdb, pod, storage, workload
+from unmoor.model.core import devices, network, node, pdb, pod, storage, workload
 from unmoor.model.core.meta import JSON, Object, Ref
 from unmoor.model.karpenter import machine, node_template, provisioner, v1alpha1, v1alpha5
 from unmoor.model.karpenter.api import KarpenterApi
@@ -100,6 +100,24 @@ CSI_NODES = Resource("CSINode", "csinodes", "storage.k8s.io", "v1", False, stora
 ATTACHMENTS = Resource(
     "VolumeAttachment", "volumeattachments", "storage.k8s.io", "v1", False, storage.VolumeAttachment
 )
+_DRA_GROUP = "resource.k8s.io"
+RESOURCE_SLICES = Resource(
+    "ResourceSlice", "resourceslices", _DRA_GROUP, "v1", False, devices.ResourceSlice
+)
+DEVICE_CLASSES = Resource(
+    "DeviceClass", "deviceclasses", _DRA_GROUP, "v1", False, devices.DeviceClass
+)
+RESOURCE_CLAIMS = Resource(
+    "ResourceClaim", "resourceclaims", _DRA_GROUP, "v1", True, devices.ResourceClaim
+)
+CLAIM_TEMPLATES = Resource(
+    "ResourceClaimTemplate",
+    "resourceclaimtemplates",
+    _DRA_GROUP,
+    "v1",
+    True,
+    devices.ResourceClaimTemplate,
+)
 LEASES = Resource("Lease", "leases", "coordination.k8s.io", "v1", True, cluster.Lease)
 PROVISIONERS = Resource(
     "Provisioner", "provisioners", KARPENTER_GROUP, "v1alpha5", False, provisioner.Provisioner
@@ -137,7 +155,18 @@ KINDS: dict[str, Resource[Any]] = {
 }
 """Every kind that unmoor reads or writes, by its name."""
 
-OPTIONAL_RESOURCES: tuple[Resource[Any], ...] = (NODE_OVERLAYS, CAPACITY_BUFFERS, POD_TEMPLATES)
+DEVICE_RESOURCES: tuple[Resource[Any], ...] = (
+    DEVICE_CLASSES,
+    CLAIM_TEMPLATES,
+    RESOURCE_SLICES,
+    RESOURCE_CLAIMS,
+)
+OPTIONAL_RESOURCES: tuple[Resource[Any], ...] = (
+    NODE_OVERLAYS,
+    CAPACITY_BUFFERS,
+    POD_TEMPLATES,
+    *DEVICE_RESOURCES,
+)
 OPTIONAL_KINDS = frozenset(resource.kind for resource in OPTIONAL_RESOURCES)
 """The kinds that a cluster need not serve. One that is not served has no objects."""
 SURGE_RESOURCES: tuple[Resource[Any], ...] = (DEPLOYMENTS, SERVICES, NETWORK_POLICIES)

@@ -16,7 +16,7 @@ class KnownDifference(StrEnum):
     NO_ZONE = "a volume with a zone label is unreachable from a node without one"
     NAMED_NODE = "a volume that selects a node by name is reachable only from that node"
     OVERCOMMITTED = "an overcommitted node accepts no pod, whatever its requests"
-    DEVICES = "resource claims are not simulated, so no node is nominated for such a pod"
+    DEVICES = "a claim that is not from a template is not simulated, so its pod fits no node"
     NOMINATED = "a pod avoids a nominated pod that repels it, or that its spread would count"
     DAEMONS = "capacity is reserved for DaemonSet pods that are not bound yet"
 

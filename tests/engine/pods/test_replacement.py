@@ -236,7 +236,7 @@ def plan_move(template, running=None, **options):
     ("template", "cause"),
     [
         ({"schedulingGates": [{"name": "queue"}]}, "template has this gate"),
-        ({"resourceClaims": [{"name": "gpu"}]}, "resourceClaims are not simulated"),
+        ({"resourceClaims": [{"name": "gpu"}]}, "its devices are unknown"),
     ],
 )
 def test_template_that_cannot_be_simulated_keeps_the_node(template, cause):

@@ -193,9 +193,10 @@ def _find_blocker(view: View, pod: Pod) -> tuple[str, str] | None:
     if cause := replacement.describe_pinned_node(view, pod):
         return cause, "select the node by a label that its replacement has too"
     predicted = replacement.predict_replacement(view, pod)
-    if predicted.spec.resource_claims:
-        cause = "its pods have spec.resourceClaims, which are not simulated"
-        return cause, f"request the devices as an extended resource, or {other_pool}"
+    for claim in predicted.spec.resource_claims:
+        if claim.problem:
+            cause, _, remedy = claim.problem.partition("; ")
+            return f"spec.resourceClaims {claim.name}: {cause}", f"{remedy}, or {other_pool}"
     if predicted.spec.scheduling_gates:
         return "its template has spec.schedulingGates, which are not simulated", other_pool
     for need in volumes.get_volume_requirements(predicted, view):

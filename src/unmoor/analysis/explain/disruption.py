@@ -12,6 +12,7 @@ from unmoor.analysis import history
 from unmoor.analysis.explain import eviction
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.lifecycle.disruption import orchestration
+from unmoor.model import device_resources
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import format_cost, format_names, join_limited
@@ -110,8 +111,9 @@ def _phase_gates(view: View, moment: Moment, command: Disruption) -> Iterator[Ga
 
 def _get_phase_deadline(view: View, command: Disruption) -> datetime | None:
     timing, since = view.settings.timing, command.status.phase_since
+    delay_s = device_resources.get_publish_delay_s(r.requests for r in command.replacements)
     limit_s = {
-        DisruptionPhase.LAUNCHING: timing.replacement_timeout_s,
+        DisruptionPhase.LAUNCHING: timing.replacement_timeout_s + delay_s,
         DisruptionPhase.WORKLOAD_RECOVERY: timing.workload_recovery_timeout_s,
     }.get(command.phase)
     return None if since is None or limit_s is None else add_seconds(since, limit_s)

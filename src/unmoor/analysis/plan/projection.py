@@ -84,7 +84,7 @@ TIME_BASED_CONDITIONS = (
 class Projection(View):
     """An editable view. ``moment`` is the simulated time."""
 
-    _alias_sources = frozenset()  # The aliases outlast the nodes that showed them.
+    _alias_sources = frozenset()  # Aliases and devices outlast the nodes that showed them.
 
     def __init__(self, view: View, moment: Moment) -> None:
         """Copy a view; objects are shared, as they are frozen."""
@@ -101,7 +101,7 @@ class Projection(View):
         self.launched: dict[str, Node] = {}
         """Every node launched so far, by name."""
         self._types = offerings.get_types_by_name(view)
-        self._aliases = view.label_aliases
+        self._aliases, self._devices = view.label_aliases, view.pool_devices
         self._names = {name for _, name in (*view.all(kinds.NODES), *view.all(kinds.NODE_CLAIMS))}
         self._name_counters = Counter[str]()
         self.created_node_claims: set[str] = set()

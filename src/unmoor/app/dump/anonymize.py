@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from unmoor.app.snapshot.conversion import adoption, node_groups
 from unmoor.app.snapshot.types import INPUT_KINDS, Inventory
-from unmoor.model import duration, names, requirement
+from unmoor.model import device_resources, duration, names, requirement
 from unmoor.model.capacity_buffer import ACTIVE_CAPACITY
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config import commitments
@@ -150,7 +150,7 @@ _VERBATIM_FIELD = re.compile(
 )
 _ENUM_FIELD = re.compile(
     r"kind|type|status|state|phase|reason|operator|effect|protocol|\w+Policy|whenUnsatisfiable|method|"
-    r"accessModes|volumeBindingMode|action|result|amiFamily|volumeType|containerRuntime"
+    r"allocationMode|accessModes|volumeBindingMode|action|result|amiFamily|volumeType|containerRuntime"
 )
 _STANDARD_CONDITION = re.compile(
     r"(Containers)?Ready|Initialized|Pod(Scheduled|ResizePending|ResizeInProgress)|"
@@ -265,6 +265,10 @@ class Anonymizer:
             },
             "annotations": self._annotations,
             "data": self._settings,
+            "attributes": lambda attributes: {
+                self.anonymize_name(name): self._value("", value)
+                for name, value in device_resources.get_model_attributes(attributes).items()
+            },
             "resources": lambda amounts: {k: v for k, v in amounts.items() if k != "claims"},
         }
         self._string_rules: dict[str, Callable[[str], str]] = {
@@ -272,6 +276,9 @@ class Anonymizer:
             **dict.fromkeys(("topologyKey", "matchLabelKeys", "mismatchLabelKeys"), self._key),
             **dict.fromkeys(("id", "image", "subnet", "securityGroups"), self._aws_id),
             **dict.fromkeys(("finalizers", "topologyKeys"), self._key),
+            "expression": lambda text: (
+                "uuid" if device_resources.find_identifying(text) else "true"
+            ),
             "hostIP": self._pseudonyms.address,
             "providerID": self._provider_id,
             "volumesInUse": lambda text: anonymize_volume_in_use(text, self.anonymize_name),
@@ -316,10 +323,12 @@ class Anonymizer:
         return result
 
     def _value(self, field: str, value: Any) -> Any:
-        if not isinstance(value, str | list | dict) or _is_verbatim(field):
+        # The requests of a resource claim are a list with names, unlike those of a container.
+        is_verbatim = _is_verbatim(field) and not (field == "requests" and isinstance(value, list))
+        if not isinstance(value, str | list | dict) or is_verbatim:
             return value
         if isinstance(value, list):
-            return [self._value(field, item) for item in value]
+            return [self._value("" if field == "requests" else field, item) for item in value]
         if isinstance(value, str):
             is_enum = value.isalnum() and _ENUM_FIELD.fullmatch(field)
             if is_enum or value in _KEPT_VALUES.get(field, ()):

@@ -59,6 +59,7 @@ _REPLAY_FIELDS: dict[str, dict[str, Any]] = {
         "volumeClaimTemplates": PersistentVolumeClaim,
         **dict.fromkeys(("serviceName", "podManagementPolicy", "minReadySeconds"), Any),
     },
+    "AllocatedDevice": {"request": Any},
     "JobSpec": {"selector": Any, "suspend": Any},
     "ClaimSpec": {"resources": Any},
     "PersistentVolumeClaim": {"status": {"phase": None}},

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from unmoor.app.snapshot.types import INPUT_KINDS, Inventory, MissingKind
 from unmoor.model import kinds, names, resources
 from unmoor.model.core.pod import Pod
-from unmoor.model.kinds import NODE_POOLS
+from unmoor.model.kinds import DEVICE_RESOURCES, NODE_POOLS
 from unmoor.model.quantity import QuantityError
 
 REQUIRED_KINDS = {
@@ -44,9 +44,14 @@ OPTIONAL_KINDS = {
     "EC2NodeClass": "the kubelet settings, disks, images and zones of new nodes",
     "NodeOverlay": "adjusted prices and extended resources",
     "CapacityBuffer": "the spare room that must be kept",
+    "ResourceClaim": "which devices pods hold, so pods with claims keep their nodes",
+    "ResourceClaimTemplate": "which devices pods ask for, so pods with claims keep their nodes",
+    "ResourceSlice": "the devices of nodes, so pods with claims keep their nodes",
+    "DeviceClass": "how devices are selected, so pods with claims keep their nodes",
     "Lease": "node heartbeats",
     "PriorityClass": "the priority of pods that are not created yet",
 }
+_DEVICE_KINDS = tuple(resource.kind for resource in DEVICE_RESOURCES)
 _READY_COUNT_FIELDS = {
     "DaemonSet": "number_ready",
     "ReplicaSet": "ready_replicas",
@@ -62,6 +67,8 @@ def find_missing_kinds(inventory: Inventory) -> tuple[MissingKind, ...]:
         for kind in set(_expected_kinds(inventory)) - inventory.listed
         if kind in inventory.known_kinds
     } | inventory.list_errors
+    if not any(pod.spec.resource_claims for pod in inventory.objects["Pod"].values()):
+        reasons = {kind: reason for kind, reason in reasons.items() if kind not in _DEVICE_KINDS}
     return tuple(
         MissingKind(kind, reasons[kind], needed_for, is_safe=kind not in REQUIRED_KINDS)
         for kind, needed_for in (REQUIRED_KINDS | OPTIONAL_KINDS).items()
@@ -82,6 +89,8 @@ def _expected_kinds(inventory: Inventory) -> Iterator[str]:
             yield owner.qualified_kind
         if any(volume.persistent_volume_claim or volume.ephemeral for volume in pod.spec.volumes):
             yield from ("PersistentVolumeClaim", "PersistentVolume", "StorageClass", "CSINode")
+        if pod.spec.resource_claims:
+            yield from _DEVICE_KINDS
         if _selects_namespaces(pod):
             yield "Namespace"
 

@@ -14,6 +14,7 @@ from unmoor.model.core.meta import JSON, Object, without_nulls
 from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339
+from unmoor.model.state.device_claims import unresolve
 
 
 def choose_api(snapshot: ClusterSnapshot) -> KarpenterApi:
@@ -38,7 +39,7 @@ def export_objects(snapshot: ClusterSnapshot) -> ManifestList:
     for resource, obj in stored:
         if resource is kinds.NODE_TEMPLATES and obj.api is KarpenterApi.V1:
             continue  # No NodePool uses an EC2NodeClass.
-        body = _export_object(snapshot, resource, obj)
+        body = _export_object(snapshot, resource, unresolve(obj))
         meta = body["metadata"]
         meta.setdefault("creationTimestamp", rfc3339(snapshot.moment.wall))
         if resource not in (kinds.PODS, kinds.REPLICA_SETS) and "ownerReferences" in meta:

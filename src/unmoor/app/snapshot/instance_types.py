@@ -24,7 +24,7 @@ from unmoor.app.snapshot.capacity_reservations import ReservationTracker
 from unmoor.cloud.catalog import instance_types
 from unmoor.engine.snapshot.state_node import effective_capacity
 from unmoor.inputs.files import InputError
-from unmoor.model import names, resources
+from unmoor.model import device_resources, names, resources
 from unmoor.model.cloudprovider.price_file import (
     MAX_PRICE_USD_PER_H,
     MIN_PRICE_USD_PER_H,
@@ -363,7 +363,9 @@ def min_allocatable(instance_type: InstanceType, nodes: Sequence[Node]) -> dict[
     ready: list[dict[str, int]] = []
     for node in nodes:
         try:
-            amounts = resources.parse_resources(node.status.allocatable)
+            amounts = resources.parse_resources(
+                device_resources.without_devices(node.status.allocatable)
+            )
         except QuantityError:
             continue
         minimum |= {name: min(v, minimum.get(name, v)) for name, v in amounts.items() if v > 0}

@@ -325,6 +325,9 @@ def _build_store(
         parsed, OperatorIdentity(cluster, scheme, namespace=namespace, settings_name=name, api=api)
     )
     stored = kinds.for_api(api)
+    if objects["Provisioner"] and api is KarpenterApi.V1ALPHA5:
+        # A controller on v1alpha5 does not watch devices, so its plan must not count them.
+        stored = {kind: r for kind, r in stored.items() if r not in kinds.DEVICE_RESOURCES}
     for kind, resource in stored.items():
         for obj in inventory.sorted(resource) if kind in objects else ():
             store.put(resource, obj)

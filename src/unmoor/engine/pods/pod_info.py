@@ -429,11 +429,8 @@ def _check_pinned_node(pod: Pod, view: View) -> Iterator[FilterFailure]:
 
 def _check_resource_claims(pod: Pod) -> Iterator[FilterFailure]:
     for claim in pod.spec.resource_claims:
-        message = (
-            "spec.resourceClaims are not simulated, so no node can be nominated; request the "
-            "devices as an extended resource"
-        )
-        yield FilterFailure(Constraint.DEVICE, claim.name, message)
+        if claim.problem:
+            yield FilterFailure(Constraint.DEVICE, claim.name, claim.problem)
 
 
 def _check_term_counts(

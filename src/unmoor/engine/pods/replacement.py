@@ -97,7 +97,9 @@ def predict_replacement(view: View, pod: Pod) -> Pod:
             _get_term_identity,
         ),
         volumes=_add_missing(spec.volumes, template.volumes, _get_name),
-        resource_claims=_add_missing(spec.resource_claims, template.resource_claims, _get_name),
+        resource_claims=_add_missing(
+            spec.resource_claims, template.resource_claims, attrgetter("identity")
+        ),
         scheduling_gates=_add_missing(spec.scheduling_gates, template.scheduling_gates, _get_name),
         scheduler_name=_merge_scheduler(spec, template),
         host_network=spec.host_network or template.host_network,

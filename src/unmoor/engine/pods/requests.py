@@ -80,14 +80,15 @@ _SIDECAR = "Always"
 
 
 def pod_requests(pod: Pod) -> dict[str, int]:
-    """Return max(init containers, sum of containers) + overhead, plus one pod slot.
+    """Return max(init containers, sum of containers) + overhead, its devices and one pod slot.
 
     A sidecar runs alongside everything that starts after it. Pod-level resources (cpu, memory, huge
     pages) replace the containers' requests. Raises QuantityError for an unparsable or negative
     quantity.
     """
     spec = pod.spec
-    if not (spec.init_containers or spec.overhead) and spec.resources is None:  # The common case.
+    has_extras = spec.init_containers or spec.overhead or spec.resource_claims
+    if not has_extras and spec.resources is None:  # The common case.
         return resources.total((*map(_container_requests, spec.containers), {resources.PODS: 1}))
     requests = _sum_containers(pod, _container_requests)
     return _with_overhead(pod, requests | _pod_level_requests(pod.spec.resources, requests))
@@ -192,7 +193,9 @@ def _sum_containers(
 
 
 def _with_overhead(pod: Pod, requests: Resources) -> dict[str, int]:
-    return resources.add(requests, _parse_amounts(pod.spec.overhead), {resources.PODS: 1})
+    """Add what the pod needs beside its containers: overhead, devices and a pod slot."""
+    devices = (dict(claim.devices) for claim in pod.spec.resource_claims)
+    return resources.add(requests, _parse_amounts(pod.spec.overhead), *devices, {resources.PODS: 1})
 
 
 def _pod_level_requests(
@@ -240,7 +243,7 @@ class RequestsCache:
     def __init__(self) -> None:
         self.names: set[str] = set()
         """Every resource name seen so far."""
-        self._cache: dict[tuple[int, int, int, int], tuple[PodSpec, Resources]] = {}
+        self._cache: dict[tuple[int, ...], tuple[PodSpec, Resources]] = {}
 
     @property
     def count(self) -> int:
@@ -254,6 +257,7 @@ class RequestsCache:
             id(spec.init_containers),
             id(spec.resources),
             id(spec.overhead),
+            id(spec.resource_claims),
         )
         cached = self._cache.get(identity)
         if cached is None:

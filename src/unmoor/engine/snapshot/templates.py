@@ -137,8 +137,8 @@ class TemplateBuilder:
             self._volume_limits[name] = limits[name] if limits.get(name) == current else current
 
     def complete_starting(self, view: View, nodes: tuple[StateNode, ...]) -> tuple[StateNode, ...]:
-        """Update uninitialized nodes with the labels, DaemonSet reservations and volume limits they
-        will have.
+        """Update uninitialized nodes with the labels, DaemonSet reservations, volume limits and
+        devices that they will have.
 
         Such nodes are at the end of ``nodes``.
         """
@@ -151,9 +151,17 @@ class TemplateBuilder:
                 labels = pool.overhead.agent_labels.for_node(it) | it.labels | labels
                 limits = limits or self._volume_limits[node.node_pool].for_type(it)
             own = add_aliases(node.labels, view.label_aliases) | node.labels
-            inputs, cached = (node, labels, own, limits, self._daemons), before.get(node.name)
+            devices = view.pool_devices.get(node.node_pool, {}).get(
+                own.get(names.INSTANCE_TYPE, "")
+            )
+            inputs = (node, labels, own, limits, devices, self._daemons)
+            cached = before.get(node.name)
             if cached is None or cached[0] != inputs:
                 final = msgspec.structs.replace(node, labels=own, volume_limits=limits)
+                if devices and node.allocatable:
+                    final = msgspec.structs.replace(
+                        final, allocatable={**devices, **node.allocatable}
+                    )
                 final = with_final_labels(final, self._daemons, labels)
                 cached = (inputs, node if final == node else final)
             self._starting[node.name], starting[index] = cached, cached[1]

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from unmoor.engine import node_classes
 from unmoor.engine.results import NewNodeClaim
-from unmoor.model import names, resources
+from unmoor.model import device_resources, names, resources
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Resources
@@ -25,7 +25,7 @@ def cap_requests(view: View, pool: NodePool, planned: NewNodeClaim) -> Resources
     figures = _get_provider_figures(view, pool, planned.instance_types)
     capped = {
         name: min(amount, *(figures.get(kind, {}).get(name, 0) for kind in planned.instance_types))
-        for name, amount in planned.requests.items()
+        for name, amount in device_resources.without_devices(planned.requests).items()
     }
     return {name: amount for name, amount in capped.items() if amount > 0}
 

@@ -235,6 +235,7 @@ def _build_create(
     )
     hashes = {key: pool.metadata.annotations[key] for key in names.KARPENTER_POOL_HASHES}
     annotations = template.metadata.annotations | hashes | purpose.annotations
+    annotations |= node_claim_template.build_driver_annotation(planned)
     effect = node_claim_template.create(view, pool, planned, planned.name, types, purpose)
     # Karpenter adds the finalizer. Without managed-by, no standalone unmoor takes the claim.
     metadata = {key: effect.body["metadata"][key] for key in ("name", "ownerReferences")}

@@ -32,6 +32,7 @@ from unmoor.lifecycle.disruption.replacements import (
 )
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.lifecycle.step import Step
+from unmoor.model import device_resources
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriority
 from unmoor.model.karpenter.node_claim import NodeClaim
@@ -277,8 +278,8 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
     if not remaining:
         # A user deleted all nodes; their pods still need the replacements.
         return Transitioning(DisruptionPhase.DELETING)
-    limit_s = view.settings.timing.replacement_timeout_s
-    has_timed_out = _has_timed_out(view, memory, moment)
+    limit_s = _get_timeout_s(view, command)
+    has_timed_out = _has_timed_out(view, command, memory, moment)
     results = [revalidate_node(view, command, node, moment) for node in remaining]
     blocked = _blocking_verdicts(results) or validation.find_deadlocked_nodes(
         view, command, _candidates(results)
@@ -371,11 +372,16 @@ def _validate(
 def _should_wait_for_cloud(view: View, command: Disruption, memory: Memory, moment: Moment) -> bool:
     """A transient cloud error does not cancel a command that has launched replacements."""
     has_launched = command.phase is DisruptionPhase.LAUNCHING
-    return has_launched and not _has_timed_out(view, memory, moment)
+    return has_launched and not _has_timed_out(view, command, memory, moment)
 
 
-def _has_timed_out(view: View, memory: Memory, moment: Moment) -> bool:
-    return moment.mono - memory.phase_started_at >= view.settings.timing.replacement_timeout_s
+def _has_timed_out(view: View, command: Disruption, memory: Memory, moment: Moment) -> bool:
+    return moment.mono - memory.phase_started_at >= _get_timeout_s(view, command)
+
+
+def _get_timeout_s(view: View, command: Disruption) -> float:
+    delay_s = device_resources.get_publish_delay_s(r.requests for r in command.replacements)
+    return view.settings.timing.replacement_timeout_s + delay_s
 
 
 def memory_for_phase(command: Disruption, memory: Memory, moment: Moment) -> Memory:

@@ -23,7 +23,7 @@ from unmoor.lifecycle.provisioning import create_backoff, exclusions
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
 from unmoor.lifecycle.step import Step, join, report_step
-from unmoor.model import names, resources
+from unmoor.model import device_resources, names, resources
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
@@ -277,7 +277,9 @@ def _list_missing(view: View, node_claim: NodeClaim, node: Node) -> Iterator[str
         return  # Validation then judges the node as it is.
     for name, amount in planned.requests.items():
         is_short = amount > max(requested.get(name, 0), reported.get(name, 0))
-        if is_short and resources.is_added_by_node(name):
+        if device_resources.is_device(name) and amount > reported.get(name, 0):
+            yield f"a complete ResourceSlice pool with {amount} of {name}"
+        elif is_short and resources.is_added_by_node(name):
             yield f"{spec.requests[name]} of {name}"
     labels = node.metadata.labels
     expected = add_aliases(labels, view.label_aliases).keys() - labels.keys()

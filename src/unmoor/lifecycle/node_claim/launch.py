@@ -30,7 +30,7 @@ from unmoor.lifecycle.effects import (
     publish,
 )
 from unmoor.lifecycle.step import Step, report_step
-from unmoor.model import names, resources
+from unmoor.model import device_resources, names, resources
 from unmoor.model.cloudprovider.types import CloudInstance, LaunchRequest, OfferingName
 from unmoor.model.core import taint
 from unmoor.model.formatting import UNKNOWN, format_usd
@@ -227,7 +227,10 @@ def _launch(
     avoid: tuple[OfferingName, ...],
 ) -> Step[int]:
     try:
-        requests = resources.parse_resources(node_claim.spec.resources.requests)
+        # The cloud knows nothing of the devices that a driver will publish.
+        requests = resources.parse_resources(
+            device_resources.without_devices(node_claim.spec.resources.requests)
+        )
     except QuantityError as error:
         return _invalid(node_claim, "spec.resources.requests", str(error))
     for req in node_claim.spec.requirements:

@@ -25,7 +25,7 @@ from unmoor.lifecycle.effects import (
     set_owners,
 )
 from unmoor.lifecycle.step import Step
-from unmoor.model import names, resources
+from unmoor.model import device_resources, names, resources
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Condition, OwnerReference
 from unmoor.model.core.node import Node
@@ -274,6 +274,6 @@ def _unregistered_resource(node_claim: NodeClaim, node: Node) -> PendingReason |
         if is_requested and not is_reported:
             return "ResourceNotRegistered", (
                 f"node {node.name} does not report the requested resource {name}; check its device "
-                "plugin"
+                "plugin" + (" or DRA driver" if device_resources.is_device(name) else "")
             )
     return None

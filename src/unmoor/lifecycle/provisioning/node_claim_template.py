@@ -15,7 +15,7 @@ import msgspec
 from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.nodes import pick_label_value
 from unmoor.lifecycle.effects import Create, MetricSample, owner_reference
-from unmoor.model import names, resources
+from unmoor.model import device_resources, names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON, Key
 from unmoor.model.formatting import format_names, format_usd_per_h, pluralize
@@ -168,8 +168,15 @@ def _annotations(view: View, node_pool: NodePool, planned: NewNodeClaim) -> dict
         names.CREATED_FOR: ",".join("/".join(pod) for pod in planned.pods[:MAX_ANNOTATED_PODS]),
         names.MANAGED_BY: view.identity.cluster,
         **build_hash_annotations(view, node_pool),
+        **build_driver_annotation(planned),
     }
     return {**node_pool.spec.template.metadata.annotations, **generated}
+
+
+def build_driver_annotation(planned: NewNodeClaim) -> dict[str, str]:
+    """Name the DRA drivers, for which Karpenter can then delay the node's initialization."""
+    drivers = device_resources.list_drivers(planned.requests)
+    return {names.REQUESTED_DRA_DRIVERS: ",".join(drivers)} if drivers else {}
 
 
 def _is_accepted(pool: NodePool, key: str) -> bool:

@@ -11,6 +11,7 @@ from unmoor.model.core.pod_spec import (
     Container,
     ContainerStatus,
     PodResourceClaim,
+    PodResourceClaimStatus,
     ResourceRequirements,
     SchedulingGate,
     TopologySpreadConstraint,
@@ -65,6 +66,7 @@ class PodStatus(Struct):
     init_container_statuses: tuple[ContainerStatus, ...] = ()
     resources: ResourceRequirements | None = None
     allocated_resources: dict[str, str | int | float] = {}
+    resource_claim_statuses: tuple[PodResourceClaimStatus, ...] = ()
 
 
 class Pod(Object):

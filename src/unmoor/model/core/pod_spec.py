@@ -224,7 +224,44 @@ class PodResourceClaim(Struct):
     """API reference: v1.PodResourceClaim (dynamic resource allocation)."""
 
     name: str = ""
-    resource_claim_name: str | None = None
+    resource_claim_name: str = ""
+    resource_claim_template_name: str = ""
+
+    @property
+    def devices(self) -> tuple[tuple[str, int], ...]:
+        """The number of devices that the claim takes, by resource name."""
+        return ()
+
+    @property
+    def problem(self) -> str:
+        """Why the claim is not simulated, or ""."""
+        return "only the pod's template has this claim, so its devices are unknown; restart the pod"
+
+    @property
+    def identity(self) -> tuple[str, str, str]:
+        return (self.name, self.resource_claim_name, self.resource_claim_template_name)
+
+
+class ResolvedClaim(PodResourceClaim):
+    """A claim of a pod in the store, which has looked up its devices."""
+
+    counts: tuple[tuple[str, int], ...] = ()
+    cause: str = ""
+
+    @property
+    def devices(self) -> tuple[tuple[str, int], ...]:
+        return self.counts
+
+    @property
+    def problem(self) -> str:
+        return self.cause
+
+
+class PodResourceClaimStatus(Struct):
+    """API reference: v1.PodResourceClaimStatus."""
+
+    name: str = ""
+    resource_claim_name: str = ""
 
 
 KUBELET_PLUGINS = "/kubelet/plugins/"

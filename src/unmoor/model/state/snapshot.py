@@ -19,6 +19,7 @@ import msgspec
 from unmoor.model.cloudprovider.interruption import instance_id
 from unmoor.model.cloudprovider.types import CloudInstance
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE, Settings
+from unmoor.model.core.devices import ResourceClaim, ResourceSlice
 from unmoor.model.core.label_selector import check_selector
 from unmoor.model.core.meta import Key, Object, Ref
 from unmoor.model.core.network import NetworkPolicy, Service
@@ -27,6 +28,7 @@ from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import PersistentVolumeClaim, VolumeAttachment
 from unmoor.model.core.workload import ReplicaSet
+from unmoor.model.device_resources import PoolDevices, learn_devices
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.api import KarpenterApi, PoolTerms
 from unmoor.model.karpenter.node_claim import NodeClaim
@@ -167,6 +169,9 @@ INDEXES: tuple[Index, ...] = (
     Index("policies_by_template_hash", "NetworkPolicy", _index_template_hash),
     Index("claims_by_volume", "PersistentVolumeClaim", lambda c: _non_empty(c.spec.volume_name)),
     Index("attachments_by_node", "VolumeAttachment", lambda a: _non_empty(a.spec.node_name)),
+    Index("slices_by_node", "ResourceSlice", lambda s: _non_empty(s.spec.node_name)),
+    Index("slices_by_pool", "ResourceSlice", lambda s: [s.pool_id]),
+    Index("claims_by_pool", "ResourceClaim", lambda c: [d.pool_id for d in c.allocated]),
 )
 _INDEXES_BY_KIND: dict[str, tuple[Index, ...]] = {
     kind: tuple(index for index in INDEXES if index.kind == stored_kind(kind)) for kind in KINDS
@@ -190,7 +195,7 @@ class View:
     """
 
     _alias_sources = frozenset((NODES.kind, CSI_NODES.kind, NODE_POOLS.kind))
-    """A change to one of these kinds invalidates ``label_aliases``."""
+    """A change to one of these kinds invalidates ``label_aliases`` and ``pool_devices``."""
 
     def __init__(
         self, settings: Settings = Settings(), identity: OperatorIdentity = OperatorIdentity()
@@ -207,6 +212,7 @@ class View:
         self._caches: dict[tuple[str, Key], dict[object, Any]] = {}
         self._renewals: dict[Key, float] = {}
         self._aliases: LabelAliases | None = None
+        self._devices: PoolDevices | None = None
 
     @classmethod
     def from_objects(
@@ -366,6 +372,24 @@ class View:
         """The PVCs whose ``spec.volumeName`` is this volume. At most one of them is bound to it."""
         return self._lookup("claims_by_volume", "PersistentVolumeClaim", volume)
 
+    def slices_on(self, node_name: str) -> tuple[ResourceSlice, ...]:
+        return self._lookup("slices_by_node", "ResourceSlice", node_name)
+
+    def slices_in_pool(self, pool: tuple[str, str]) -> tuple[ResourceSlice, ...]:
+        """The ResourceSlices of a device pool, which is named by its driver and its own name."""
+        return self._lookup("slices_by_pool", "ResourceSlice", pool)
+
+    def claims_in_pool(self, pool: tuple[str, str]) -> tuple[ResourceClaim, ...]:
+        return self._lookup("claims_by_pool", "ResourceClaim", pool)
+
+    @property
+    def pool_devices(self) -> PoolDevices:
+        """The devices that a new node is expected to publish, by NodePool and instance type."""
+        if self._devices is None:
+            has_slices = bool(self._objects["ResourceSlice"])
+            self._devices = learn_devices(self.all(NODES).values()) if has_slices else {}
+        return self._devices
+
     @property
     def label_aliases(self) -> LabelAliases:
         """The labels that follow from others on this cluster's nodes, such as a driver's zone."""
@@ -424,6 +448,7 @@ class View:
         frozen: View = View.__new__(View)
         frozen.settings, frozen.identity = self.settings, self.identity
         frozen.version, frozen._caches, frozen._aliases = self.version, {}, self._aliases
+        frozen._devices = self._devices
         frozen._objects = {kind: _as_snapshot(objects) for kind, objects in self._objects.items()}
         frozen._indexes = {name: _as_snapshot(entries) for name, entries in self._indexes.items()}
         copied = {kind: dict(items) for kind, items in self._observations.items()}
@@ -492,7 +517,7 @@ class View:
 
     def _reindex(self, kind: str, key: Key, old: Any | None, new: Any | None) -> None:
         if kind in self._alias_sources:
-            self._aliases = None
+            self._aliases = self._devices = None
         if self._caches:
             self._caches.pop((stored_kind(kind), key), None)
         for index in _INDEXES_BY_KIND[kind]:

@@ -24,10 +24,11 @@ from unmoor.model.karpenter.ignored_fields import (
     with_unknown_fields,
 )
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import KINDS, NODE_POOLS, PODS, Resource, stored_kind, to_core
+from unmoor.model.kinds import KIND_BY_TYPE, KINDS, NODE_POOLS, PODS, Resource, stored_kind, to_core
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import DecodeFailure, OperatorIdentity, View, by_kind
 from unmoor.runtime.cache.decode_errors import to_undecodable
+from unmoor.runtime.cache.device_tracker import DeviceTracker
 from unmoor.runtime.ports import ListPage, Undecodable
 
 MAX_OBSERVATIONS = 20_000
@@ -59,6 +60,7 @@ class Store(View):
         super().__init__(settings, identity)
         self.prepare_pool: Callable[[NodePool], NodePool] | None = None
         """If set, it converts each NodePool before it is stored, and must accept its own result."""
+        self._device_tracker = DeviceTracker(self)
         self._listeners: list[Listener] = []
         self._observation_listeners: list[Callable[[QueryKind, str], None]] = []
         self._tombstones: OrderedDict[str, float] = OrderedDict()
@@ -169,8 +171,16 @@ class Store(View):
             self._clear_undecodable(kind, key)
         if self.prepare_pool is not None and kind == NODE_POOLS.kind:
             obj = self.prepare_pool(obj)
+        obj = self._device_tracker.prepare(kind, obj)
         self._set(kind, key, old, obj)
         self._notify(kind, old, obj)
+        self._update_devices(kind, old, obj)
+
+    def _update_devices(self, kind: str, old: Any | None, new: Any | None) -> None:
+        for before, after in self._device_tracker.list_updates(kind, old, new):
+            dependent_kind = KIND_BY_TYPE[type(after)]
+            self._set(dependent_kind, after.key, before, after)
+            self._notify(dependent_kind, before, after)
 
     def prepare_pools(self) -> None:
         """Convert the stored NodePools again, after an input of ``prepare_pool`` has changed."""
@@ -345,6 +355,7 @@ class Store(View):
         self._clear_undecodable(kind, cached.key)
         self._drop(kind, cached.key)
         self._notify(kind, cached, None)
+        self._update_devices(kind, cached, None)
 
     def _add_tombstone(self, uid: str, version: float) -> None:
         """Ignore updates for this UID up to ``version``.

@@ -12,7 +12,10 @@ for Services and ReplicationControllers, image locality, and percentageOfNodesTo
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from typing import Any, ClassVar
+
+from msgspec.structs import replace
 
 from unmoor.engine.kube_scheduler.cache import Cache
 from unmoor.engine.kube_scheduler.schedule_one import (
@@ -25,6 +28,7 @@ from unmoor.lifecycle.effects import Publish
 from unmoor.model import names
 from unmoor.model.core.meta import JSON, find_condition
 from unmoor.model.core.node import Node
+from unmoor.model.core.node_selector import FIELD_NAME, NodeSelectorTerm
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import PersistentVolumeClaim
 from unmoor.model.kinds import (
@@ -40,12 +44,16 @@ from unmoor.model.kinds import (
     object_ref,
 )
 from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.requirement import IN, NodeSelectorRequirement
 from unmoor.runtime.ports import ApiError, PortError
 from unmoor.sim.controller import CONFLICT, NOT_FOUND, ControllerContext, Key, SimController
+from unmoor.sim.controllers import devices
 
 ACTIVE_QUEUE: Key = ("fresh pods",)
 UNSCHEDULABLE_QUEUE: Key = ("waiting pods",)
 """The two queue keys: one for new pods, and one for all pending pods."""
+DEVICE_QUEUE: Key = ("devices",)
+"""Once a pod with resource claims has been seen, devices are published under this key."""
 RETRY_S = 1.0
 """How long changes are batched before unschedulable pods are retried."""
 SCHEDULER_NAMES = frozenset(("", "default-scheduler"))
@@ -80,6 +88,7 @@ class SimScheduler(SimController):
         self._reserved: dict[str, tuple[str, PodInfo]] = {}
         """Capacity reserved for pods whose volumes are being provisioned."""
         self._cache = Cache(self.store)
+        self._devices = devices.SimDevices(ctx)
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         if kind == PODS.kind:
@@ -87,6 +96,8 @@ class SimScheduler(SimController):
                 if pod is not None and pod.nominated_to:
                     self._cache.invalidate(pod.nominated_to)
                     self._retry_unschedulable()
+            if old is None and new is not None and new.spec.resource_claims:
+                self.enqueue(DEVICE_QUEUE)
             self._on_pod_event(old, new)
         elif kind in {NODES.kind, CSI_NODES.kind}:
             obj = new or old
@@ -138,6 +149,10 @@ class SimScheduler(SimController):
             self._topology_dependent.add(pod.key)
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
+        if key == DEVICE_QUEUE:
+            await self._devices.publish()
+            self._retry_unschedulable()
+            return moment.after(devices.POLL_S)
         keys = self._active if key == ACTIVE_QUEUE else self._unschedulable | self._active
         queued = (self.store.get(PODS, name, namespace) for namespace, name in sorted(keys))
         pods = [pod for pod in queued if pod is not None and pod.uid not in self._assumed]
@@ -167,13 +182,19 @@ class SimScheduler(SimController):
     async def _schedule_pod(self, pod: Pod) -> FitError | None:
         """Bind the pod, or select a node for its claims first; return the failure, if any."""
         self._unreserve(pod)
+        allocations = await self._devices.find_allocations(pod) if pod.spec.resource_claims else {}
         self._cache.refresh([*self._assumed.values(), *self._reserved.values()])
         pod_info = build_required_pod_info(pod, self.store)
+        if allocations:
+            without_claims = replace(pod, spec=replace(pod.spec, resource_claims=()))
+            pod_info = _restrict(build_required_pod_info(without_claims, self.store), allocations)
         result = self.select_node(pod_info, self._cache)
         if isinstance(result, FitError):
             return result
         claims = self._unbound_claims(pod)
         if not claims:
+            if allocations:
+                await self._devices.reserve(pod, allocations[result])
             await self._bind(pod, pod_info, result)
             return None
         self._add_unschedulable(pod)
@@ -238,6 +259,17 @@ class SimScheduler(SimController):
             self.ctx.record_event(
                 Publish(regarding=ref, reason="FailedScheduling", message=message, is_warning=True)
             )
+
+
+def _restrict(info: PodInfo, nodes: Iterable[str]) -> PodInfo:
+    """Return the PodInfo of a pod that may run only on these nodes."""
+    named = [NodeSelectorRequirement(key=FIELD_NAME, operator=IN, values=(n,)) for n in nodes]
+    terms = tuple(
+        replace(term, match_fields=(*term.match_fields, requirement))
+        for term in info.required_terms or (NodeSelectorTerm(),)
+        for requirement in named
+    )
+    return replace(info, required_terms=terms)
 
 
 def _is_pending(pod: Pod) -> bool:

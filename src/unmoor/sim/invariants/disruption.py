@@ -19,6 +19,7 @@ from unmoor.sim.invariants import command_history, concurrency, surge
 from unmoor.sim.invariants.availability import LastReplicaInvariant, is_deadline_near
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.commitments import BillInvariant, get_commitments
+from unmoor.sim.invariants.devices import DeviceInvariant
 from unmoor.sim.invariants.ground_truth import (
     created_at,
     get_annotations,
@@ -560,4 +561,5 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         LastReplicaInvariant(history),
         RunningWorkInvariant(history),
         surge.SurgeInvariant(history),
+        DeviceInvariant(history),
     )

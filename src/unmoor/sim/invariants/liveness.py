@@ -290,13 +290,14 @@ def _pods_are_scheduled(truth: GroundTruth) -> Iterator[LivenessGap]:
     """No pod stays unschedulable. This is checked only if some NodePool has no limits.
 
     A pod whose node selector names a NodePool that a user has deleted is excused, because only that
-    pool could launch a node with the label. The pod counts again if the pool is recreated.
+    pool could launch a node with the label. The pod counts again if the pool is recreated. A pod
+    with resource claims is excused too, because nothing says which devices a new node will have.
     """
     pools = {name_of(pool): pool for pool in truth.all("NodePool") if not is_deleting(pool)}
     has_unlimited_node_pool = any(not pool["spec"].get("limits") for pool in pools.values())
     for pod in truth.all("Pod") if has_unlimited_node_pool else ():
         selected = names.get_pool_name(pod["spec"].get("nodeSelector") or {})
-        if selected and selected not in pools:
+        if (selected and selected not in pools) or pod["spec"].get("resourceClaims"):
             continue
         is_pending = not pod["spec"].get("nodeName") and not is_deleting(pod)
         if is_pending and is_workload(pod) and is_unschedulable(pod):

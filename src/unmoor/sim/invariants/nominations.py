@@ -401,7 +401,9 @@ def find_infeasible(
     target_by_pod = {key: target for target, keys in targets.items() for key in keys}
     bodies = (truth.get("Pod", name, namespace) for namespace, name in target_by_pod)
     pods = [
-        truth.typed(body) for body in bodies if body is not None and _still_needs_node(truth, body)
+        _without_claims(truth.typed(body))
+        for body in bodies
+        if body is not None and _still_needs_node(truth, body)
     ]
     if not pods:
         return
@@ -430,9 +432,16 @@ def find_infeasible(
         )
 
 
+def _without_claims(pod: Pod) -> Pod:
+    """The true state has no devices, which ``DeviceInvariant`` counts on its own."""
+    if not pod.spec.resource_claims:
+        return pod
+    return msgspec.structs.replace(pod, spec=msgspec.structs.replace(pod.spec, resource_claims=()))
+
+
 def _required_pod_info(truth: GroundTruth, pod: JSON) -> PodInfo:
     """Return the pod's constraints with all preferences relaxed."""
-    typed_pod: Pod = truth.typed(pod)
+    typed_pod = _without_claims(truth.typed(pod))
     return build_pod_info(typed_pod, View.from_objects(), max_relaxation(typed_pod))
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from unmoor.sim.invariants.methods import METHODS
-from unmoor.sim.swarm import interruptions, spread, stalls, surges, work
+from unmoor.sim.swarm import claims, interruptions, spread, stalls, surges, work
 from unmoor.sim.swarm.scenario import CONSISTENCY_FAULTS, FAULT_KINDS
 from unmoor.sim.swarm.shutdown.scenario import OUTAGES, OUTCOMES
 
@@ -35,6 +35,7 @@ def expected_points(*, shutdowns: bool = False) -> list[str]:
         spread.COVERAGE_POINT,
         work.COVERAGE_POINT,
         *surges.COVERAGE_POINTS,
+        claims.COVERAGE_POINT,
         "commands concurrent",
         "commands repack",
         "commands with a grace period",

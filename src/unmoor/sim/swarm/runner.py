@@ -33,7 +33,7 @@ from unmoor.sim.invariants.audit import AuditLog
 from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances, name_of, uid_of
 from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
 from unmoor.sim.node.kubelet import KubeletDelays
-from unmoor.sim.swarm import interruptions, spread, stalls, surges, versions, work
+from unmoor.sim.swarm import claims, interruptions, spread, stalls, surges, versions, work
 from unmoor.sim.swarm.chaos import ChaosRunner, Interceptor
 from unmoor.sim.swarm.provisioning_scenario import ShortageInjector
 from unmoor.sim.swarm.scenario import (
@@ -166,6 +166,8 @@ class SwarmRun:
         self._has_checked_spread = False
         has_work = self._may_stall and self._user.is_v1 and work.has_work(scenario.seed)
         self._work = work.WorkSubmitter(self._user, scenario.seed) if has_work else None
+        has_claims = self._may_stall and self._user.is_v1 and claims.has_claims(scenario.seed)
+        self._claims = claims.ClaimSubmitter(self._user, scenario.seed) if has_claims else None
         self._stalls: stalls.StallInjector | None = None
         if self._may_stall and stalls.has_stalls(scenario.seed):
             self._stalls = stalls.StallInjector(self._user, self._checker, scenario.seed)
@@ -200,6 +202,7 @@ class SwarmRun:
             **({"interruptions": self._interruptions.run(end_s)} if self._interruptions else {}),
             **({"stalls": self._stalls.run()} if self._stalls else {}),
             **({"work": self._work.run()} if self._work else {}),
+            **({"claims": self._claims.run()} if self._claims else {}),
         }
 
     async def _recover(self) -> None:
@@ -218,6 +221,7 @@ class SwarmRun:
         return {
             **self._chaos.fault_counts(),
             **({spread.COVERAGE_POINT: 1} if self._has_checked_spread else {}),
+            **({claims.COVERAGE_POINT: self._claims.submitted} if self._claims else {}),
             **({work.COVERAGE_POINT: self._work.submitted} if self._work else {}),
             **{f"interruptions {key}": count for key, count in counts if count},
             **{

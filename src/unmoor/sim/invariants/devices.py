@@ -1,0 +1,84 @@
+"""The invariant that voluntary disruption leaves no pod without its devices.
+
+It reads raw objects and shares no code with the policy that it checks. The swarm's devices are all
+of one model, so it only counts them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import inf
+
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.ground_truth import get_status, is_deleting, is_workload, uid_of
+
+
+class DeviceInvariant:
+    """A command evicts a pod with claims only if other nodes have published enough free devices.
+
+    It never evicts one whose claim has constraints. Pods that arrived, and slices that vanished,
+    too late for the command's validation are not held against it.
+    """
+
+    name = "claims-find-devices"
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._history, self._truth = history, history.truth
+        self._slices: dict[str, tuple[str, int, float]] = {}
+        """By UID: a slice's node, its number of devices, and when it was deleted."""
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        pod, history = entry.old, self._history
+        if pod is None or pod.get("kind") != "Pod" or not pod["spec"].get("resourceClaims"):
+            return
+        if is_deleting(pod) or not (entry.type == "DELETED" or is_deleting(entry.obj)):
+            return
+        if not is_workload(pod) or (found := history.voluntary_drain(pod, writer)) is None:
+            return
+        node, command = found
+        known_s = history.validated_at[uid_of(command)] - history.tolerances.staleness_s
+        if self._truth.bound_at.get(uid_of(pod), 0.0) >= known_s:
+            return
+        if any(claim["spec"]["devices"].get("constraints") for claim in self._list_claims(pod)):
+            yield "its resource claim has constraints, which are not simulated"
+        name = node["metadata"]["name"]
+        left_out = get_status(command).get("leftOut") or {}
+        leaving = {ref["name"] for ref in command["spec"]["nodes"] if ref["name"] not in left_out}
+        published: dict[str, int] = {}
+        for other, count, deleted_s in self._slices.values():
+            if other not in leaving and deleted_s >= known_s:
+                published[other] = published.get(other, 0) + count
+        free = sum(count - self._count_held(other, known_s) for other, count in published.items())
+        needed = self._count_devices(pod) + self._count_held(name, known_s, uid_of(pod))
+        if needed > free:
+            yield f"the pods of {name} need {needed} devices, but only {free} are free"
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        del writer
+        if entry.obj.get("kind") == "ResourceSlice":
+            spec = entry.obj["spec"]
+            deleted_s = self._truth.time_s() if entry.type == "DELETED" else inf
+            self._slices[uid_of(entry.obj)] = (spec["nodeName"], len(spec["devices"]), deleted_s)
+
+    def _count_held(self, node: str, known_s: float, ignored_uid: str = "") -> int:
+        """Count the devices of the node's pods that were bound before ``known_s`` and stay."""
+        return sum(
+            self._count_devices(pod)
+            for pod in self._truth.pods_on(node)
+            if self._truth.bound_at.get(uid_of(pod), 0.0) < known_s
+            and uid_of(pod) != ignored_uid
+            and is_workload(pod)
+            and not is_deleting(pod)
+        )
+
+    def _count_devices(self, pod: JSON) -> int:
+        allocations = (get_status(claim).get("allocation") for claim in self._list_claims(pod))
+        return sum(len(item["devices"]["results"]) for item in allocations if item)
+
+    def _list_claims(self, pod: JSON) -> Iterator[JSON]:
+        for status in get_status(pod).get("resourceClaimStatuses") or ():
+            name, namespace = status["resourceClaimName"], pod["metadata"]["namespace"]
+            if (claim := self._truth.get("ResourceClaim", name, namespace)) is not None:
+                yield claim

@@ -1,0 +1,70 @@
+"""Pods with resource claims, in some of the swarm runs on karpenter.sh/v1."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from random import Random
+
+from unmoor.model import kinds, names
+from unmoor.model.core.meta import JSON
+from unmoor.runtime.ports import ApiError
+from unmoor.sim import fixtures
+from unmoor.sim.controllers.devices import build_slice
+from unmoor.sim.swarm.scenario import APPS_NAMESPACE
+from unmoor.sim.swarm.user_actions import UserClient
+
+COVERAGE_POINT = "claims submitted"
+DRIVER = "gpu.example.com"
+
+
+def has_claims(seed: int) -> bool:
+    return Random(f"swarm/resource claims/{seed}").randrange(3) == 0
+
+
+class ClaimSubmitter:
+    """Gives each instance type some devices, and runs Deployments whose pods claim them."""
+
+    def __init__(self, user: UserClient, seed: int) -> None:
+        self._user, self._rng = user, Random(f"swarm/devices/{seed}")
+        self._types: set[str] = set()
+        self.submitted = 0
+
+    async def run(self) -> None:
+        await self._user.apply(fixtures.manifest(kinds.DEVICE_CLASSES, DRIVER, {}))
+        while True:
+            with suppress(ApiError):
+                await self._install_drivers()
+                if self._types and not self.submitted:
+                    for index in range(self._rng.randint(1, 3)):
+                        await self._deploy(f"gpu{index}")
+            await self._user.clock.sleep(60.0)
+
+    async def _install_drivers(self) -> None:
+        """Publish devices on the first node of each type. The simulated driver copies them."""
+        for node in (await self._user.api.list(kinds.NODES)).items:
+            type_name = node.metadata.labels.get(names.INSTANCE_TYPE, "")
+            if type_name and type_name not in self._types:
+                self._types.add(type_name)
+                devices = [
+                    {"name": f"gpu-{index}", "attributes": {"index": {"int": index}}}
+                    for index in range(self._rng.randint(2, 4))
+                ]
+                pool = {"generation": 1, "resourceSliceCount": 1}
+                spec = {"driver": DRIVER, "pool": pool, "devices": devices}
+                await self._user.apply(build_slice(node, spec))
+
+    async def _deploy(self, name: str) -> None:
+        exactly = {"deviceClassName": DRIVER, "count": self._rng.randint(1, 2)}
+        devices: JSON = {"requests": [{"name": "gpu", "exactly": exactly}]}
+        if self._rng.randrange(4) == 0:
+            devices["constraints"] = [{"matchAttribute": f"{DRIVER}/index"}]
+        claims = [{"name": "gpu", "resourceClaimTemplateName": name}]
+        pod = fixtures.pod_template(name, {}, resourceClaims=claims)
+        replicas = self._rng.randint(1, 3)
+        await self._user.apply(
+            fixtures.manifest(
+                kinds.CLAIM_TEMPLATES, name, {"spec": {"devices": devices}}, APPS_NAMESPACE
+            ),
+            fixtures.workload(kinds.DEPLOYMENTS, name, APPS_NAMESPACE, pod, replicas=replicas),
+        )
+        self.submitted += 1

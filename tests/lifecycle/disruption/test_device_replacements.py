@@ -1,0 +1,100 @@
+"""In both modes, a pod with a claim is evicted only after its replacement node has its devices."""
+
+import asyncio
+
+import pytest
+
+from tests.support.devices import DRIVER, POD_CLAIMS, claim_template, device_class, resource_slice
+from tests.support.sim.beside import in_virtual_time
+from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.model import kinds, names
+from unmoor.runtime.operator import OperatorOptions
+from unmoor.sim import fixtures, virtual_time
+from unmoor.sim.apiserver.options import ServerFeatures
+from unmoor.sim.controllers import devices
+from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.swarm import versions
+
+
+def install_driver(server, node):
+    for body in (device_class(), claim_template(), resource_slice(node, 1)):
+        resource, name = kinds.KINDS[body["kind"]], body["metadata"]["name"]
+        ref = resource.ref(name, "default" if resource.is_namespaced else "")
+        server.create(ref, body | {"metadata": {"name": name}})
+
+
+def get_pod_nodes(server):
+    return [pod["spec"].get("nodeName") for pod in server.list(kinds.PODS).items]
+
+
+@pytest.fixture(autouse=True)
+def _slow_driver(monkeypatch):
+    """The devices appear later than a replacement without any may take to become ready."""
+    monkeypatch.setattr(devices, "PUBLISH_DELAY_S", (660.0, 660.0))
+
+
+async def start_drift(cluster):
+    cluster.add_pool()
+    cluster.add_node("old")
+    install_driver(cluster.server, "old")
+    cluster.deploy(resourceClaims=POD_CLAIMS)
+    await cluster.until(lambda: get_pod_nodes(cluster.server) == ["old"])
+    cluster.set_conditions(kinds.NODE_CLAIMS.ref("old"), "Drifted")
+    await cluster.start()
+    await cluster.until(lambda: len(cluster.get_names(kinds.NODES)) == 2)
+    return cluster.created[0]
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_beside_karpenter_the_drain_waits_for_the_devices(cluster):
+    claim = await start_drift(cluster)
+    await cluster.run_for(630)
+    assert (cluster.phases(), get_pod_nodes(cluster.server)) == (["Launching"], ["old"])
+
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"], 600)
+
+    assert get_pod_nodes(cluster.server) == [claim["metadata"]["name"]]
+    assert claim["metadata"]["annotations"][names.REQUESTED_DRA_DRIVERS] == DRIVER
+    assert DRIVER not in str(claim["spec"])
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_replacement_whose_pool_stays_incomplete_fails_its_command(cluster):
+    name = (await start_drift(cluster))["metadata"]["name"]
+    body = resource_slice(name, 1, slices=2) | {"metadata": {"name": "half"}}
+    cluster.server.create(kinds.RESOURCE_SLICES.ref("half"), body)
+
+    await cluster.until(lambda: cluster.phases()[0] != "Launching", 1300)
+
+    assert get_pod_nodes(cluster.server) == ["old"]
+    assert "a complete ResourceSlice pool with 1 of" in str(cluster.get_all(kinds.DISRUPTIONS))
+
+
+@pytest.mark.slow
+def test_standalone_launches_one_node_for_a_pending_pod_and_waits_for_its_devices():
+    async def scenario():
+        types = {it.name: it for it in await SimulatedCloud(None).instance_types()}
+        features = ServerFeatures(karpenter_api="v1")
+        async with Environment(0, cloud=SimulatedCloud, types=types, features=features) as env:
+            server = env.server
+            first = fixtures.pod_template("first", {})
+            server.create(*versions.NODE_CLASS)
+            server.create(*versions.translate(fixtures.provisioner("gpu")))
+            server.create(*fixtures.workload(kinds.DEPLOYMENTS, "first", "default", first))
+            process = ControllerProcess(env, OperatorOptions(cluster="test", lease=None))
+            await process.start()
+            await asyncio.sleep(180)
+            install_driver(server, *get_pod_nodes(server))
+            pod = fixtures.pod_template("gpu", {}, resourceClaims=POD_CLAIMS)
+            server.create(*fixtures.workload(kinds.DEPLOYMENTS, "gpu", "default", pod, replicas=2))
+
+            await asyncio.sleep(600)
+            assert get_pod_nodes(server).count(None) == 1
+            await asyncio.sleep(300)
+            assert None not in get_pod_nodes(server)
+            assert len(server.list(kinds.NODE_CLAIMS).items) == 2
+            await process.stop()
+
+    virtual_time.run(scenario())

@@ -1,0 +1,194 @@
+"""Pods with resource claims move only to free devices of the same model."""
+
+import re
+from pathlib import Path
+from random import Random
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from tests.support.app.kubectl_dumps import (
+    encode_list,
+    load_snapshot,
+    node_with_claim,
+    pod,
+    pool,
+    read_inventory,
+)
+from tests.support.devices import (
+    DRIVER,
+    allocated_claim,
+    claim_spec,
+    claim_template,
+    device_class,
+    pod_with_claim,
+    resource_slice,
+    selectors,
+)
+from unmoor.analysis.plan.build import build_plan
+from unmoor.app.cli import main
+from unmoor.app.dump.writer import build_anonymizer, encode_dump
+from unmoor.app.snapshot.instance_types import PriceSource
+from unmoor.app.snapshot.loader import assemble
+from unmoor.model import kinds, names
+from unmoor.model.device_resources import only_devices
+from unmoor.runtime.cache.store import Store
+
+ON_DEMAND = {"key": names.CAPACITY_TYPE, "operator": "In", "values": ["on-demand"]}
+POOL = pool({"requirements": [ON_DEMAND]}, budgets=[{"nodes": "100%"}])
+PINNED = pod("pinned", "b", {"karpenter.sh/do-not-disrupt": "true"})
+
+
+def cluster(*others, spec=None, own=None, conditions=(), **pod_options):
+    """Return node ``a`` with a pod that holds one device, and node ``b``, which must stay."""
+    return [
+        *(POOL, device_class(), claim_template(spec), own or resource_slice("a")),
+        *node_with_claim("a", *conditions),
+        *pod_with_claim("p", "a", spec=spec, **pod_options),
+        *(*node_with_claim("b"), PINNED, *others),
+    ]
+
+
+def plan(items):
+    snapshot = load_snapshot(*items)
+    return build_plan(snapshot.store, snapshot.moment)
+
+
+def get_targets(result):
+    return [move.to for command in result.commands for move in command.moves]
+
+
+def run(items, *arguments):
+    result = CliRunner().invoke(main, [*arguments, "--from", "-"], encode_list(*items))
+    return " ".join(result.output.split())
+
+
+@pytest.mark.parametrize(
+    ("others", "moves"),
+    [
+        ([resource_slice("b")], True),
+        ([resource_slice("b", release="2")], True),
+        ([resource_slice("b"), *pod_with_claim("q", "b")], True),
+        ([resource_slice("b", taints=[{"key": "k", "effect": "None"}])], True),
+        ([], False),
+        ([resource_slice("b", product="t4")], False),
+        ([resource_slice("b", capacity={"memory": {"value": "16Gi"}})], False),
+        ([resource_slice("b", slices=2)], False),
+        ([resource_slice("b"), resource_slice("b", 0, generation=2)], False),
+        ([resource_slice("b", taints=[{"key": "k", "effect": "NoSchedule"}])], False),
+        ([resource_slice("b", allowMultipleAllocations=True)], False),
+        ([resource_slice("b", 1), *pod_with_claim("q", "b")], False),
+        ([resource_slice("b"), allocated_claim("idle", "b", (0, 1))], False),
+        ([resource_slice("b"), pod_with_claim("unknown", "b")[0]], False),
+    ],
+)
+def test_a_pod_moves_only_to_a_free_device_of_its_model(others, moves):
+    assert get_targets(plan(cluster(*others))) == (["b"] if moves else [])
+
+
+def test_a_device_is_not_promised_twice_in_a_plan():
+    third = (*node_with_claim("c"), resource_slice("c", 1), *pod_with_claim("r", "c"))
+    items = cluster(resource_slice("b", 1), *third, own=resource_slice("a", 1))
+    assert get_targets(plan(items)) == ["b"]
+
+
+FIRST_AVAILABLE = {"name": "gpu", "firstAvailable": [{"name": "any", "deviceClassName": DRIVER}]}
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [
+        ({"spec": claim_spec(allocationMode="All")}, "uses allocationMode All"),
+        ({"spec": claim_spec(adminAccess=True)}, "uses adminAccess"),
+        ({"spec": claim_spec([{"matchAttribute": "a/b"}])}, "uses constraints"),
+        ({"spec": {"devices": {"requests": [FIRST_AVAILABLE]}}}, "uses firstAvailable"),
+        ({"spec": claim_spec(**selectors("device.attributes['x'].uuid == 'a'"))}, "on uuid"),
+        ({"spec": claim_spec(deviceClassName="gone")}, "DeviceClass gone was not found"),
+        ({"claims": [{"name": "gpu", "resourceClaimName": "p-gpu"}]}, "pods can share"),
+        ({"claims": [{"name": "gpu", "resourceClaimTemplateName": "x"}]}, "shop/x was not found"),
+        ({"own": resource_slice("a", slices=2)}, f"pool a of driver {DRIVER} is incomplete"),
+        ({"own": resource_slice("a", consumesCounters=[{"counterSet": "c"}])}, "not a whole"),
+    ],
+)
+def test_other_claims_keep_their_node_with_the_reason(options, cause):
+    items = cluster(resource_slice("b"), **options)
+    assert plan(items).commands == ()
+    assert cause in run(items, "explain", "node/a")
+
+
+def test_check_reports_only_the_claims_that_keep_a_node():
+    assert "adminAccess" in run(cluster(spec=claim_spec(adminAccess=True)), "check")
+    assert "resourceClaims" not in run(cluster(), "check")
+
+
+def test_a_drifted_node_is_replaced_by_a_type_that_is_known_to_have_the_devices():
+    [command] = plan(cluster(conditions=["Drifted"])).commands
+    [replacement] = command.replacements
+    assert replacement.instance_types == ("m5.2xlarge",)
+    assert list(only_devices(replacement.requests).values()) == ["1"]
+
+
+def test_the_order_of_events_does_not_change_the_devices():
+    pending = pod_with_claim("p", "")[0]
+    pending["metadata"] |= {"name": "pending", "uid": "pending"}
+    items = cluster(resource_slice("b"), allocated_claim("idle", "b", (0,)), pending)
+    inventory = read_inventory(encode_list(*items))
+    resources = (kinds.NODES, kinds.PODS, *kinds.DEVICE_RESOURCES)
+    events = [(resource, obj) for resource in resources for obj in inventory.sorted(resource)]
+    for seed in range(30):
+        store = Store()
+        for event in Random(seed).sample(events, len(events)):
+            store.put(*event)
+        amounts = [only_devices(node.status.allocatable) for node in store.sorted(kinds.NODES)]
+        assert [list(devices.values()) for devices in amounts] == [[2], [1]]
+        [claim] = store.get(kinds.PODS, "pending", "shop").spec.resource_claims
+        assert dict(claim.devices) == amounts[1]
+
+    store.drop(kinds.CLAIM_TEMPLATES, inventory.sorted(kinds.CLAIM_TEMPLATES)[0])
+    assert "was not found" in store.get(kinds.PODS, "p", "shop").spec.resource_claims[0].problem
+
+
+@pytest.mark.parametrize(("attribute", "moves"), [("productName", 1), ("uuid", 0)])
+def test_an_anonymized_dump_has_the_same_plan_and_no_names(attribute, moves):
+    spec = claim_spec(**selectors(f"device.attributes['x'].{attribute} == 'secret'"))
+    inventory = read_inventory(encode_list(*cluster(resource_slice("b"), spec=spec)))
+    dump = encode_dump(inventory, build_anonymizer(inventory))
+    snapshot = assemble(read_inventory(dump), PriceSource())
+
+    assert len(get_targets(build_plan(snapshot.store, snapshot.moment))) == moves
+    assert not [word for word in ("secret", "productName", "a10", "gpus") if word in dump.decode()]
+
+
+def test_the_template_of_the_guide_lets_its_pod_move():
+    guide = (Path(__file__).parents[3] / "docs" / "devices.md").read_text()
+    template, deployment = yaml.safe_load_all(re.search(r"```yaml\n(.*?)```", guide, re.DOTALL)[1])
+    claims = deployment["spec"]["template"]["spec"]["resourceClaims"]
+    nvidia = device_class()
+    nvidia["metadata"] |= {"name": "gpu.nvidia.com", "uid": "nvidia"}
+    others = (template, nvidia, resource_slice("b"))
+
+    items = cluster(*others, spec=template["spec"]["spec"], claims=claims)
+
+    assert get_targets(plan(items)) == ["b"]
+
+
+def test_missing_device_kinds_are_named_only_if_a_pod_has_claims():
+    without = (POOL, *node_with_claim("a"))
+    snapshot = load_snapshot(*without, pod_with_claim("p", "a")[0])
+
+    assert "ResourceSlice" in str(snapshot.unread)
+    assert "ResourceSlice" not in str(load_snapshot(*without, pod("p", "a")).unread)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("conditions", [[], ["Drifted"]])
+def test_a_replay_moves_the_pod_as_the_plan_does(conditions):
+    others = [] if conditions else [resource_slice("b")]
+    items = cluster(*others, conditions=conditions)
+    arguments = ["sim", "replay", "--from", "-", "--hours", "0.3", "-o", "json"]
+
+    result = CliRunner().invoke(main, arguments, encode_list(*items))
+
+    assert result.exit_code == 0, result.output
+    assert '"evictions":1,' in "".join(result.output.split()), result.output
