@@ -23,8 +23,9 @@ def claim_template(spec=None):
     return obj("ResourceClaimTemplate", "gpus", spec={"spec": spec or claim_spec()})
 
 
-def resource_slice(node, count=2, product="a10", *, slices=1, generation=1, release="1", **fields):
-    """Return a slice of ``count`` devices, each of which also has the ``fields``."""
+def resource_slice(node, count=2, product="a10", *, slices=1, release="1", **fields):
+    """Return a slice of ``count`` devices, which have the ``fields`` other than ``generation``."""
+    generation = fields.pop("generation", 1)
     devices = [
         {
             "name": f"gpu-{index}",

@@ -1,7 +1,5 @@
 """In both modes, a pod with a claim is evicted only after its replacement node has its devices."""
 
-import asyncio
-
 import pytest
 
 from tests.support.devices import DRIVER, POD_CLAIMS, claim_template, device_class, resource_slice
@@ -11,7 +9,6 @@ from unmoor.model import kinds, names
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim import fixtures, virtual_time
 from unmoor.sim.apiserver.options import ServerFeatures
-from unmoor.sim.controllers import devices
 from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.swarm import versions
 
@@ -27,10 +24,11 @@ def get_pod_nodes(server):
     return [pod["spec"].get("nodeName") for pod in server.list(kinds.PODS).items]
 
 
-@pytest.fixture(autouse=True)
-def _slow_driver(monkeypatch):
-    """The devices appear later than a replacement without any may take to become ready."""
-    monkeypatch.setattr(devices, "PUBLISH_DELAY_S", (660.0, 660.0))
+def publish(server, node, part):
+    """Publish one of the two slices of a node's pool, which keeps the simulated driver away."""
+    name = f"{node}-{part}"
+    body = resource_slice(node, part, slices=2) | {"metadata": {"name": name}}
+    server.create(kinds.RESOURCE_SLICES.ref(name), body)
 
 
 async def start_drift(cluster):
@@ -42,6 +40,7 @@ async def start_drift(cluster):
     cluster.set_conditions(kinds.NODE_CLAIMS.ref("old"), "Drifted")
     await cluster.start()
     await cluster.until(lambda: len(cluster.get_names(kinds.NODES)) == 2)
+    publish(cluster.server, cluster.created[0]["metadata"]["name"], 1)
     return cluster.created[0]
 
 
@@ -52,6 +51,7 @@ async def test_beside_karpenter_the_drain_waits_for_the_devices(cluster):
     await cluster.run_for(630)
     assert (cluster.phases(), get_pod_nodes(cluster.server)) == (["Launching"], ["old"])
 
+    publish(cluster.server, claim["metadata"]["name"], 0)
     await cluster.until(lambda: cluster.phases() == ["Succeeded"], 600)
 
     assert get_pod_nodes(cluster.server) == [claim["metadata"]["name"]]
@@ -62,9 +62,7 @@ async def test_beside_karpenter_the_drain_waits_for_the_devices(cluster):
 @pytest.mark.slow
 @in_virtual_time
 async def test_a_replacement_whose_pool_stays_incomplete_fails_its_command(cluster):
-    name = (await start_drift(cluster))["metadata"]["name"]
-    body = resource_slice(name, 1, slices=2) | {"metadata": {"name": "half"}}
-    cluster.server.create(kinds.RESOURCE_SLICES.ref("half"), body)
+    await start_drift(cluster)
 
     await cluster.until(lambda: cluster.phases()[0] != "Launching", 1300)
 
@@ -85,14 +83,19 @@ def test_standalone_launches_one_node_for_a_pending_pod_and_waits_for_its_device
             server.create(*fixtures.workload(kinds.DEPLOYMENTS, "first", "default", first))
             process = ControllerProcess(env, OperatorOptions(cluster="test", lease=None))
             await process.start()
-            await asyncio.sleep(180)
+            await env.clock.sleep(180)
             install_driver(server, *get_pod_nodes(server))
             pod = fixtures.pod_template("gpu", {}, resourceClaims=POD_CLAIMS)
             server.create(*fixtures.workload(kinds.DEPLOYMENTS, "gpu", "default", pod, replicas=2))
 
-            await asyncio.sleep(600)
+            while len(nodes := server.list(kinds.NODES).items) < 2:
+                await env.clock.sleep(1)
+            [new] = {node["metadata"]["name"] for node in nodes} - set(get_pod_nodes(server))
+            publish(server, new, 1)
+            await env.clock.sleep(600)
             assert get_pod_nodes(server).count(None) == 1
-            await asyncio.sleep(300)
+            publish(server, new, 0)
+            await env.clock.sleep(120)
             assert None not in get_pod_nodes(server)
             assert len(server.list(kinds.NODE_CLAIMS).items) == 2
             await process.stop()

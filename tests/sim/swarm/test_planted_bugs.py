@@ -14,10 +14,7 @@ import pytest
 from tests.support.engine import mutants
 from tests.support.sim import disruption_bugs, planted_bugs, provisioning_bugs, replacement_bugs
 from tests.support.sim.engine_bugs import BuggyEngine
-from unmoor.model import device_resources
-from unmoor.model.core.devices import Device
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.model.state import device_claims
 from unmoor.sim.invariants import holds
 from unmoor.sim.swarm import claims, stalls, work
 from unmoor.sim.swarm.chaos import Interceptor
@@ -138,12 +135,9 @@ def _failure_without_bug(failure: SeedResult, hours: float) -> str:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_evicting_a_pod_without_free_devices_is_found_on_v1(monkeypatch) -> None:
-    """The planted bug gives every node eight free devices, published or not."""
-    device = device_resources.get_resource_name(claims.DRIVER, Device())
-    monkeypatch.setattr(device_claims, "_list_free", lambda _view, _node: [device] * 8)
+def test_evicting_a_pod_without_free_devices_is_found_on_v1() -> None:
     results = (
-        planted_bugs.run_swarm_seed(seed, HOURS, Interceptor(), KarpenterApi.V1)
+        planted_bugs.run_swarm_seed(seed, HOURS, disruption_bugs.DevicesAssumed(), KarpenterApi.V1)
         for seed in filter(claims.has_claims, range(7, MAX_SEED + 1))
     )
 

@@ -10,8 +10,9 @@ from tests.support.sim.planted_bugs import CloudWrapper, PatchedView, Reconciler
 from tests.support.sim.replacement_bugs import EffectsBug
 from unmoor.lifecycle.effects import AnyEffect, Create, Patch
 from unmoor.lifecycle.step import Step
-from unmoor.model import names
+from unmoor.model import device_resources, names
 from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.devices import Device
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -20,6 +21,7 @@ from unmoor.model.kinds import DISRUPTIONS, NODES, Resource, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.ports import Cloud
+from unmoor.sim.swarm import claims
 from unmoor.sim.swarm.chaos import Interceptor
 
 
@@ -274,6 +276,22 @@ class RunningWorkIgnored(_ViewBug):
 
     def overrides(self, view: View) -> dict[str, Any]:
         return {"settings": msgspec.structs.replace(view.settings, running_jobs="evict")}
+
+
+class DevicesAssumed(_ViewBug):
+    """Assumes that every node has 16 devices, whatever it has published."""
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        replace = msgspec.structs.replace
+        added = {device_resources.get_resource_name(claims.DRIVER, Device()): 16}
+        nodes = {
+            key: replace(n, status=replace(n.status, allocatable=n.status.allocatable | added))
+            for key, n in view.all(NODES).items()
+        }
+        return {
+            "all": lambda resource: nodes if resource is NODES else view.all(resource),
+            "node": lambda name: nodes.get(("", name)),
+        }
 
 
 class BudgetNeverReleased(_ViewBug):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from itertools import chain
 from typing import Any
 
 import msgspec
@@ -162,12 +163,22 @@ def build_slice(node: Node, spec: JSON, index: int = 0) -> fixtures.Manifest:
 
 
 def _list_devices(slices: list[JSON]) -> Iterator[tuple[_DeviceId, str, str]]:
-    """Yield each untainted device with its node and its model."""
+    """Yield each untainted device of a complete pool with its node and its model."""
+    pools: dict[tuple[str, str], list[JSON]] = {}
     for spec in (item["spec"] for item in slices):
+        pools.setdefault((spec["driver"], spec["pool"]["name"]), []).append(spec)
+    for spec in chain.from_iterable(map(_filter_current, pools.values())):
         for device in msgspec.convert(spec.get("devices", ()), tuple[Device, ...]):
             if not device.is_tainted:
                 device_id = (spec["driver"], spec["pool"]["name"], device.name)
                 yield device_id, spec.get("nodeName", ""), get_resource_name(device_id[0], device)
+
+
+def _filter_current(specs: list[JSON]) -> list[JSON]:
+    """Return a pool's slices of its newest generation, or none if some of them are missing."""
+    generation = max(spec["pool"].get("generation", 0) for spec in specs)
+    current = [spec for spec in specs if spec["pool"].get("generation", 0) == generation]
+    return current if len(current) == current[0]["pool"].get("resourceSliceCount") else []
 
 
 def _get_request_key(request: JSON) -> str:

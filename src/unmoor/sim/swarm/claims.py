@@ -47,7 +47,7 @@ class ClaimSubmitter:
                 self._types.add(type_name)
                 devices = [
                     {"name": f"gpu-{index}", "attributes": {"index": {"int": index}}}
-                    for index in range(self._rng.randint(2, 4))
+                    for index in range(self._rng.randint(2, 3))
                 ]
                 pool = {"generation": 1, "resourceSliceCount": 1}
                 spec = {"driver": DRIVER, "pool": pool, "devices": devices}
@@ -60,7 +60,7 @@ class ClaimSubmitter:
             devices["constraints"] = [{"matchAttribute": f"{DRIVER}/index"}]
         claims = [{"name": "gpu", "resourceClaimTemplateName": name}]
         pod = fixtures.pod_template(name, {}, resourceClaims=claims)
-        replicas = self._rng.randint(1, 3)
+        replicas = self._rng.randint(2, 4)
         await self._user.apply(
             fixtures.manifest(
                 kinds.CLAIM_TEMPLATES, name, {"spec": {"devices": devices}}, APPS_NAMESPACE

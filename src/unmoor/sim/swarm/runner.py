@@ -164,6 +164,10 @@ class SwarmRun:
             for replica in self._chaos.replicas:
                 replica.process.interruptions = self._interruptions
         self._has_checked_spread = False
+        self._draw_workloads(scenario)
+
+    def _draw_workloads(self, scenario: SwarmScenario) -> None:
+        """Draw the optional workloads, each from a random stream of its own."""
         has_work = self._may_stall and self._user.is_v1 and work.has_work(scenario.seed)
         self._work = work.WorkSubmitter(self._user, scenario.seed) if has_work else None
         has_claims = self._may_stall and self._user.is_v1 and claims.has_claims(scenario.seed)
