@@ -41,6 +41,10 @@ rules:
   - apiGroups: [""]
     resources: [podtemplates]
     verbs: [list, watch]
+  # The devices of nodes, and the claims that pods have on them.
+  - apiGroups: [resource.k8s.io]
+    resources: [deviceclasses, resourceclaims, resourceclaimtemplates, resourceslices]
+    verbs: [list, watch]
   # Karpenter's Lease shows whether it is running.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

@@ -223,6 +223,18 @@ spec:
                 description: The removed nodes and their replacements, recorded when
                   deletion began.
                 properties:
+                  bill:
+                    description: The effect on the bill; absent without Savings Plans
+                      or Reserved Instances.
+                    properties:
+                      savingPerHour:
+                        description: Savings in USD per hour; negative if the bill
+                          rose.
+                        type: string
+                      unusedCommitmentPerHour:
+                        description: Unused commitments afterwards, in USD per hour.
+                        type: string
+                    type: object
                   nodes:
                     description: The nodes to delete.
                     items:
@@ -341,6 +353,7 @@ spec:
                       - Unfit
                       - ReplacementFailed
                       - LimitExceeded
+                      - SurgeFailed
                       type: string
                   required:
                   - reason
