@@ -29,6 +29,7 @@ metadata:
   namespace: shop
   annotations:
     sim.unmoor.dev/evening-replicas: "3" # the demo scales it to this
+    unmoor.dev/surge: "true" # each new pod is ready before the old one is evicted
 spec:
   replicas: 10
   selector:

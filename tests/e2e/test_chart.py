@@ -29,9 +29,10 @@ from unmoor.model.config import settings
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment
 from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.model.moment import Moment
 from unmoor.policy.verdict import Method
-from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.operator import OperatorOptions
+from unmoor.sim.virtual_time import EPOCH
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -313,7 +314,7 @@ def test_surge_policy_admits_only_the_patches_of_a_surge(plane):
         "create", "deployment", "owner", "--image=app", "--replicas=0", "-ojson"
     )
     deployment = msgspec.json.decode(created.stdout, type=Deployment)
-    now = SystemClock().now()
+    now = Moment(wall=EPOCH, mono=0.0)
     assert patch(surge.release(read_pod(), deployment, Method.TERMINATION, now).body) == ""
     assert read_pod().is_released
     assert patch(surge.restore(read_pod()).body) == ""

@@ -112,6 +112,7 @@ def test_default_output_fits_on_two_screens() -> None:
     assert "launched 1 node, evicted 3 pods, removed 1 node; now 9 nodes, 1.0517 USD/h" in text
     assert "consolidation: deleted 3 nodes, saves 0.459 USD/h" in text
     assert text.count("drift: replaced ") == 5
+    assert "surge: pod shop/gallery-" in text
 
 
 def test_same_seed_gives_same_output() -> None:

@@ -19,7 +19,7 @@ from unmoor.app.demo import stages
 from unmoor.app.demo.cost_report import CostTracker
 from unmoor.app.demo.unused_node_claims import UnusedNodeClaimTracker
 from unmoor.app.observability.logging import Deduplicator
-from unmoor.lifecycle.effects import Create, Evict, Nominate
+from unmoor.lifecycle.effects import Create, Evict, Nominate, Publish
 from unmoor.lifecycle.node_claim.registration import STARTUP_TAINTS_EXIST
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
@@ -362,6 +362,14 @@ class Timeline:
             self.node_claim_usage.node_claim_created(effect.ref.name)
             noun = "machine" if effect.ref.kind == "Machine" else effect.ref.kind
             self._add_provisioning(f"created {noun} {effect.ref.name} {effect.cause}")
+        if (
+            isinstance(effect, Publish)
+            and effect.reason == "Surged"
+            and effect.regarding.kind == "Pod"
+        ):
+            self.counts["surges"] += 1
+            report = self.highlight if self.counts["surges"] == 1 else self.add
+            report("unmoor", f"surge: {effect.message}")
         if isinstance(effect, Nominate):
             self.node_claim_usage.set_nominations(effect.nominations)
         if isinstance(effect, Evict):
