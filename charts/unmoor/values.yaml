@@ -8,8 +8,6 @@ surge:
   # Lets unmoor start a pod's replacement before it evicts the pod. This grants patch on pods, which a
   # ValidatingAdmissionPolicy confines to the marks of a surge, so it needs Kubernetes 1.30.
   enabled: false
-  # Also grants delete on pods, which the admission plugin OwnerReferencesPermissionEnforcement requires.
-  ownerReferencesEnforced: false
 
 image:
   # Required. No image is published: build the Containerfile and push it.

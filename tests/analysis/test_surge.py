@@ -147,6 +147,10 @@ def test_plan_names_the_outage_that_a_surge_would_remove(tmp_path):
 
     assert names.SURGE in json.dumps(exposed["risks"])
     assert surging["risks"] == []
+    text = CliRunner().invoke(
+        main, ["plan", "--from", str(dumps.write_dump(tmp_path, *cluster({})))]
+    )
+    assert "A surge would keep 1 of them running" in text.stdout
 
 
 @pytest.mark.parametrize(("scope", "is_down"), [("annotated", True), ("all", False)])

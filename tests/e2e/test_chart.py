@@ -308,6 +308,8 @@ def test_surge_policy_admits_only_the_patches_of_a_surge(plane):
     ):
         assert "unmoor may" in patch({"metadata": metadata}), metadata
     assert patch(image)
+    deletion = ("delete", "pod/web", "--as=system:serviceaccount:karpenter:surging")
+    assert "unmoor may not delete" in plane.kubectl(*deletion, check=False).stderr
     assert "unmoor may" in patch({"spec": {"activeDeadlineSeconds": 5}})
 
     created = plane.kubectl(

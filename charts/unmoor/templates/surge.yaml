@@ -16,11 +16,10 @@ rules:
     resources: [networkpolicies]
     verbs: [list, watch]
   {{- if not .Values.observe }}
-  # The policy below confines the patches. Where the API server enforces the permissions for owner
-  # references, changing those of a pod also needs the permission to delete it.
+  # The policy below confines both. Some API servers let only those who may delete a pod change its owners.
   - apiGroups: [""]
     resources: [pods]
-    verbs: [patch{{ if .Values.surge.ownerReferencesEnforced }}, delete{{ end }}]
+    verbs: [patch, delete]
   {{- end }}
 ---
 {{ include "unmoor.binding" (list . $name "") }}
@@ -36,7 +35,7 @@ spec:
     resourceRules:
       - apiGroups: [""]
         apiVersions: [v1]
-        operations: [UPDATE]
+        operations: [UPDATE{{ if ne .Values.mode "standalone" }}, DELETE{{ end }}]
         resources: [pods]
   matchConditions:
     - name: is-unmoor
@@ -51,6 +50,8 @@ spec:
       expression: "{{ $object }}.metadata.?ownerReferences.orValue([])"
     {{- end }}
   validations:
+    - message: unmoor may not delete pods beside Karpenter
+      expression: request.operation != 'DELETE'
     - message: unmoor may change only the metadata that a surge needs
       expression: >-
         object.spec == oldObject.spec &&

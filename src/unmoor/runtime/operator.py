@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -78,6 +79,7 @@ WATCHED_KINDS: tuple[Resource[Any], ...] = (
 
 On v1, it watches the successor of each v1alpha5 kind instead.
 """
+SURGE_KINDS_WAIT_S = 20.0
 _SURGE_ANNOTATED_KINDS = {kinds.PODS.kind, kinds.REPLICA_SETS.kind, kinds.NAMESPACES.kind}
 """A Deployment's annotations are copied to its ReplicaSet."""
 
@@ -165,7 +167,7 @@ class Operator:
                 name=OBSERVER_LEASE_NAME if options.is_observing else LEASE_NAME,
                 times=options.lease,
             )
-        self._surge_requested = asyncio.Event()
+        self._surge_requested, self._surge_kinds_listed = asyncio.Event(), asyncio.Event()
         self._report = report or ignore_error
         self._on_leadership = on_leadership or _noop
         self._on_lease_problem = on_lease_problem or _noop
@@ -205,6 +207,7 @@ class Operator:
                 )
                 tasks.create_task(self._watch_surge_kinds())
                 await self.informer.wait_synced()
+                await self._wait_for_surge_kinds()
                 # Join the election only now: a replica that cannot list must not hold the Lease.
                 self._on_leadership(self.leader is None)
                 if self.leader is not None:
@@ -240,6 +243,17 @@ class Operator:
             tasks.create_task(informer.run(kinds.SURGE_RESOURCES))
             await informer.wait_synced()
             self._set_awaits_surge_kinds(is_waiting=False)
+            self._surge_kinds_listed.set()
+
+    async def _wait_for_surge_kinds(self) -> None:
+        """Without these kinds, a resumed command would give up its nodes with surging pods.
+
+        The wait is limited, since a missing permission must not stop everything else.
+        """
+        if self._surge_requested.is_set():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(SURGE_KINDS_WAIT_S):
+                    await self._surge_kinds_listed.wait()
 
     def _set_awaits_surge_kinds(self, *, is_waiting: bool) -> None:
         identity = self.store.identity

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from tests.support.e2e import chart
+from tests.support.e2e.beside import get_phase
 from tests.support.e2e.karpenter import NAMESPACE, deployment, node_pool
 from unmoor.model import names
 
@@ -31,9 +32,13 @@ def test_a_single_replica_passes_its_pdb_and_karpenter_launches_nothing(karpente
     kubectl("annotate", "deployment/admin", f"{names.SURGE}=true")
     old = karpenter.claims("admin")
 
+    def list_phases():
+        return set(map(get_phase, beside.commands(old)))
+
     edition = {"metadata": {"labels": {"edition": "2"}}}
     beside.patch("nodepool", "admin", {"spec": {"template": edition}})
-    beside.wait_for_phase(old, "Succeeded")
+    ended = beside.until("the end", lambda: {"Succeeded", "Cancelled"} & list_phases())
+    assert ended == {"Succeeded"}, beside.log_tail()
     beside.wait_until_clean("admin")
 
     assert "is replaced by a ready pod" in beside.wait_for_event(

@@ -299,7 +299,9 @@ def _list_risks(
         for kind, message in _find_risks(
             view, command, node, pod, by_owner[pod.metadata.controller]
         ):
-            yield PlanRisk(kind, "/".join(pod.key), message)
+            is_outage = kind is RiskKind.SINGLE_REPLICA and command.method is not Method.TERMINATION
+            can_surge = is_outage and not surge_eligibility.find_refusal(view, pod)
+            yield PlanRisk(kind, "/".join(pod.key), message, can_surge=can_surge or UNSET)
 
 
 def _find_outage(

@@ -112,12 +112,16 @@ class RiskKind(StrEnum):
 
 
 class PlanRisk(ReportStruct):
-    """One risk for one pod. workload is the kind and name of the pod's top-level owner."""
+    """One risk for one pod. workload is the kind and name of the pod's top-level owner.
+
+    canSurge is set if a surge would remove the risk.
+    """
 
     kind: RiskKind
     pod: str
     message: str
     workload: str = ""
+    can_surge: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 class PlanCommand(ReportStruct):

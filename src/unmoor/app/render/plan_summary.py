@@ -375,6 +375,9 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
             listed.update(names)
             several = f"{len(names):,} workloads {plural}: {join_names(names, limit)}."
             entries.append(Entry(several if names[1:] else f"{names[0]} {singular}."))
+    if surging := _list_workloads((r for r in risks if r.can_surge), RiskKind.SINGLE_REPLICA):
+        option = "with unmoor.surge: all, or the annotation unmoor.dev/surge"
+        entries.append(Entry(f"A surge would keep {len(surging):,} of them running, {option}."))
     others = [
         f"{phrase} ({pluralize(count, 'pod')})"
         for kind, phrase in RISK_PHRASES.items()
