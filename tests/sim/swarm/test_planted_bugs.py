@@ -138,7 +138,7 @@ def _failure_without_bug(failure: SeedResult, hours: float) -> str:
 def test_evicting_a_pod_without_free_devices_is_found_on_v1() -> None:
     results = (
         planted_bugs.run_swarm_seed(seed, HOURS, disruption_bugs.DevicesAssumed(), KarpenterApi.V1)
-        for seed in filter(claims.has_claims, range(7, MAX_SEED + 1))
+        for seed in filter(claims.has_claims, range(21, MAX_SEED + 1))
     )
 
     assert any(result.invariant == "claims-find-devices" for result in results)
