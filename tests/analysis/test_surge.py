@@ -6,6 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.app import node_group_dumps as dumps
+from tests.support.app import v1_dumps
 from unmoor.analysis.check.runner import run_checks
 from unmoor.app.cli import main
 from unmoor.app.replay.run import ReplayScenario, replay
@@ -163,3 +164,15 @@ def test_replay_reports_no_downtime_with_surges(tmp_path, scope, is_down):
     assert (report.stats.single_replica_downtime_seconds > 0) is is_down
     assert not report.crashes
     assert bool(report.violations) is is_down
+
+
+def test_the_estimate_for_karpenter_passes_no_pdb_with_a_surge():
+    nodes = [
+        *v1_dumps.member("a", annotations={names.DO_NOT_DISRUPT: "true"}),
+        *v1_dumps.member("b"),
+    ]
+
+    document = v1_dumps.plan([v1_dumps.node_pool(), *nodes, *cluster()[2:], strict_pdb()])
+
+    assert document["after"]["nodes"] == 1
+    assert document["karpenterEstimate"]["after"]["nodes"] == 2

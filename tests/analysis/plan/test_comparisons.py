@@ -18,11 +18,12 @@ OFF = {"consolidateAfter": "Never"}
 NODES = [*members(4), *(pod(f"p{n}", f"main-{n}") for n in range(3))]
 
 
-def test_karpenter_is_estimated_without_the_controls_that_only_unmoor_reads():
-    paused = node_pool()
-    paused["metadata"]["annotations"] = {names.PAUSED: "true"}
+@pytest.mark.parametrize("annotations", [{names.PAUSED: "true"}, {names.MAINTENANCE_WINDOWS: "["}])
+def test_karpenter_is_estimated_without_the_controls_that_only_unmoor_reads(annotations):
+    held = node_pool()
+    held["metadata"]["annotations"] = annotations
 
-    document = plan([paused, *NODES])
+    document = plan([held, *NODES])
 
     assert document["commands"] == []
     assert document["karpenterEstimate"]["after"]["nodes"] == 1

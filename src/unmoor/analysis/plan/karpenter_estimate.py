@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.model import kinds, names
-from unmoor.model.config.settings import EVICT
+from unmoor.model.config.settings import DEFAULTS, EVICT
 from unmoor.policy.consolidation.method import METHOD, get_budget_reason, should_disrupt
 from unmoor.policy.disruption import budget_accounting, budgets, buffer_room, candidates, cost
 from unmoor.policy.disruption.context import DisruptionContext
@@ -132,9 +132,16 @@ def _without_own_controls(initial: Projection) -> Projection:
         running_jobs=EVICT,
         paused="",
         observe=(),
+        alert_query=DEFAULTS.alert_query,
+        surge=DEFAULTS.surge,
     )
-    controls = dict.fromkeys((names.RESTART_COST, names.PAUSED, names.OBSERVE))
+    controls = dict.fromkeys(
+        (names.RESTART_COST, names.PAUSED, names.OBSERVE, names.MAINTENANCE_WINDOWS, names.SURGE)
+    )
     for obj in (
+        *projection.sorted(kinds.NAMESPACES),
+        *projection.sorted(kinds.DEPLOYMENTS),
+        *projection.sorted(kinds.REPLICA_SETS),
         *projection.sorted(kinds.NODE_POOLS),
         *projection.sorted(kinds.NODES),
         *projection.sorted(kinds.PODS),
