@@ -282,7 +282,7 @@ def _workload(sketch: Sketch, key: str, workload: Workload) -> Iterator[JSON]:
     template = _pod_template(sketch, key, workload)
     owners = _owners(key, workload.kind, template, len(nodes))
     yield from owners
-    meta = template["metadata"] | {
+    meta = (owners[-1]["spec"]["template"] if owners else template)["metadata"] | {
         "ownerReferences": list(map(objects.owner_reference, owners[-1:]))
     }
     for number, node in enumerate(nodes):
@@ -337,10 +337,14 @@ def _owners(key: str, kind: str, template: JSON, count: int) -> list[JSON]:
         spec["volumeClaimTemplates"] = [{"metadata": {"name": "data"}, "spec": CLAIM}]
         return [make_object(kinds.STATEFUL_SETS, key, spec) | ready]
     deployment = make_object(kinds.DEPLOYMENTS, key, spec) | ready
+    revision = suffix(key, 9)
+    labels = labels | {names.POD_TEMPLATE_HASH: revision}
+    template = template | {"metadata": template["metadata"] | {"labels": labels}}
+    spec = spec | {"selector": objects.selector(labels), "template": template}
     meta = {"labels": labels, "ownerReferences": [objects.owner_reference(deployment)]}
     return [
         deployment,
-        make_object(kinds.REPLICA_SETS, f"{key}-{suffix(key, 9)}", spec, **meta) | ready,
+        make_object(kinds.REPLICA_SETS, f"{key}-{revision}", spec, **meta) | ready,
     ]
 
 

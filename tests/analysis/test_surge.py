@@ -5,6 +5,7 @@ import json
 import pytest
 from click.testing import CliRunner
 
+from hack import sample_cluster
 from tests.support.app import node_group_dumps as dumps
 from tests.support.app import v1_dumps
 from unmoor.analysis.check.runner import run_checks
@@ -176,3 +177,18 @@ def test_the_estimate_for_karpenter_passes_no_pdb_with_a_surge():
 
     assert document["after"]["nodes"] == 1
     assert document["karpenterEstimate"]["after"]["nodes"] == 2
+
+
+def test_a_pod_without_the_hash_label_is_refused_for_that_reason(tmp_path):
+    objects = cluster()
+    objects[-1]["metadata"]["labels"] = {"app": "web"}
+
+    assert "lacks the label pod-template-hash" in decide(tmp_path, objects).obstacle
+
+
+def test_the_deployments_of_the_sample_can_surge():
+    result = CliRunner().invoke(main, ["check", "--from", "-", "-o", "json"], sample_cluster.dump())
+
+    findings = {finding["rule"]: finding for finding in json.loads(result.stdout)["findings"]}
+    assert "would start first" in findings["pdb-single-replica"]["fix"]
+    assert "deployment/shop/admin" in findings["surge-would-help"]["why"]

@@ -117,9 +117,11 @@ def find_refusal(view: View, pod: Pod) -> str:
 
 def _list_refusals(view: View, pod: Pod) -> Iterator[str]:
     kind, name = pods.get_workload(view, pod)
-    if kind != kinds.DEPLOYMENTS.kind or names.POD_TEMPLATE_HASH not in pod.metadata.labels:
+    if kind != kinds.DEPLOYMENTS.kind:
         owner = "no controller" if pod.is_unmanaged else f"{kind} {name}"
         yield f"only the pods of a Deployment can surge, and it belongs to {owner}"
+    if names.POD_TEMPLATE_HASH not in pod.metadata.labels:
+        yield f"it lacks the label {names.POD_TEMPLATE_HASH}, by which a surge releases it"
     if not pod.is_ready:
         yield "it is not ready"
     if pods.tolerates_cordon(pod):
