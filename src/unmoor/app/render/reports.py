@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import textwrap
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -33,7 +34,8 @@ from unmoor.model.formatting import (
 )
 from unmoor.model.moment import rfc3339
 
-WIDTH = 100
+MIN_WIDTH = 60
+MAX_WIDTH = 100
 MAX_FINDINGS_PER_RULE = 5
 """Applies unless ``--all`` is given."""
 
@@ -67,9 +69,10 @@ def _print_text(source: JSON, lines: Iterable[str]) -> None:
 
 
 def wrap(prefix: str, text: str) -> list[str]:
+    columns = shutil.get_terminal_size((MAX_WIDTH, 0)).columns
     return textwrap.wrap(
         text,
-        WIDTH,
+        min(max(columns, MIN_WIDTH), MAX_WIDTH),
         initial_indent=prefix,
         subsequent_indent=" " * len(prefix),
         break_long_words=False,
