@@ -92,3 +92,10 @@ def test_the_estimate_is_close_to_what_karpenter_reached_on_the_recorded_cluster
     assert planner.is_complete
     assert max(len(command.replacements) for command in commands) == 1
     assert build_totals(planner.projection).price_per_hour == pytest.approx(22.32, rel=0.05)
+
+
+def test_the_summary_mentions_a_long_wait_before_the_first_command():
+    later = node_pool(disruption={"consolidateAfter": "10000h"})
+
+    assert ", after waiting about" in read_report([later, *members(1)], "plan", "--wait=10000h")
+    assert "after waiting" not in read_report([node_pool(), *members(1)], "plan")

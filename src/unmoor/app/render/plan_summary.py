@@ -77,6 +77,8 @@ OUTAGES: dict[str, tuple[str, str]] = {
     ),
 }
 """The risks that take a workload down, worst first, each worded for one and for several."""
+LONG_WAIT_S = 3600
+"""The summary mentions a wait of this length before the first command."""
 BLOCKING_REASONS = {
     Reason.PDB_BLOCKED,
     Reason.MULTIPLE_PDBS,
@@ -290,9 +292,11 @@ def _describe_commands(plan: PlanDocument) -> Iterator[str]:
     if commands := plan.commands:
         removed = pluralize(sum(len(command.nodes) for command in commands), "node")
         launched = sum(len(command.replacements) for command in commands)
+        start_s = min(command.start_seconds for command in commands)
+        wait = f", after waiting {format_approx_duration(start_s)}" * (start_s >= LONG_WAIT_S)
         yield (
             f"unmoor removes {removed}{f' and launches {launched:,}' * bool(launched)}, in "
-            f"{pluralize(len(commands), 'command')} over {_format_span(commands)}."
+            f"{pluralize(len(commands), 'command')} over {_format_span(commands)}{wait}."
         )
         moves = Counter(move.pod for command in commands for move in command.moves)
         total = sum(not pod.is_fixed for node in plan.nodes for pod in node.pods)
