@@ -229,3 +229,12 @@ def test_anonymized_rules_name_no_custom_condition():
     assert json.loads(_anonymize_repair_rules(RULES)) == json.loads(RULES)
     assert _anonymize_repair_rules(rule(type="AcmeBroken")) == "[]"
     assert validate_annotations(pool(_anonymize_repair_rules("acme")))
+
+
+def test_check_reports_a_malformed_request():
+    ctx = make_context(pool(), node("a", annotations={names.REPLACE: "yes"}))
+
+    [finding] = (f for f in run_checks(ctx.view, ctx.moment) if f.rule == "repair-blocked")
+
+    assert (finding.object, finding.fix) == ("node/a", repair.REQUEST_REMEDY)
+    assert '"yes"' in finding.why

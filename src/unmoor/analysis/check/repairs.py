@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.explain.focus import FocusedContext
@@ -14,12 +15,14 @@ _BRIEF = frozenset({Reason.COMMAND_RUNNING, Reason.NOMINATED})
 
 
 def check_blocked(cluster: CheckContext) -> Iterator[Finding]:
-    due = {
-        candidate.node.name
-        for members in cluster.managed.values()
-        for candidate in members
-        if not repair.should_disrupt(candidate, cluster.moment).is_blocking
-    }
+    due = set()
+    for candidate in chain.from_iterable(cluster.managed.values()):
+        name = candidate.node.name
+        if not repair.should_disrupt(candidate, cluster.moment).is_blocking:
+            due.add(name)
+        elif problem := repair.describe_malformed_request(candidate.node):
+            fix = repair.REQUEST_REMEDY
+            yield cluster.make_finding("repair-blocked", f"node/{name}", problem, fix, [name])
     if not due:
         return
     nodes = filter(None, map(cluster.view.node, sorted(due)))

@@ -9,6 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from unmoor.model import names
+from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
@@ -36,20 +37,26 @@ def propose(ctx: DisruptionContext) -> Proposal:
     return rolling_replacement.propose(ctx, ROLLING_METHOD, should_disrupt, scan, reasons)
 
 
+REQUEST_REMEDY = 'set it to "true" to replace the node, or remove it'
+
+
+def describe_malformed_request(node: Node) -> str:
+    request = node.metadata.annotations.get(names.REPLACE, names.FALSE)
+    if request in {names.TRUE, names.FALSE}:
+        return ""
+    return f'its annotation "{names.REPLACE}" is "{truncate_text(request)}"'
+
+
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     node, pool = candidate.node, candidate.node_pool
-    request = node.metadata.annotations.get(names.REPLACE, names.FALSE)
-    if request == names.TRUE:
+    if node.metadata.annotations.get(names.REPLACE) == names.TRUE:
         return _accept(candidate, Reason.REPLACEMENT_REQUESTED, f"it has {names.REPLACE}=true")
     fault = node_health.find_fault(node, pool)
     if fault is not None and fault.due_at <= moment.wall:
         cause = f"{fault.cause} (for more than {format_duration(fault.timeout_s)})"
         return _accept(candidate, Reason.UNHEALTHY, cause)
-    if request != names.FALSE:
-        cause = (
-            f'its annotation "{names.REPLACE}" is "{truncate_text(request)}"; set it to "true" to '
-            "replace the node, or remove it"
-        )
+    if problem := describe_malformed_request(node):
+        cause = f"{problem}; {REQUEST_REMEDY}"
         return build_blocked_verdict(
             node, candidate.node_claim, Method.REPAIR, Reason.REPAIR_INVALID, cause
         )
