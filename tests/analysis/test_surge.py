@@ -192,3 +192,12 @@ def test_the_deployments_of_the_sample_can_surge():
     findings = {finding["rule"]: finding for finding in json.loads(result.stdout)["findings"]}
     assert "would start first" in findings["pdb-single-replica"]["fix"]
     assert "deployment/shop/admin" in findings["surge-would-help"]["why"]
+
+
+def test_check_reports_a_restart_cost_that_is_put_beside_the_surge_annotation(tmp_path):
+    snapshot = dumps.load_snapshot(tmp_path, *cluster(SURGE | {names.RESTART_COST: "5"}))
+
+    findings = {f.rule: f for f in run_checks(snapshot.store, snapshot.moment)}
+
+    assert findings["restart-cost-invalid"].object == "deployment/default/web"
+    assert "pod template" in findings["restart-cost-invalid"].fix

@@ -12,6 +12,7 @@ from functools import partial
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.explain import remedies
 from unmoor.engine.pods.pod_info import required_anti_affinity
+from unmoor.engine.pods.replacement import get_owner
 from unmoor.engine.scheduling import filters
 from unmoor.engine.snapshot import daemon_overhead
 from unmoor.model import names, resources
@@ -27,6 +28,7 @@ from unmoor.policy.methods import static_replacement
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.prediction import Drain, may_deadlock, predict_drain
 from unmoor.policy.termination import drain
+from unmoor.policy.termination.surge_eligibility import get_deployment
 
 SPOT_NOTICE_S = 120.0
 """The notice that EC2 gives before it reclaims a spot instance."""
@@ -76,7 +78,15 @@ def check_run_once_pods(cluster: CheckContext) -> Iterator[Finding]:
 
 
 def check_restart_costs(cluster: CheckContext) -> Iterator[Finding]:
-    describe = running_work.describe_malformed_cost
+    def describe(pod: Pod) -> str:
+        if names.RESTART_COST in pod.metadata.annotations:
+            return running_work.describe_malformed_cost(pod)
+        # A Deployment's annotations are copied to its ReplicaSet, but never removed from it.
+        owner = get_deployment(cluster.view, pod) or get_owner(cluster.view, pod)
+        if owner is None or names.RESTART_COST not in owner.metadata.annotations:
+            return ""
+        return f"the annotation {names.RESTART_COST} is not on its pods, so it is ignored"
+
     for name, pods in cluster.group_by_workload(filter(describe, cluster.evictable)).items():
         fix = running_work.RESTART_COST_REMEDY
         yield cluster.make_finding("restart-cost-invalid", name, describe(pods[0]), fix)
