@@ -201,3 +201,13 @@ def test_check_reports_a_restart_cost_that_is_put_beside_the_surge_annotation(tm
 
     assert findings["restart-cost-invalid"].object == "deployment/default/web"
     assert "pod template" in findings["restart-cost-invalid"].fix
+
+
+def test_check_takes_settings_like_the_other_reports(tmp_path):
+    command = ["check", "--fail-on=never", "--from", str(dumps.write_dump(tmp_path, *cluster({})))]
+
+    edited = CliRunner().invoke(main, [*command, "--set", "settings.unmoor.surge=all"])
+
+    assert "surge-would-help" in CliRunner().invoke(main, command).stdout
+    assert edited.exit_code == 0
+    assert "surge-would-help" not in edited.stdout

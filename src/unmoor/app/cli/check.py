@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from unmoor.app.cli.options import CliCommand, output_option
 from unmoor.app.cli.shutdown_options import override_options
-from unmoor.app.cli.source_options import SourceOptions, read_snapshot, source_options, status_line
+from unmoor.app.cli.source_options import (
+    SourceOptions,
+    read_snapshot,
+    set_option,
+    source_options,
+    status_line,
+)
 from unmoor.app.errors import Failure
 
 if TYPE_CHECKING:
@@ -48,16 +54,11 @@ _MANIFESTS_NOTE = (
 )
 @click.option("--all", "shows_all", is_flag=True, help="Print every finding, not five per rule.")
 @source_options
+@set_option
 @override_options
 @output_option
 def check(
-    *,
-    fail_on: str,
-    ignore: tuple[str, ...],
-    shows_all: bool,
-    source: SourceOptions,
-    overrides: ShutdownOverrides,
-    output: str,
+    source: SourceOptions, output: str, fail_on: str, ignore: tuple[str, ...], **kwargs: Any
 ) -> None:
     """Find PDBs, pods and NodePools that block or harm node disruption.
 
@@ -82,9 +83,10 @@ def check(
                 f"--ignore: unknown rule {rule!r}; use {', '.join(finding.RULES)}"
             )
     with without_gc(), status_line() as progress:
-        snapshot = read_snapshot(source)
+        snapshot = read_snapshot(source, edits=kwargs["edits"])
         if snapshot.is_manifests:
             snapshot = _without_cluster(snapshot)
+        overrides: ShutdownOverrides = kwargs["overrides"]
         view, facts = snapshot.store, _read_handover_facts(source, snapshot)
         all_findings = run_checks(view, snapshot.moment, ignore, progress, overrides, facts)
     findings = [
@@ -96,7 +98,7 @@ def check(
     is_incomplete = not snapshot.is_safe and fail_on != "never"
     counts = {level: sum(f.severity == level for f in findings) for level in _LEVELS[1:]}
     report = {"findings": findings, "counts": counts, "passed": not (is_failing or is_incomplete)}
-    lines = list(reports.format_findings(findings, show_all=shows_all))
+    lines = list(reports.format_findings(findings, show_all=kwargs["shows_all"]))
     if is_incomplete and not findings:
         lines = ["The check fails: the input has no findings, but is incomplete."]
     reports.print_report(snapshot, output, report, lines)
