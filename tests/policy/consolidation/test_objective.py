@@ -18,6 +18,7 @@ from tests.support.policy.priced_cluster import (
 )
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import with_meta
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
@@ -107,6 +108,45 @@ def test_a_wave_fits_the_budget_and_moves_pods_only_to_nodes_that_stay():
     assert len(command.nodes) == 2
     assert len(command.next_nodes) >= 3
     assert set(command.plan.placements.values()).isdisjoint(command.next_nodes)
+
+
+def annotate(annotations):
+    return lambda pool: with_meta(pool, annotations=annotations)
+
+
+def next_nodes_beside(change, *, is_recent=False, node_annotations=None):
+    """Return the next nodes of a wave, in the pool "other", which ``change`` has modified."""
+    limited = with_disruption(POOL, budgets=(Budget(nodes="2"),))
+    other = replace(to_core(consolidating_pool("other")), origin=Origin.NODE_POOL)
+    other = with_disruption(other, budgets=(Budget(nodes="1"),))
+    if is_recent:
+        other = with_disruption(other, consolidate_after="9000h")
+    nodes = [node(name, SMALL) for name in "abcdefgh"]
+    nodes += [node(n, SMALL, node_pool="other", annotations=node_annotations or {}) for n in "stuv"]
+    pods = [pod(f"{name}-1", name, "300m") for name in "abcdefghstuv"]
+
+    return set(consolidate(limited, change(other), *nodes, *pods).command.next_nodes) & set("stuv")
+
+
+@pytest.mark.parametrize(
+    ("change", "is_recent"),
+    [
+        (annotate({names.OBSERVE: "true"}), False),
+        (annotate({names.OBSERVE: "true"}), True),
+        (annotate({names.PAUSED: "true"}), True),
+        (annotate({names.MAINTENANCE_WINDOWS: '[{"start": "03:17", "end": "03:18"}]'}), False),
+        (lambda pool: with_disruption(pool, budgets=(Budget(nodes="0"),)), False),
+    ],
+)
+def test_a_wave_does_not_expect_nodes_to_follow_from_a_pool_on_hold(change, is_recent):
+    assert next_nodes_beside(annotate({}), is_recent=is_recent)
+    assert not next_nodes_beside(change, is_recent=is_recent)
+
+
+def test_a_wave_does_not_expect_a_protected_node_to_follow():
+    protected = {names.DO_NOT_DISRUPT: "true"}
+
+    assert not next_nodes_beside(annotate({}), is_recent=True, node_annotations=protected)
 
 
 def test_the_last_wave_keeps_a_node_instead_of_launching_the_same_type():

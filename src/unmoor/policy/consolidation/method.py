@@ -17,10 +17,12 @@ from unmoor.model.config.settings import FEWEST_PODS
 from unmoor.model.core.meta import parse_key
 from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import format_usd_per_h, pluralize
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import PDBS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode, pause
 from unmoor.policy.consolidation import multi_node, waves
 from unmoor.policy.consolidation.target import Target, find_target
 from unmoor.policy.disruption import (
@@ -165,7 +167,8 @@ def _find_target(
 ) -> Target:
     """Return the target of the pools that follow the objective, ranking only their candidates.
 
-    A node that is blocked only briefly counts as leaving too, so that pods avoid it.
+    A node that is blocked only briefly counts as leaving too, so that pods avoid it. No node counts
+    as leaving if its pool is on hold.
     """
     nodes = [c for c in ordered if c.pods and objective.applies_to(ctx.view, c.node_pool)]
     if not nodes or ctx.simulation is None:
@@ -178,13 +181,32 @@ def _find_target(
         and (candidate := known.get(result.verdict.subject.name))
         and candidate.pods
         and objective.applies_to(ctx.view, candidate.node_pool)
+        and not _is_protected(ctx, candidate)
     ]
     ranked, leaving = find_target(ctx, [*nodes, *soon])
+    pools = {candidate.node_pool.name: candidate.node_pool for candidate in leaving}
+    on_hold = {name for name, pool in pools.items() if _is_on_hold(ctx, pool)}
+    leaving = [candidate for candidate in leaving if candidate.node_pool.name not in on_hold]
     if ctx.view.settings.consolidation_order:
         ranks = {candidate.node.name: rank for rank, candidate in enumerate(nodes)}
         return Target(nodes, sorted(leaving, key=lambda c: ranks.get(c.node.name, len(ranks))))
     waiting = {candidate.node.name for candidate in soon}
     return Target([c for c in ranked if c.node.name not in waiting], leaving)
+
+
+def _is_protected(ctx: DisruptionContext, candidate: Candidate) -> bool:
+    """The verdict on a node that waits for ``consolidateAfter`` does not show these blockers."""
+    node, pool = candidate.node, candidate.node_pool
+    protection = do_not_disrupt.get_node_protection(node, candidate.node_claim)
+    return bool(protection or pause.explain_pause(ctx.view, node, pool, ctx.moment))
+
+
+def _is_on_hold(ctx: DisruptionContext, pool: NodePool) -> bool:
+    """Return whether observe mode, a budget of zero or a maintenance window keeps all its nodes."""
+    if bool(observe_mode.get_observe_reason(ctx.view, METHOD, pool)) is not ctx.is_observing:
+        return True
+    now = ctx.moment.wall
+    return budgets.get_next_allowed_time(pool, budgets.UNDERUTILIZED, 1, 0, now) != now
 
 
 def _find_running_wave(ctx: DisruptionContext, target: Target) -> Disruption | None:
