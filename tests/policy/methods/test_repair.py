@@ -28,6 +28,7 @@ from unmoor.lifecycle.disruption.cleanup import find_prunable
 from unmoor.model import names
 from unmoor.model.config.settings import Settings, observes_everything
 from unmoor.model.disruption import DisruptionPhase, PoolShare
+from unmoor.model.moment import rfc3339
 from unmoor.policy.disruption.annotation_errors import validate_annotations
 from unmoor.policy.methods import registry, repair, waiting
 from unmoor.policy.verdict import Reason
@@ -163,6 +164,20 @@ def test_node_with_a_protected_pod_waits_even_while_another_is_repaired():
     ctx = make_context(pool(), sick("a"), protected, running, settings=settings)
 
     assert list(waiting.select_nodes(ctx)) == ["a"]
+
+
+@pytest.mark.parametrize(("waited_s", "removed"), [(3500, []), (3600, ["a"])])
+def test_wait_for_work_ends_after_the_grace_period_not_after_the_expiry(waited_s, removed):
+    obj, claim = sick("a")
+    obj = waiting.with_taint(obj, builders.moment(-waited_s))
+    claim = replace_fields(claim, spec__termination_grace_period="1h", spec__expire_after="9000h")
+    job = replace_fields(pod("job-1", "a"), spec__restart_policy="Never")
+    ctx = make_context(pool(), obj, claim, job, settings=Settings(running_jobs="wait"))
+
+    assert disrupted_nodes(repair.propose(ctx)) == removed
+    assert waiting.describe_state(ctx, obj).endswith(
+        f"or at {rfc3339(at(3600 - waited_s))} at the latest"
+    )
 
 
 def test_outage_of_the_pool_holds_until_ten_minutes_after_it():

@@ -1,6 +1,6 @@
 """Decides which pods keep their node because an eviction would destroy their work.
 
-| pod | consolidation | expiration and drift |
+| pod | consolidation | repair, expiration and drift |
 |---|---|---|
 | its eviction would fail its Job | waits | wait until the deadline |
 | runs to completion, and is not known to be retried | waits | wait until the deadline |
@@ -41,7 +41,7 @@ from unmoor.policy.disruption import job_failure
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.modes import get_mode
 from unmoor.policy.termination import drain, forced_drain
-from unmoor.policy.verdict import EVENTUAL_METHODS, Reason
+from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Reason
 
 SETTING = "unmoor.runningJobs"
 REMEDY = f"wait for it to finish, or set {SETTING} to {EVICT}"
@@ -149,11 +149,11 @@ def get_waiting_since(view: View, node: Node) -> datetime | None:
     return next((t.time_added for t in node.spec.taints if taint.is_same(t, taint.WAITING)), None)
 
 
-def get_wait_end(view: View, node: Node) -> datetime | None:
-    """Return when expiration and drift stop waiting for the work on a node, if that is known."""
+def get_wait_end(view: View, node: Node, *, is_repair: bool = False) -> datetime | None:
+    """Return when the wait for the work on a node ends, if that is known."""
     since, period_s = get_waiting_since(view, node), forced_drain.get_grace_period_s(view, node)
     expiry, claim = forced_drain.get_expiry(view, node), view.node_claim_for_node(node)
-    if since and expiry and claim and not claim.has(CLAIM_DRIFTED):
+    if since and expiry and claim and not (is_repair or claim.has(CLAIM_DRIFTED)):
         # Replacing a node ahead of its expiry must take no time from its pods.
         since = max(since, expiry)
     ends = [] if since is None or period_s is None else [add_seconds(since, period_s)]
@@ -205,7 +205,7 @@ class RunningWork:
                     )
                     yield Hold(pod, Reason.RUNNING_WORK, cause, self._moment.plus(cut_s))
             elif cause := self._describe_loss(node, pod, evictions[pod.metadata.controller]):
-                until = self._get_deadline(node, pod) if is_eventual else None
+                until = self._get_deadline(node, pod, method) if is_eventual else None
                 if until is None or self._moment.wall < until:
                     yield Hold(pod, Reason.RUNNING_WORK, cause, until)
             elif not is_eventual and any(m.node_name != node.name for m in self.list_members(pod)):
@@ -224,15 +224,14 @@ class RunningWork:
             or ("it runs to completion" if self._view.settings.running_jobs == WAIT else "")
         )
 
-    def _get_deadline(self, node: Node, pod: Pod) -> datetime | None:
+    def _get_deadline(self, node: Node, pod: Pod, method: str) -> datetime | None:
         """Return when the pod must be evicted to stop in time.
 
         A gang loses its work with its first pod, so its other nodes then need not wait either.
         """
         others = filter(None, map(self._view.node, self.list_gang_nodes([pod])))
-        end = min(
-            filter(None, (get_wait_end(self._view, n) for n in (node, *others))), default=None
-        )
+        own = get_wait_end(self._view, node, is_repair=method not in FORCING_METHODS)
+        end = min(filter(None, (own, *(get_wait_end(self._view, n) for n in others))), default=None)
         return end and add_seconds(end, -pod.grace_s)
 
     def _count_earlier_evictions(self, node: Node, pod: Pod) -> int:

@@ -36,7 +36,7 @@ from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import MethodSpec
 from unmoor.policy.provisioning.resource_usage import compute_usage
 from unmoor.policy.termination import forced_drain
-from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict
+from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Reason, Verdict
 
 SETTING = "unmoor.maxWaitingRatio"
 AWAITED_REASONS = frozenset({Reason.RUNNING_WORK, Reason.DO_NOT_EVICT})
@@ -192,7 +192,7 @@ def _rank(ctx: DisruptionContext, found: WaitingNode) -> tuple[object, ...]:
 
 
 def describe_start(view: View, found: WaitingNode, moment: Moment) -> str:
-    end = _describe_end(view, with_taint(found.candidate.node, moment))
+    end = _describe_end(view, with_taint(found.candidate.node, moment), found)
     return (
         f"node {found.candidate.node.name} takes no new pods, and {found.spec.method} removes it "
         f"when its running work has finished{end}: {found.awaited[0].cause}"
@@ -201,15 +201,15 @@ def describe_start(view: View, found: WaitingNode, moment: Moment) -> str:
 
 def describe_state(ctx: DisruptionContext, node: Node) -> str:
     """Return whether a node takes new pods while it waits, or "" if it does not wait."""
-    view = ctx.view
+    view, found = ctx.view, select_nodes(ctx).get(node.name)
     if node.is_waiting:
         since = running_work.get_waiting_since(view, node)
         return (
             f"the taint {names.WAITING} has kept new pods away"
             f"{f' since {rfc3339(since)}' if since else ''}, and the node goes when its running "
-            f"work has finished{_describe_end(view, node)}"
+            f"work has finished{_describe_end(view, node, found)}"
         )
-    if node.name not in select_nodes(ctx):
+    if found is None:
         return ""
     others = _list_waiting(view, node.node_pool_name)
     if len(others) < _get_cap(view, node.node_pool_name):
@@ -225,6 +225,7 @@ def _list_waiting(view: View, pool: str) -> Sequence[Node]:
     return [n for n in nodes if n.node_pool_name == pool and not (n.is_deleting or n.disruption)]
 
 
-def _describe_end(view: View, node: Node) -> str:
-    end = running_work.get_wait_end(view, node)
+def _describe_end(view: View, node: Node, found: WaitingNode | None) -> str:
+    is_repair = found is not None and found.spec.method not in FORCING_METHODS
+    end = running_work.get_wait_end(view, node, is_repair=is_repair)
     return f", or at {rfc3339(end)} at the latest" if end else ""
