@@ -96,10 +96,8 @@ def test_diagnosis_names_unschedulable_pods() -> None:
 def test_node_load_and_free_capacity() -> None:
     simulation = make_simulation(*NODES, pod("web-1", "a", "950m"), builders.daemon_pod(on="a"))
 
-    assert simulation.get_utilization("a") == pytest.approx(0.5)
-    assert simulation.get_utilization("b") == 0.0
     assert simulation.get_load("a").used["cpu"] == 950
-    assert simulation.get_total_free()["cpu"] == 2 * 1_900 - 950
+    assert [simulation.get_load(name).free["cpu"] for name in "ab"] == [1_900 - 950, 1_900]
     assert simulation.get_load("nowhere").used == {}
 
 
@@ -119,10 +117,8 @@ def test_load_is_recomputed_only_for_changed_nodes() -> None:
     third = simulator.get_simulation(live.freeze(), TYPES)
     assert third.get_load("a").used.get("cpu", 0) == 0
     assert third.get_load("b").used["cpu"] == 1_500
-    assert (
-        third.get_total_free()
-        == SimulationCache().get_simulation(live.freeze(), TYPES).get_total_free()
-    )
+    fresh = SimulationCache().get_simulation(live.freeze(), TYPES)
+    assert [*map(third.get_load, "ab")] == [*map(fresh.get_load, "ab")]
 
 
 def test_simulation_is_reused_for_same_inputs() -> None:

@@ -391,30 +391,9 @@ class SchedulingSimulation:
             )
         return self.cached_loads[node].load
 
-    def get_utilization(self, node: str) -> float:
-        """Return the larger of the CPU and memory fractions used by reschedulable pods."""
-        load = self.get_load(node)
-        shares = [
-            load.used.get(name, 0) / capacity
-            for name in (resources.CPU, resources.MEMORY)
-            if (capacity := load.used.get(name, 0) + load.free.get(name, 0)) > 0
-        ]
-        return max(shares, default=0.0)
-
     def get_requests(self, pod: Pod) -> Resources:
         """Return a pod's effective requests, with CPU in millicores."""
         return self._usage_cache.for_pod(pod).used
-
-    def get_total_free(
-        self, resource_names: Iterable[str] = (resources.CPU, resources.MEMORY)
-    ) -> dict[str, int]:
-        """Return the total free amount of each resource on all schedulable nodes."""
-        total = dict.fromkeys(resource_names, 0)
-        for node in self._what_if.state.nodes:
-            if node.is_schedulable and node.name not in self._removed:
-                for name in total:
-                    total[name] += max(self.get_load(node.name).free.get(name, 0), 0)
-        return total
 
     def _compute_load(self, node: StateNode) -> NodeLoad:
         used = resources.total(
