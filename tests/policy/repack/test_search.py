@@ -28,7 +28,7 @@ from unmoor.policy.consolidation import method, waves
 from unmoor.policy.consolidation.target import find_target
 from unmoor.policy.disruption import candidates, objective
 from unmoor.policy.orchestration.validation import validate_command
-from unmoor.policy.repack.eviction_batches import order_workloads
+from unmoor.policy.rescheduling.eviction_order import order_workloads
 
 ON = Settings(repack=True)
 ON_DEMAND = {names.CAPACITY_TYPE: names.ON_DEMAND}

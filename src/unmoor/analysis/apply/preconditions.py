@@ -45,7 +45,7 @@ from unmoor.policy.methods.registry import (
 )
 from unmoor.policy.orchestration import validation
 from unmoor.policy.repack import validation as repack_validation
-from unmoor.policy.repack.eviction_batches import order_evictions
+from unmoor.policy.rescheduling.eviction_order import order_evictions
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Method, Reason, Verdict

@@ -34,7 +34,7 @@ from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Command, RemovalRejection
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.orchestration import soft_taint
-from unmoor.policy.repack.eviction_batches import order_evictions
+from unmoor.policy.rescheduling.eviction_order import order_evictions
 from unmoor.policy.rescheduling.prediction import MAX_ORDER_SEARCH_NODES, Drain, predict_drain
 from unmoor.policy.termination.forced_drain import are_all_forced
 from unmoor.policy.verdict import Method

@@ -56,7 +56,7 @@ from unmoor.policy.methods.registry import (
 from unmoor.policy.modes import get_mode
 from unmoor.policy.orchestration import validation
 from unmoor.policy.provisioning import offerings
-from unmoor.policy.repack.eviction_batches import order_evictions
+from unmoor.policy.rescheduling.eviction_order import order_evictions
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Reason, Verdict
 

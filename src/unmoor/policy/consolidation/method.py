@@ -58,7 +58,7 @@ from unmoor.policy.disruption.types import (
 )
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.provisioning import nomination
-from unmoor.policy.repack.eviction_batches import order_evictions
+from unmoor.policy.rescheduling.eviction_order import order_evictions
 from unmoor.policy.rescheduling.prediction import Drain, DrainPrediction, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 

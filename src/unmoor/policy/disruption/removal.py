@@ -45,8 +45,7 @@ class Removal(msgspec.Struct, frozen=True):
 
     ``price_usd_per_h`` and ``saving_usd_per_h`` are None if a node's price is unknown. The saving
     assumes the most expensive offering of the replacement's type. With commitments, both are
-    changes in the bill. ``is_repack`` and ``next_nodes``
-    are as in a Disruption's spec.
+    changes in the bill. ``is_repack`` and ``next_nodes`` are as in a Disruption's spec.
     """
 
     nodes: tuple[Candidate, ...]

@@ -29,7 +29,7 @@ from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.provisioning import buffers, reservations
 from unmoor.policy.repack import validation as repack_validation
-from unmoor.policy.repack.eviction_batches import order_evictions
+from unmoor.policy.rescheduling.eviction_order import order_evictions
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import drain, forced_drain
 from unmoor.policy.verdict import Reason, Verdict

@@ -30,7 +30,7 @@ from unmoor.policy.disruption.removal import (
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.repack import replacements
-from unmoor.policy.repack.eviction_batches import order_workloads
+from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.rescheduling.prediction import build_expected_node, get_expected_name
 
 MAX_ROUNDS = 8

@@ -17,8 +17,8 @@ from unmoor.policy.disruption.removal import get_billed_price
 from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.repack import replacements
-from unmoor.policy.repack.eviction_batches import order_workloads
 from unmoor.policy.repack.packing import EVICTION_ORDERS
+from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.rescheduling.prediction import build_expected_node, get_expected_name
 
 
