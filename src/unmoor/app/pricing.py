@@ -40,14 +40,19 @@ def load_catalog(spec: str = "", *, keep_rest: bool = False) -> tuple[PricedCata
     """Return the catalog with the prices of ``spec`` applied, and a warning or "".
 
     ``spec`` is a file, a percentage or "". With ``keep_rest``, offerings that the file omits keep
-    their catalog price. Raises Failure naming the file, position, value and remedy.
+    their catalog price. An error raises Failure, which names the file, the position, the value and
+    the remedy.
     """
     book = load_price_book(spec, keep_rest=keep_rest)
     return PricedCatalog(book.apply(ec2_types()), book.full_name), describe_problems(book, spec)
 
 
 def describe_problems(book: PriceBook, file: str, *, is_simulated: bool = True) -> str:
-    """Return the warnings about a price file, or "". A real cloud's types are not known yet."""
+    """Return the warnings about a price file, or "".
+
+    Unused entries are reported only for the simulated cloud, since the instance types of a real one
+    are not known yet.
+    """
     warnings = book.list_warnings(ec2_types(), ec2_types() if is_simulated else None)
     return f"{file}: {'; '.join(warnings)}" if warnings else ""
 
@@ -55,7 +60,7 @@ def describe_problems(book: PriceBook, file: str, *, is_simulated: bool = True) 
 def load_price_book(
     spec: str, *, keep_rest: bool = False, base: PriceBook | None = None, text: str | None = None
 ) -> PriceBook:
-    """Return the prices that ``spec`` selects; parameters and errors are as for ``load_catalog``.
+    """Return the prices that ``spec`` selects. See ``load_catalog`` for parameters and errors.
 
     ``base`` describes the prices that the instance types already have, by default the catalog's. If
     the file was already read with :func:`read_price_text`, pass its ``text``, because a pipe can be
@@ -80,7 +85,10 @@ def load_price_book(
 
 
 def read_price_text(spec: str) -> str:
-    """Return the text of the file that ``spec`` names; "" if it names none. Raises Failure."""
+    """Return the text of the file that ``spec`` names, or "" if it names none.
+
+    A file that cannot be read raises Failure.
+    """
     try:
         return read_text(spec) if spec and not pricing.is_percentage(spec) else ""
     except InputError as error:
@@ -91,7 +99,7 @@ def read_price_text(spec: str) -> str:
 
 
 def read_commitments(file: str) -> Commitments:
-    """Read the file of ``--commitments``. Raises Failure."""
+    """Read the file of ``--commitments``, or raise Failure if it is unreadable or invalid."""
     try:
         if (text := read_text(file)).strip():
             return parse_commitments(text)

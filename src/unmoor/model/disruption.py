@@ -100,18 +100,18 @@ class ReplacementSpec(Struct):
 class DisruptionSpec(Struct):
     """What a command does and why. The spec never changes after creation.
 
-    ``action``: "delete" or "replace".
-    ``summary``, ``replacement_summary``: short lists of the nodes and replacements, for display.
-    ``is_observed``: the command is only reported, not executed.
-    ``is_concurrent``: its pools allow several commands at once.
-    ``is_repack``: its replacements are sized for pods that are evicted in a set order.
-    ``next_nodes``: the nodes that later commands are expected to remove, which pods should avoid.
-    ``saving_per_hour``: in USD, "" if unknown.
-    ``moves``: the pods (``namespace/name``) expected on each ``node/NAME`` or ``machine/NAME``,
-    truncated to limit the object's size.
-    ``moved_pods``: the number of pods to evict, including those left out of ``moves``.
-    ``revisions``: the template revision of each pool in whose rollout it takes part.
-    ``node_pools``: the nodes by pool, which the history needs after they are gone.
+    ``action`` is "delete" or "replace". ``summary`` and ``replacement_summary`` are short lists of
+    the nodes and replacements, for display. ``saving_per_hour`` is in USD, or "" if it is unknown.
+
+    With ``is_observed``, the command is only reported. With ``is_concurrent``, its pools allow
+    several commands at once. With ``is_repack``, its replacements are sized for pods that are
+    evicted in a set order. ``next_nodes`` names the nodes that later commands are expected to
+    remove, which pods should avoid.
+
+    ``moves`` lists the pods (``namespace/name``) that are expected on each ``node/NAME`` or
+    ``machine/NAME``. It is truncated to limit the object's size, and ``moved_pods`` counts all.
+    ``revisions`` has the template revision of each pool in whose rollout the command takes part.
+    ``node_pools`` has the nodes by pool, which the history needs after they are gone.
     """
 
     method: str = ""
@@ -254,18 +254,20 @@ class ObservedOutcome(StrEnum):
 class DisruptionStatus(Struct):
     """The progress of a Disruption.
 
-    ``excluded``: the nodes dropped from the command, by name.
-    ``phase_since``: when the phase began. It is stored so that timeouts survive a restart.
-    ``launched``: the UIDs of created replacements, by name. One that disappears is not re-created.
-    ``skipped``: the replacements that are not launched, since nodes were dropped before.
-    ``insufficient_capacity``: a replacement found no capacity, which no circuit breaker counts.
-    ``moved``: the owners of pods that were bound to the nodes between creation and validation.
-    ``unschedulable``: the replacement pods that fit on no node, by owner UID.
-    ``evict_first``: the owners whose pods must be scheduled before other pods are evicted.
-    ``health``: the result for each pool in ``spec.revisions``, once it is known.
-    ``last_unready_at``: when a new node or a moved pod was last seen unready during the bake time.
-    ``outcome``: an ``ObservedOutcome``, once an observed command has ended.
-    ``matched_nodes``: the nodes of an observed command that something else removed.
+    ``phase_since`` is stored so that timeouts survive a restart. ``excluded`` has the nodes that
+    were dropped from the command, by name, and ``skipped`` names the replacements that are not
+    launched as a result. ``launched`` has the UIDs of the created replacements, by name; one that
+    disappears is not created again. With ``insufficient_capacity``, a replacement found no
+    capacity, which no circuit breaker counts.
+
+    ``moved`` has the owners of the pods that were bound to the nodes between creation and
+    validation. ``evict_first`` has the owners whose pods must be scheduled before other pods are
+    evicted. ``unschedulable`` names the replacement pods that fit on no node, by owner UID.
+
+    ``health`` has the result for each pool in ``spec.revisions``, once it is known.
+    ``last_unready_at`` is when a new node or a moved pod was last seen unready in the bake time.
+    Once an observed command has ended, ``outcome`` is an ``ObservedOutcome``, and ``matched_nodes``
+    names its nodes that something else has removed.
     """
 
     phase: DisruptionPhase = DisruptionPhase.PENDING
@@ -355,7 +357,7 @@ class Disruption(Object):
 
     @property
     def exceeded_limits(self) -> bool:
-        """At least one node was excluded because its replacement would exceed the limits."""
+        """Whether a node was excluded because its replacement would exceed the limits."""
         excluded = self.status.excluded.values()
         return any(exclusion.reason is ExclusionReason.LIMIT_EXCEEDED for exclusion in excluded)
 

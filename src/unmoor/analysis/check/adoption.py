@@ -40,13 +40,13 @@ CLUSTER_RULES = ("adopt-no-controller", "adopt-no-karpenter-lease")
 
 
 class HandoverFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """What the view does not hold. A fact is None, or absent from its mapping, if it was not read.
+    """The facts about a handover that are not in the view. One that was not read is None or absent.
 
-    ``pools``: Karpenter's NodePools by name, before they were converted for the view.
-    ``metadata``: their metadata with ``managedFields``.
-    ``serves_v1beta1``: whether the NodePool CRD still has that version, which 1.1 removed.
-    ``adopting``: the pools that are about to be adopted together.
-    ``is_manifests``: the pools come from manifests, without a cluster.
+    ``pools`` has Karpenter's NodePools by name, before they were converted for the view, and
+    ``metadata`` has their metadata with ``managedFields``. ``serves_v1beta1`` is true if the
+    NodePool CRD still has that version, which Karpenter 1.1 removed. ``adopting`` names the pools
+    that are about to be adopted together. With ``is_manifests``, the pools come from manifests,
+    without a cluster.
     """
 
     pools: Mapping[str, NodePool] = {}
@@ -73,7 +73,7 @@ def make_difference(rule: str, cause: str, remedy: str, nodes: Iterable[str] = (
 
 
 def list_differences(cluster: CheckContext, facts: HandoverFacts, name: str) -> list[Difference]:
-    """Return the differences for one NodePool, whether or not it is adopted, unsafe ones first."""
+    """Return the differences for a NodePool, adopted or not. The unsafe ones come first."""
     written, pool = facts.pools.get(name), _find_converted(cluster.view, name)
     if written is None or pool is None or not _is_adoptable(written):
         return []
@@ -92,7 +92,7 @@ def list_differences(cluster: CheckContext, facts: HandoverFacts, name: str) -> 
 
 
 def check_handovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Finding]:
-    """Report each pool's differences, and the handovers that no running unmoor serves."""
+    """Report each pool's differences, and the handed-over pools that no controller manages."""
     for name, pool in facts.pools.items():
         subject, converted = pool.display_ref, _find_converted(cluster.view, name)
         managed = cluster.managed.get(converted.name, []) if converted else []

@@ -70,7 +70,7 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     "--steps",
     type=click.IntRange(min=1),
     metavar="N",
-    help="Stop after N commands. Defaults to 50,000 divided by the node count, at least 10.",
+    help="Stop after N commands. The default is 50,000 divided by the node count, or at least 10.",
 )
 @click.option(
     "--method",
@@ -102,7 +102,7 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
 @click.option(
     "--all-blockers",
     is_flag=True,
-    help="Replan without each blocker to compute its exact saving. Slower.",
+    help="Replan without each blocker to compute its exact saving. This takes longer.",
 )
 @click.option(
     "--consolidate", is_flag=True, help="Simulate turning consolidation on wherever it is off."
@@ -119,7 +119,7 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     "-v",
     "--verbose",
     is_flag=True,
-    help="Follow the summary with every command, blocker and node. For text and markdown.",
+    help="In text and markdown output, also list every command, blocker and node.",
 )
 @click.option(
     "-o",
@@ -127,7 +127,7 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     type=click.Choice(["text", "markdown", "json", "html"]),
     default="text",
     show_default=True,
-    help="Output format. markdown suits a pull request or a chat, and html is a single page.",
+    help="Set the output format. Use markdown for a pull request, and html for a single page.",
 )
 def plan(source: SourceOptions, output: str, *, verbose: bool, **kwargs: Any) -> None:
     """Show which nodes would be removed, the savings, and what blocks further savings.
@@ -138,10 +138,10 @@ def plan(source: SourceOptions, output: str, *, verbose: bool, **kwargs: Any) ->
     """
     with without_gc():
         snapshot = read_snapshot(source)
-        gc.freeze()  # the snapshot lives until exit, so keep it out of collections
+        gc.freeze()  # The snapshot lives until exit, so the garbage collector can skip it.
     with with_rare_gc(), reporting_damage(snapshot):
         result = _build_plan(snapshot, _PlanOptions(**kwargs))
-        gc.freeze()  # avoids a full collection just before exit
+        gc.freeze()  # This avoids a full garbage collection just before exit.
     if output == "json":
         click.echo(msgspec.json.encode(with_digest(result)))
     elif output == "html":

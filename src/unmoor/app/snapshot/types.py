@@ -60,7 +60,7 @@ class SkippedInput(msgspec.Struct, frozen=True, rename="camel"):
     is_safe: bool = True
 
     def __str__(self) -> str:
-        """``file: position: object: problem``, without control characters."""
+        """Return ``file: position: object: problem``, without control characters."""
         text = ": ".join(filter(None, (self.file, self.position, self.object, self.problem)))
         return escape_unprintable(text)
 
@@ -84,15 +84,15 @@ class MissingKind(msgspec.Struct, frozen=True, rename="camel"):
 class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     """A cluster at one point in time, ready for the disruption methods.
 
-    ``source``: the files or the server.
-    ``types``: the instance types, as recorded in the store.
-    ``prices``: the name of the price book, or "unknown".
-    ``notes``: the assumptions made; ``price_notes`` are those about prices.
-    ``substitute_price_region``: the region of the prices, if the cluster is in another.
-    ``raw``: the JSON of each object by kind and key, if requested.
-    ``is_one_namespace``: the pods appear to have been listed without ``-A``.
-    ``is_manifests``: the input has configuration only, as in a repository.
-    ``unconverted``: the inventory, if NodePools were converted from it.
+    ``source`` names the files or the server. ``types`` are the instance types that the store has
+    recorded, and ``prices`` names their price book. If the prices are from another region than the
+    cluster's, ``substitute_price_region`` names it. ``notes`` lists the assumptions that were made,
+    and ``price_notes`` lists those about prices.
+
+    ``raw`` has the JSON of each object by kind and key, if that was requested. ``unconverted`` is
+    the inventory, if NodePools were converted from it. With ``is_one_namespace``, the pods appear
+    to have been listed without ``-A``. With ``is_manifests``, the input has only configuration, as
+    in a repository.
     """
 
     store: Store
@@ -120,7 +120,7 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def karpenter_pools(self) -> dict[str, NodePool]:
-        """Karpenter's NodePools as they were read, by name; none if unmoor runs standalone."""
+        """Karpenter's NodePools as they were read, by name. Standalone mode has none."""
         pools = self.unconverted.sorted(kinds.NODE_POOLS) if self.unconverted else ()
         return {pool.name: pool for pool in pools}
 
@@ -197,7 +197,7 @@ _KUBECTL_PREFIX = re.compile(rb'\{\s*"apiVersion": ?"[\w./]*",\s*"kind": ?"\w+"'
 
 
 def resolve_resource(type_meta: TypeMeta) -> Resource[Any] | None:
-    """Return the resource in any version; None for an unknown kind or another API group."""
+    """Return the resource in any version, or None for an unknown kind or another API group."""
     resource = INPUT_KINDS.get(type_meta.kind)
     if resource is None or not type_meta.api_version:
         return resource
@@ -248,7 +248,7 @@ class Inventory:
         self.newest: datetime | None = None
         self._keeps_raw = keeps_raw
         self._claim_problems: set[str] = set()
-        """What was reported for one NodeClaim, and is not repeated for the others."""
+        """The problems that were reported for one NodeClaim, and are not repeated for others."""
         self._locations: dict[tuple[str, Key], InputLocation] = {}
         self._codecs: dict[str, Codec[Any]] = {}
 
@@ -262,7 +262,7 @@ class Inventory:
 
     @property
     def notes(self) -> list[str]:
-        """Which objects were changed by a later file."""
+        """The notes that name the objects that a later file has changed."""
         changed: dict[str, list[str]] = {}
         for (kind, key), old in self.replaced.items():
             if old != self.objects[kind][key]:

@@ -61,7 +61,7 @@ from unmoor.policy.provisioning.resource_usage import NodePoolUsage, compute_usa
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_REPORTED_ERRORS = 10
-"""A final event counts the remaining errors."""
+"""At most this many errors get an event each. One more event counts the others."""
 MAX_CONDITION_ERRORS = 3
 NODE_CLASS_READY = "NodeClassReady"
 NODE_CLASS_NOT_READY = "NodeClassNotReady"
@@ -161,7 +161,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
 def _check_instance_types(
     view: View, node_pool: NodePool, memory: Memory | None
 ) -> InstanceTypeCheck | None:
-    """Match the requirements against the instance types; None until those are known."""
+    """Match the requirements against the instance types, or return None until those are known."""
     listed = offerings.get_observed_types(view)
     if listed is None or listed.result is None:
         return None
@@ -201,13 +201,13 @@ def desired_status(
 def _for_node_pool(
     view: View, pool: NodePool, desired: DesiredStatus, class_problem: str, usage: NodePoolUsage
 ) -> DesiredStatus:
-    """Return the status as v1 has it."""
+    """Convert the desired status to the fields and conditions of a v1 NodePool."""
     (active,) = desired.conditions
     resolved, node_class = node_classes.for_node_pool(view, pool), get_node_class(view, pool)
     if resolved.problem:
         class_problem = f"{resolved.problem}; {resolved.remedy}"
     elif node_class is None and (name := get_template_name(pool)):
-        is_imported = names.NODE_CLASS in pool.metadata.annotations  # A replay of a dump.
+        is_imported = names.NODE_CLASS in pool.metadata.annotations  # The pool is from a dump.
         class_problem = "" if is_imported else f"ec2nodeclass/{name} does not exist; create it"
     parts = (
         conditions.true(VALIDATION_SUCCEEDED)
@@ -350,7 +350,7 @@ def _warning(
 
 
 def _gauges(node_pool: NodePool, used: Resources) -> dict[tuple[str, str], float]:
-    """Map (metric, resource) to a value; CPU is in cores. A zero limit has no percentage."""
+    """Return values by metric and resource, with CPU in cores. A zero limit gets no percentage."""
     limits = compute_remaining(node_pool, {}).amounts
     values = {}
     for name, limit in sorted(limits.items()):
@@ -372,7 +372,7 @@ def _gauge_samples(
     gauges: dict[tuple[str, str], float],
     previous: tuple[tuple[str, str], ...] | None,
 ) -> tuple[MetricSample, ...]:
-    """Set the gauges and delete stale series; without ``previous``, delete all first."""
+    """Set the gauges and delete stale series. Without ``previous``, all are deleted first."""
     deletions = _delete_gauges(node_pool) if previous is None else ()
     deletions += tuple(
         MetricSample(metric, {"provisioner": node_pool, "resource_type": name}, None)

@@ -346,8 +346,8 @@ def _keep_running_work(
     if not options.is_forced or reclaim.get_remaining_s(view, node, moment) is not None:
         return plan, ()
     left_s = options.deadline.get_remaining_s(moment.wall)
-    patient = [pod for pod in plan.to_evict if not drain.is_urgent(pod, left_s)]
-    holds = running_work.RunningWork(view, moment).find_holds(node, patient, Method.DRIFT)
+    not_urgent = [pod for pod in plan.to_evict if not drain.is_urgent(pod, left_s)]
+    holds = running_work.RunningWork(view, moment).find_holds(node, not_urgent, Method.DRIFT)
     kept = {hold.pod.uid: hold for hold in holds}
     verdicts = tuple(
         Verdict(

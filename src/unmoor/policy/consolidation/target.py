@@ -1,6 +1,6 @@
 """Decides which nodes each pool should keep, by estimate and without a simulation.
 
-A node is the less worth keeping the more it costs for what it can hold. Its pods are valued at what
+The more a node costs for what it can hold, the earlier it should go. Its pods are valued at what
 they would cost on well-filled nodes of the best type that they may use, so an on-demand node whose
 pods could run on spot goes early and a prepaid node goes last. Nodes are taken in that order for
 as long as that lowers the estimated cost: pods first use the free capacity of the nodes that stay,

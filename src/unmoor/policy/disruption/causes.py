@@ -34,7 +34,7 @@ _KEPT_REASONS = frozenset({Reason.LOW_SAVINGS_OR_COOLDOWN, Reason.NODE_POOL_CONS
 
 
 def list_stranded_pods(plan: SchedulingResult) -> list[Key]:
-    """Return the pods that no existing node takes: the unschedulable ones, if there are any."""
+    """Return the unschedulable pods, or if there are none, the pods that need a new node."""
     return list(plan.unschedulable) or [
         pod for node_claim in plan.node_claims for pod in node_claim.pods
     ]
@@ -63,7 +63,7 @@ def reject_blocking_pod(
 
 
 def add_cause(ctx: DisruptionContext, node: str, rejection: RemovalRejection) -> RemovalRejection:
-    """Add why the node's pods do not all fit on the other nodes, unless they do."""
+    """If the node's pods do not all fit on other nodes, add the reason to the rejection."""
     if ctx.simulation is None:
         return rejection
     outcome = ctx.simulation.simulate_removal([node])
@@ -105,7 +105,7 @@ def _add_refusals(
 
 
 def describe_refusals(refusals: Refusals) -> str:
-    """Format as ``pod shop/db fits on no other node (b: taint: ...; c: resources: ...)``."""
+    """Return a message that names the nodes that almost fit the pod, and why each does not."""
     pod = "/".join(refusals.pod)
     if not refusals.closest:
         return f"there is no other node for pod {pod}"

@@ -68,5 +68,5 @@ def describe_early(view: View, pool: NodePool, expiry: Expiry) -> str:
 
 
 def _get_lead_s(view: View) -> float | None:
-    is_raced = get_mode(view.identity).expires_before_karpenter
-    return view.settings.expiration_lead_time_s if is_raced else None
+    is_ahead_of_karpenter = get_mode(view.identity).expires_before_karpenter
+    return view.settings.expiration_lead_time_s if is_ahead_of_karpenter else None

@@ -1,4 +1,4 @@
-"""What a consolidation command is worth, in USD.
+"""Computes what a consolidation command is worth, in USD.
 
 A command is worth its saving for as long as the saving is likely to last, less a cost for each pod
 that it moves and for running its replacements while the old nodes still exist. Only commands that

@@ -1,4 +1,4 @@
-"""What a node's pods lose when they are evicted, in USD, beyond the cost of an ordinary move.
+"""Computes what a node's pods lose in an eviction, in USD, beyond the cost of an ordinary move.
 
 A pod may state the amount in an annotation. Otherwise a pod that runs to completion loses what its
 share of the node has cost since it started.

@@ -152,7 +152,7 @@ def get_waiting_since(view: View, node: Node) -> datetime | None:
 def get_wait_end(view: View, node: Node, *, is_repair: bool = False) -> datetime | None:
     """Return when the wait for the work on a node ends, if that is known."""
     since, period_s = get_waiting_since(view, node), forced_drain.get_grace_period_s(view, node)
-    expiry, claim = forced_drain.get_expiry(view, node), view.node_claim_for_node(node)
+    expiry, claim = forced_drain.get_expiry_time(view, node), view.node_claim_for_node(node)
     if since and expiry and claim and not (is_repair or claim.has(CLAIM_DRIFTED)):
         # Replacing a node ahead of its expiry must take no time from its pods.
         since = max(since, expiry)

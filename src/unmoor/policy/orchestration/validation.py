@@ -176,12 +176,12 @@ def find_nodes_to_exclude(
     recorded = {key for pods in command.spec.moves.values() for key in map(parse_key, pods)}
     is_complete = len(recorded) == command.spec.moved_pods
     arrived = {p.key for c in nodes for p in c.pods if is_complete and is_reschedulable(p)}
-    gained = _blame_nodes(command, nodes, arrived - recorded, "arrived after the decision")
+    gained = _reject_nodes_with(command, nodes, arrived - recorded, "arrived after the decision")
     outcome = _simulate(ctx, command, [candidate.node.name for candidate in nodes])
     unplaced = {key for m in outcome.node_claims for key in m.pods} | set(outcome.unschedulable)
     is_launch_due = command.phase in _NOT_STARTED and command.spec.replacements
     keys = outcome.unschedulable if is_launch_due else unplaced
-    blocked = _blame_nodes(command, nodes, keys, "would now be unschedulable")
+    blocked = _reject_nodes_with(command, nodes, keys, "would now be unschedulable")
     options = (*((verdict,) for verdict in gained[:MAX_SINGLE_EXCLUSIONS]), gained, blocked)
     for verdicts in {tuple(v.subject.name for v in o): o for o in options if o}.values():
         if _is_valid_without(ctx, command, nodes, verdicts):
@@ -190,7 +190,7 @@ def find_nodes_to_exclude(
     return () if is_launch_due or len(blocked) == len(nodes) else blocked
 
 
-def _blame_nodes(
+def _reject_nodes_with(
     command: Disruption, nodes: Sequence[Candidate], keys: Container[Key], cause: str
 ) -> tuple[Verdict, ...]:
     """Return a verdict for each node that has one of these pods."""

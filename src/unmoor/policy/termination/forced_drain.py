@@ -51,11 +51,11 @@ def get_deadline(view: View, node: Node) -> DrainDeadline:
         return DrainDeadline()
     since = command.status.phase_since
     if since and command.spec.method == Method.EXPIRATION:
-        since = max(since, get_expiry(view, node) or since)
+        since = max(since, get_expiry_time(view, node) or since)
     return DrainDeadline(since and add_seconds(since, length_s), length_s=length_s)
 
 
-def get_expiry(view: View, node: Node) -> datetime | None:
+def get_expiry_time(view: View, node: Node) -> datetime | None:
     claim = view.node_claim_for_node(node)
     ttl_s = None if claim is None else parse_seconds(claim.spec.expire_after)
     return None if claim is None or ttl_s is None else add_seconds(claim.created_at, ttl_s)
