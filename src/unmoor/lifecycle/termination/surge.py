@@ -52,10 +52,10 @@ def start_before_evicting(
     due, effects, verdicts = list[Pod](), list[AnyEffect](), list[Verdict]()
     releasing = Counter[str]()
     for pod in (*released, *(pod for pod in plan.to_evict if not pod.is_released)):
-        is_due, verdict = _judge(view, voluntary, pod, moment)
+        is_due, verdict = _decide_eviction(view, voluntary, pod, moment)
         due += [pod] if is_due else []
         verdicts += [verdict] if verdict else []
-        if is_due and pod.is_released and _is_held_in_vain(view, pod):
+        if is_due and pod.is_released and _is_blocked_surplus(view, pod):
             effects.append(restore(due.pop()))
         if is_due or verdict or (owner := pod.metadata.controller) is None:
             continue
@@ -67,7 +67,7 @@ def start_before_evicting(
     return msgspec.structs.replace(plan, to_evict=tuple(due)), step
 
 
-def _is_held_in_vain(view: View, pod: Pod) -> bool:
+def _is_blocked_surplus(view: View, pod: Pod) -> bool:
     """Return whether a PDB holds a released pod whose Deployment was scaled to zero.
 
     Once the pod is restored, its ReplicaSet deletes it, as it would have without the surge.
@@ -76,7 +76,7 @@ def _is_held_in_vain(view: View, pod: Pod) -> bool:
     return is_held and not surge.get_desired(view, pod) and surge.can_be_adopted(view, pod)
 
 
-def _judge(
+def _decide_eviction(
     view: View, voluntary: VoluntaryDrain, pod: Pod, moment: Moment
 ) -> tuple[bool, Verdict | None]:
     """Return whether to evict the pod now, and what to report. With neither, it is released."""

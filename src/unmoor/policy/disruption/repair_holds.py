@@ -33,7 +33,7 @@ from unmoor.policy.verdict import Method, Reason
 MAX_UNHEALTHY_PERCENT = 20
 RECOVERY_S = 600.0
 """How long a node that has recovered still counts as part of an outage."""
-PROBATION_S = 3600.0
+VERIFY_PERIOD_S = 3600.0
 """A replacement that is healthy for this long shows that its repair has worked."""
 
 
@@ -42,7 +42,7 @@ def find_hold(
 ) -> RemovalRejection | None:
     """Return why the pool's nodes in this zone are not repaired now."""
     if node_health.is_enabled(pool):
-        for command, node, fault in _find_relapses(view, pool, moment):
+        for command, node, fault in _find_failed_repairs(view, pool, moment):
             message = (
                 f"repair is halted in {pool.display_name}: node {node.name} was launched after "
                 f"{command.name}, and {fault.cause}; fix the cause, then run kubectl delete "
@@ -69,9 +69,9 @@ def find_needed_history(view: View, moment: Moment) -> Iterator[str]:
     """Name the commands that halt a pool's repair or may yet do so, so that they are not pruned."""
     for pool in filter(node_health.is_enabled, view.sorted(NODE_POOLS)):
         for command in _filter_repairs(view.sorted(DISRUPTIONS), pool):
-            if moment.is_recent(command.metadata.creation_timestamp, 2 * PROBATION_S):
+            if moment.is_recent(command.metadata.creation_timestamp, 2 * VERIFY_PERIOD_S):
                 yield command.name
-        yield from (command.name for command, _, _ in _find_relapses(view, pool, moment))
+        yield from (command.name for command, _, _ in _find_failed_repairs(view, pool, moment))
 
 
 def _filter_repairs(commands: Iterable[Disruption], pool: NodePool) -> Iterator[Disruption]:
@@ -85,7 +85,7 @@ def _find_fault(node: Node, pool: NodePool, moment: Moment) -> Fault | None:
     return fault if fault and (node.is_initialized or fault.due_at <= moment.wall) else None
 
 
-def _find_relapses(
+def _find_failed_repairs(
     view: View, pool: NodePool, moment: Moment
 ) -> Iterator[tuple[Disruption, Node, Fault]]:
     """Yield each node that was launched soon after a repair and became unhealthy soon after that.
@@ -99,12 +99,12 @@ def _find_relapses(
         created_at, fault = node.metadata.creation_timestamp, _find_fault(node, pool, moment)
         if node.is_deleting or not (node.node_pool_name and created_at and fault):
             continue
-        if fault.since > add_seconds(created_at, PROBATION_S):
+        if fault.since > add_seconds(created_at, VERIFY_PERIOD_S):
             continue
         claim = view.node_claim_for_node(node)
         for command in commands:
             started_at = command.metadata.creation_timestamp or created_at
-            is_later = started_at < created_at <= add_seconds(started_at, PROBATION_S)
+            is_later = started_at < created_at <= add_seconds(started_at, VERIFY_PERIOD_S)
             is_own = claim is not None and claim.name in command.status.launched
             if is_own or (is_later and node.node_pool_name == pool.name):
                 yield command, node, fault

@@ -40,7 +40,6 @@ from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Reason, Ver
 
 SETTING = "unmoor.maxWaitingRatio"
 AWAITED_REASONS = frozenset({Reason.RUNNING_WORK, Reason.DO_NOT_EVICT})
-_NEXT_IN_LINE = Reason.AWAITING_NEXT_COMMAND
 _TOLERATED_REASONS = AWAITED_REASONS | rolling_replacement.TRANSIENT_BLOCKERS
 
 
@@ -133,8 +132,9 @@ def _find_waiting(ctx: DisruptionContext, spec: MethodSpec) -> Iterator[WaitingN
                 results.append(CandidateResult(result.verdict, waiting.candidate))
     if found:
         scan = spec.screen(ctx, CandidateScan(spec.method, tuple(results)))
-        # A node that is only next in line keeps waiting, or its wait would start again.
-        kept = (r for r in scan.results if r.candidate or r.verdict.reason is _NEXT_IN_LINE)
+        # A node that only waits for another command keeps its taint, or its wait would restart.
+        queued = Reason.AWAITING_NEXT_COMMAND
+        kept = (r for r in scan.results if r.candidate or r.verdict.reason is queued)
         yield from (found[result.verdict.subject.name] for result in kept)
 
 

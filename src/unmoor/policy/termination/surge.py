@@ -1,7 +1,7 @@
-"""Judges the progress of a surge, from the marks on the released pod and from its Deployment.
+"""Evaluates the progress of a surge, from the marks on the released pod and from its Deployment.
 
-A *released* pod has lost its ``pod-template-hash`` label, so its ReplicaSet has let go of it and
-created another. Services and PDBs still select it. Everything is recorded on the pod, so any
+A *released* pod has lost its ``pod-template-hash`` label, so its ReplicaSet no longer owns it and
+has created another. Services and PDBs still select it. Everything is recorded on the pod, so any
 process can finish or undo the surge.
 """
 
