@@ -107,8 +107,12 @@ class StallInjector:
     async def _start_drain(self) -> JSON | None:
         """Drift a node with two pods under a PDB. Return its command once it has evicted one."""
         user, taint = self._user, {"key": STUCK, "effect": "NoSchedule"}
+        # A pod that is annotated to surge passes its PDB, and the namespace may ask for that.
         pod = fixtures.pod_template(
-            STUCK, {}, nodeSelector={names.PROVISIONER_NAME: STUCK}, tolerations=[taint]
+            STUCK,
+            {names.SURGE: "false"},
+            nodeSelector={names.PROVISIONER_NAME: STUCK},
+            tolerations=[taint],
         )
         await user.apply(
             fixtures.provisioner(STUCK, taints=[taint]),
