@@ -122,8 +122,8 @@ swarm-twice: $(STAMP) ## Gate: a seed gives the same trace under any PYTHONHASHS
 
 .PHONY: docs
 docs: $(STAMP) ## Regenerate the generated pages
-	@$(PY) hack/docs.py
 	@$(PY) -m hack.sample_cluster
+	@$(PY) hack/docs.py
 
 .PHONY: screenshots
 screenshots: $(STAMP) ## Retake the screenshots of a plan (needs chromium)

@@ -97,7 +97,7 @@ def test_book_name_is_sanitized(tmp_path: Path) -> None:
     file.write_text(json.dumps(BOOK))
     catalog, _ = pricing.load_catalog(str(file))
 
-    assert catalog.prices == "two?lines-?.json"
+    assert catalog.prices == r"two\nlines-\udcff.json"
 
 
 @pytest.mark.parametrize(

@@ -193,7 +193,13 @@ def test_missing_kubeconfig_is_one_line_error(command: tuple[str, ...], tmp_path
 
 @pytest.mark.parametrize(
     "args",
-    [("version",), ("crds",), ("--help",), ("drain", "--help"), ("demo", "-o", "json")],
+    [
+        ("version",),
+        ("crds", "--mode=beside"),
+        ("--help",),
+        ("drain", "--help"),
+        ("demo", "-o", "json"),
+    ],
     ids=" ".join,
 )
 def test_full_disk_is_one_line_error(args: tuple[str, ...]) -> None:

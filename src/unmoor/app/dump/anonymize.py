@@ -259,7 +259,7 @@ class Anonymizer:
             **dict.fromkeys(("labels", "matchLabels", "nodeSelector"), self._labels),
             **dict.fromkeys(_TAG_MAPS, self._tags),
             **dict.fromkeys(("moves", "leftOut", "launched", "homeless"), self._name_keyed_map),
-            **dict.fromkeys(("revisions", "health"), self._name_keyed_map),
+            **dict.fromkeys(("revisions", "health", "nodePools"), self._name_keyed_map),
             "disruptedPods": lambda pods: {
                 self.anonymize_name(name): at for name, at in pods.items()
             },
