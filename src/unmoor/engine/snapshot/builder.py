@@ -27,6 +27,7 @@ from unmoor.model.kinds import (
     NODE_POOLS,
     NODES,
     PODS,
+    RESOURCE_SLICES,
 )
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
@@ -40,6 +41,7 @@ STATE_KINDS = (
     NODE_POOLS.kind,
     NODE_CLASSES.kind,
     NODE_OVERLAYS.kind,
+    RESOURCE_SLICES.kind,
 )
 """The kinds that a state is built from."""
 
