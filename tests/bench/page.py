@@ -127,6 +127,9 @@ MISS_REASONS = {
         "small-plans",
         "whole `unmoor plan` on the recorded cluster",
     ): "the same, and the search for a repack",
+    ("recorded-budget", "price after"): (
+        "the remaining commands are not worth their evictions at the default `unmoor.evictionCost`"
+    ),
     ("head-to-head-trace", "spend / Karpenter's"): (
         "the first waves pay for old and new nodes, and new pods take the planned room"
     ),
