@@ -126,7 +126,7 @@ MISS_REASONS = {
     (
         "small-plans",
         "whole `unmoor plan` on the recorded cluster",
-    ): "the same, and the search for a repack",
+    ): "the same, and each wave and the estimate of Karpenter need their own searches",
     ("recorded-budget", "price after"): (
         "the remaining commands are not worth their evictions at the default `unmoor.evictionCost`"
     ),
