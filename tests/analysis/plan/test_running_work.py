@@ -223,3 +223,33 @@ def test_the_work_that_a_job_would_lose_counts_unless_it_states_its_cost():
     assert "pod shop/j-0 would lose work" in explain([*items, old], "node/a")
     assert removed([*items, saved]) == [["a"]]
     assert removed([*items, old, settings(runningJobs="evict")]) == [["a"]]
+
+
+@pytest.mark.parametrize("ratio", ["0", "0.1"])
+def test_the_cap_does_not_put_off_the_deadline_of_a_repair(ratio):
+    sick = member("a", annotations={names.REPLACE: "true"}, terminationGracePeriod="1h")
+    drifted = waiting(member("b", "Drifted", terminationGracePeriod="99h"), minutes=-1)
+    work = [step("s", "a"), step("t", "b")]
+    items = [drift_pool(), *sick, *drifted, *work, settings(maxWaitingRatio=ratio)]
+
+    assert f"is due to get the taint {names.WAITING}" in explain(items, "node/a")
+    command = commands(items, "--wait", "2h")[0]
+    assert (command["method"], command["nodes"]) == ("repair", ["a"])
+    assert 3500 <= command["startSeconds"] <= 3600
+
+
+def test_a_repair_without_a_deadline_names_the_pod_to_delete():
+    items = [drift_pool(), *member("a", annotations={names.REPLACE: "true"}), step("s", "a")]
+
+    assert "run kubectl delete pod -n shop s" in explain(items, "node/a")
+    assert "run kubectl delete pod -n shop s" in read_report(items, "check")
+
+
+def test_no_pod_is_planned_onto_a_waiting_node_while_it_admits_a_daemon():
+    taints = [{"key": names.WAITING, "effect": "PreferNoSchedule", "timeAdded": NOW}]
+    node, claim = member("a", "Drifted")
+    old = [merge(node, {"spec": {"taints": taints}}), claim, step("s", "a")]
+    found = commands([pool(), *old, *member("b"), pod("web", "b")])
+
+    assert found
+    assert not any(move["to"] == "a" for command in found for move in command["moves"])

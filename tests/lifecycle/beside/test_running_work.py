@@ -2,7 +2,7 @@
 
 from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.model import names
-from unmoor.model.kinds import DEPLOYMENTS, EVENTS, NODE_CLAIMS, NODES, PODS
+from unmoor.model.kinds import DAEMON_SETS, DEPLOYMENTS, EVENTS, NODE_CLAIMS, NODES, PODS
 from unmoor.sim import fixtures
 from unmoor.sim.node.kubelet import RUN_SECONDS
 
@@ -129,3 +129,59 @@ async def test_a_malformed_restart_cost_gives_one_event_for_its_workload(cluster
     (event,) = (e for e in cluster.get_all(EVENTS) if e["reason"] == "InvalidRestartCost")
     assert (event["type"], event.get("count", 1)) == ("Warning", 1)
     assert "unmoor.dev/restart-cost is '5 USD'" in event["message"]
+
+
+def get_waiting_taint(cluster):
+    (taint,) = cluster.server.get(NODES.ref("old"))["spec"]["taints"]
+    return taint
+
+
+def list_agents(cluster):
+    pods = (pod["metadata"] for pod in cluster.get_all(PODS))
+    return [meta["uid"] for meta in pods if meta["name"].startswith("logs")]
+
+
+def add_agent(cluster):
+    ref, body = fixtures.workload(DAEMON_SETS, "logs", "default", fixtures.pod_template("logs", {}))
+    cluster.server.create(ref, body)
+    return ref
+
+
+@in_virtual_time
+async def test_a_daemon_set_is_updated_on_a_waiting_node_whose_deadline_stays(cluster):
+    add_drifted(cluster, "old")
+    submit(cluster, "long", 9000)
+    agent = add_agent(cluster)
+    await cluster.run_for(20)
+    await cluster.start()
+    await cluster.until(lambda: list_waiting(cluster))
+    taint, (first,) = get_waiting_taint(cluster), list_agents(cluster)
+
+    cluster.server.patch(agent, {"spec": {"template": {"metadata": {"annotations": {"v": "2"}}}}})
+    await cluster.run_for(30)
+
+    (second,) = list_agents(cluster)
+    assert second != first
+    assert get_waiting_taint(cluster) == taint
+    assert taint["effect"] == "NoSchedule"
+
+
+@in_virtual_time
+async def test_a_daemon_set_that_creates_no_pod_opens_a_waiting_node_once(cluster):
+    add_drifted(cluster, "old")
+    submit(cluster, "long", 9000)
+    await cluster.run_for(20)
+    await cluster.start()
+    await cluster.until(lambda: list_waiting(cluster))
+    taint = get_waiting_taint(cluster)
+
+    # The API server refuses a pod whose PriorityClass does not exist.
+    pod = fixtures.pod_template("logs", {}, priorityClassName="missing")
+    cluster.server.create(*fixtures.workload(DAEMON_SETS, "logs", "default", pod))
+    await cluster.run_for(30)
+    assert get_waiting_taint(cluster) == taint | {"effect": "PreferNoSchedule"}
+
+    for _ in range(4):
+        await cluster.run_for(40)
+        assert get_waiting_taint(cluster) == taint
+    assert "DaemonSet default/logs has no pod" in cluster.events("DaemonSetPodMissing")

@@ -142,6 +142,9 @@ def _from_node(sources: NodeSources, node: Node) -> StateNode:
     # Ignore unmoor's PreferNoSchedule taint on likely disruption candidates, so that no NodeClaim
     # is launched to avoid it.
     taints = tuple(t for t in taint.without(taints, ignored_taints) if not taint.is_soft_taint(t))
+    if node.is_waiting:
+        # The node admits the pod of a DaemonSet only briefly, so no other pod is planned onto it.
+        taints = taint.with_waiting_effect(taints, taint.NO_SCHEDULE)
     if sources.has_overdue_taints:
         taints += tuple(t for t in node.spec.taints if taint.has(ephemeral, t))
     allocatable = _try_parse(node.status.allocatable)

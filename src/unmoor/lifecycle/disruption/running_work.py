@@ -22,17 +22,17 @@ MAX_WRITES_PER_PASS = 50
 def add_taints(ctx: DisruptionContext, started: Iterable[WaitingNode]) -> Iterator[AnyEffect]:
     for found in [*started][:MAX_WRITES_PER_PASS]:
         node = found.candidate.node
-        yield _patch_taints(waiting.with_taint(node, ctx.moment), "waiting for its pods to finish")
+        yield patch_taints(waiting.with_taint(node, ctx.moment), "waiting for its pods to finish")
         message = waiting.describe_start(ctx.view, found, ctx.moment)
         yield Publish(regarding=object_ref(node), reason="WaitingForPods", message=message)
 
 
 def remove_taints(nodes: Iterable[Node]) -> Iterator[AnyEffect]:
     for node in [*nodes][:MAX_WRITES_PER_PASS]:
-        yield _patch_taints(waiting.with_taint(node, None), "no longer waiting for its pods")
+        yield patch_taints(waiting.with_taint(node, None), "no longer waiting for its pods")
 
 
-def _patch_taints(node: Node, cause: str) -> Patch:
+def patch_taints(node: Node, cause: str) -> Patch:
     body = {"spec": {"taints": msgspec.to_builtins(node.spec.taints) or None}}
     return patch_if_unchanged(node, body, cause=cause)
 

@@ -188,7 +188,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "unmoor.maxWaitingRatio",
         parsers.parse_ratio,
         "fraction of a pool's nodes, rounded up, that may be tainted while drift or expiration "
-        "waits for their pods to finish; 0: none",
+        "waits for their pods to finish; 0: none. A repair may taint one more node",
     ] = 0.1
     returning_pods_threshold: Annotated[
         int,

@@ -11,6 +11,8 @@ import re
 from collections.abc import Iterable
 from datetime import datetime
 
+from msgspec.structs import replace
+
 from unmoor.model import names
 from unmoor.model.core.meta import Struct
 
@@ -70,7 +72,10 @@ UNREGISTERED = Taint(key=names.UNREGISTERED, effect=NO_EXECUTE)
 KARPENTER_DISRUPTED = Taint(key=names.KARPENTER_DISRUPTED, effect=NO_SCHEDULE)
 """On v1, this marks a node that is being terminated, for agents such as the EBS CSI driver."""
 WAITING = Taint(key=names.WAITING, effect=NO_SCHEDULE)
-"""This keeps new pods off a drifted or expired node. Its ``timeAdded`` starts the deadline."""
+"""This keeps new pods off a node that is due to go. Its ``timeAdded`` starts the deadline.
+
+Its effect is PreferNoSchedule while the pod of a DaemonSet returns, so look for it by its key.
+"""
 SOFT_TAINT = Taint(key=names.SOFT_TAINT, value=names.TRUE, effect=PREFER_NO_SCHEDULE)
 """unmoor's taint on the nodes that it is likely to disrupt next.
 
@@ -150,6 +155,10 @@ def merge(existing: Iterable[Taint], added: Iterable[Taint]) -> tuple[Taint, ...
 def without(taints: Iterable[Taint], removed: Iterable[Taint]) -> tuple[Taint, ...]:
     identities = {taint.identity for taint in removed}
     return tuple(taint for taint in taints if taint.identity not in identities)
+
+
+def with_waiting_effect(taints: Iterable[Taint], effect: str) -> tuple[Taint, ...]:
+    return merge((), (replace(t, effect=effect) if t.key == WAITING.key else t for t in taints))
 
 
 def _compare(operator: str, tolerated: str, tainted: str) -> bool:

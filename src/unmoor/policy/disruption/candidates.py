@@ -425,8 +425,7 @@ def check_work(
     node, node_claim = candidate.node, candidate.node_claim
     for hold in cache.running_work.find_holds(node, cache.get_work_pods(node.name), method):
         if only is None or only.key == hold.pod.key:
-            is_gang = hold.reason is Reason.GANG
-            remedy = running_work.GANG_REMEDY if is_gang else running_work.REMEDY
+            remedy = running_work.get_remedy(cache.view, node, hold, method)
             message = f"pod {'/'.join(hold.pod.key)} keeps the node: {hold.cause}; {remedy}"
             evidence = {"setting": running_work.SETTING, "pod": "/".join(hold.pod.key)}
             evidence |= {"until": rfc3339(hold.until)} if hold.until else {}

@@ -26,7 +26,6 @@ from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import names
 from unmoor.model.config.parsers import AUTO
 from unmoor.model.config.settings import EVICT, WAIT
-from unmoor.model.core import taint
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Job
@@ -79,6 +78,20 @@ def is_enabled(view: View, pool: NodePool | None) -> bool:
     if policy == AUTO:
         return pool is not None and pool.origin is Origin.NODE_POOL
     return policy == WAIT
+
+
+def get_remedy(view: View, node: Node, hold: Hold, method: str) -> str:
+    if hold.reason is Reason.GANG:
+        return GANG_REMEDY
+    is_repair = method in EVENTUAL_METHODS and method not in FORCING_METHODS
+    has_deadline = hold.until or forced_drain.get_grace_period_s(view, node) is not None
+    if is_repair and not has_deadline:
+        # The fault of the node may keep the pod from ever finishing.
+        return (
+            "without a terminationGracePeriod the repair waits for as long as the pod runs, so if "
+            f"it cannot finish, run kubectl delete pod -n {hold.pod.namespace} {hold.pod.name}"
+        )
+    return REMEDY
 
 
 def get_gang(pod: Pod) -> Gang | None:
@@ -141,12 +154,13 @@ def get_cut_off_s(view: View, node: Node, pod: Pod, moment: Moment) -> float:
 
 
 def get_waiting_since(view: View, node: Node) -> datetime | None:
-    """Return since when a drifted or expired node has been waiting for its pods, if it has."""
+    """Return since when a node that is due for replacement has been waiting for its pods."""
     claim = view.node_claim_for_node(node)
+    starts = [taint.time_added for taint in node.spec.taints if taint.key == names.WAITING]
     if not view.settings.max_waiting_ratio and claim is not None:
-        # No node is tainted, but the deadline must still pass.
-        return min(filter(None, map(claim.since, (CLAIM_DRIFTED, CLAIM_EXPIRED))), default=None)
-    return next((t.time_added for t in node.spec.taints if taint.is_same(t, taint.WAITING)), None)
+        # Drift and expiration taint no node, but their deadline must still pass.
+        starts += map(claim.since, (CLAIM_DRIFTED, CLAIM_EXPIRED))
+    return min(filter(None, starts), default=None)
 
 
 def get_wait_end(view: View, node: Node, *, is_repair: bool = False) -> datetime | None:

@@ -3,7 +3,8 @@
 Otherwise a stream of Jobs or of protected pods would keep a node for ever. A waiting node has a
 NoSchedule taint until a command removes it. It uses no disruption budget, since its pods keep
 running, but only ``unmoor.maxWaitingRatio`` of a pool's nodes wait at once. The nodes of a gang
-count as one.
+count as one. One node that is due for repair waits in addition, since its deadline starts with the
+taint and the cap must not put it off for ever.
 
 A node starts to wait only if its pods are all that holds it. In particular, the taint must not send
 pods to the nodes of a template that has halted its rollout.
@@ -54,15 +55,19 @@ class WaitingNode(NamedTuple):
 def select_nodes(ctx: DisruptionContext) -> dict[str, WaitingNode]:
     """Return the nodes that should have the taint, by name."""
     view, by_pool = ctx.view, dict[str, dict[str, WaitingNode]]()
-    if view.settings.apply_only or not view.settings.max_waiting_ratio:
+    if view.settings.apply_only:
         return {}
     for spec in methods_registry.select_methods(EVENTUAL_METHODS):
+        if not (view.settings.max_waiting_ratio or _has_own_place(spec)):
+            continue
         for found in _find_waiting(ctx, spec):
             node = found.candidate.node
             by_pool.setdefault(node.node_pool_name, {}).setdefault(node.name, found)
     selected: dict[str, WaitingNode] = {}
     for pool, waiting in by_pool.items():
         ordered = sorted(waiting, key=lambda name: _rank(ctx, waiting[name]))
+        for first in islice((name for name in ordered if _has_own_place(waiting[name].spec)), 1):
+            selected[first] = waiting[first]
         for first in islice(
             (name for name in ordered if name not in selected), _get_cap(view, pool)
         ):
@@ -102,10 +107,15 @@ def has_waiting_nodes(view: View) -> bool:
 
 def with_taint(node: Node, moment: Moment | None) -> Node:
     """Return the node as it starts to wait at ``moment``, or stops to if that is None."""
-    taints = taint.without(node.spec.taints, (taint.WAITING,))
+    taints = tuple(t for t in node.spec.taints if t.key != names.WAITING)
     if moment is not None:
         taints += (replace(taint.WAITING, time_added=moment.wall.replace(microsecond=0)),)
     return replace(node, spec=replace(node.spec, taints=taints))
+
+
+def _has_own_place(spec: MethodSpec) -> bool:
+    """A method that takes one node of a pool at a time may have that node wait beyond the cap."""
+    return spec.rolling_method is not None and spec.rolling_method.is_serial
 
 
 def _get_cap(view: View, pool: str) -> int:
@@ -212,11 +222,21 @@ def describe_state(ctx: DisruptionContext, node: Node) -> str:
     if found is None:
         return ""
     others = _list_waiting(view, node.node_pool_name)
-    if len(others) < _get_cap(view, node.node_pool_name):
+    is_placed = any(_is_due_with_own_place(ctx, found.candidate.node_pool, n) for n in others)
+    has_own_place = _has_own_place(found.spec) and not is_placed
+    if has_own_place or len(others) - is_placed < _get_cap(view, node.node_pool_name):
         return f"it is due to get the taint {names.WAITING}, which keeps new pods away"
     return (
         f"it still takes new pods, because its pool already has "
         f"{pluralize(len(others), 'waiting node')}; raise {SETTING} to let more wait at once"
+    )
+
+
+def _is_due_with_own_place(ctx: DisruptionContext, pool: NodePool, node: Node) -> bool:
+    claim = ctx.view.node_claim_for_node(node)
+    return claim is not None and any(
+        not spec.should_disrupt(Candidate(node, claim, pool, ()), ctx.moment).is_blocking
+        for spec in filter(_has_own_place, methods_registry.METHODS)
     )
 
 

@@ -17,7 +17,13 @@ import msgspec
 
 from unmoor.lifecycle.beside import drain as beside_drain
 from unmoor.lifecycle.beside import pools as beside_pools
-from unmoor.lifecycle.disruption import alert_query, observe_mode, soft_taint, status_checks
+from unmoor.lifecycle.disruption import (
+    alert_query,
+    observe_mode,
+    soft_taint,
+    status_checks,
+    waiting_daemons,
+)
 from unmoor.lifecycle.disruption import controller as disruption_controller
 from unmoor.lifecycle.interruption import controller as interruption_controller
 from unmoor.lifecycle.interruption import polling
@@ -40,12 +46,13 @@ from unmoor.model.core.meta import Key as ObjectKey
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import VolumeAttachment
+from unmoor.model.core.workload import DaemonSet
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import NODE_POOLS
+from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.names import NODE_LEASES
 from unmoor.model.state.observations import QueryKind
@@ -293,6 +300,24 @@ def map_soft_tainted_node(view: View, old: Node | None, new: Node | None) -> Ite
     return (SINGLETON_KEY,) if any(n is not None and n.has_soft_taint for n in (old, new)) else ()
 
 
+def map_waiting_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    del view
+    return {node.name for node in (old, new) if node is not None and node.is_waiting}
+
+
+def map_pod_to_waiting_node(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    before, after = (pod.node_name if pod else "" for pod in (old, new))
+    return map_waiting_node(view, None, view.node(after or before)) if before != after else ()
+
+
+def map_daemon_set_to_waiting_nodes(
+    view: View, old: DaemonSet | None, new: DaemonSet | None
+) -> Iterable[str]:
+    if old and new and old.metadata.generation == new.metadata.generation:
+        return ()
+    return [node.name for node in view.sorted(NODES) if node.is_waiting]
+
+
 def map_replacement_node_claim(
     view: View, old: NodeClaim | None, new: NodeClaim | None
 ) -> Iterable[str]:
@@ -482,6 +507,15 @@ RECONCILERS: tuple[Reconciler, ...] = (
         name="status-check-results", step=status_checks.record, triggered_by=QueryKind.STATUS_CHECKS
     ),
     Reconciler(
+        name="waiting-daemons",
+        step=waiting_daemons.reconcile,
+        watches=(
+            WatchSpec("Node", map_waiting_node),
+            WatchSpec("Pod", map_pod_to_waiting_node, at_start=False),
+            WatchSpec("DaemonSet", map_daemon_set_to_waiting_nodes, at_start=False),
+        ),
+    ),
+    Reconciler(
         name="steering",
         step=soft_taint.reconcile,
         watches=(WatchSpec("Disruption", map_disruption), WatchSpec("Node", map_soft_tainted_node)),
@@ -594,7 +628,7 @@ BESIDE_RECONCILERS: tuple[Reconciler, ...] = (
         entry
         for entry in RECONCILERS
         if entry.name in {"deprovisioning", "alert-query", "alert-status", "unreadable", "settings"}
-        or entry.name in {"status-checks", "status-check-results"}
+        or entry.name in {"status-checks", "status-check-results", "waiting-daemons"}
     ),
 )
 """The reconcilers that run beside Karpenter, which does everything else."""
