@@ -199,5 +199,5 @@ def test_only_stateful_set_pod_is_not_repelled_by_its_predecessor(
     snapshot = load_snapshot(tmp_path, node("old", "m5.4xlarge"), protected_node("a"), *pods)
     ctx = DisruptionContext(snapshot.store, snapshot.moment)
     drain_sim = DrainSimulation(ctx, Drain(["old"], is_cost_driven=True))
-    result = drain_simulation.find_best_order(drain_sim, ctx.view.all(PODS)).result
+    result = drain_simulation.find_best_order(drain_sim, ctx.view.all(PODS), check_ties=True).result
     assert [name[:-2] for _, name in result.binder.placements] == order.split()

@@ -45,7 +45,6 @@ from unmoor.policy.methods.registry import (
 )
 from unmoor.policy.orchestration import validation
 from unmoor.policy.repack import validation as repack_validation
-from unmoor.policy.rescheduling.eviction_order import order_evictions
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -221,9 +220,8 @@ def validate_command(
     rejection = backoff.check_validation_backoff(ctx, removal, spec.method)
     node_names = [ref.name for ref in command.nodes]
     is_forced = forced_drain.are_all_forced(view, node_names, spec.method)
-    first = order_evictions(ctx, node_names, is_repack=is_repack)
     request = Drain(
-        node_names, command.plan, spec.is_cost_driven, evict_first=first, is_forced=is_forced
+        node_names, command.plan, spec.is_cost_driven, is_repack=is_repack, is_forced=is_forced
     )
     if rejection := rejection or predict_drain(ctx, request).rejection:
         raise PreconditionError(rejection.message)

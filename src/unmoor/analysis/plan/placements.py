@@ -34,7 +34,6 @@ from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Command, RemovalRejection
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.orchestration import soft_taint
-from unmoor.policy.rescheduling.eviction_order import order_evictions
 from unmoor.policy.rescheduling.prediction import MAX_ORDER_SEARCH_NODES, Drain, predict_drain
 from unmoor.policy.termination.forced_drain import are_all_forced
 from unmoor.policy.verdict import Method
@@ -98,7 +97,7 @@ class PlacementPredictor:
             launched=projection.launched,
             variants=variants,
             usage=self._usage,
-            evict_first=order_evictions(ctx, node_names, is_repack=command.is_repack),
+            is_repack=command.is_repack,
         )
         prediction = predict_drain(ctx, request)
         self.unschedulable, self.evict_first = prediction.unschedulable, prediction.evict_first

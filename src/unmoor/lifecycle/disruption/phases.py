@@ -56,7 +56,6 @@ from unmoor.policy.methods.registry import (
 from unmoor.policy.modes import get_mode
 from unmoor.policy.orchestration import validation
 from unmoor.policy.provisioning import offerings
-from unmoor.policy.rescheduling.eviction_order import order_evictions
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Reason, Verdict
 
@@ -307,8 +306,7 @@ def _start_deleting(
     method_spec = get_method_spec(command)
     is_cost_driven = method_spec is not None and method_spec.is_cost_driven
     ctx, node_names = _build_context(view, command, memory, moment), [node.name for node in nodes]
-    first = order_evictions(ctx, node_names, is_repack=command.is_repack)
-    request = Drain(node_names, is_cost_driven=is_cost_driven, evict_first=first)
+    request = Drain(node_names, is_cost_driven=is_cost_driven, is_repack=command.is_repack)
     prediction = predict_drain(ctx, request)
     return Transitioning(DisruptionPhase.DELETING, prediction.evict_first)
 

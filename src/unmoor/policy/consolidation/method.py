@@ -58,7 +58,6 @@ from unmoor.policy.disruption.types import (
 )
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.provisioning import nomination
-from unmoor.policy.rescheduling.eviction_order import order_evictions
 from unmoor.policy.rescheduling.prediction import Drain, DrainPrediction, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -244,9 +243,8 @@ def _restrict(ctx: DisruptionContext, removal: Removal) -> Collection[str] | Non
 
 def _predict(ctx: DisruptionContext, removal: Removal) -> DrainPrediction:
     node_names = [candidate.node.name for candidate in removal.nodes]
-    first = order_evictions(ctx, node_names, is_repack=removal.is_repack)
     return predict_drain(
-        ctx, Drain(node_names, removal.plan, is_cost_driven=True, evict_first=first)
+        ctx, Drain(node_names, removal.plan, is_cost_driven=True, is_repack=removal.is_repack)
     )
 
 

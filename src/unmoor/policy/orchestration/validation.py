@@ -29,7 +29,6 @@ from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.provisioning import buffers, reservations
 from unmoor.policy.repack import validation as repack_validation
-from unmoor.policy.rescheduling.eviction_order import order_evictions
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import drain, forced_drain
 from unmoor.policy.verdict import Reason, Verdict
@@ -158,8 +157,7 @@ def _check_deadlock(
     outcome: SchedulingOutcome,
 ) -> str:
     method = command.spec.method
-    first = order_evictions(ctx, node_names, is_repack=command.is_repack)
-    request = Drain(node_names, replace(outcome.plan, node_claims=()), evict_first=first)
+    request = Drain(node_names, replace(outcome.plan, node_claims=()), is_repack=command.is_repack)
     if (deadlock := predict_drain(ctx, request).deadlock) is None:
         return ""
     is_forced = forced_drain.are_all_forced(ctx.view, [deadlock.evidence[HELD_NODE]], method)

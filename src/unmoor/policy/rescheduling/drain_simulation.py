@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
-from enum import Enum, auto
 from functools import partial
 from typing import NamedTuple
 
@@ -230,8 +229,11 @@ class Drain(msgspec.Struct, frozen=True):
     """
     usage: SchedulerPodCache | None = None
     """A pod cache to use instead of the DisruptionContext's."""
+    is_repack: bool = False
     evict_first: tuple[EvictionPriority, ...] = ()
-    """The owners that the command evicts first, unless another order is better."""
+    """The owners that a repack evicts first, unless another order is better. ``predict_drain``
+    sets them.
+    """
     is_forced: bool = False
     """The drain ends at a deadline, so a deadlock only delays it."""
 
@@ -245,10 +247,11 @@ class DrainSimulation:
         if tainted is None:
             tainted = {node.name for node in ctx.view.sorted(kinds.NODES) if node.has_soft_taint}
         self.view, self.node_names = ctx.view, request.node_names
-        self.is_deadline_near = any(_is_deadline_near(ctx, name) for name in self.node_names)
-        """A drain deadline leaves no time for pods to wait for each other."""
-        self.largest_first = request.is_cost_driven and not self.is_deadline_near
-        self.evict_first = () if self.is_deadline_near else request.evict_first
+        # A drain deadline leaves no time for pods to wait for each other.
+        is_deadline_near = any(_is_deadline_near(ctx, name) for name in self.node_names)
+        self.is_order_fixed = is_deadline_near or not request.has_command
+        self.largest_first = request.is_cost_driven and not is_deadline_near
+        self.evict_first = () if is_deadline_near else request.evict_first
         self.run_count = 0
         self._usage, self._variants = request.usage or ctx.usage, request.variants
         nodes = (n for n in ctx.simulation.state.nodes if n.is_node)
@@ -275,13 +278,8 @@ class DrainSimulation:
         after = Cache.from_nodes(view, self._after[::step], self._usage)
         during = Cache.from_nodes(view, self._during, self._usage)
         binder = PodBinder(after, during, empty, is_strict=is_strict)
-        return SimulationResult(
-            binder,
-            waves,
-            binder.bind_all(
-                waves, make_batch_key(self.node_names, largest_first=self.largest_first)
-            ),
-        )
+        get_batch = make_batch_key(self.node_names, largest_first=self.largest_first)
+        return SimulationResult(binder, waves, binder.bind_all(waves, get_batch))
 
 
 class SimulationResult(NamedTuple):
@@ -437,18 +435,6 @@ def _as_seen_by_scheduler(view: View, state_node: StateNode, launched: Container
     return replace(state_node, daemon_reserved={}) if state_node.daemon_reserved else state_node
 
 
-class OrderSearchMode(Enum):
-    """When to try eviction orders other than the default."""
-
-    NEVER = auto()
-    """Use only the default order, because no command controls the drain, as after ``kubectl delete
-    node``.
-    """
-    IF_UNSCHEDULABLE = auto()
-    IF_AT_RISK = auto()
-    """Also try other orders if a pod would stay Pending only after an unlucky tie-break."""
-
-
 class EvictionOrder(NamedTuple):
     """The owners to evict first, the simulated result, and the pods that may stay Pending."""
 
@@ -479,20 +465,21 @@ def simulate_best_order(
     drain_sim = DrainSimulation(
         ctx, with_expected_nodes(ctx.simulation, request, check_all_types=check_all_types)
     )
-    result = find_best_order(drain_sim, plan.placements, OrderSearchMode.IF_UNSCHEDULABLE).result
+    result = find_best_order(drain_sim, plan.placements).result
     ctx.scores_left -= cost * drain_sim.run_count
     return result
 
 
 def find_best_order(
-    drain_sim: DrainSimulation,
-    moved: Collection[Key],
-    search: OrderSearchMode = OrderSearchMode.IF_AT_RISK,
+    drain_sim: DrainSimulation, moved: Collection[Key], *, check_ties: bool = False
 ) -> EvictionOrder:
-    """Return the order that leaves the fewest pods Pending. The earliest wins a tie."""
+    """Return the order that leaves the fewest pods Pending. The earliest wins a tie.
+
+    With ``check_ties``, other orders are also tried if a pod would stay Pending only after an
+    unlucky tie-break.
+    """
     view, largest_first = drain_sim.view, drain_sim.largest_first
-    is_fixed = search is OrderSearchMode.NEVER or drain_sim.is_deadline_near
-    attempts = 1 if is_fixed else get_max_attempts(view, len(moved))
+    attempts = 1 if drain_sim.is_order_fixed else get_max_attempts(view, len(moved))
     # Ties between nodes, and between pods evicted together, are broken at random.
     is_small = attempts > 1 and len(view.all(kinds.NODES)) <= MAX_FULLY_SCORED_NODES
     priorities = drain_sim.evict_first
@@ -507,7 +494,7 @@ def find_best_order(
             priorities=priorities,
         )
         result = drain_sim.run(waves())
-        if search is OrderSearchMode.IF_UNSCHEDULABLE and not result.unschedulable:
+        if not (check_ties or result.unschedulable):
             return EvictionOrder(priorities, result, ())
         unschedulable = {pod.key: pod for pod in result.unschedulable}
         if is_small:

@@ -10,7 +10,7 @@ pods of equal size are evicted node by node.
 In every method, the workloads listed in the command's ``status.evictFirst`` come first. Other pods
 wait for theirs even while a PDB blocks them, but not once one of them is unschedulable.
 
-A repack fills that list with ``order_evictions``. Pods that could run on cheap capacity, such as
+A repack fills that list with ``order_workloads``. Pods that could run on cheap capacity, such as
 spot, would take expensive capacity that was launched for others, and small pods would fragment it.
 So the workloads that need the most expensive capacity go first, and among equals the largest.
 
@@ -38,9 +38,8 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriority
 from unmoor.model.moment import Moment
-from unmoor.model.state.observations import ProblemKind, QueryKind
+from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
 from unmoor.policy.rescheduling.remaining_pods import (
@@ -71,14 +70,6 @@ CONSTRAINED_LEAD = 3
 """A pod that may need room in one particular zone goes before other pods of twice its size."""
 MAX_OWNERS = 1_000
 """Caps the list, which is stored in the Disruption. The other pods follow, largest first."""
-
-
-def order_evictions(
-    ctx: DisruptionContext, node_names: Iterable[str], *, is_repack: bool
-) -> tuple[EvictionPriority, ...]:
-    """Return the owners that a command evicts first because it is a repack, if it is one."""
-    simulation = ctx.simulation if is_repack else None
-    return order_workloads(simulation, node_names) if simulation is not None else ()
 
 
 def order_workloads(
@@ -345,7 +336,7 @@ def _is_awaited(view: View, command: Disruption, moment: Moment, pod: Pod) -> bo
     if not pod.node_name:
         is_moving = _is_being_scheduled(view, pod, moment)
     else:
-        is_moving = pod.is_deleting or not _is_eviction_rejected(view, pod)
+        is_moving = pod.is_deleting or _get_eviction_problem(view, pod) is None
     return is_moving and not _is_kept(view, command, pod)
 
 
@@ -363,9 +354,9 @@ def _is_being_scheduled(view: View, pod: Pod, moment: Moment) -> bool:
     return has_ephemeral_volume(pod) and moment.is_recent(pod.metadata.creation_timestamp, retry_s)
 
 
-def _is_eviction_rejected(view: View, pod: Pod) -> bool:
+def _get_eviction_problem(view: View, pod: Pod) -> Problem | None:
     observation = view.observation(QueryKind.EVICTION, pod.uid)
-    return observation is not None and observation.problem is not None
+    return None if observation is None else observation.problem
 
 
 def _is_still_rejected(view: View, pod: Pod) -> bool:
@@ -374,9 +365,8 @@ def _is_still_rejected(view: View, pod: Pod) -> bool:
     Once its PDB allows the eviction, only pods of the same size wait for this pod, since they may
     share that PDB.
     """
-    observation = view.observation(QueryKind.EVICTION, pod.uid)
-    if observation is None or observation.problem is None:
+    if (problem := _get_eviction_problem(view, pod)) is None:
         return False
     pdbs = drain.get_pdbs(view, pod)
-    is_pdb_rejection = bool(pdbs) and observation.problem.kind is ProblemKind.TOO_MANY_REQUESTS
+    is_pdb_rejection = bool(pdbs) and problem.kind is ProblemKind.TOO_MANY_REQUESTS
     return not is_pdb_rejection or drain.is_blocked_by_pdbs(pod, pdbs)

@@ -30,12 +30,12 @@ from unmoor.policy.rescheduling.drain_simulation import (
     MAX_ORDER_SEARCH_NODES,
     Drain,
     DrainSimulation,
-    OrderSearchMode,
     SimulationResult,
     build_expected_node,
     get_expected_name,
     list_bound_nodes,
 )
+from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.verdict import Reason
 
 __all__ = [
@@ -58,6 +58,8 @@ HELD_NODE = "heldNode"
 
 
 def predict_drain(ctx: DisruptionContext, request: Drain) -> DrainPrediction:
+    if request.is_repack and ctx.simulation is not None:
+        request = replace(request, evict_first=order_workloads(ctx.simulation, request.node_names))
     return DrainPrediction(ctx, request)
 
 
@@ -267,5 +269,4 @@ class DrainPrediction:
 
     @cached_property
     def _order(self) -> drain_simulation.EvictionOrder:
-        mode = OrderSearchMode.IF_AT_RISK if self._request.has_command else OrderSearchMode.NEVER
-        return drain_simulation.find_best_order(self._simulation, self._moved, mode)
+        return drain_simulation.find_best_order(self._simulation, self._moved, check_ties=True)

@@ -36,7 +36,6 @@ from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
 from unmoor.policy.rescheduling.drain_simulation import (
     Drain,
     DrainSimulation,
-    OrderSearchMode,
     PodBinder,
     SimulationResult,
     as_drained,
@@ -71,14 +70,10 @@ def find_pending_risk(ctx: DisruptionContext, request: Drain) -> PendingRisk | N
     result = simulate_best_order(ctx, request) if request.is_cost_driven else None
     if result is None and not list_pods_to_simulate(ctx, request):
         return None
-    forced = (
-        result
-        or find_best_order(
-            DrainSimulation(ctx, with_expected_nodes(simulation, request)),
-            request.plan.placements,
-            OrderSearchMode.IF_UNSCHEDULABLE,
-        ).result
-    )
+    forced = result
+    if forced is None:
+        drain_sim = DrainSimulation(ctx, with_expected_nodes(simulation, request))
+        forced = find_best_order(drain_sim, request.plan.placements).result
     risk = _check_separated_peers(simulation, request, forced)
     if risk or not view.settings.simulate_drains:
         return risk
