@@ -93,8 +93,8 @@ def test_longer_deletion_grace_period_delays_stuck() -> None:
 @pytest.mark.parametrize(
     ("drain_class", "expected"),
     [
-        (pods.ORDINARY, "counts may_block is_evicted is_waited_for"),
-        (pods.TERMINATING, "counts is_waited_for"),
+        (pods.ORDINARY, "counts is_evicted"),
+        (pods.TERMINATING, "counts"),
         (pods.STUCK, ""),
         (pods.TERMINAL, ""),
         (pods.DAEMON, ""),
@@ -103,6 +103,6 @@ def test_longer_deletion_grace_period_delays_stuck() -> None:
     ids=["ordinary", "terminating", "stuck", "terminal", "daemon", "static"],
 )
 def test_drain_class_flags(drain_class: PodDrainClass, expected: str) -> None:
-    columns = ("counts", "may_block", "is_evicted", "is_waited_for")
+    columns = ("counts", "is_evicted")
 
     assert " ".join(column for column in columns if getattr(drain_class, column)) == expected

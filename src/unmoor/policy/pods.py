@@ -1,12 +1,12 @@
 """Classifies pods for emptiness checks and drains.
 
-| pod | counts | may block | evicted | waited for |
-|---|---|---|---|---|
-| per-node: static (mirror), or of a DaemonSet or a similar controller | no | no | no | no |
-| Succeeded or Failed | no | no | no | no |
-| terminating | yes | no | no | yes |
-| stuck terminating | no | no | no | no |
-| any other, including bare and do-not-evict | yes | yes | yes | yes |
+| pod | counts | evicted |
+|---|---|---|
+| per-node: static (mirror), or of a DaemonSet or a similar controller | no | no |
+| Succeeded or Failed | no | no |
+| terminating | yes | no |
+| stuck terminating | no | no |
+| any other, including bare and do-not-evict | yes | yes |
 
 A pod that tolerates the unschedulable taint is an ordinary pod.
 
@@ -33,22 +33,18 @@ class PodDrainClass(msgspec.Struct, frozen=True):
     """How a pod affects the disruption of its node: one row of the table above."""
 
     counts: bool
-    """The pod makes its node non-empty, and a command must reschedule it."""
-    may_block: bool
-    """Its PDB or annotation may block voluntary disruption."""
+    """The pod makes its node non-empty, a command must reschedule it, and a drain waits for it."""
     is_evicted: bool
-    """A drain evicts it."""
-    is_waited_for: bool
-    """A drain does not finish while it exists."""
+    """A drain evicts it, so its PDB or annotation may block voluntary disruption."""
     description: str
 
 
-STATIC = PodDrainClass(False, False, False, False, "static")
-DAEMON = PodDrainClass(False, False, False, False, "owned by a DaemonSet")
-TERMINAL = PodDrainClass(False, False, False, False, "finished")
-STUCK = PodDrainClass(False, False, False, False, "stuck terminating")
-TERMINATING = PodDrainClass(True, False, False, True, "terminating")
-ORDINARY = PodDrainClass(True, True, True, True, "an ordinary pod")
+STATIC = PodDrainClass(False, False, "static")
+DAEMON = PodDrainClass(False, False, "owned by a DaemonSet")
+TERMINAL = PodDrainClass(False, False, "finished")
+STUCK = PodDrainClass(False, False, "stuck terminating")
+TERMINATING = PodDrainClass(True, False, "terminating")
+ORDINARY = PodDrainClass(True, True, "an ordinary pod")
 
 
 def describe_unreadable(key: Key, problem: str) -> str:
@@ -112,26 +108,14 @@ def classify_pod(pod: Pod, moment: Moment, timeouts: StuckPodTimeouts) -> PodDra
 def filter_counted(
     pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
 ) -> tuple[Pod, ...]:
-    """Return the pods that make a node non-empty."""
+    """Return the pods that make a node non-empty, and that its drain waits for."""
     return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts).counts)
-
-
-def filter_blocking(
-    pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
-) -> tuple[Pod, ...]:
-    return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts).may_block)
 
 
 def filter_evictable(
     pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
 ) -> tuple[Pod, ...]:
     return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts).is_evicted)
-
-
-def filter_awaited(
-    pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
-) -> tuple[Pod, ...]:
-    return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts).is_waited_for)
 
 
 def filter_stuck(

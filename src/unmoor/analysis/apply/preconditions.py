@@ -251,7 +251,7 @@ def check_drain_aborted(node: Node, node_claim: NodeClaim, view: View, moment: M
     if annotation := do_not_disrupt.get_node_protection(current, node_claim):
         return f"node {node.name} is now protected by {annotation}"
     timeouts = pods.get_stuck_timeouts(view)
-    for pod in pods.filter_blocking(view.pods_on(node.name), moment, timeouts):
+    for pod in pods.filter_evictable(view.pods_on(node.name), moment, timeouts):
         protected = do_not_disrupt.get_pod_protection(pod, moment, node_claim.origin)
         if protected and not pod.is_deleting:
             return f"pod {pod.namespace}/{pod.name} is now protected by {protected.annotation}"

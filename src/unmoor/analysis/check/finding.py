@@ -176,7 +176,7 @@ class CheckContext:
             node_claim = self.ctx.candidate_cache.get_node_claim(node)
             node_pool = view.node_pool(node.node_pool_name)
             if node_claim is not None and node_pool is not None and not node.is_deleting:
-                blocking = pods.filter_blocking(
+                blocking = pods.filter_evictable(
                     view.pods_on(node.name), moment, pods.get_stuck_timeouts(view)
                 )
                 candidate = Candidate(node, node_claim, node_pool, blocking)

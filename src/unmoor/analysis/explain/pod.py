@@ -63,7 +63,7 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
     ]
     checks += _work_gates(ctx, node, pod)
     plan = SchedulingResult()
-    if drain_class.may_block:
+    if drain_class.is_evicted:
         checks.append(eviction.build_pdb_gate(view, pod))
         checks += _workload_gates(ctx, node, pod)
         plan = _simulate_move(ctx, pod)
@@ -97,7 +97,7 @@ def _build_annotation_gate(
     candidate, name = ctx.candidate_cache.candidates.get(node.name), "pod annotations"
     if candidate is None:
         return GateCheck(name, GateResult.SKIP)
-    blocking = [pod] if drain_class.may_block else []
+    blocking = [pod] if drain_class.is_evicted else []
     for protected in do_not_disrupt.find_protected_pods(ctx.view, candidate, blocking, ctx.moment):
         if protected.pod.key == pod.key:
             message = f'it has the annotation "{protected.annotation}"'

@@ -292,7 +292,7 @@ def _collect_causes(
         node_pool = projection.node_pool(node.node_pool_name)
         if node_claim is None or node_pool is None or node.name not in by_node:
             continue
-        blocking = pods.filter_blocking(projection.pods_on(node.name), projection.moment, timeouts)
+        blocking = pods.filter_evictable(projection.pods_on(node.name), projection.moment, timeouts)
         candidate = Candidate(node, node_claim, node_pool, blocking)
         reasons = {verdict.reason for verdict in by_node[node.name]}
         for cause, edit in (

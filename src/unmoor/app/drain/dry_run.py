@@ -196,7 +196,7 @@ async def _dry_run_pod(api: Api, view: View, pod: Pod, moment: Moment) -> PodDry
     if not drain_class.is_evicted:
         return PodDryRun(
             pod=name,
-            action="awaited" if drain_class.is_waited_for else "stays",
+            action="awaited" if drain_class.counts else "stays",
             reason=drain_class.description,
         )
     pdbs = drain.get_pdbs(view, pod)

@@ -34,7 +34,7 @@ from unmoor.model.kinds import NODES, PDBS, PODS, REPLICA_SETS, STATEFUL_SETS, R
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pods import filter_awaited, filter_stuck, get_stuck_timeouts
+from unmoor.policy.pods import filter_counted, filter_stuck, get_stuck_timeouts
 from unmoor.policy.termination import drain_warnings
 from unmoor.policy.termination.drain import DrainDeadline
 from unmoor.policy.termination.drain_warnings import DrainWarning
@@ -292,7 +292,7 @@ class NodeDrainer:
         timeouts = get_stuck_timeouts(self._store, seen)
         on_node = self._store.pods_on(self.node)
         states = dict.fromkeys(blocked, "held")
-        for pod in filter_awaited(on_node, record.moment, timeouts):
+        for pod in filter_counted(on_node, record.moment, timeouts):
             name = "/".join(pod.key)
             if pod.is_deleting:
                 states[name] = "terminating"

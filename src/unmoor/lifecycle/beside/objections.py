@@ -64,7 +64,7 @@ def _list_objections(view: View, command: Disruption, node: Node, moment: Moment
     yield zonal_shift.explain_shift(node)
     if forced_drain.is_forced(view, node, command.spec.method):
         return  # The drain waits for protected pods until its deadline.
-    blocking = pods.filter_blocking(view.pods_on(node.name), moment, pods.get_stuck_timeouts(view))
+    blocking = pods.filter_evictable(view.pods_on(node.name), moment, pods.get_stuck_timeouts(view))
     candidate = Candidate(node, claim, pool, blocking)
     for found in do_not_disrupt.find_protected_pods(view, candidate, blocking, moment):
         if not found.pod.is_deleting:

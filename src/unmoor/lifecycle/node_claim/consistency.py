@@ -87,7 +87,7 @@ def check_termination(
     if not node_claim.is_deleting:
         return []
     timeouts = pods.get_stuck_timeouts(view)
-    for pod in pods.filter_awaited(view.pods_on(node.name), moment, timeouts):
+    for pod in pods.filter_counted(view.pods_on(node.name), moment, timeouts):
         blocking = tuple(pdb for pdb in get_pdbs(view, pod) if is_pdb_exhausted(pdb, pod))
         if blocking:
             return [

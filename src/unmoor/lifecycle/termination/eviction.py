@@ -30,7 +30,7 @@ from unmoor.model.moment import Moment, earliest, exponential_delay_s
 from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import pdb_deadlock
-from unmoor.policy.pods import filter_awaited, get_stuck_timeouts
+from unmoor.policy.pods import filter_counted, get_stuck_timeouts
 from unmoor.policy.termination.drain import DrainPlan, get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -124,7 +124,7 @@ def record_results(
         if pod.is_deleting
     }
     timeouts = get_stuck_timeouts(view, terminating)
-    live = filter_awaited(view.pods_on(node.name), moment, timeouts)
+    live = filter_counted(view.pods_on(node.name), moment, timeouts)
     rounds = _update_round_sizes(live, memory.rounds)
     attempts: dict[str, EvictionAttempt] = {}
     evicted_events: list[Publish] = []

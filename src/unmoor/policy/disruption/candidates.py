@@ -380,7 +380,7 @@ def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> 
     for unreadable in view.unreadable_pods_on(node.name)[:MAX_VERDICTS_PER_REASON]:
         message = pods.describe_unreadable(*unreadable)
         yield build_blocked_verdict(node, node_claim, method, Reason.UNREADABLE_POD, message)
-    blocking = pods.filter_blocking(candidate.pods, cache.moment, pods.get_stuck_timeouts(view))
+    blocking = pods.filter_evictable(candidate.pods, cache.moment, pods.get_stuck_timeouts(view))
     yield from islice(_check_pdbs(cache, candidate, blocking, method), MAX_VERDICTS_PER_REASON)
     for protected in islice(
         do_not_disrupt.find_protected_pods(view, candidate, blocking, cache.moment),

@@ -38,7 +38,7 @@ def list_awaited_pods(view: View, command: Disruption, moment: Moment) -> list[P
     """Return the pods that the drain waits for now, without those of later tiers."""
     timeouts, awaited = pods.get_stuck_timeouts(view), list[Pod]()
     for node in list_remaining_nodes(view, command):
-        waiting = pods.filter_awaited(view.pods_on(node.name), moment, timeouts)
+        waiting = pods.filter_counted(view.pods_on(node.name), moment, timeouts)
         tier = min(map(drain.get_tier, waiting), default=0)
         awaited += [pod for pod in waiting if drain.get_tier(pod) == tier]
     return awaited

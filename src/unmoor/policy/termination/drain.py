@@ -173,7 +173,7 @@ def plan_drain(
     all_pods = tuple(node_pods)
     now = moment.wall
     waiting = tuple(
-        pod for pod in pods.filter_awaited(all_pods, moment, timeouts) if pod.uid not in abandoned
+        pod for pod in pods.filter_counted(all_pods, moment, timeouts) if pod.uid not in abandoned
     )
     left_s = deadline.get_remaining_s(now)
     running = [pod for pod in waiting if not pod.is_deleting]
