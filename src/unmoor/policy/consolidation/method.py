@@ -39,12 +39,7 @@ from unmoor.policy.disruption import (
 )
 from unmoor.policy.disruption.backoff import check_backoff
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import (
-    Removal,
-    evaluate_removal,
-    get_offering_price,
-    get_total_price,
-)
+from unmoor.policy.disruption.removal import Removal, evaluate_removal, get_total_price
 from unmoor.policy.disruption.types import (
     MAX_COMMAND_NODES,
     Candidate,
@@ -337,9 +332,7 @@ def validate_savings(
         return None
     price = get_total_price(nodes, simulation)
     node_claims = (ctx.view.node_claim(node_claim.name) for node_claim in command.spec.replacements)
-    prices = [
-        get_offering_price(m.metadata.labels, simulation) for m in node_claims if m is not None
-    ]
+    prices = [simulation.get_price(m.metadata.labels) for m in node_claims if m is not None]
     costs = sum(amount or 0.0 for amount in prices)
     is_known = None not in prices
     if price is not None and is_known and ctx.bill is not None:

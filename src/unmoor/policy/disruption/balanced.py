@@ -8,14 +8,15 @@ pool; the smaller applies. Nodes with no pod of positive eviction cost always pa
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
+from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_pool import BALANCED, NodePool
 from unmoor.model.kinds import NODES
-from unmoor.policy import ownership, pods
+from unmoor.policy import ownership
 from unmoor.policy.disruption import cost
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
@@ -39,7 +40,7 @@ def check_balance(ctx: DisruptionContext, nodes: Sequence[Candidate], saving: fl
     rules = {name: rule for name, pool in pools.items() if (rule := _get_rule(ctx, pool))}
     if not rules or (simulation := ctx.simulation) is None:
         return ""
-    removed = _get_candidate_weights(nodes, simulation)
+    removed = _sum_weights(simulation, ((c.node, c.pods) for c in nodes))
     removed_price = sum(weight.price for weight in removed.values())
     totals = (
         _get_total_weights(ctx, simulation) if any(w.disruption for w in removed.values()) else {}
@@ -77,14 +78,14 @@ def compute_balance_score(saving: float, disruption: float, total: BalanceWeight
     return (saving / total.price) / (disruption / total.disruption)
 
 
-def _get_candidate_weights(
-    nodes: Sequence[Candidate], simulation: SchedulingSimulation
+def _sum_weights(
+    simulation: SchedulingSimulation, nodes: Iterable[tuple[Node, Sequence[Pod]]]
 ) -> Mapping[str, BalanceWeight]:
     weights: dict[str, BalanceWeight] = {}
-    for candidate in nodes:
-        weight = weights.setdefault(candidate.node_pool.name, BalanceWeight())
-        weight.price += simulation.get_price(candidate.node.metadata.labels) or 0.0
-        weight.disruption += _sum_eviction_costs(candidate.pods)
+    for node, node_pods in nodes:
+        weight = weights.setdefault(node.node_pool_name, BalanceWeight())
+        weight.price += simulation.get_price(node.metadata.labels) or 0.0
+        weight.disruption += sum(max(cost.get_eviction_cost(pod), 0.0) for pod in node_pods)
     return weights
 
 
@@ -95,17 +96,8 @@ def _get_total_weights(
     candidates or not.
     """
     if ctx.balance_totals is None:
-        view, weights = ctx.view, dict[str, BalanceWeight]()
-        timeouts = pods.get_stuck_timeouts(view)
-        for node in view.sorted(NODES):
-            if node.is_initialized and ownership.is_managed_node(view, node):
-                weight = weights.setdefault(node.node_pool_name, BalanceWeight())
-                weight.price += simulation.get_price(node.metadata.labels) or 0.0
-                node_pods = pods.filter_counted(view.pods_on(node.name), ctx.moment, timeouts)
-                weight.disruption += _sum_eviction_costs(node_pods)
-        ctx.balance_totals = {name: (w.price, w.disruption) for name, w in weights.items()}
-    return {name: BalanceWeight(*pair) for name, pair in ctx.balance_totals.items()}
-
-
-def _sum_eviction_costs(node_pods: Sequence[Pod]) -> float:
-    return sum(max(cost.get_eviction_cost(pod), 0.0) for pod in node_pods)
+        view, get_pods = ctx.view, ctx.candidate_cache.get_counted_pods
+        initialized = (node for node in view.sorted(NODES) if node.is_initialized)
+        managed = (node for node in initialized if ownership.is_managed_node(view, node))
+        ctx.balance_totals = _sum_weights(simulation, ((n, get_pods(n.name)) for n in managed))
+    return ctx.balance_totals

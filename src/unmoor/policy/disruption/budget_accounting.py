@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from bisect import insort
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 
 import msgspec
@@ -82,15 +82,8 @@ def select_within_budgets(
     scan, eligible = _filter_job_limits(ctx, scan, eligible)
     if not _is_limited(ctx, eligible):
         return scan, eligible
-    tracker = _BudgetTracker(ctx, already_selected)
-    selected, blocked = [], {}
-    for candidate in eligible:
-        if verdict := tracker.check(candidate, scan.method, reason):
-            blocked[candidate.node.uid] = verdict
-        else:
-            tracker.consume(candidate)
-            selected.append(candidate)
-    return scan.with_verdicts(blocked), tuple(selected)
+    blocked = _BudgetTracker(ctx, already_selected).admit(eligible, scan.method, lambda _: reason)
+    return _exclude(scan, eligible, blocked)
 
 
 def filter_individually_allowed(
@@ -112,7 +105,7 @@ def filter_individually_allowed(
         for candidate in eligible
         if (verdict := tracker.check(candidate, scan.method, get_reason(candidate))) is not None
     }
-    return scan.with_verdicts(blocked), tuple(c for c in eligible if c.node.uid not in blocked)
+    return _exclude(scan, eligible, blocked)
 
 
 def find_over_budget(
@@ -126,13 +119,8 @@ def find_over_budget(
     locked = tuple(filter(None, (ctx.locks.check(candidate, method) for candidate in nodes)))
     if locked or not _is_limited(ctx, nodes):
         return locked
-    tracker, blocked = _BudgetTracker(ctx, running=command.name), []
-    for candidate in nodes:
-        if verdict := tracker.check(candidate, method, get_reason(candidate)):
-            blocked.append(verdict)
-        else:
-            tracker.consume(candidate)
-    return tuple(blocked)
+    tracker = _BudgetTracker(ctx, running=command.name)
+    return tuple(tracker.admit(nodes, method, get_reason).values())
 
 
 def get_allowed_disruptions(
@@ -204,7 +192,7 @@ class _BudgetTracker:
         self._counts = _count_nodes(ctx, running)
         self._allowed_cache: dict[tuple[str, str], AllowedDisruptions] = {}
         for candidate in selected:
-            self.consume(candidate)
+            self._consume(candidate)
 
     def check(self, candidate: Candidate, method: Method, reason: str) -> Verdict | None:
         settings, name = self._ctx.view.settings, candidate.node_pool.name
@@ -231,12 +219,24 @@ class _BudgetTracker:
                 )
         return None
 
+    def admit(
+        self, ordered: Iterable[Candidate], method: Method, get_reason: Callable[[Candidate], str]
+    ) -> dict[str, Verdict]:
+        """Let the nodes consume budgets in turn. Return a verdict, by UID, for each that cannot."""
+        blocked = {}
+        for candidate in ordered:
+            if verdict := self.check(candidate, method, get_reason(candidate)):
+                blocked[candidate.node.uid] = verdict
+            else:
+                self._consume(candidate)
+        return blocked
+
     def get_remaining(self, node_pool: NodePool, reason: str) -> int | None:
         """Return the remaining budget, or None if it is unlimited."""
         limit = self._get_allowed(node_pool, reason).max_nodes
         return None if limit is None else limit - self._counts.unavailable[node_pool.name]
 
-    def consume(self, candidate: Candidate) -> None:
+    def _consume(self, candidate: Candidate) -> None:
         self._counts.unavailable[candidate.node_pool.name] += not is_free_to_remove(candidate)
         self._counts.disrupting[candidate.node_pool.name] += 1
 
@@ -300,8 +300,7 @@ def _filter_available(
             or ctx.locks.check(c, scan.method)
         )
     }
-    eligible = tuple(candidate for candidate in ordered if candidate.node.uid not in excluded)
-    return scan.with_verdicts(excluded) if excluded else scan, eligible
+    return _exclude(scan, ordered, excluded)
 
 
 def _filter_job_limits(
@@ -314,9 +313,14 @@ def _filter_job_limits(
         candidate.node.uid: reject_candidate(candidate, scan.method, Reason.RUNNING_WORK, message)
         for candidate, message in cache.running_work.find_over_job_limits(work)
     }
-    if not excluded:
-        return scan, ordered
-    return scan.with_verdicts(excluded), tuple(c for c in ordered if c.node.uid not in excluded)
+    return _exclude(scan, ordered, excluded)
+
+
+def _exclude(
+    scan: CandidateScan, ordered: Sequence[Candidate], verdicts: Mapping[str, Verdict]
+) -> tuple[CandidateScan, tuple[Candidate, ...]]:
+    remaining = tuple(candidate for candidate in ordered if candidate.node.uid not in verdicts)
+    return scan.with_verdicts(verdicts) if verdicts else scan, remaining
 
 
 def _check_rollout(

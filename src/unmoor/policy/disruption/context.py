@@ -33,6 +33,7 @@ from unmoor.policy.provisioning import offerings, pending_pods, reservations
 from unmoor.policy.provisioning.buffers import Buffers, read_buffers
 
 if TYPE_CHECKING:
+    from unmoor.policy.disruption.balanced import BalanceWeight
     from unmoor.policy.disruption.objective import Objective
     from unmoor.policy.disruption.types import WorkloadCooldown
 
@@ -80,7 +81,7 @@ class DisruptionContext:
         """How many more (pod, node) pairs drain simulations may score. After that, only bin packing
         is used.
         """
-        self.balance_totals: Mapping[str, tuple[float, float]] | None = None
+        self.balance_totals: Mapping[str, BalanceWeight] | None = None
         """Cached total price and eviction cost per NodePool, for balanced consolidation."""
         self.cooldowns: dict[str, list[WorkloadCooldown]] | None = None
         """Cached workload cooldowns."""

@@ -6,14 +6,12 @@ combined disruption cost is available as an option.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable
 from datetime import datetime
 from math import isfinite
-from types import MappingProxyType
-from typing import TypeAlias
 
 from unmoor.model import names
-from unmoor.model.config.settings import FEWEST_PODS, LEAST_COST
+from unmoor.model.config.settings import LEAST_COST
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import NodeClaim, parse_seconds
 from unmoor.model.karpenter.node_pool import NodePool
@@ -34,8 +32,6 @@ def get_creation_time(view: View, node_claim: NodeClaim) -> datetime | None:
     times = [obj.metadata.creation_timestamp for obj in objects]
     return min((time for time in times if time is not None), default=None)
 
-
-SortKey: TypeAlias = tuple[float, float, float]
 
 DELETION_COST_UNIT = 2.0**27
 PRIORITY_UNIT = 2.0**25
@@ -71,24 +67,14 @@ def get_disruption_cost(candidate: Candidate, moment: Moment) -> float:
 
 
 def sort_candidates(candidates: Iterable[Candidate], order: str, moment: Moment) -> list[Candidate]:
-    """Sort candidates, least disruptive first. ``order`` is a key of ``ORDERS``."""
-    key = ORDERS[order]
+    """Sort candidates, least disruptive first, in an ``unmoor.consolidationOrder``."""
+    key = get_disruption_cost if order == LEAST_COST else _by_pods
     return sorted(candidates, key=lambda candidate: (key(candidate, moment), candidate.tie_breaker))
 
 
-def _by_pods(candidate: Candidate, moment: Moment) -> SortKey:
+def _by_pods(candidate: Candidate, moment: Moment) -> tuple[int, float, int]:
     priority = max((pod.spec.priority or 0 for pod in candidate.pods), default=0)
     return (len(candidate.pods), get_lifetime_remaining(candidate, moment), priority)
-
-
-def _by_cost(candidate: Candidate, moment: Moment) -> SortKey:
-    return (get_disruption_cost(candidate, moment), 0.0, 0.0)
-
-
-ORDERS: Mapping[str, Callable[[Candidate, Moment], SortKey]] = MappingProxyType(
-    {FEWEST_PODS: _by_pods, LEAST_COST: _by_cost}
-)
-"""The sort key for each value of ``unmoor.consolidationOrder``."""
 
 
 def _get_deletion_cost(pod: Pod) -> float:

@@ -8,7 +8,7 @@ not a deletion.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from math import inf
 
 import msgspec
@@ -210,17 +210,9 @@ def get_billed_price(ctx: DisruptionContext, nodes: Collection[Candidate]) -> fl
 
 def get_total_price(nodes: Iterable[Candidate], simulation: SchedulingSimulation) -> float | None:
     """Return what these nodes cost together, in USD per hour; None when one's price is unknown."""
-    prices = [_get_node_price(candidate, simulation) for candidate in nodes]
+    prices = [simulation.get_price(candidate.node.metadata.labels) for candidate in nodes]
     known_prices = [price for price in prices if price is not None]
     return sum(known_prices) if len(known_prices) == len(prices) else None
-
-
-def _get_node_price(candidate: Candidate, simulation: SchedulingSimulation) -> float | None:
-    return get_offering_price(candidate.node.metadata.labels, simulation)
-
-
-def get_offering_price(labels: Mapping[str, str], simulation: SchedulingSimulation) -> float | None:
-    return simulation.get_price(labels)
 
 
 def get_worst_launch_price(instance_type: InstanceType, requirements: Requirements) -> float:
@@ -313,7 +305,7 @@ def _filter_out_same_type(
     removed: dict[str, float] = {}
     for candidate in nodes:
         name = candidate.node.metadata.labels.get(names.INSTANCE_TYPE, "")
-        price = _get_node_price(candidate, simulation) or 0.0
+        price = simulation.get_price(candidate.node.metadata.labels) or 0.0
         removed[name] = min(price, removed.get(name, inf))
     max_price = min((removed[name] for name in type_names if name in removed), default=inf)
     return [name for name in type_names if prices[name] < max_price]

@@ -608,13 +608,10 @@ def _close_nodes(state: ClusterState, names: Collection[str]) -> ClusterState:
 
 def _exclude_unready(state: ClusterState) -> ClusterState:
     """Exclude nodes that cannot serve a pod immediately, whatever the pod tolerates."""
-    state_nodes = tuple(
-        n
-        if n.is_up and not any(taint.key == ZONAL_SHIFT for taint in n.taints)
-        else msgspec.structs.replace(n, is_marked_for_deletion=True)
-        for n in state.nodes
-    )
-    return msgspec.structs.replace(state, nodes=state_nodes, in_flight=(), nominations={})
+    unready = {
+        n.name for n in state.nodes if not n.is_up or any(t.key == ZONAL_SHIFT for t in n.taints)
+    }
+    return msgspec.structs.replace(_close_nodes(state, unready), in_flight=(), nominations={})
 
 
 def _get_extra_node_claims(

@@ -14,9 +14,7 @@ from datetime import datetime
 
 import msgspec
 
-from unmoor.model.core.meta import find_condition
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.workload import Job
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, MovedOwner
 from unmoor.model.kinds import DISRUPTIONS, JOBS, KINDS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import Moment
@@ -219,19 +217,13 @@ def get_desired_ready(view: View, owner: MovedOwner) -> int:
 
 
 def _is_finished(view: View, owner: MovedOwner) -> bool:
-    if owner.kind != "Job":
-        return False
-    job = view.get(KINDS["Job"], owner.name, owner.namespace)
-    return isinstance(job, Job) and job.is_finished
+    job = view.get(JOBS, owner.name, owner.namespace) if owner.kind == JOBS.kind else None
+    return job is not None and job.is_finished
 
 
 def _find_unschedulable_pod(view: View, owner: MovedOwner, since: datetime | None) -> str:
     for pod in view.pods_owned_by(owner.uid):
-        scheduled = find_condition(pod.status.conditions, "PodScheduled")
-        if pod.node_name or scheduled is None or pod.is_deleting:
-            continue
-        if since and (pod.metadata.creation_timestamp or since) < since:
-            continue
-        if scheduled.status == "False" and scheduled.reason == "Unschedulable":
+        is_old = since is not None and (pod.metadata.creation_timestamp or since) < since
+        if pod.is_unschedulable and not (pod.node_name or pod.is_deleting or is_old):
             return f"{pod.namespace}/{pod.name}"
     return ""

@@ -130,18 +130,8 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
 
     def _find_targets(self, state: ClusterState) -> dict[Key, str]:
         """Map each pod to its replacement's name in the state, if the NodeClaim exists yet."""
-        if not self.pods:
-            return {}
-        nodes = {node.name for node in state.nodes if node.is_node}
-        by_node_claim = _name_node_claims(state)
-        return {
-            key: target
-            for key, node_claim in self.pods.items()
-            if (
-                target := _get_node_name(self.view, node_claim, nodes)
-                or by_node_claim.get(node_claim)
-            )
-        }
+        targets = {key: NODE_CLAIM_PREFIX + node_claim for key, node_claim in self.pods.items()}
+        return _resolve_targets(self.view, state, targets) if targets else {}
 
     def solve(
         self, solver: Solver, state: ClusterState, pods: Sequence[Pod]
@@ -242,18 +232,24 @@ class PendingMoves(msgspec.Struct, frozen=True):
     replacements: frozenset[str] = frozenset()
 
     def get_nominations(self, state: ClusterState) -> dict[Key, str]:
-        """Return each pod's target by its name in ``state``, if it exists."""
-        nodes = {node.name for node in state.nodes if node.is_node}
-        by_node_claim = _name_node_claims(state)
-        nominations: dict[Key, str] = {}
-        for key, target in self.targets.items():
-            name = target.partition("/")[2]
-            if target.startswith(NODE_CLAIM_PREFIX):
-                if found := _get_node_name(state.view, name, nodes) or by_node_claim.get(name):
-                    nominations[key] = found
-            elif name in nodes:
-                nominations[key] = name
-        return nominations
+        return _resolve_targets(state.view, state, self.targets)
+
+
+def _resolve_targets(view: View, state: ClusterState, targets: Mapping[Key, str]) -> dict[Key, str]:
+    """Return each pod's target by its name in ``state``, if it exists."""
+    nodes = {node.name for node in state.nodes if node.is_node}
+    starting = [node_claim.name for node_claim in state.in_flight]
+    starting += [node.name for node in state.nodes if not node.is_node]
+    by_node_claim = {to_node_claim_name(name): name for name in starting}
+    resolved: dict[Key, str] = {}
+    for key, target in targets.items():
+        name = target.partition("/")[2]
+        if target.startswith(NODE_CLAIM_PREFIX):
+            if found := _get_node_name(view, name, nodes) or by_node_claim.get(name):
+                resolved[key] = found
+        elif name in nodes:
+            resolved[key] = name
+    return resolved
 
 
 def find_pending_moves(view: View, commands: Sequence[Disruption]) -> PendingMoves:
@@ -312,13 +308,6 @@ def _list_uncreated(view: View, command: Disruption) -> Iterator[ReplacementSpec
 def list_replacement_nodes(view: View, command: Disruption) -> list[str]:
     node_claims = filter(None, (view.node_claim(spec.name) for spec in command.replacements))
     return [node.name for m in node_claims for node in view.nodes_by_provider_id(m.provider_id)]
-
-
-def _name_node_claims(state: ClusterState) -> dict[str, str]:
-    """Map the name of each NodeClaim without a node to its name in the state."""
-    node_claims = [node_claim.name for node_claim in state.in_flight]
-    node_claims += [node.name for node in state.nodes if not node.is_node]
-    return {to_node_claim_name(name): name for name in node_claims}
 
 
 def _list_moves(view: View, command: Disruption) -> Iterator[tuple[Key, str]]:

@@ -16,13 +16,11 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
+from unmoor.model.formatting import format_names
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment, exponential_delay_s
 from unmoor.model.state.snapshot import View
 from unmoor.policy.ownership import is_managed_node
-
-MAX_LISTED_NODES = 3
-"""Number of nodes named in a message."""
 
 
 def find_overdue_nodes(view: View, moment: Moment) -> frozenset[str]:
@@ -53,12 +51,9 @@ class NodePoolBackoff(msgspec.Struct, frozen=True):
     remaining_s: float
 
     def __str__(self) -> str:
-        shown = ", ".join(self.nodes[:MAX_LISTED_NODES])
-        more = len(self.nodes) - MAX_LISTED_NODES
         return (
-            f"its last {len(self.nodes)} nodes never became ready "
-            f"({shown}{f' and {more} more' if more > 0 else ''}): check their kubelets, or delete "
-            "them"
+            f"its last {len(self.nodes)} nodes never became ready ({format_names(self.nodes)}): "
+            "check their kubelets, or delete them"
         )
 
 
