@@ -206,6 +206,13 @@ def build_blocked_verdict(
     )
 
 
+def block_candidate(candidate: Candidate, method: Method, rejection: RemovalRejection) -> Verdict:
+    node, node_claim = candidate.node, candidate.node_claim
+    return build_blocked_verdict(
+        node, node_claim, method, rejection.reason, rejection.message, **rejection.evidence
+    )
+
+
 def accept_candidate(
     candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: str | float
 ) -> Verdict:

@@ -32,7 +32,7 @@ from unmoor.policy.disruption.types import (
     Proposal,
     RemovalRejection,
     accept_candidate,
-    build_blocked_verdict,
+    block_candidate,
     reject_candidate,
 )
 from unmoor.policy.drift.static import get_node_class
@@ -243,13 +243,6 @@ def _reject_with_event(
     verdicts = {}
     for candidate in scan.candidates:
         if rejection := check(candidate):
-            verdict = build_blocked_verdict(
-                candidate.node,
-                candidate.node_claim,
-                Method.DRIFT,
-                rejection.reason,
-                rejection.message,
-                **rejection.evidence,
-            )
+            verdict = block_candidate(candidate, Method.DRIFT, rejection)
             verdicts[candidate.node.uid] = msgspec.structs.replace(verdict, also_publish_on=())
     return scan.with_verdicts(verdicts)

@@ -49,17 +49,6 @@ CommandValidator: TypeAlias = Callable[
 """Returns why a command is no longer valid, or None if it is."""
 
 
-def _get_cordon_delay_s(timing: Timing) -> float:
-    return timing.cordon_propagation_delay_s
-
-
-def _get_consolidation_delay_s(timing: Timing) -> float:
-    """Return how long consolidation waits between cordoning its nodes and validating the
-    command.
-    """
-    return max(timing.cordon_propagation_delay_s, timing.consolidation_validation_delay_s)
-
-
 class MethodSpec(msgspec.Struct, frozen=True):
     """A disruption method and its hooks.
 
@@ -69,7 +58,6 @@ class MethodSpec(msgspec.Struct, frozen=True):
     A running command is checked again on fresh state: ``should_disrupt`` checks each node,
     ``validate`` checks the whole command, and the pods must always still fit. ``validate_savings``
     runs when the replacements are ready, if some nodes were excluded from the command.
-    ``validation_delay_s`` is the minimum time from cordon to validation.
 
     ``is_cost_driven`` marks a method that exists to save money, and so is subject to cooldowns.
     ``rolling_method`` is set for a method that replaces nodes in turn, and defines their
@@ -83,7 +71,6 @@ class MethodSpec(msgspec.Struct, frozen=True):
     budget_reason: Callable[[Candidate], str]
     validate: CommandValidator | None = None
     validate_savings: CommandValidator | None = None
-    validation_delay_s: Callable[[Timing], float] = _get_cordon_delay_s
     is_cost_driven: bool = False
     rolling_method: RollingMethod | None = None
     screen: Callable[[DisruptionContext, CandidateScan], CandidateScan] = lambda _, scan: scan
@@ -93,6 +80,11 @@ class MethodSpec(msgspec.Struct, frozen=True):
     def is_rolling(self) -> bool:
         """Whether the method replaces nodes in turn, regardless of cost."""
         return self.rolling_method is not None
+
+    def validation_delay_s(self, timing: Timing) -> float:
+        """Return the minimum time from cordon to validation."""
+        own_s = timing.consolidation_validation_delay_s if self.is_cost_driven else 0.0
+        return max(timing.cordon_propagation_delay_s, own_s)
 
 
 METHODS: tuple[MethodSpec, ...] = (
@@ -130,7 +122,6 @@ METHODS: tuple[MethodSpec, ...] = (
         consolidation_method.get_budget_reason,
         consolidation_method.validate,
         consolidation_method.validate_savings,
-        _get_consolidation_delay_s,
         is_cost_driven=True,
     ),
 )

@@ -46,7 +46,7 @@ from unmoor.policy.disruption.types import (
     CandidateScan,
     Proposal,
     RemovalRejection,
-    build_blocked_verdict,
+    block_candidate,
     build_proposal,
 )
 from unmoor.policy.methods import gangs, static_replacement
@@ -142,7 +142,9 @@ def check_other_controller(candidate: Candidate, spec: RollingMethod) -> Verdict
         f'"{value}", so another controller is disrupting it; remove the annotation to allow '
         "disruption"
     )
-    return _to_event_verdict(candidate, spec.method, Reason.OTHER_CONTROLLER, message)
+    return block_candidate(
+        candidate, spec.method, RemovalRejection(Reason.OTHER_CONTROLLER, message)
+    )
 
 
 def format_reason(cause: str, work: str) -> str:
@@ -181,15 +183,15 @@ def propose(
         if candidate.node.uid in rejections:
             continue
         if ctx.simulation is None:
-            cause = "instance types are not available yet"
-            verdict = _to_event_verdict(candidate, spec.method, Reason.TYPES_UNKNOWN, cause)
+            unknown = RemovalRejection(Reason.TYPES_UNKNOWN, "instance types are not available yet")
+            verdict = block_candidate(candidate, spec.method, unknown)
             # Not published: it happens briefly after startup and is not specific to this node.
             rejections[candidate.node.uid] = msgspec.structs.replace(verdict, event="")
             continue
         choose = _choose_static_outcome if candidate.node_pool.is_static else _choose_outcome
         chosen = choose(ctx, spec, should_disrupt, candidate)
         if isinstance(chosen, RemovalRejection):
-            rejections[candidate.node.uid] = _rejection_verdict(candidate, spec, chosen)
+            rejections[candidate.node.uid] = block_candidate(candidate, spec.method, chosen)
             continue
         others = [c for c in allowed if c.node.uid not in rejections and c is not candidate]
         batch: Sequence[Candidate] | RemovalRejection
@@ -201,7 +203,7 @@ def propose(
             others = [c for c in others if not gangs.list_linked_nodes(ctx, c)]
             batch = _select_batch(ctx, spec, scan, [candidate, *others], reasons)
         if isinstance(batch, RemovalRejection):
-            rejections[candidate.node.uid] = _rejection_verdict(candidate, spec, batch)
+            rejections[candidate.node.uid] = block_candidate(candidate, spec.method, batch)
             continue
         batch, chosen = _plan_batch(ctx, spec, should_disrupt, batch) or ([candidate], chosen)
         work = _describe_work(batch, len(chosen.node_claims))
@@ -411,20 +413,12 @@ def _find_unremovable(
     reasons = ctx.simulation.find_unremovable([candidate.node.name for candidate in allowed])
     pairs = ((candidate, reasons.get(candidate.node.name)) for candidate in allowed)
     return {
-        candidate.node.uid: _rejection_verdict(
-            candidate, spec, causes.reject_blocking_pod(ctx, candidate.node.name, blocking)
+        candidate.node.uid: block_candidate(
+            candidate, spec.method, causes.reject_blocking_pod(ctx, candidate.node.name, blocking)
         )
         for candidate, blocking in pairs
         if blocking is not None
     }
-
-
-def _rejection_verdict(
-    candidate: Candidate, spec: RollingMethod, rejection: RemovalRejection
-) -> Verdict:
-    return _to_event_verdict(
-        candidate, spec.method, rejection.reason, rejection.message, **rejection.evidence
-    )
 
 
 def scan_candidates(
@@ -456,11 +450,3 @@ def _describe_work(batch: Sequence[Candidate], node_claims: int) -> str:
     if not node_claims:
         return f"evicting {moved} to existing nodes"
     return f"launching {pluralize(node_claims, 'replacement')}, then evicting {moved}"
-
-
-def _to_event_verdict(
-    candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: str
-) -> Verdict:
-    return build_blocked_verdict(
-        candidate.node, candidate.node_claim, method, reason, message, **evidence
-    )
