@@ -211,3 +211,26 @@ def test_check_takes_settings_like_the_other_reports(tmp_path):
     assert "surge-would-help" in CliRunner().invoke(main, command).stdout
     assert edited.exit_code == 0
     assert "surge-would-help" not in edited.stdout
+
+
+def without_room(*conditions, **claim_spec):
+    """Return a replica that repels its replacement from the only zone of its pool."""
+    term = {"topologyKey": names.ZONE, "labelSelector": {"matchLabels": {"app": "web"}}}
+    affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    member = v1_dumps.member("b", *conditions, **claim_spec)
+    zone = v1_dumps.requirement(names.ZONE, member[0]["metadata"]["labels"][names.ZONE])
+    pool = v1_dumps.node_pool(requirements=[v1_dumps.ON_DEMAND, v1_dumps.SIZES, zone])
+    return [pool, *member, *cluster(pod_spec={"affinity": affinity})[2:]]
+
+
+def test_check_names_the_workload_whose_surge_has_no_room(tmp_path):
+    finding = check(tmp_path, without_room())["surge-impossible"]
+
+    assert finding.object == "deployment/default/web"
+    assert "the surge has no room" in finding.why
+
+
+def test_plan_forces_the_drain_of_a_node_whose_surge_has_no_room():
+    document = v1_dumps.plan(without_room("Drifted", terminationGracePeriod="10m"))
+
+    assert document["commands"][0]["nodes"] == ["b"]

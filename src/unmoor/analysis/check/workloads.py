@@ -16,12 +16,12 @@ from unmoor.engine.pods.replacement import get_owner
 from unmoor.engine.scheduling import filters
 from unmoor.engine.snapshot import daemon_overhead
 from unmoor.model import names, resources
-from unmoor.model.core.meta import with_meta
+from unmoor.model.core.meta import parse_key, with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, join_limited, pluralize
-from unmoor.model.kinds import DAEMON_SETS, NODES
+from unmoor.model.kinds import DAEMON_SETS, NODES, PODS
 from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption import do_not_disrupt, job_failure, running_work, unsimulated
 from unmoor.policy.methods import static_replacement
@@ -227,10 +227,10 @@ def check_immovable_pods(cluster: CheckContext) -> Iterator[Finding]:
 
 
 def check_deadlocks(cluster: CheckContext) -> Iterator[Finding]:
-    """Find PDBs that, with a topology constraint, keep the drain of a single node from ending."""
+    """Find PDBs and surges that, with a topology constraint, keep a node's drain from ending."""
     if cluster.ctx.simulation is None:
         return
-    by_pdb: dict[str, dict[str, str]] = {}
+    by_subject: dict[tuple[str, str], dict[str, str]] = {}
     for candidate in (c for group in cluster.managed.values() for c in group):
         if not may_deadlock(cluster.view, name := candidate.node.name):
             continue
@@ -239,10 +239,15 @@ def check_deadlocks(cluster: CheckContext) -> Iterator[Finding]:
         prediction = predict_drain(cluster.ctx, Drain([name], outcome.plan))
         if outcome.is_feasible and prediction.deadlock and not prediction.without_deadlock:
             found = prediction.deadlock
-            by_pdb.setdefault(found.evidence["budget"], {})[name] = found.message
-    for pdb, messages in by_pdb.items():
+            if pdb := found.evidence.get("budget"):
+                key = "pdb-topology-deadlock", f"pdb/{pdb}"
+            else:
+                pod = cluster.view.all(PODS)[parse_key(found.evidence["pod"])]
+                key = "surge-impossible", min(cluster.group_by_workload([pod]))
+            by_subject.setdefault(key, {})[name] = found.message
+    for (rule, subject), messages in by_subject.items():
         message, _, fix = messages[min(messages)].rpartition("; ")
-        yield cluster.make_finding("pdb-topology-deadlock", f"pdb/{pdb}", message, fix, messages)
+        yield cluster.make_finding(rule, subject, message, fix, messages)
 
 
 def check_one_pod_per_node(cluster: CheckContext) -> Iterator[Finding]:

@@ -75,7 +75,7 @@ class PlacementPredictor:
             rolling = predict_drain(ctx, Drain(node_names, command.plan))
             self.deadlock = rolling.outage
             if are_all_forced(ctx.view, node_names, command.method) and rolling.deadlock:
-                self.deadlocked_pdb = rolling.deadlock.evidence["budget"]
+                self.deadlocked_pdb = rolling.deadlock.evidence.get("budget", "")
         if not self._is_enabled or len(self._projection.all(kinds.NODES)) > MAX_ORDER_SEARCH_NODES:
             return command
         projection = Projection(self._projection, self._projection.moment)
