@@ -16,6 +16,7 @@ from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.config.settings import AWSSettings
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
+from unmoor.model.device_resources import NVIDIA_DRIVER
 from unmoor.model.karpenter import launch_config, user_data
 from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.karpenter.discovery import (
@@ -29,7 +30,14 @@ from unmoor.model.karpenter.node_claim import READY, NodeClaim
 from unmoor.model.karpenter.node_class import NodeClass, find_unsupported_fields, validate
 from unmoor.model.karpenter.node_overlay import Overlay
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import CSI_NODES, NODE_CLAIMS, NODE_CLASSES, NODES, served_as
+from unmoor.model.kinds import (
+    CSI_NODES,
+    DEVICE_CLASSES,
+    NODE_CLAIMS,
+    NODE_CLASSES,
+    NODES,
+    served_as,
+)
 from unmoor.model.resources import Resources
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
@@ -40,7 +48,8 @@ class ResolvedNodeClass(msgspec.Struct, frozen=True):
     """A node class with the subnets, security groups and images that it selects.
 
     If ``problem`` is set, the NodePool launches nothing. ``reserved`` counts the instances in each
-    capacity reservation. ``devices`` are what the pool's nodes publish, by instance type.
+    capacity reservation. ``devices`` are what the pool's nodes publish, by instance type. With
+    ``has_nvidia_driver``, other types are expected to publish the GPUs that the catalog states.
     """
 
     node_class: LaunchConfig
@@ -51,13 +60,14 @@ class ResolvedNodeClass(msgspec.Struct, frozen=True):
     overlays: tuple[Overlay, ...] = ()
     reserved: Mapping[str, int] = {}
     devices: Mapping[str, Resources] = {}
+    has_nvidia_driver: bool = False
 
     def resolve(self, types: Iterable[InstanceType]) -> tuple[InstanceType, ...]:
         """Return the cloud's types, adjusted for this node class and the pool's NodeOverlays."""
         resolved = node_model.resolve_types(
             tuple(types), self.node_class, self.selection, self.settings
         )
-        if self.devices:
+        if self.devices or self.has_nvidia_driver:
             resolved = tuple(map(self._with_devices, resolved))
         sizes = self.node_class.imported.reservations
         return capacity_reservations.limit(
@@ -65,9 +75,13 @@ class ResolvedNodeClass(msgspec.Struct, frozen=True):
         )
 
     def _with_devices(self, it: InstanceType) -> InstanceType:
-        if it.name not in self.devices:
+        devices = self.devices.get(it.name, {})
+        gpus = it.capacity.get(names.GPU) if self.has_nvidia_driver else 0
+        if gpus and NVIDIA_DRIVER not in device_resources.list_drivers(devices):
+            devices = {**devices, device_resources.get_any_name(NVIDIA_DRIVER): gpus}
+        if not devices:
             return it
-        allocatable = {**device_resources.without_devices(it.allocatable), **self.devices[it.name]}
+        allocatable = {**device_resources.without_devices(it.allocatable), **devices}
         return msgspec.structs.replace(it, allocatable=allocatable)
 
     def explain_unusable(self, resolved: Sized, listed: Sized) -> tuple[str, str] | None:
@@ -173,8 +187,31 @@ def for_node_pool(view: View, node_pool: NodePool) -> ResolvedNodeClass:
     overlays = find_overlays(view, node_pool)
     used = count_reserved(view) if any(converted.imported.reservations.values()) else {}
     devices = view.pool_devices.get(node_pool.name, {})
+    has_nvidia = _expects_nvidia_gpus(view, devices)
     return ResolvedNodeClass(
-        converted, view.settings.aws, selection, problem, remedy, overlays, used, devices
+        converted,
+        view.settings.aws,
+        selection,
+        problem,
+        remedy,
+        overlays,
+        used,
+        devices,
+        has_nvidia,
+    )
+
+
+def _expects_nvidia_gpus(view: View, devices: Mapping[str, Resources]) -> bool:
+    """Check that NVIDIA's driver is installed, and that it publishes whole GPUs in this pool.
+
+    Where it has published only partitions, trying one type after another would be of no use.
+    """
+    classes = view.all(DEVICE_CLASSES).values()
+    drivers = (device_resources.find_accepted_driver(c.spec.selectors) for c in classes)
+    return NVIDIA_DRIVER in drivers and all(
+        device_resources.get_any_name(NVIDIA_DRIVER) in amounts
+        for amounts in devices.values()
+        if NVIDIA_DRIVER in device_resources.list_drivers(amounts)
     )
 
 

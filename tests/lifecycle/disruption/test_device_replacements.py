@@ -71,6 +71,30 @@ async def test_a_replacement_whose_pool_stays_incomplete_fails_its_command(clust
 
 
 @pytest.mark.slow
+@in_virtual_time
+async def test_a_node_without_its_slices_is_replaced_once_the_new_one_has_devices(cluster):
+    cluster.add_pool()
+    cluster.add_node("old")
+    install_driver(cluster.server, "old")
+    cluster.deploy(resourceClaims=POD_CLAIMS)
+    await cluster.until(lambda: get_pod_nodes(cluster.server) == ["old"])
+    cluster.server.delete(kinds.RESOURCE_SLICES.ref("old-1"))
+    request = {"metadata": {"annotations": {names.REPLACE: "true"}}}
+    cluster.server.patch(kinds.NODES.ref("old"), request)
+    await cluster.start()
+    await cluster.until(lambda: len(cluster.get_names(kinds.NODES)) == 2)
+    new = cluster.created[0]["metadata"]["name"]
+    publish(cluster.server, new, 1)
+    await cluster.run_for(300)
+    assert (cluster.phases(), get_pod_nodes(cluster.server)) == (["Launching"], ["old"])
+
+    publish(cluster.server, new, 0)
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"], 600)
+
+    assert get_pod_nodes(cluster.server) == [new]
+
+
+@pytest.mark.slow
 def test_standalone_launches_one_node_for_a_pending_pod_and_waits_for_its_devices():
     async def scenario():
         types = {it.name: it for it in await SimulatedCloud(None).instance_types()}

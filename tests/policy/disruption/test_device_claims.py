@@ -126,7 +126,55 @@ def test_a_drifted_node_is_replaced_by_a_type_that_is_known_to_have_the_devices(
     [command] = plan(cluster(conditions=["Drifted"])).commands
     [replacement] = command.replacements
     assert replacement.instance_types == ("m5.2xlarge",)
-    assert list(only_devices(replacement.requests).values()) == ["1"]
+    assert list(only_devices(replacement.requests).values()) == ["1", "1"]
+
+
+def with_annotations(body, annotations):
+    return body | {"metadata": body["metadata"] | {"annotations": annotations}}
+
+
+def sick_cluster(*slices, is_sick=True, record="{}"):
+    """Return a pool with a repair rule, and its only node, whose pod holds device ``gpu-1``."""
+    rules = '[{"type": "AcceleratedHardwareReady", "status": "False", "for": "1s"}]'
+    node, claim = node_with_claim("a")
+    [ready] = node["status"]["conditions"]
+    fault = ready | {"type": "AcceleratedHardwareReady", "status": str(not is_sick)}
+    node["status"]["conditions"] = [ready, fault]
+    return [
+        with_annotations(POOL, {names.REPAIR: rules, names.DEVICES: record}),
+        *(device_class(), claim_template(), node, claim, *slices, resource_slice("elsewhere")),
+        *pod_with_claim("p", "a", (1,)),
+    ]
+
+
+@pytest.mark.parametrize("slices", [[], [resource_slice("a", 1)], [resource_slice("a", slices=2)]])
+def test_a_sick_node_whose_devices_vanished_is_replaced_by_its_own_type(slices):
+    [command] = plan(sick_cluster(*slices)).commands
+    [replacement] = command.replacements
+
+    assert (command.method, replacement.instance_types) == ("repair", ("m5.2xlarge",))
+    assert only_devices(replacement.requests) == {f"{DRIVER}/dra-any": "1"}
+    assert plan(sick_cluster(*slices, is_sick=False)).commands == ()
+
+
+def test_the_pod_of_a_sick_node_does_not_move_to_another_type_with_unknown_devices():
+    node, claim = node_with_claim("b")
+    node["metadata"]["labels"] |= {names.INSTANCE_TYPE: "m5.4xlarge"}
+    others = (node, claim, PINNED, resource_slice("b", product="t4"))
+
+    [command] = plan(sick_cluster(*others)).commands
+
+    assert [r.instance_types for r in command.replacements] == [("m5.2xlarge",)]
+
+
+@pytest.mark.parametrize(
+    "record",
+    ["", "[]", '{"types": {"m5.large": {"cpu": 1}}}', '{"types": {"a": {"d/dra-any": -1}}}'],
+)
+def test_a_malformed_record_of_devices_is_ignored(record):
+    assert list(load_snapshot(*sick_cluster(record=record)).store.pool_devices["main"]) == [
+        "m5.2xlarge"
+    ]
 
 
 def test_the_order_of_events_does_not_change_the_devices():
@@ -141,9 +189,9 @@ def test_the_order_of_events_does_not_change_the_devices():
         for event in Random(seed).sample(events, len(events)):
             store.put(*event)
         amounts = [only_devices(node.status.allocatable) for node in store.sorted(kinds.NODES)]
-        assert [list(devices.values()) for devices in amounts] == [[2], [1]]
+        assert [list(devices.values()) for devices in amounts] == [[2, 2], [1, 1]]
         [claim] = store.get(kinds.PODS, "pending", "shop").spec.resource_claims
-        assert dict(claim.devices) == amounts[1]
+        assert dict(claim.devices) == {f"{DRIVER}/dra-any": 1}
 
     store.drop(kinds.CLAIM_TEMPLATES, inventory.sorted(kinds.CLAIM_TEMPLATES)[0])
     assert "was not found" in store.get(kinds.PODS, "p", "shop").spec.resource_claims[0].problem

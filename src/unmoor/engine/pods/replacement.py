@@ -34,6 +34,7 @@ from unmoor.model.core.workload import Job, ReplicaSet, StatefulSet
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import IN, NodeSelectorRequirement
 from unmoor.model.resources import Quantities, parse_amount
+from unmoor.model.state.device_claims import pin_instance_type
 from unmoor.model.state.snapshot import View
 
 T = TypeVar("T")
@@ -78,8 +79,9 @@ def predict_replacement(view: View, pod: Pod) -> Pod:
     """Return a bound pod with the spec that its replacement is expected to have.
 
     The result keeps the pod's name and node. It is the same object if the pod is not bound, if the
-    template is unknown, or if the template adds nothing.
+    template is unknown, or if the template adds nothing, unless its devices tie it to a type.
     """
+    pod = pin_instance_type(pod) if pod.spec.resource_claims else pod
     owner = get_owner(view, pod)
     template, spec = _get_template(owner, pod), pod.spec
     if owner is None or template is None:

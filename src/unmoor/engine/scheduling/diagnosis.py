@@ -30,7 +30,7 @@ from unmoor.engine.scheduling.nodes import (
     offering_values,
     type_label,
 )
-from unmoor.model import names, resources
+from unmoor.model import device_resources, names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.formatting import MAX_LISTED_NAMES, format_names, join_limited, pluralize
 from unmoor.model.karpenter.api import PoolTerms
@@ -134,6 +134,11 @@ def describe_largest_type(types: Iterable[InstanceType], requests: Resources) ->
     for name, amount in requests.items():
         biggest = max(candidates, key=lambda it: it.allocatable.get(name, 0), default=None)
         if biggest is not None and biggest.allocatable.get(name, 0) < amount:
+            if device_resources.is_device(name):
+                return (
+                    f"no type is known to publish {amount} of {name}; allow a type with enough of "
+                    "these devices, and start one such node, for example with spec.replicas"
+                )
             if not biggest.allocatable.get(name, 0):
                 return f"no type has any {name}"
             available = resources.humanize(name, biggest.allocatable[name])

@@ -37,6 +37,7 @@ from unmoor.engine.snapshot.new_node_overhead import AgentLabels, OverheadCalcul
 from unmoor.engine.snapshot.node_cache import ReportedLimits
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType, Offering, OfferingName
+from unmoor.model.device_resources import only_devices
 from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import (
@@ -146,14 +147,15 @@ class TemplateBuilder:
         starting = list(takewhile(lambda node: not node.is_initialized, reversed(nodes)))
         for index, node in enumerate(starting):
             labels, limits = dict(names.LIFECYCLE_LABELS), node.volume_limits
+            devices = view.pool_devices.get(node.node_pool, {}).get(
+                node.labels.get(names.INSTANCE_TYPE, "")
+            )
             pool = self._pools.get(node.node_pool)
             if pool and (it := pool.by_name.get(node.labels.get(names.INSTANCE_TYPE, ""))):
                 labels = pool.overhead.agent_labels.for_node(it) | it.labels | labels
                 limits = limits or self._volume_limits[node.node_pool].for_type(it)
+                devices = only_devices(it.allocatable)
             own = add_aliases(node.labels, view.label_aliases) | node.labels
-            devices = view.pool_devices.get(node.node_pool, {}).get(
-                own.get(names.INSTANCE_TYPE, "")
-            )
             inputs = (node, labels, own, limits, devices, self._daemons)
             cached = before.get(node.name)
             if cached is None or cached[0] != inputs:

@@ -265,7 +265,10 @@ def initialization_blocker(node_claim: NodeClaim, node: Node) -> PendingReason |
 
 
 def _unregistered_resource(node_claim: NodeClaim, node: Node) -> PendingReason | None:
+    drivers = device_resources.list_drivers(node.status.allocatable)
     for name, requested in sorted(node_claim.spec.resources.requests.items()):
+        if device_resources.is_device(name) and name.partition("/")[0] in drivers:
+            continue  # The driver has started, though a new image may have changed the model.
         try:
             is_requested = resources.parse_amount(name, requested) > 0
             is_reported = resources.parse_amount(name, node.status.allocatable.get(name, 0)) > 0

@@ -18,7 +18,7 @@ from unmoor.engine.reasons import INSUFFICIENT_CAPACITY, UNRESOLVABLE, Constrain
 from unmoor.engine.results import SchedulingResult
 from unmoor.lifecycle.effects import Publish, publish
 from unmoor.lifecycle.provisioning.node_claim_template import format_to_evict
-from unmoor.model import names
+from unmoor.model import device_resources, names
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Key, Ref, find_condition
 from unmoor.model.core.pod import Pod
@@ -125,15 +125,14 @@ def build_events(
                 is_published = True
             if is_published:
                 nominated[pod.uid] = str(target)
-        taint_message = "" if target is None else overdue.describe(pod, target)
-        if (target is None or taint_message) and failure_count < MAX_FAILURE_EVENTS_PER_PASS:
-            current = _next_failure(previous, taint_message or causes.get(pod), moment)
+        waiting = (
+            None if target is None else _build_waiting_event(view, pod, target, overdue, moment)
+        )
+        if (target is None or waiting) and failure_count < MAX_FAILURE_EVENTS_PER_PASS:
+            cause = waiting.message if waiting else causes.get(pod)
+            current = _next_failure(previous, cause, moment)
             if current is not None and current is not previous:
-                new_events += (
-                    [_startup_taint_event(pod, taint_message)]
-                    if taint_message
-                    else _failure_events(pod, result)
-                )
+                new_events += [waiting] if waiting else _failure_events(pod, result)
                 failure_count += 1
                 previous = current
         if previous is not None:
@@ -371,9 +370,35 @@ def _failure_events(pod: Pod, result: ProvisioningResult) -> list[Publish]:
     return [event for verdict in _unschedulable_verdicts(pod, result) for event in publish(verdict)]
 
 
-def _startup_taint_event(pod: Pod, message: str) -> Publish:
-    ref = object_ref(pod)
-    return Publish(regarding=ref, reason=AWAITING_STARTUP_TAINT, message=message, is_warning=True)
+def _build_waiting_event(
+    view: View, pod: Pod, target: Ref, overdue: _OverdueTaints, moment: Moment
+) -> Publish | None:
+    """Return a warning if the pod has waited too long for its target to finish starting."""
+    reason, message = AWAITING_STARTUP_TAINT, overdue.describe(pod, target)
+    if not message and pod.spec.resource_claims and target.kind == NODES.kind:
+        reason, message = FAILED_SCHEDULING, _describe_unpublished(view, pod, target.name, moment)
+    if not message:
+        return None
+    return Publish(regarding=object_ref(pod), reason=reason, message=message, is_warning=True)
+
+
+def _describe_unpublished(view: View, pod: Pod, name: str, moment: Moment) -> str:
+    node = view.node(name)
+    if (
+        node is None
+        or moment.since_s(node.metadata.creation_timestamp) < device_resources.PUBLISH_DELAY_S
+    ):
+        return ""
+    needed = (resource for claim in pod.spec.resource_claims for resource, _ in claim.devices)
+    published = device_resources.list_drivers(node.status.allocatable)
+    missing = tuple(d for d in device_resources.list_drivers(needed) if d not in published)
+    if not missing:
+        return ""
+    return (
+        f"pod is nominated to node {name}, on which DRA driver {format_names(missing)} has "
+        "published no usable device, and no other node is launched for it; run the driver on that "
+        "node, or restrict the pod to a NodePool that has it and delete the node"
+    )
 
 
 def _nominated_event(pod: Pod, target: Ref) -> Publish:

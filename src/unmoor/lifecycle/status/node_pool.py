@@ -1,4 +1,4 @@
-"""Maintains a pool's status, hash annotation and gauges.
+"""Maintains a pool's status, gauges, and the annotations with its hash and its devices.
 
 Validation errors, and requirements that no instance type meets, are reported in events and in a
 Provisioner's ``Active`` condition. A NodePool is Ready if it and its class are valid. A cloud
@@ -34,9 +34,10 @@ from unmoor.lifecycle.effects import (
 from unmoor.lifecycle.event_dedupe import deduplicate
 from unmoor.lifecycle.status.node_class import VALIDATION_SUCCEEDED
 from unmoor.lifecycle.step import Step
-from unmoor.model import names, resources
+from unmoor.model import device_resources, names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import Condition
+from unmoor.model.device_resources import DeviceRecord
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import READY
@@ -52,6 +53,7 @@ from unmoor.model.moment import Moment, earliest
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
+from unmoor.model.state import device_claims
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError
 from unmoor.policy.disruption import annotation_errors
@@ -79,6 +81,7 @@ class DesiredStatus(msgspec.Struct, frozen=True):
     last_scale_time: datetime | None = None
     nodes: int = 0
     class_generation: int = 0
+    devices: DeviceRecord = DeviceRecord()
 
 
 class InstanceTypeCheck(msgspec.Struct, frozen=True):
@@ -227,6 +230,7 @@ def _for_node_pool(
         capacity={**desired.capacity, NODES_LIMIT: usage.nodes},
         nodes=usage.nodes,
         class_generation=node_class.metadata.generation if node_class else 0,
+        devices=device_claims.update_record(view, pool),
     )
 
 
@@ -240,8 +244,13 @@ def _active_condition(errors: tuple[FieldError, ...]) -> Condition:
     )
 
 
-def _is_hash_current(node_pool: NodePool, desired: DesiredStatus) -> bool:
-    return desired.hash in {"", node_pool.metadata.annotations.get(node_pool.terms.pool_hash)}
+def _find_outdated_annotations(node_pool: NodePool, desired: DesiredStatus) -> dict[str, str]:
+    outdated = {}
+    if desired.hash not in {"", node_pool.metadata.annotations.get(node_pool.terms.pool_hash)}:
+        outdated[node_pool.terms.pool_hash] = desired.hash
+    if desired.devices.types and desired.devices != device_resources.read_record(node_pool):
+        outdated[names.DEVICES] = msgspec.json.encode(desired.devices, order="sorted").decode()
+    return outdated
 
 
 def _is_status_current(node_pool: NodePool, desired: DesiredStatus) -> bool:
@@ -278,8 +287,8 @@ def _next_patch(
     Only one patch is sent per step, since each has a resourceVersion precondition.
     """
     synced = memory.synced if memory is not None else None
-    is_hash_current = _is_hash_current(node_pool, desired)
-    if is_hash_current and _is_status_current(node_pool, desired):
+    annotations = _find_outdated_annotations(node_pool, desired)
+    if not annotations and _is_status_current(node_pool, desired):
         is_new = synced is None or synced[0] != desired
         return (), ((desired, moment.mono) if is_new else synced), None
     if not usage.is_managed or not view.identity.cluster or not view.identity.scheme:
@@ -288,19 +297,10 @@ def _next_patch(
         retry_at = synced[1] + view.settings.timing.provisioner_metrics_interval_s
         if moment.mono < retry_at:
             return (), synced, retry_at
-    if not is_hash_current:
-        cause = "static fields changed"
-        return (
-            (
-                patch_metadata(
-                    node_pool,
-                    annotations={node_pool.terms.pool_hash: desired.hash},
-                    cause=cause,
-                ),
-            ),
-            None,
-            None,
-        )
+    if annotations:
+        has_new_hash = node_pool.terms.pool_hash in annotations
+        cause = "static fields changed" if has_new_hash else "its nodes' devices changed"
+        return (patch_metadata(node_pool, annotations=annotations, cause=cause),), None, None
     return (_status_patch(node_pool, desired, moment),), None, None
 
 

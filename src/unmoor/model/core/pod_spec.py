@@ -243,10 +243,14 @@ class PodResourceClaim(Struct):
 
 
 class ResolvedClaim(PodResourceClaim):
-    """A claim of a pod in the store, which has looked up its devices."""
+    """A claim of a pod in the store, which has looked up its devices.
+
+    If their model is unknown, ``instance_type`` names the only type that is known to have it.
+    """
 
     counts: tuple[tuple[str, int], ...] = ()
     cause: str = ""
+    instance_type: str = ""
 
     @property
     def devices(self) -> tuple[tuple[str, int], ...]:

@@ -7,18 +7,29 @@ other resource. A claim that cannot be counted gets a problem instead, and its p
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from unmoor.model import device_resources, kinds
-from unmoor.model.core.devices import EXACT_COUNT, Device, DeviceClaim, ResourceClaim
+from unmoor.model import device_resources, kinds, names
+from unmoor.model.core.devices import (
+    EXACT_COUNT,
+    AllocatedDevice,
+    Device,
+    DeviceClaim,
+    DeviceSelector,
+    ExactDeviceRequest,
+    ResourceClaim,
+)
 from unmoor.model.core.meta import Object
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import PodResourceClaim, ResolvedClaim
+from unmoor.model.device_resources import DeviceRecord
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.state.snapshot import View
 
+MAX_RECORDED_CLAIMS = 200
 _ACCESS = "add it to the input, or grant list and watch on"
 _OTHERWISE = "which is not simulated; move the pod yourself, or"
 
@@ -27,9 +38,16 @@ class _NotSimulatedError(Exception):
     """The message says why a claim cannot be counted, and what to do about it."""
 
 
-def resolve_pod(view: View, pod: Pod) -> Pod:
-    """Return the pod with a ``ResolvedClaim`` for each claim; the same object if it has them."""
-    claims = tuple(_resolve(view, pod, entry) for entry in pod.spec.resource_claims)
+class _UnpublishedError(_NotSimulatedError):
+    """A claim holds a device that its driver does not publish in a complete pool."""
+
+
+def resolve_pod(view: View, pod: Pod, broken: Node | None = None) -> Pod:
+    """Return the pod with a ``ResolvedClaim`` for each claim; the same object if it has them.
+
+    ``broken`` is the pod's node if that has to go even though its devices are no longer published.
+    """
+    claims = tuple(_resolve(view, pod, entry, broken) for entry in pod.spec.resource_claims)
     if claims == pod.spec.resource_claims:
         return pod
     return replace(pod, spec=replace(pod.spec, resource_claims=claims))
@@ -54,6 +72,57 @@ def resolve_node(view: View, node: Node) -> Node:
     return replace(node, status=replace(node.status, allocatable=allocatable))
 
 
+def update_record(view: View, pool: NodePool) -> DeviceRecord:
+    """Return the pool's record with what its nodes and their pods show now."""
+    record = device_resources.read_record(pool)
+    with_slices = {item.spec.node_name for item in view.all(kinds.RESOURCE_SLICES).values()}
+    nodes = [
+        node
+        for node in map(view.node, sorted(with_slices))
+        if node is not None and node.node_pool_name == pool.name and _is_settled(view, node)
+    ]
+    types = record.types | device_resources.learn_devices(nodes).get(pool.name, {})
+    current: dict[str, dict[str, int]] = {}
+    for pod in (pod for node in nodes for pod in view.pods_on(node.name)):
+        for entry in pod.spec.resource_claims:
+            name = entry.resource_claim_template_name
+            template = view.get(kinds.CLAIM_TEMPLATES, name, pod.namespace)
+            if template is not None and entry.devices and not _get_pinned_type(entry):
+                digest = _compute_claim_digest(view, template.spec.claim.devices)
+                current.setdefault(digest, dict(entry.devices))
+    published = {name for amounts in types.values() for name in amounts}
+    claims = [
+        (digest, amounts)
+        for digest, amounts in (record.claims | current).items()
+        if amounts.keys() <= published
+    ]
+    claims.sort(key=lambda item: (item[0] not in current, item[0]))
+    return DeviceRecord(types, dict(claims[:MAX_RECORDED_CLAIMS]))
+
+
+def _is_settled(view: View, node: Node) -> bool:
+    """Check that the node's pools are complete, and that its claims and its pods match."""
+    pools = {item.pool_id for item in view.slices_on(node.name)}
+    if node.is_deleting or any(_get_devices(view, pool, node.name) is None for pool in pools):
+        return False
+    pods = (pod for pod in view.pods_on(node.name) if not pod.is_terminal)
+    held = [_find_allocated(view, pod, entry) for pod in pods for entry in pod.spec.resource_claims]
+    claims = (claim for pool in pools for claim in view.claims_in_pool(pool))
+    return all(held) and all(c in held for c in claims if c.metadata.owner_references)
+
+
+def pin_instance_type(pod: Pod) -> Pod:
+    """Return the pod with a node selector for the only type that is known to have its devices."""
+    for type_name in filter(None, map(_get_pinned_type, pod.spec.resource_claims)):
+        selector = pod.spec.node_selector | {names.INSTANCE_TYPE: type_name}
+        return replace(pod, spec=replace(pod.spec, node_selector=selector))
+    return pod
+
+
+def _get_pinned_type(entry: PodResourceClaim) -> str:
+    return entry.instance_type if isinstance(entry, ResolvedClaim) else ""
+
+
 def unresolve(obj: Object) -> Object:
     """Return a stored object without what the store has added to it."""
     if isinstance(obj, Node):
@@ -69,7 +138,7 @@ def unresolve(obj: Object) -> Object:
 
 
 def _list_free(view: View, node: str) -> Iterator[str]:
-    """Yield the resource name of each device of the node that a new claim can get."""
+    """Yield the resource names of each device of the node that a new claim can get."""
     for pool in sorted({item.pool_id for item in view.slices_on(node)}):
         used = {
             result.device
@@ -79,7 +148,7 @@ def _list_free(view: View, node: str) -> Iterator[str]:
         }
         for name, device in (_get_devices(view, pool, node) or {}).items():
             if device.is_whole and not device.is_tainted and name not in used:
-                yield device_resources.get_resource_name(pool[0], device)
+                yield from device_resources.list_resource_names(pool[0], device)
 
 
 def _get_devices(view: View, pool: tuple[str, str], node: str) -> dict[str, Device] | None:
@@ -99,7 +168,7 @@ def _find_allocated(view: View, pod: Pod, entry: PodResourceClaim) -> ResourceCl
     return claim if claim is not None and claim.status.allocation is not None else None
 
 
-def _resolve(view: View, pod: Pod, entry: PodResourceClaim) -> ResolvedClaim:
+def _resolve(view: View, pod: Pod, entry: PodResourceClaim, broken: Node | None) -> ResolvedClaim:
     resolved = ResolvedClaim(
         name=entry.name,
         resource_claim_name=entry.resource_claim_name,
@@ -107,10 +176,11 @@ def _resolve(view: View, pod: Pod, entry: PodResourceClaim) -> ResolvedClaim:
     )
     try:
         wanted = _get_template(view, pod, entry)
-        if not pod.node_name:
-            return replace(resolved, counts=_copy_from_sibling(view, pod, entry))
-        counts = Counter(_list_allocated(view, pod, entry, wanted))
-        return replace(resolved, counts=tuple(sorted(counts.items())))
+        if pod.node_name:
+            counts, type_name = _count_allocated(view, pod, entry, wanted, broken)
+        else:
+            counts, type_name = _predict_devices(view, pod, entry, wanted), ""
+        return replace(resolved, counts=tuple(sorted(counts.items())), instance_type=type_name)
     except _NotSimulatedError as error:
         return replace(resolved, cause=str(error))
 
@@ -159,10 +229,10 @@ def _list_unsupported(view: View, wanted: DeviceClaim) -> Iterator[str]:
                 yield f"a selector on {attribute} (its own, or that of DeviceClass {name})"
 
 
-def _list_allocated(
-    view: View, pod: Pod, entry: PodResourceClaim, wanted: DeviceClaim
-) -> Iterator[str]:
-    """Yield the resource name of each device that a bound pod's claim holds."""
+def _count_allocated(
+    view: View, pod: Pod, entry: PodResourceClaim, wanted: DeviceClaim, broken: Node | None
+) -> tuple[Mapping[str, int], str]:
+    """Return the devices of a bound pod's claim, and its node's type if their model is unknown."""
     if (claim := _find_allocated(view, pod, entry)) is None:
         raise _NotSimulatedError(
             f"no allocated ResourceClaim was found for it; {_ACCESS} resourceclaims"
@@ -175,32 +245,99 @@ def _list_allocated(
         )
     if any(consumer.uid != pod.uid for consumer in claim.status.reserved_for):
         raise _NotSimulatedError(f"{subject} is shared, {_OTHERWISE} give each pod its own claim")
-    for result in claim.allocated:
-        pool = f"pool {result.pool} of driver {result.driver}"
-        if (devices := _get_devices(view, result.pool_id, pod.node_name)) is None:
-            raise _NotSimulatedError(
-                f"{pool} is incomplete: it does not have spec.pool.resourceSliceCount "
-                "ResourceSlices of its newest generation; check the driver, and that "
-                "resourceslices can be read"
-            )
-        if (device := devices.get(result.device)) is None or not device.is_whole:
-            raise _NotSimulatedError(
-                f"device {result.device} in {pool} is not a whole device of this node, "
-                f"{_OTHERWISE} request a whole one"
-            )
-        yield device_resources.get_resource_name(result.driver, device)
+    try:
+        held = (_list_names(view, result, pod.node_name) for result in claim.allocated)
+        return Counter(name for resource_names in held for name in resource_names), ""
+    except _UnpublishedError:
+        if broken is None or not (type_name := broken.metadata.labels.get(names.INSTANCE_TYPE)):
+            raise
+    pool = view.node_pool(broken.node_pool_name)
+    record = device_resources.read_record(pool) if pool else DeviceRecord()
+    recorded = record.claims.get(_compute_claim_digest(view, wanted))
+    if recorded and recorded.keys() <= record.types.get(type_name, {}).keys():
+        return recorded, ""
+    return Counter(device_resources.get_any_name(r.driver) for r in claim.allocated), type_name
 
 
-def _copy_from_sibling(
-    view: View, pod: Pod, entry: PodResourceClaim
-) -> tuple[tuple[str, int], ...]:
-    """Return the devices that a running pod of the same owner got from the same template."""
+def _list_names(view: View, result: AllocatedDevice, node: str) -> tuple[str, ...]:
+    """Return the resources that an allocated device counts as."""
+    pool = f"pool {result.pool} of driver {result.driver}"
+    specs = [item.spec for item in view.slices_in_pool(result.pool_id)]
+    listed = (d for spec in specs for d in spec.devices if d.name == result.device)
+    devices = _get_devices(view, result.pool_id, node)
+    device = (devices or {}).get(result.device)
+    if device is not None and device.is_whole:
+        return device_resources.list_resource_names(result.driver, device)
+    if not all(d.is_whole for d in listed) or any(spec.node_name != node for spec in specs):
+        raise _NotSimulatedError(
+            f"device {result.device} in {pool} is not a whole device of this node, "
+            f"{_OTHERWISE} request a whole one"
+        )
+    cause = (
+        f"{pool} is incomplete: it does not have spec.pool.resourceSliceCount ResourceSlices of "
+        "its newest generation"
+        if devices is None
+        else f"{pool} no longer has device {result.device}"
+    )
+    raise _UnpublishedError(
+        f"{cause}; check the driver and that resourceslices can be read, or run "
+        f'"unmoor replace node/{node}"'
+    )
+
+
+def _predict_devices(
+    view: View, pod: Pod, entry: PodResourceClaim, wanted: DeviceClaim
+) -> Mapping[str, int]:
+    """Return devices that would satisfy the claim of a pending pod.
+
+    Unless the claim accepts every model, they are those that an equal claim has got.
+    """
+    counts: Counter[str] = Counter()
+    for request in _list_requests(wanted):
+        driver = device_resources.find_accepted_driver(_list_selectors(view, request))
+        if not driver or request.capacity:
+            break
+        counts[device_resources.get_any_name(driver)] += request.count
+    else:
+        return counts
     owner, template = pod.metadata.controller, entry.resource_claim_template_name
     for sibling in view.pods_owned_by(owner.uid) if owner else ():
         for claim in sibling.spec.resource_claims if sibling.node_name else ():
-            if claim.resource_claim_template_name == template and not claim.problem:
-                return claim.devices
+            is_known = not (claim.problem or _get_pinned_type(claim))
+            if claim.resource_claim_template_name == template and is_known:
+                return dict(claim.devices)
+    digest, selected = (
+        _compute_claim_digest(view, wanted),
+        names.get_pool_name(pod.spec.node_selector),
+    )
+    for pool in sorted(view.sorted(kinds.NODE_POOLS), key=lambda pool: pool.name != selected):
+        if recorded := device_resources.read_record(pool).claims.get(digest):
+            return recorded
     raise _NotSimulatedError(
-        "no running pod of its owner shows which devices it needs, so no node is launched for it; "
-        "keep a node with such devices, for example in a NodePool with spec.replicas"
+        f"no instance type is known to satisfy ResourceClaimTemplate {pod.namespace}/{template}, "
+        "because its selectors are not evaluated and no pod has run with them; start one node "
+        "with such devices, for example in a NodePool with spec.replicas, or select only by driver"
+    )
+
+
+def _list_requests(wanted: DeviceClaim) -> list[ExactDeviceRequest]:
+    return [request.exactly for request in wanted.requests if request.exactly is not None]
+
+
+def _list_selectors(view: View, request: ExactDeviceRequest) -> tuple[DeviceSelector, ...]:
+    device_class = view.get(kinds.DEVICE_CLASSES, request.device_class_name)
+    return (*(device_class.spec.selectors if device_class else ()), *request.selectors)
+
+
+def _compute_claim_digest(view: View, wanted: DeviceClaim) -> str:
+    """Return a key that is equal for claims that accept the same devices."""
+    return device_resources.compute_digest(
+        [
+            (
+                [s.cel.expression for s in _list_selectors(view, request)],
+                request.capacity,
+                request.count,
+            )
+            for request in _list_requests(wanted)
+        ]
     )

@@ -28,7 +28,7 @@ from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import PersistentVolumeClaim, VolumeAttachment
 from unmoor.model.core.workload import ReplicaSet
-from unmoor.model.device_resources import PoolDevices, learn_devices
+from unmoor.model.device_resources import PoolDevices, expect_devices
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.api import KarpenterApi, PoolTerms
 from unmoor.model.karpenter.node_claim import NodeClaim
@@ -386,8 +386,9 @@ class View:
     def pool_devices(self) -> PoolDevices:
         """The devices that a new node is expected to publish, by NodePool and instance type."""
         if self._devices is None:
-            has_slices = bool(self._objects["ResourceSlice"])
-            self._devices = learn_devices(self.all(NODES).values()) if has_slices else {}
+            has_devices = self._objects["ResourceSlice"] or self._objects["ResourceClaim"]
+            nodes = self.all(NODES).values() if has_devices else ()
+            self._devices = expect_devices(nodes, self.all(NODE_POOLS).values())
         return self._devices
 
     @property

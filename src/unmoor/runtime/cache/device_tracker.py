@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from unmoor.model import kinds
+from unmoor.model import kinds, names
 from unmoor.model.core.devices import (
     DeviceClass,
     ResourceClaim,
@@ -17,8 +17,14 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.device_claims import resolve_node, resolve_pod
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import node_health
 
 _DEVICE_KINDS = frozenset(resource.kind for resource in kinds.DEVICE_RESOURCES)
+
+
+def _get_pool_inputs(pool: Any) -> tuple[str | None, ...]:
+    annotations = pool.metadata.annotations if pool is not None else {}
+    return (annotations.get(names.DEVICES), annotations.get(names.REPAIR))
 
 
 class DeviceTracker:
@@ -32,8 +38,8 @@ class DeviceTracker:
     def prepare(self, kind: str, obj: Any) -> Any:
         """Return an object as it is stored."""
         if kind == "Pod":
-            return resolve_pod(self._view, obj) if obj.spec.resource_claims else obj
-        if kind == "Node" and self._view.all(kinds.RESOURCE_SLICES):
+            return self._resolve_pod(obj)
+        if kind == "Node" and (self._pods or self._view.all(kinds.RESOURCE_SLICES)):
             return resolve_node(self._view, obj)
         return obj
 
@@ -44,11 +50,29 @@ class DeviceTracker:
         """
         if kind == "Pod":
             return self._after_pod(old, new) if (new or old).spec.resource_claims else ()
+        if kind == "Node" and self._pods and new is not None:
+            has_changed = old is None or self._is_broken(old) != self._is_broken(new)
+            return self._resolve([], {new.name}) if has_changed else ()
+        if kind == "NodePool" and self._pods and _get_pool_inputs(old) != _get_pool_inputs(new):
+            return self._resolve([self._view.all(kinds.PODS)[key] for key in self._pods], set())
         if kind not in _DEVICE_KINDS:
             return ()
         versions = [obj for obj in (old, new) if obj is not None]
         pods = [pod for obj in versions for pod in self._find_pods(obj)]
         return self._resolve(pods, {node for obj in versions for node in self._find_nodes(obj)})
+
+    def _resolve_pod(self, pod: Pod) -> Pod:
+        if not pod.spec.resource_claims:
+            return pod
+        node = self._view.node(pod.node_name)
+        return resolve_pod(self._view, pod, node if node and self._is_broken(node) else None)
+
+    def _is_broken(self, node: Node) -> bool:
+        """Check whether the node is being deleted, or is or will be due for repair."""
+        if node.is_deleting or node.metadata.annotations.get(names.REPLACE) == names.TRUE:
+            return True
+        pool = self._view.node_pool(node.node_pool_name)
+        return pool is not None and node_health.find_fault(node, pool) is not None
 
     def _after_pod(self, old: Pod | None, new: Pod | None) -> Iterator[tuple[Any, Any]]:
         pod = new or old
@@ -95,7 +119,7 @@ class DeviceTracker:
         view, changed = self._view, []
         for name in sorted((nodes | {pod.node_name for pod in pods}) - {""}):
             for pod in view.pods_on(name):
-                if (resolved := resolve_pod(view, pod)) is not pod:
+                if (resolved := self._resolve_pod(pod)) is not pod:
                     changed.append(pod)
                     yield pod, resolved
             node: Node | None = view.node(name)
@@ -105,5 +129,5 @@ class DeviceTracker:
             p.key: p for p in (*pods, *self._list_pending_siblings(changed)) if not p.node_name
         }
         for pod in pending.values():
-            if (resolved := resolve_pod(view, pod)) is not pod:
+            if (resolved := self._resolve_pod(pod)) is not pod:
                 yield pod, resolved

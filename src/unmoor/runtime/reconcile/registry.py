@@ -400,8 +400,8 @@ def map_member_to_static_pool(
 
 
 def _usage_state(obj: NodeClaim | Node) -> tuple[object, ...]:
-    owner = obj.managed_by if isinstance(obj, NodeClaim) else None
-    return (obj.uid, obj.node_pool_name, obj.provider_id, obj.status.capacity, owner)
+    own = obj.managed_by if isinstance(obj, NodeClaim) else obj.status.allocatable
+    return (obj.uid, obj.node_pool_name, obj.provider_id, obj.status.capacity, own)
 
 
 def _existing_node_pools(view: View, names: set[str]) -> Iterable[str]:

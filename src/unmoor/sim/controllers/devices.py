@@ -1,8 +1,9 @@
 """Simulates DRA drivers, the resource claim controller and kube-scheduler's device allocation.
 
-A new node publishes the devices of an earlier node of its instance type. No CEL is evaluated: a
-request gets the models that an equal request had, or else any device of the driver that is named
-like its class. Only claims from templates that request a number of devices are allocated.
+A new node publishes the devices of an earlier node of its instance type, or else its NVIDIA GPUs if
+their DeviceClass exists. No CEL is evaluated: a request gets the models that an equal request had,
+or else any device of the driver that is named like its class. Only claims from templates that
+request a number of devices are allocated.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ from unmoor.model.core.devices import Device
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.device_resources import get_resource_name
+from unmoor.model.device_resources import NVIDIA_DRIVER, get_resource_name
+from unmoor.model.requirement import parse_int
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import fixtures
 from unmoor.sim.controller import NOT_FOUND, ControllerContext
@@ -58,8 +60,20 @@ class SimDevices:
             if node.name in by_node:
                 self._slices_by_type.setdefault(type_name, by_node[node.name])
             elif node.uid not in self._old_nodes and self._is_due(node):
-                for index, spec in enumerate(self._slices_by_type.get(type_name, ())):
+                specs = self._slices_by_type.get(type_name) or await self._describe_gpus(node)
+                for index, spec in enumerate(specs):
                     await self._ctx.api.create(*build_slice(node, spec, index))
+
+    async def _describe_gpus(self, node: Node) -> list[JSON]:
+        """Return the spec of the slice that NVIDIA's driver would publish on the node, if any."""
+        count = parse_int(str(node.status.capacity.get(names.GPU, 0)))
+        classes = await self._list(kinds.DEVICE_CLASSES) if count else ()
+        if not count or all(item["metadata"]["name"] != NVIDIA_DRIVER for item in classes):
+            return []
+        attributes = {"type": {"string": "gpu"}}
+        devices = [{"name": f"gpu-{index}", "attributes": attributes} for index in range(count)]
+        pool = {"generation": 1, "resourceSliceCount": 1}
+        return [{"driver": NVIDIA_DRIVER, "pool": pool, "devices": devices}]
 
     def _is_due(self, node: Node) -> bool:
         age_s = self._ctx.clock.now().since_s(node.metadata.creation_timestamp)

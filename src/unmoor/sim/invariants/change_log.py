@@ -81,6 +81,8 @@ class ChangeLog:
                 if node := entry.obj["spec"].get("nodeName"):
                     self._changed_at[node] = now
                 self._record_signatures(entry, now)
+            case "ResourceSlice":
+                self._changed_at[entry.obj["spec"]["nodeName"]] = now
             case "DaemonSet":
                 self._daemon_sets_changed_at = now
             case _:
@@ -186,7 +188,7 @@ def _scheduling_fields(obj: JSON) -> Any:
             status_fields = {k: v for k, v in status.items() if k not in ignored}
             # A launch writes the labels of the chosen instance type before the status.
             return [meta.get("labels"), status_fields, is_deleting(obj)]
-        case "NodePool" | "DaemonSet":
+        case "NodePool" | "DaemonSet" | "ResourceSlice":
             return [obj.get("spec"), is_deleting(obj)]
         case _:
             return None

@@ -67,6 +67,8 @@ TERMINAL_POD_PHASES = {"Succeeded", "Failed"}
 FINAL_COMMAND_PHASES = {"Succeeded", "Failed", "Cancelled"}
 _V1_KINDS = {"Machine": "NodeClaim", "Provisioner": "NodePool", "AWSNodeTemplate": "EC2NodeClass"}
 _V1ALPHA5_KINDS = {new: old for old, new in _V1_KINDS.items()}
+DeviceCounts = Mapping[tuple[str, str], int]
+"""The number of devices of a node, by pool and instance type."""
 USER = "a user"
 """The writer recorded for changes that unmoor did not make."""
 
@@ -128,12 +130,17 @@ class GroundTruth(msgspec.Struct, eq=False):
     """By node or NodeClaim name: when capacity was last freed, other than by unmoor creating the
     NodeClaim.
     """
+    devices: dict[tuple[str, str], int] = {}
+    """By pool and instance type: the number of devices that a node has ever published."""
+    devices_changed_at: float = float("-inf")
+    """When a ResourceSlice or claim template was last written, or a ResourceClaim removed."""
     announced_nodes: set[str] = set()
     """Names of the nodes that a command has drained before their deletion, for a surge."""
     deleted_nodes: set[str] = set()
     """Names of managed nodes that were deleted, directly or through their NodeClaim. Names are
     never reused.
     """
+    _devices_by_node: dict[str, int] = {}
     _typed: dict[tuple[str, str, str], tuple[JSON, Any]] = {}
 
     # Queries.
@@ -260,6 +267,16 @@ class GroundTruth(msgspec.Struct, eq=False):
             self._record_node_claim(entry, writer)
         elif kind == "Disruption":
             self._record_command(entry, writer)
+        elif kind in {"ResourceSlice", "ResourceClaim", "ResourceClaimTemplate"}:
+            self._record_devices(entry)
+
+    def _record_devices(self, entry: WriteRecord) -> None:
+        spec = entry.obj["spec"]
+        if kind_of(entry.obj) != "ResourceClaim" or entry.type == "DELETED":
+            self.devices_changed_at = self.time_s()
+        if node := self.get("Node", spec.get("nodeName", "")):
+            count = self._devices_by_node[uid_of(node)] = len(spec["devices"])
+            self.devices[get_pool_and_type(node)] = count
 
     def _frees_capacity(self, entry: WriteRecord, writer: str) -> bool:
         old, new = entry.old, entry.obj
@@ -330,6 +347,8 @@ class GroundTruth(msgspec.Struct, eq=False):
 
     def _record_node(self, entry: WriteRecord, writer: str) -> None:
         node = entry.obj
+        if count := self._devices_by_node.get(uid_of(node)):  # Registration may add its labels.
+            self.devices[get_pool_and_type(node)] = count
         if entry.type == "DELETED":
             self.cordoned_by.pop(uid_of(node), None)
         was_cordoned = bool(entry.old and entry.old["spec"].get("unschedulable"))
@@ -371,6 +390,10 @@ def kind_of(obj: JSON) -> str:
 
 def pool_name(obj: JSON) -> str:
     return names.get_pool_name(obj["metadata"].get("labels") or {})
+
+
+def get_pool_and_type(node: JSON) -> tuple[str, str]:
+    return pool_name(node), (node["metadata"].get("labels") or {}).get(names.INSTANCE_TYPE, "")
 
 
 def get_limits(pool: JSON) -> JSON:
@@ -451,10 +474,10 @@ def user_owned_fields(node_pool: JSON) -> JSON:
     ignored = {"annotations", "managedFields", "resourceVersion"}
     ignored |= {"finalizers"} if node_pool["kind"] == "EC2NodeClass" else set()
     items = get_annotations(node_pool).items()
-    hashes = {names.PROVISIONER_HASH, names.NODE_POOL_HASH, names.NODE_CLASS_HASH}
+    own = {names.PROVISIONER_HASH, names.NODE_POOL_HASH, names.NODE_CLASS_HASH, names.DEVICES}
     return {
         "metadata": {k: v for k, v in meta.items() if k not in ignored},
-        "annotations": {k: v for k, v in items if k not in hashes},
+        "annotations": {k: v for k, v in items if k not in own},
         "spec": node_pool.get("spec"),
     }
 

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from unmoor.engine.scheduling.diagnosis import is_offered
 from unmoor.model import names, quantity
 from unmoor.model.cluster import SIMULATED_SCHEME
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON, Ref
-from unmoor.sim.invariants import command_history, replacements, surge
+from unmoor.model.karpenter.node_pool import node_requirements
+from unmoor.sim.invariants import command_history, device_counts, replacements, surge
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
     USER,
@@ -20,6 +22,7 @@ from unmoor.sim.invariants.ground_truth import (
     created_at,
     finalizers,
     get_annotations,
+    get_pool_and_type,
     get_status,
     has_condition,
     is_active,
@@ -291,17 +294,46 @@ def _pods_are_scheduled(truth: GroundTruth) -> Iterator[LivenessGap]:
 
     A pod whose node selector names a NodePool that a user has deleted is excused, because only that
     pool could launch a node with the label. The pod counts again if the pool is recreated. A pod
-    with resource claims is excused too, because nothing says which devices a new node will have.
+    with resource claims counts if a node with enough devices can be launched for it.
     """
     pools = {name_of(pool): pool for pool in truth.all("NodePool") if not is_deleting(pool)}
     has_unlimited_node_pool = any(not pool["spec"].get("limits") for pool in pools.values())
     for pod in truth.all("Pod") if has_unlimited_node_pool else ():
         selected = names.get_pool_name(pod["spec"].get("nodeSelector") or {})
-        if (selected and selected not in pools) or pod["spec"].get("resourceClaims"):
+        if selected and selected not in pools:
+            continue
+        if pod["spec"].get("resourceClaims") and not _can_launch_devices(truth, pod, pools):
             continue
         is_pending = not pod["spec"].get("nodeName") and not is_deleting(pod)
         if is_pending and is_workload(pod) and is_unschedulable(pod):
             yield f"pod {name_of(pod)} is still unschedulable", _ref(pod)
+
+
+def _can_launch_devices(truth: GroundTruth, body: JSON, pools: dict[str, JSON]) -> bool:
+    """Check that the pod's claims are simulated, and that a NodePool without limits and taints
+    allows an instance type of which it knows that it has enough devices.
+    """
+    needed = device_counts.count_requested(truth, truth.typed(body))
+    for (name, type_name), count in device_counts.find_known(truth).items():
+        pool = pools.get(name)
+        if needed is None or count < needed or pool is None or pool["spec"].get("limits"):
+            continue
+        types = [it for it in truth.types if it.name == type_name]
+        has_taints = pool["spec"]["template"]["spec"].get("taints")
+        if not has_taints and is_offered(types, node_requirements(truth.typed(pool))):
+            return True
+    return False
+
+
+def _devices_are_recorded(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """A NodePool's annotation has the devices of its managed nodes, so that they outlast them."""
+    recorded, published = device_counts.find_recorded(truth), device_counts.find_published(truth)
+    for node in truth.all("Node") if published else ():
+        key, pool = get_pool_and_type(node), truth.node_pool_for(node)
+        if pool is None or is_deleting(pool) or not truth.is_managed_node(node):
+            continue
+        if key in published and recorded.get(key) != published[key]:
+            yield f"nodepool {key[0]} has not recorded the devices of {key[1]}", _ref(pool)
 
 
 LIVENESS_CHECKS: dict[str, LivenessCheck] = {
@@ -319,5 +351,6 @@ LIVENESS_CHECKS: dict[str, LivenessCheck] = {
     "no-pod-is-forgotten": _no_pod_is_orphaned,
     "no-released-pod-outlives-its-command": _no_pod_stays_released,
     "pods-find-a-place": _pods_are_scheduled,
+    "devices-are-recorded": _devices_are_recorded,
     "provisioners-say-what-they-have": _node_pool_status_is_accurate,
 }

@@ -4,6 +4,9 @@ Each nomination is checked against the server's true state with the reference sc
 preferences. A violation is therefore a bug in the bin packer or in the code that calls it; the
 reference scheduler itself is tested in tests/engine.
 
+A pod with resource claims needs free devices that its node has published. If the node is still
+starting, it may rely on those that a node of the same pool and instance type has published.
+
 A nomination is not checked if the state that it depends on changed shortly before it was made (see
 ``change_log``).
 """
@@ -31,11 +34,12 @@ from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import replacements, spare_capacity
+from unmoor.sim.invariants import device_counts, replacements, spare_capacity
 from unmoor.sim.invariants.change_log import TOPOLOGY_CONSTRAINTS, ChangeLog
 from unmoor.sim.invariants.command_history import command_phase
 from unmoor.sim.invariants.ground_truth import (
     USER,
+    DeviceCounts,
     GroundTruth,
     get_annotations,
     get_status,
@@ -275,12 +279,15 @@ class NominationChecker:
     def _is_fit_known(self, node_claim: JSON, pod: JSON, cutoff: float) -> bool:
         """Return whether unmoor could know at ``cutoff`` if the pod fits on the NodeClaim.
 
-        Insufficient capacity can change an unlaunched NodeClaim's zone, which matters only to pods
-        with placement constraints.
+        Insufficient capacity can change an unlaunched NodeClaim's zone and type, which matters only
+        to pods with placement constraints or resource claims.
         """
         if self._changes.target_changed_at(f"{NODE_CLAIM_PREFIX}{name_of(node_claim)}") >= cutoff:
             return False
-        if not spare_capacity.has_placement_constraints(pod):
+        has_claims = bool(pod["spec"].get("resourceClaims"))
+        if has_claims and self._truth.devices_changed_at >= cutoff:
+            return False
+        if not (has_claims or spare_capacity.has_placement_constraints(pod)):
             return True
         is_launched = bool(get_status(node_claim).get("providerID"))
         is_certain = is_launched or self._truth.has_unlimited_capacity
@@ -315,7 +322,9 @@ class NominationChecker:
         }
         rejected = [
             n.name
-            for n in find_infeasible(truth, others | {target: pod_keys})
+            for n in find_infeasible(
+                truth, others | {target: pod_keys}, devices=device_counts.find_known(truth)
+            )
             if n.target == target
         ]
         return name_of(pod) not in rejected if is_intended else not rejected
@@ -391,24 +400,27 @@ class InfeasibleNomination(msgspec.Struct, frozen=True):
 
 
 def find_infeasible(
-    truth: GroundTruth, targets: PodsByTarget, failed: Mapping[str, JSON] = MappingProxyType({})
+    truth: GroundTruth,
+    targets: PodsByTarget,
+    failed: Mapping[str, JSON] = MappingProxyType({}),
+    devices: DeviceCounts | None = None,
 ) -> Iterator[InfeasibleNomination]:
     """Yield the nominations whose pods do not fit their targets.
 
     Placement is retried until no more pods fit, because one pod can depend on another. The
-    NodeClaims in ``failed`` are treated as existing.
+    NodeClaims in ``failed`` are treated as existing. ``devices`` are those of new nodes.
     """
     target_by_pod = {key: target for target, keys in targets.items() for key in keys}
     bodies = (truth.get("Pod", name, namespace) for namespace, name in target_by_pod)
     pods = [
-        _without_claims(truth.typed(body))
+        device_counts.with_requests(truth, truth.typed(body))
         for body in bodies
         if body is not None and _still_needs_node(truth, body)
     ]
     if not pods:
         return
     run = reference.ReferenceScheduler(
-        spare_capacity.build_true_state(truth, pods, overrides=failed)
+        spare_capacity.build_true_state(truth, pods, overrides=failed, devices=devices)
     )
     run.watch(pods)
     nodes: dict[str, ExistingNode | PendingNodeClaim] = {node.name: node for node in run.existing}
@@ -432,16 +444,9 @@ def find_infeasible(
         )
 
 
-def _without_claims(pod: Pod) -> Pod:
-    """The true state has no devices, which ``DeviceInvariant`` counts on its own."""
-    if not pod.spec.resource_claims:
-        return pod
-    return msgspec.structs.replace(pod, spec=msgspec.structs.replace(pod.spec, resource_claims=()))
-
-
 def _required_pod_info(truth: GroundTruth, pod: JSON) -> PodInfo:
     """Return the pod's constraints with all preferences relaxed."""
-    typed_pod = _without_claims(truth.typed(pod))
+    typed_pod = device_counts.with_requests(truth, truth.typed(pod))
     return build_pod_info(typed_pod, View.from_objects(), max_relaxation(typed_pod))
 
 

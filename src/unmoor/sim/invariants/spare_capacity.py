@@ -30,8 +30,9 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
 from unmoor.model.kinds import NODE_POOLS, PODS
 from unmoor.model.state.snapshot import View
-from unmoor.sim.invariants import ground_truth, replacements
+from unmoor.sim.invariants import device_counts, ground_truth, replacements
 from unmoor.sim.invariants.ground_truth import (
+    DeviceCounts,
     GroundTruth,
     created_at,
     get_status,
@@ -60,6 +61,7 @@ def check_no_spare_capacity(
     Nothing is checked if a pod has a zonal spread. Nor is it if pods have placement constraints
     while some capacity is uncertain or a pod has just stopped being pending. Creating a NodeClaim
     to satisfy a preference is allowed. A spread over hosts counts a new node as an empty domain.
+    A starting node has the devices that are known for its pool and type.
     """
     bodies = truth.pods_needing_capacity(staleness_s)
     cutoff = truth.time_s() - staleness_s
@@ -70,9 +72,13 @@ def check_no_spare_capacity(
     has_constrained = any(map(has_placement_constraints, bodies))
     if not bodies or (has_constrained and not is_quiet) or any(map(has_zonal_spread, bodies)):
         return
-    pods = [_count_empty_host(truth.typed(body)) for body in bodies]
+    pods = [device_counts.with_requests(truth, _count_empty_host(truth.typed(b))) for b in bodies]
+    if truth.devices_changed_at > cutoff and any(pod.spec.resource_claims for pod in pods):
+        return
     late = [name_of(n) for n in truth.all("Node") if _is_late(truth, n, staleness_s + skew_s)]
-    true_state = build_true_state(truth, pods, without=[name_of(created)], late=late)
+    true_state = build_true_state(
+        truth, pods, without=[name_of(created)], late=late, devices=device_counts.find_known(truth)
+    )
     in_flight: Iterable[InFlightNodeClaim] = true_state.in_flight
     if not truth.has_unlimited_capacity:
         typed = () if has_constrained else (m for m in in_flight if m.types)
@@ -204,10 +210,12 @@ def build_true_state(
     without: Iterable[str] = (),
     late: Iterable[str] = (),
     overrides: Mapping[str, JSON] = MappingProxyType({}),
+    devices: DeviceCounts | None = None,
 ) -> ClusterState:
     """Build the true cluster state, with ``pods`` to be scheduled.
 
-    ``overrides`` adds or replaces NodeClaims by name.
+    ``overrides`` adds or replaces NodeClaims by name. ``devices`` are those of new nodes, by
+    default all that a node of their pool and type has ever published.
     """
     bodies = (
         obj
@@ -215,9 +223,11 @@ def build_true_state(
         for obj in truth.all(kind)
         if not _is_overridden(overrides, obj)
     )
-    view = View.from_objects(
-        *map(truth.typed, bodies), *map(ground_truth.typed, overrides.values())
+    objects = (
+        device_counts.with_requests(truth, obj, is_placed=True) if isinstance(obj, Pod) else obj
+        for obj in map(truth.typed, bodies)
     )
+    view = View.from_objects(*objects, *map(ground_truth.typed, overrides.values()))
     pairs = ((pod, view.get(PODS, pod.name, pod.namespace)) for pod in pods)
     # A newer pod that reuses the name of a deleted one stays on its node.
     placing = [pod.key for pod, current in pairs if current is not None and current.uid == pod.uid]
@@ -230,9 +240,11 @@ def build_true_state(
         )
     )
     exclusions = Exclusions(overdue_taint_nodes=frozenset(late), externally_drained=lingering)
-    return build_cluster_state(
+    state = build_cluster_state(
         view, truth.types, without=tuple(without), rescheduling=placing, exclusions=exclusions
     )
+    expected = truth.devices if devices is None else devices
+    return device_counts.with_allocatable(truth, state, expected) if truth.devices else state
 
 
 def _is_overridden(node_claims: Mapping[str, JSON], obj: JSON) -> bool:

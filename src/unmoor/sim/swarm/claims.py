@@ -30,7 +30,8 @@ class ClaimSubmitter:
         self.submitted = 0
 
     async def run(self) -> None:
-        await self._user.apply(fixtures.manifest(kinds.DEVICE_CLASSES, DRIVER, {}))
+        spec = {"selectors": [{"cel": {"expression": f"device.driver == '{DRIVER}'"}}]}
+        await self._user.apply(fixtures.manifest(kinds.DEVICE_CLASSES, DRIVER, spec))
         while True:
             with suppress(ApiError):
                 await self._install_drivers()

@@ -1,0 +1,155 @@
+"""Standalone, a pending pod with a claim gets a node of a type that is known to satisfy it."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+
+from tests.support.devices import (
+    POD_CLAIMS,
+    claim_spec,
+    claim_template,
+    device_class,
+    resource_slice,
+    selectors,
+)
+from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.model import kinds, names
+from unmoor.model.device_resources import NVIDIA_DRIVER
+from unmoor.runtime.operator import OperatorOptions
+from unmoor.sim import fixtures, virtual_time
+from unmoor.sim.apiserver.options import ServerFeatures
+from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.swarm import versions
+
+pytestmark = pytest.mark.slow
+WHOLE_GPUS = (
+    "device.driver == 'gpu.nvidia.com' && device.attributes['gpu.nvidia.com'].type == 'gpu'"
+)
+A10 = selectors("device.attributes['gpu.example.com'].productName == 'a10'")
+TYPES = ("m5.large", "g4dn.xlarge", "g4dn.12xlarge")
+
+
+class Cluster:
+    def __init__(self, env):
+        self.env, self.server, self.sleep = env, env.server, env.clock.sleep
+        self.process = ControllerProcess(env, OperatorOptions(cluster="test", lease=None))
+
+    def create(self, body, name=""):
+        resource, name = kinds.KINDS[body["kind"]], name or body["metadata"]["name"]
+        ref = resource.ref(name, "default" if resource.is_namespaced else "")
+        self.server.create(ref, body | {"metadata": {"name": name}})
+
+    def deploy(self, name, replicas=1, **spec):
+        pod = fixtures.pod_template(name, {}, **spec)
+        workload = fixtures.workload(kinds.DEPLOYMENTS, name, "default", pod, replicas=replicas)
+        self.server.create(*workload)
+
+    def scale(self, name, replicas):
+        self.server.patch(kinds.DEPLOYMENTS.ref(name, "default"), {"spec": {"replicas": replicas}})
+
+    def get_types(self):
+        nodes = self.server.list(kinds.NODES).items
+        return [node["metadata"]["labels"][names.INSTANCE_TYPE] for node in nodes]
+
+    def get_pod_nodes(self):
+        return [pod["spec"].get("nodeName") for pod in self.server.list(kinds.PODS).items]
+
+    def get_warnings(self):
+        events = self.server.list(kinds.EVENTS).items
+        failures = (e["message"] for e in events if e["reason"] == "FailedScheduling")
+        return [message for message in failures if message.startswith("pod ")]
+
+
+@asynccontextmanager
+async def start_cluster():
+    types = {it.name: it for it in await SimulatedCloud(None).instance_types()}
+    features = ServerFeatures(karpenter_api="v1")
+    async with Environment(0, cloud=SimulatedCloud, types=types, features=features) as env:
+        allowed = [{"key": names.INSTANCE_TYPE, "operator": "In", "values": list(TYPES)}]
+        pool = fixtures.provisioner("gpu", requirements=allowed, ttlSecondsAfterEmpty=30)
+        env.server.create(*versions.NODE_CLASS)
+        env.server.create(*versions.translate(pool))
+        cluster = Cluster(env)
+        await cluster.process.start()
+        yield cluster
+        await cluster.process.stop()
+
+
+@pytest.mark.parametrize(
+    ("class_name", "request_fields", "launched", "warning"),
+    [
+        (NVIDIA_DRIVER, {}, ["g4dn.xlarge"], ""),
+        (NVIDIA_DRIVER, {"count": 3}, ["g4dn.12xlarge"], ""),
+        (NVIDIA_DRIVER, {"count": 5}, [], "allow a type with enough of these devices"),
+        (NVIDIA_DRIVER, A10, [], "start one node with such devices"),
+        # The simulated driver starts only for a class with its own name.
+        ("no-driver", {}, ["g4dn.xlarge"], "gpu.nvidia.com has published no usable device"),
+    ],
+)
+def test_the_first_gpu_node_follows_from_the_catalog(class_name, request_fields, launched, warning):
+    async def scenario():
+        async with start_cluster() as cluster:
+            cluster.create(device_class(WHOLE_GPUS), class_name)
+            cluster.create(claim_template(claim_spec(deviceClassName=class_name, **request_fields)))
+            cluster.deploy("gpu", resourceClaims=POD_CLAIMS)
+            await cluster.sleep(1200 if launched and warning else 400)
+
+            assert cluster.get_types() == launched
+            assert (cluster.get_pod_nodes() == [None]) is bool(warning)
+            assert [warning in text for text in set(cluster.get_warnings())] == [True] * bool(
+                warning
+            )
+
+    virtual_time.run(scenario())
+
+
+async def run_first_pod(cluster):
+    """Run a pod whose claim selects a model, on a node that another pod has brought up."""
+    cluster.deploy("first")
+    await cluster.sleep(180)
+    [node] = cluster.get_pod_nodes()
+    for body in (device_class(), claim_template(claim_spec(**A10)), resource_slice(node, 1)):
+        cluster.create(body)
+    cluster.deploy("gpu", resourceClaims=POD_CLAIMS)
+    await cluster.sleep(90)
+    cluster.scale("first", 0)
+    return node
+
+
+def test_a_pool_scales_up_from_zero_after_a_restart():
+    async def scenario():
+        async with start_cluster() as cluster:
+            node = await run_first_pod(cluster)
+            cluster.scale("gpu", 0)
+            await cluster.sleep(400)
+            cluster.server.delete(kinds.RESOURCE_SLICES.ref(f"{node}-1"))
+            assert cluster.get_types() == []
+            await cluster.process.stop()
+            await cluster.process.start()
+
+            cluster.scale("gpu", 1)
+            await cluster.sleep(400)
+
+            assert cluster.get_types() == ["m5.large"]
+            assert None not in cluster.get_pod_nodes()
+
+    virtual_time.run(scenario())
+
+
+def test_a_node_whose_slices_vanish_is_replaced_with_the_recorded_devices():
+    async def scenario():
+        async with start_cluster() as cluster:
+            node = await run_first_pod(cluster)
+            cluster.server.delete(kinds.RESOURCE_SLICES.ref(f"{node}-1"))
+            # An incomplete pool keeps the simulated driver from publishing the devices again.
+            cluster.create(resource_slice(node, 0, slices=2, generation=2))
+            request = {"metadata": {"annotations": {names.REPLACE: "true"}}}
+            cluster.server.patch(kinds.NODES.ref(node), request)
+            for _ in range(90):
+                await cluster.sleep(10)
+                assert cluster.get_pod_nodes() != [None]
+
+            assert cluster.get_types() == ["m5.large"]
+            assert cluster.get_pod_nodes() not in ([node], [])
+
+    virtual_time.run(scenario())
