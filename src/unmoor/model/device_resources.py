@@ -153,7 +153,7 @@ def learn_devices(nodes: Iterable[Node]) -> dict[str, dict[str, dict[str, int]]]
     """Return the devices that these nodes show, by NodePool and instance type.
 
     The models are those of the type's newest node that has any, since an image may change them.
-    The amount is the largest on any node, since a taint or a shared claim only lowers it.
+    The amount is the largest on any node, since a taint or a leftover claim only lowers it.
     """
     learned: dict[str, dict[str, dict[str, int]]] = {}
     found = [(n, devices) for n in nodes if (devices := only_devices(n.status.allocatable))]

@@ -31,7 +31,7 @@ TYPES = ("m5.large", "g4dn.xlarge", "g4dn.12xlarge")
 
 class Cluster:
     def __init__(self, env):
-        self.env, self.server, self.sleep = env, env.server, env.clock.sleep
+        self.env, self.server, self.run_for = env, env.server, env.clock.sleep
         self.process = ControllerProcess(env, OperatorOptions(cluster="test", lease=None))
 
     def create(self, body, name=""):
@@ -82,6 +82,7 @@ async def start_cluster():
         (NVIDIA_DRIVER, {"count": 3}, ["g4dn.12xlarge"], ""),
         (NVIDIA_DRIVER, {"count": 5}, [], "allow a type with enough of these devices"),
         (NVIDIA_DRIVER, A10, [], "start one node with such devices"),
+        (NVIDIA_DRIVER, {"adminAccess": True}, [], "start a node for the pod yourself"),
         # The simulated driver starts only for a class with its own name.
         ("no-driver", {}, ["g4dn.xlarge"], "gpu.nvidia.com has published no usable device"),
     ],
@@ -92,7 +93,7 @@ def test_the_first_gpu_node_follows_from_the_catalog(class_name, request_fields,
             cluster.create(device_class(WHOLE_GPUS), class_name)
             cluster.create(claim_template(claim_spec(deviceClassName=class_name, **request_fields)))
             cluster.deploy("gpu", resourceClaims=POD_CLAIMS)
-            await cluster.sleep(1200 if launched and warning else 400)
+            await cluster.run_for(1200 if launched and warning else 400)
 
             assert cluster.get_types() == launched
             assert (cluster.get_pod_nodes() == [None]) is bool(warning)
@@ -106,12 +107,12 @@ def test_the_first_gpu_node_follows_from_the_catalog(class_name, request_fields,
 async def run_first_pod(cluster):
     """Run a pod whose claim selects a model, on a node that another pod has brought up."""
     cluster.deploy("first")
-    await cluster.sleep(180)
+    await cluster.run_for(180)
     [node] = cluster.get_pod_nodes()
     for body in (device_class(), claim_template(claim_spec(**A10)), resource_slice(node, 1)):
         cluster.create(body)
     cluster.deploy("gpu", resourceClaims=POD_CLAIMS)
-    await cluster.sleep(90)
+    await cluster.run_for(90)
     cluster.scale("first", 0)
     return node
 
@@ -121,14 +122,14 @@ def test_a_pool_scales_up_from_zero_after_a_restart():
         async with start_cluster() as cluster:
             node = await run_first_pod(cluster)
             cluster.scale("gpu", 0)
-            await cluster.sleep(400)
+            await cluster.run_for(400)
             cluster.server.delete(kinds.RESOURCE_SLICES.ref(f"{node}-1"))
             assert cluster.get_types() == []
             await cluster.process.stop()
             await cluster.process.start()
 
             cluster.scale("gpu", 1)
-            await cluster.sleep(400)
+            await cluster.run_for(400)
 
             assert cluster.get_types() == ["m5.large"]
             assert None not in cluster.get_pod_nodes()
@@ -146,7 +147,7 @@ def test_a_node_whose_slices_vanish_is_replaced_with_the_recorded_devices():
             request = {"metadata": {"annotations": {names.REPLACE: "true"}}}
             cluster.server.patch(kinds.NODES.ref(node), request)
             for _ in range(90):
-                await cluster.sleep(10)
+                await cluster.run_for(10)
                 assert cluster.get_pod_nodes() != [None]
 
             assert cluster.get_types() == ["m5.large"]

@@ -117,6 +117,13 @@ def test_other_claims_keep_their_node_with_the_reason(options, cause):
     assert cause in run(items, "explain", "node/a")
 
 
+def test_a_new_node_is_expected_to_have_the_devices_that_other_claims_hold():
+    items = cluster(spec=claim_spec([{"matchAttribute": "a/b"}]), own=resource_slice("a", 1))
+    view = load_snapshot(*items).store
+
+    assert view.pool_devices["main"]["m5.2xlarge"][f"{DRIVER}/dra-any"] == 1
+
+
 def test_check_reports_only_the_claims_that_keep_a_node():
     assert "adminAccess" in run(cluster(spec=claim_spec(adminAccess=True)), "check")
     assert "resourceClaims" not in run(cluster(), "check")

@@ -1,7 +1,7 @@
 """Resolves resource claims into requests of pods, and ResourceSlices into resources of nodes.
 
 The store applies the results to its pods and nodes, so every simulation counts devices like any
-other resource. A claim that cannot be counted gets a problem instead, and its pod fits nowhere.
+other resource. A claim that cannot be simulated gets a problem, and its pod fits nowhere else.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from unmoor.model.state.snapshot import View
 MAX_RECORDED_CLAIMS = 200
 _ACCESS = "add it to the input, or grant list and watch on"
 _OTHERWISE = "which is not simulated; move the pod yourself, or"
+_OTHERWISE_PENDING = "which is not simulated; start a node for the pod yourself, or"
 
 
 class _NotSimulatedError(Exception):
@@ -87,7 +88,7 @@ def update_record(view: View, pool: NodePool) -> DeviceRecord:
         for entry in pod.spec.resource_claims:
             name = entry.resource_claim_template_name
             template = view.get(kinds.CLAIM_TEMPLATES, name, pod.namespace)
-            if template is not None and entry.devices and not _get_pinned_type(entry):
+            if template is not None and _shows_model(entry):
                 digest = _compute_claim_digest(view, template.spec.claim.devices)
                 current.setdefault(digest, dict(entry.devices))
     published = {name for amounts in types.values() for name in amounts}
@@ -117,6 +118,10 @@ def pin_instance_type(pod: Pod) -> Pod:
         selector = pod.spec.node_selector | {names.INSTANCE_TYPE: type_name}
         return replace(pod, spec=replace(pod.spec, node_selector=selector))
     return pod
+
+
+def _shows_model(entry: PodResourceClaim) -> bool:
+    return bool(entry.devices) and not (entry.problem or _get_pinned_type(entry))
 
 
 def _get_pinned_type(entry: PodResourceClaim) -> str:
@@ -182,12 +187,31 @@ def _resolve(view: View, pod: Pod, entry: PodResourceClaim, broken: Node | None)
             counts, type_name = _predict_devices(view, pod, entry, wanted), ""
         return replace(resolved, counts=tuple(sorted(counts.items())), instance_type=type_name)
     except _NotSimulatedError as error:
-        return replace(resolved, cause=str(error))
+        counts = Counter(_list_held(view, pod, entry))
+        return replace(resolved, counts=tuple(sorted(counts.items())), cause=str(error))
+
+
+def _list_held(view: View, pod: Pod, entry: PodResourceClaim) -> Iterator[str]:
+    """Yield the resource names of the whole devices of a claim that is not simulated.
+
+    They count for the claim's first consumer, since a new node would have them free. That is not so
+    for the devices of per-node pods.
+    """
+    claim = _find_allocated(view, pod, entry)
+    if claim is None or not pod.node_name or pod.is_daemon_or_static:
+        return
+    if next((consumer.uid for consumer in claim.status.reserved_for), pod.uid) != pod.uid:
+        return
+    for result in claim.allocated:
+        device = (_get_devices(view, result.pool_id, pod.node_name) or {}).get(result.device)
+        if device is not None and device.is_whole and not result.admin_access:
+            yield from device_resources.list_resource_names(result.driver, device)
 
 
 def _get_template(view: View, pod: Pod, entry: PodResourceClaim) -> DeviceClaim:
     """Return what the claim of a replacement pod would ask for."""
     name = entry.resource_claim_template_name
+    otherwise = _OTHERWISE if pod.node_name else _OTHERWISE_PENDING
     if pod.is_daemon_or_static:
         raise _NotSimulatedError("the claims of per-node pods stay on their node")
     if not (name or entry.resource_claim_name):
@@ -195,7 +219,7 @@ def _get_template(view: View, pod: Pod, entry: PodResourceClaim) -> DeviceClaim:
     if not name:
         raise _NotSimulatedError(
             f"resourceClaimName {entry.resource_claim_name!r} names a claim that pods can share, "
-            f"{_OTHERWISE} use resourceClaimTemplateName"
+            f"{otherwise} use resourceClaimTemplateName"
         )
     subject = f"ResourceClaimTemplate {pod.namespace}/{name}"
     if (template := view.get(kinds.CLAIM_TEMPLATES, name, pod.namespace)) is None:
@@ -204,7 +228,7 @@ def _get_template(view: View, pod: Pod, entry: PodResourceClaim) -> DeviceClaim:
         )
     wanted = template.spec.claim.devices
     if feature := next(_list_unsupported(view, wanted), ""):
-        raise _NotSimulatedError(f"{subject} uses {feature}, {_OTHERWISE} do without it")
+        raise _NotSimulatedError(f"{subject} uses {feature}, {otherwise} do without it")
     return wanted
 
 
@@ -303,8 +327,7 @@ def _predict_devices(
     owner, template = pod.metadata.controller, entry.resource_claim_template_name
     for sibling in view.pods_owned_by(owner.uid) if owner else ():
         for claim in sibling.spec.resource_claims if sibling.node_name else ():
-            is_known = not (claim.problem or _get_pinned_type(claim))
-            if claim.resource_claim_template_name == template and is_known:
+            if claim.resource_claim_template_name == template and _shows_model(claim):
                 return dict(claim.devices)
     digest, selected = (
         _compute_claim_digest(view, wanted),
