@@ -83,10 +83,10 @@ NODE_GROUPS = {  # Group name -> (count, node).
     "apps-compute": (6, Node("default", "c6i.2xlarge")),
     "apps-large": (6, Node("default", "m6i.2xlarge")),
     "apps-small": (6, Node("default", "m6i.xlarge")),
-    "cart": (3, Node("default", "m6i.2xlarge")),
+    "cart": (3, Node("database", "r6i.2xlarge")),
     "legacy": (1, Node("default", "m6i.xlarge")),
     "export": (1, Node("default", "c6i.4xlarge")),
-    "debug": (1, Node("default", "c6i.xlarge", annotations=PROTECTED)),
+    "debug": (1, Node("default", "c6i.xlarge", annotations=PROTECTED, is_cordoned=True)),
     "workers": (6, Node("spot", "c6i.2xlarge")),
     "postgres": (3, Node("database", "r6i.2xlarge")),
     "jobs": (4, Node("batch", "c6i.2xlarge")),
@@ -99,14 +99,21 @@ DAEMONS = {
     "monitoring/fluent-bit": Workload(100, 128, kind="DaemonSet"),
 }
 CART = Workload(
-    2000, 4096, kind="StatefulSet", pdb={"minAvailable": 3}, spec=host_anti_affinity("cart")
+    2000,
+    16384,
+    kind="StatefulSet",
+    pool="database",
+    pdb={"minAvailable": 3},
+    spec=host_anti_affinity("cart"),
 )
 POSTGRES = Workload(6000, 49152, kind="StatefulSet", pool="database", pdb=ONE_AT_A_TIME)
 GUARDED = Workload(1000, 2048, pdb=ONE_AT_A_TIME)
 KARPENTER = replace(GUARDED, memory=1024, pool="system", spec=host_anti_affinity("karpenter"))
 SLOW = {"terminationGracePeriodSeconds": 120}
 WORKLOADS = (  # name, replicas, prefix of the groups that they run on
-    # Blockers: PDBs that allow no disruptions, and a Job that must not be interrupted.
+    # Blockers: PDBs that allow no disruptions, and a Job that must not be interrupted. Other
+    # pods can use the room beside the invoicer and the export, so those two cost little. No pod can
+    # use the nodes of the cart, whose requests were lowered after the sale, or the cordoned one.
     ("shop/cart", 3, "cart", CART),
     ("billing/invoicer", 1, "legacy", Workload(250, 1024, pdb={"minAvailable": 1})),
     ("analytics/export", 1, "export", Workload(4000, 8192, kind="Job", annotations=PROTECTED)),

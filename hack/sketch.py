@@ -64,6 +64,7 @@ class Node(Part, frozen=True):
     zone: str = "a"
     days: float = 5
     empty_minutes: int | None = None
+    is_cordoned: bool = False
     annotations: dict[str, str] = {}
 
 
@@ -222,6 +223,9 @@ def _node(sketch: Sketch, name: str) -> JSON:
         labels |= {names.REGISTERED: names.TRUE, names.INITIALIZED: names.TRUE}
     created_at = ago(days=node.days)
     spec = {"providerID": f"aws:///{zone}/{_id('i', name)}", "taints": pool.taints}
+    if node.is_cordoned:
+        cordon = {"key": names.UNSCHEDULABLE, "effect": "NoSchedule"}
+        spec |= {"unschedulable": True, "taints": (*pool.taints, cordon)}
     status = {
         "capacity": resources.render(instance_type.capacity),
         "allocatable": resources.render(instance_type.allocatable),
