@@ -114,6 +114,8 @@ def test_nesting_limit(prefix: str) -> None:
         ("a: 1\n---\nb: ]", "line 3, column 4: neither JSON nor valid YAML"),
         ("a:\n\tb: 1", "line 2, column 1: .*indent with spaces"),
         ("a:\xa01\nb: 2", "replace the no-break space"),
+        ("```yaml\na: 1\n```", "remove the lines with ```"),
+        ('// ours\n{\n"a": 1}', "remove the comment"),
         ('{"a": NaN}', "nan is not a valid JSON number"),
         ('{"a": "\\ud800"}', "an escape is invalid"),
     ],
@@ -228,3 +230,12 @@ def test_plan_names_a_truncated_dump_first(tmp_path: Path) -> None:
 
     assert result.exit_code == 0
     assert "the JSON is truncated" in " ".join(result.output.split("!")[1].split())
+
+
+def test_a_whole_number_with_a_point_is_an_integer_in_manifests(tmp_path: Path) -> None:
+    pdb = {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": "a"}}
+    (tmp_path / "a.json").write_text(json.dumps(pdb | {"spec": {"minAvailable": 2.0}}))
+
+    ((_, body),) = read_manifests(tmp_path)
+
+    assert repr(body["spec"]["minAvailable"]) == "2"

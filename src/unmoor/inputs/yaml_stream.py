@@ -17,7 +17,7 @@ import msgspec
 import yaml
 
 from unmoor.inputs.files import MAX_DEPTH, InputError, LimitError, content_start
-from unmoor.model.validation import truncate_text
+from unmoor.model.validation import hint_at_pasted_lines, truncate_text
 
 MAX_ALIAS_BYTES = 10 * 2**20
 """The total alias expansion allowed per file; a dump may have ten times as much."""
@@ -192,5 +192,6 @@ def _locate(error: Exception, event: Any, text: str, line: int) -> InputError:
         return LimitError(TOO_DEEP, position)
     if mark and is_syntax:
         near = text[max(mark.index - 100, 0) : mark.index + 1]
-        problem += next((hint for chars, hint in _HINTS.items() if chars in near), "")
+        hints = (hint for chars, hint in _HINTS.items() if chars in near)
+        problem += next(hints, hint_at_pasted_lines(near + text[mark.index + 1 : mark.index + 3]))
     return InputError(f"neither JSON nor valid YAML: {truncate_text(problem)}", position)

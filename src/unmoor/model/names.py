@@ -461,6 +461,18 @@ def check_qualified_name(key: str) -> str:
     return ""
 
 
+def check_namespace(name: str) -> str:
+    """Return why ``name`` cannot be that of a namespace, "" if it can.
+
+    The pseudonyms of an anonymized dump may be longer than the API server allows.
+    """
+    if len(name) <= MAX_PREFIX_CHARS and "." not in name and _PREFIX.fullmatch(name):
+        return ""
+    return (
+        "use at most 63 lower-case letters, digits or '-', and begin and end with a letter or digit"
+    )
+
+
 def check_label_value(value: str) -> str:
     """Return why ``value`` is not a valid label value, "" if it is."""
     if not value or (len(value) <= MAX_NAME_CHARS and _NAME.fullmatch(value)):

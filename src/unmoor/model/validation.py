@@ -28,6 +28,15 @@ MAX_REQUIREMENTS = 100
 """The API server requires these three limits to bound the cost of the CRDs' CEL rules."""
 MAX_SHOWN_CHARS = 200
 """How much of a user's value a message repeats; an API object may hold a megabyte."""
+_PASTED_LINES = {
+    re.compile(r"^[ \t]*```", re.MULTILINE): " (remove the lines with ```)",
+    re.compile(r"^[ \t]*/[/*]", re.MULTILINE): " (remove the comment)",
+}
+
+
+def hint_at_pasted_lines(text: str) -> str:
+    """Return the remedy if a text that cannot be parsed has a code fence or a comment, or ""."""
+    return next((hint for pattern, hint in _PASTED_LINES.items() if pattern.search(text)), "")
 
 
 class FieldError(msgspec.Struct, frozen=True, order=True):

@@ -149,8 +149,10 @@ def test_document_without_kind_is_reported(tmp_path: Path) -> None:
         ({"metadata": {"name": "web-1", "uid": "u", "labels": 3}}, "metadata.labels is 3"),
         ({"metadata": {"uid": "u"}}, "Pod has no metadata.name"),
         ({"apiVersion": "v2"}, "apiVersion 'v2' for Pod: expected v1"),
+        ({"apiVersion": "karpenter.sh/v1", "kind": "Nodeclaim"}, "did you mean NodeClaim?"),
+        ({"kind": "\uff30\uff4f\uff44"}, "did you mean Pod?"),
     ],
-    ids=["types", "metadata", "no name", "version"],
+    ids=["types", "metadata", "no name", "version", "kind of v1", "full-width kind"],
 )
 def test_invalid_object_is_reported(
     tmp_path: Path, overrides: dict[str, Any], expected: str

@@ -110,7 +110,7 @@ FORMAT_HINT = price_file.JSON_FORMAT_HINT
             "exceeds 100,000 USD per hour; specify USD per",
             id="too expensive",
         ),
-        pytest.param(json_with_price('"0.1"'), f"{LOCATION} is '0.1': not a number", id="string"),
+        pytest.param(json_with_price('"0,1"'), f"{LOCATION} is '0,1': not a number", id="string"),
         pytest.param(json_with_price("true"), f"{LOCATION} is 'True': not a number", id="boolean"),
         pytest.param(json_with_price("null"), "contains no prices", id="null"),
         pytest.param(json_with_price("[1]"), f"{LOCATION} is '...': not a number", id="a list"),
@@ -128,7 +128,10 @@ FORMAT_HINT = price_file.JSON_FORMAT_HINT
             id="no capacity type level",
         ),
         pytest.param('{"m5.large": ', "line 1, column 14: invalid JSON", id="truncated"),
-        pytest.param("", "line 1, column 1: invalid JSON", id="empty file"),
+        pytest.param("", "the file is empty", id="empty file"),
+        pytest.param(f"```json{JSON}```", "(remove the lines with ```)", id="code fence"),
+        pytest.param(f"// ours{JSON}", "(remove the comment)", id="comment"),
+        pytest.param(json_with_price("1,\n"), "(remove the last comma)", id="trailing comma"),
         pytest.param("[" * 100_000, "nested too deeply", id="deep"),
         pytest.param(
             '{"m5.large": {"a": {"spot": 1}}, "m5.large": {"a": {"on-demand": 1}}}',
@@ -332,3 +335,9 @@ def read_outcome(file: str, data: bytes) -> str:
         return f"prices: {len(price_file.read(file, data.decode(errors='replace')).listed)}"
     except PriceError as error:
         return str(error)
+
+
+def test_json_prices_may_be_quoted() -> None:
+    quoted = JSON.replace("0.096", '"0.0960000000"').replace("3.5e-2", '" 0.035"')
+
+    assert price_file.read("p.json", quoted).listed == EXPECTED

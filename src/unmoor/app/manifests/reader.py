@@ -9,6 +9,7 @@ is validated.
 from __future__ import annotations
 
 import sys
+import unicodedata
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -214,7 +215,7 @@ def _is_unserved(body: Any, served: dict[str, Resource[Any]]) -> bool:
     version = str(body.get("apiVersion") or "")
     resource = served.get(kind)
     if resource is None:
-        return not _suggest_kind(kind, version)
+        return kind in V1_KINDS or not _suggest_kind(kind, version)
     if kind not in SERVED_KINDS and resource != CRD_RESOURCE:
         return version != resource.api_version
     group = version.rpartition("/")[0]
@@ -223,7 +224,8 @@ def _is_unserved(body: Any, served: dict[str, Resource[Any]]) -> bool:
 
 def _suggest_kind(kind: str, version: str) -> str:
     """Return the served kind of this apiVersion that ``kind`` is a typo of, or ""."""
-    similar = [r for r in SERVED_KINDS.values() if abs(len(r.kind) - len(kind)) <= 1]
+    kind, known = unicodedata.normalize("NFKC", kind), (*SERVED_KINDS.values(), *V1_KINDS.values())
+    similar = [r for r in known if abs(len(r.kind) - len(kind)) <= 1]
     return names.closest_match(kind, (r.kind for r in similar if r.api_version == version))
 
 
@@ -284,4 +286,13 @@ def _validate_object(
                 f"{location}: {kind} {truncate_text(name)}: spec.{field} is {count}: the simulator "
                 f"supports at most {MAX_PODS_PER_OBJECT}"
             )
-    return resource.ref(name, str(namespace)), without_nulls(body)
+    return resource.ref(name, str(namespace)), _with_integers(without_nulls(body))
+
+
+def _with_integers(value: Any) -> Any:
+    """Turn 6.0 into 6, as kubectl does. The API server refuses the former in an integer field."""
+    if isinstance(value, dict):
+        return {key: _with_integers(inner) for key, inner in value.items()}
+    if isinstance(value, list):
+        return [*map(_with_integers, value)]
+    return int(value) if isinstance(value, float) and value.is_integer() else value

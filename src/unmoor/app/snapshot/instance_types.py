@@ -28,6 +28,7 @@ from unmoor.model import device_resources, names, resources
 from unmoor.model.cloudprovider.price_file import (
     MAX_PRICE_USD_PER_H,
     MIN_PRICE_USD_PER_H,
+    normalize_capacity_type,
 )
 from unmoor.model.cloudprovider.pricing import CAPACITY_TYPES, PriceBook
 from unmoor.model.cloudprovider.types import InstanceType, Offering
@@ -37,11 +38,13 @@ from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.ec2 import Subnet
 from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.quantity import QuantityError
+from unmoor.model.validation import truncate_text
 
 if TYPE_CHECKING:
     from unmoor.app.snapshot.sources.cloud import CloudCatalogReader, RegionCatalog
 
 FORMAT_HINT = 'expected [{"name", "resources", "offerings": [{"zone", "capacityType", "price"}]}]'
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 _Price = Annotated[float, msgspec.Meta(ge=MIN_PRICE_USD_PER_H, le=MAX_PRICE_USD_PER_H)]
 
 
@@ -53,7 +56,7 @@ class _OfferingEntry(msgspec.Struct, rename="camel"):
 
 
 class _TypeEntry(msgspec.Struct):
-    name: Annotated[str, msgspec.Meta(pattern=r"\A[!-~]+\Z")]
+    name: str
     resources: dict[str, str | int | float]
     offerings: list[_OfferingEntry]
     architecture: str = "amd64"
@@ -73,12 +76,16 @@ def read_type_file(file: str, text: str) -> tuple[InstanceType, ...] | None:
 
     try:
         entries = msgspec.convert(
-            load_document(text), Annotated[list[_TypeEntry], msgspec.Meta(min_length=1)]
+            load_document(text),
+            Annotated[list[_TypeEntry], msgspec.Meta(min_length=1)],
+            strict=False,
         )
     except (InputError, msgspec.ValidationError) as error:
         raise Failure(f"--prices: {file}: {error}; {FORMAT_HINT}") from None
     by_name: dict[str, InstanceType] = {}
-    for entry in entries:
+    for index, entry in enumerate(map(_normalize, entries)):
+        if problem := _check_label_values(entry):
+            raise Failure(f"--prices: {file}: $[{index}].{problem}")
         if entry.name in by_name:
             raise Failure(f"--prices: {file}: {entry.name} is listed twice; remove one")
         try:
@@ -86,6 +93,37 @@ def read_type_file(file: str, text: str) -> tuple[InstanceType, ...] | None:
         except QuantityError as error:
             raise Failure(f"--prices: {file}: {entry.name}: {error}") from None
     return tuple(by_name.values())
+
+
+def _normalize(entry: _TypeEntry) -> _TypeEntry:
+    """Spell the keywords as node labels do, since any other spelling would match no pod."""
+    architecture = entry.architecture.strip().lower()
+    return msgspec.structs.replace(
+        entry,
+        architecture=_ARCHITECTURES.get(architecture, architecture),
+        os=tuple(name.strip().lower() for name in entry.os),
+        offerings=[
+            msgspec.structs.replace(
+                offering,
+                zone=offering.zone.strip(),
+                capacity_type=normalize_capacity_type(offering.capacity_type),
+            )
+            for offering in entry.offerings
+        ],
+    )
+
+
+def _check_label_values(entry: _TypeEntry) -> str:
+    """Return the first value that no node could have as a label, with the reason, or ""."""
+    fields = [("name", entry.name), ("architecture", entry.architecture)]
+    fields += [("os", name) for name in entry.os]
+    for index, offering in enumerate(entry.offerings):
+        fields.append((f"offerings[{index}].zone", offering.zone))
+        fields.append((f"offerings[{index}].capacityType", offering.capacity_type))
+    for field, value in fields:
+        if problem := names.check_label_value(value) if value else "it must not be empty":
+            return f"{field} is {truncate_text(value)!a}: {problem}"
+    return ""
 
 
 def _to_instance_type(entry: _TypeEntry, book: str) -> InstanceType:

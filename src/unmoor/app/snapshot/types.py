@@ -362,7 +362,12 @@ class Inventory:
     def _validate(self, resource: Resource[Any], obj: Object) -> Object | Undecodable:
         """Enforce what an API server guarantees but a file does not."""
         meta, times = obj.metadata, [timestamp for timestamp in _past_times(obj) if timestamp]
+        namespace = (meta.namespace or "default") if resource.is_namespaced else ""
         problem = "" if meta.name else "it has no metadata.name"
+        # A PDB in a misspelled namespace would silently protect no pod.
+        checked = meta.name if resource is kinds.NAMESPACES else namespace
+        if checked and (remedy := names.check_namespace(checked)):
+            problem = f"the namespace {truncate_text(checked)!a} is invalid: {remedy}"
         for timestamp in (*times, meta.deletion_timestamp):
             if timestamp is not None and timestamp.tzinfo is None:
                 problem = f"timestamp {timestamp.isoformat()} has no time zone: append Z"
@@ -372,7 +377,6 @@ class Inventory:
             return Undecodable(ref, meta.resource_version, problem, node=node)
         if times and (newest := max(times)).year in PLAUSIBLE_YEARS:
             self.newest = max(self.newest or newest, newest)
-        namespace = (meta.namespace or "default") if resource.is_namespaced else ""
         if meta.uid and namespace == meta.namespace:
             return obj
         uid = meta.uid or make_uid(resource.kind, namespace, meta.name)

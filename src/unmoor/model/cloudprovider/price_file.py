@@ -24,7 +24,7 @@ from typing import NamedTuple
 from unmoor.model import names
 from unmoor.model.cloudprovider.pricing import ANY_ZONE, CAPACITY_TYPES, PriceBook, PriceError
 from unmoor.model.formatting import format_names
-from unmoor.model.validation import FieldError, truncate_text
+from unmoor.model.validation import FieldError, hint_at_pasted_lines, truncate_text
 
 MAX_PRICES = 100_000
 """One EC2 region has about 16,000 prices."""
@@ -104,7 +104,7 @@ def _collect_prices(file: str, entries: list[_Entry]) -> dict[tuple[str, str, st
     prices: dict[tuple[str, str, str], float] = {}
     locations: dict[tuple[str, str, str], str] = {}
     for location, (instance_type, zone, spelling), value in entries:
-        capacity_type = _canonical(spelling)
+        capacity_type = normalize_capacity_type(spelling)
         _check_names(file, location, (instance_type, zone, capacity_type))
         key = instance_type.lower(), zone.lower(), capacity_type
         if key in locations:
@@ -160,7 +160,9 @@ def _json_entries(file: str, text: str) -> Iterator[_Entry]:
             location = f"{truncate_text(instance_type)}/{truncate_text(zone)}"
             for capacity_type, value in _members(file, location, by_capacity_type):
                 path = f"{location}/{truncate_text(capacity_type)}"
-                yield path, (instance_type, zone, capacity_type), value
+                is_quoted = isinstance(value, str) and _NUMBER.fullmatch(value.strip())
+                price = float(str(value)) if is_quoted else value
+                yield path, (instance_type, zone, capacity_type), price
 
 
 def _parse_json(file: str, text: str) -> object:
@@ -169,7 +171,11 @@ def _parse_json(file: str, text: str) -> object:
         parsed: object = json.loads(text, object_pairs_hook=_Object, parse_int=float)
     except json.JSONDecodeError as error:
         location = f"line {error.lineno}, column {error.colno}"
-        raise _error(file, location, "", f"invalid JSON: {error.msg}", JSON_FORMAT_HINT) from None
+        has_comma = text[: error.pos + 1].removesuffix("}").rstrip().endswith(",")
+        is_closed = text[error.pos :].lstrip(", \t\r\n").startswith("}")
+        hint = " (remove the last comma)" if has_comma and is_closed else hint_at_pasted_lines(text)
+        problem = f"invalid JSON: {error.msg}{hint}" if text.strip() else "the file is empty"
+        raise _error(file, location, "", problem, JSON_FORMAT_HINT) from None
     except RecursionError:
         raise _error(file, "", "", "nested too deeply", JSON_FORMAT_HINT) from None
     return parsed
@@ -187,7 +193,7 @@ def _members(file: str, path: str, value: object) -> _Object:
     return value
 
 
-def _canonical(word: str) -> str:
+def normalize_capacity_type(word: str) -> str:
     """Return a capacity type in its standard spelling, and anything else unchanged."""
     return _CAPACITY_SPELLINGS.get(_SEPARATORS.sub("", word).lower(), word)
 
@@ -258,7 +264,7 @@ def _check_row(file: str, location: str, cells: list[str], header: _Header) -> N
     # A column under an unknown name must not be replaced with a default that it contradicts.
     for cell in (cell for index, cell in enumerate(cells) if index not in used):
         column = ""
-        if "capacity type" not in header.columns and _canonical(cell) == names.SPOT:
+        if "capacity type" not in header.columns and normalize_capacity_type(cell) == names.SPOT:
             column = "capacity type"
         elif header.columns.keys().isdisjoint(("zone", "region")) and _AWS_LOCATION.fullmatch(cell):
             column = "zone"

@@ -167,6 +167,12 @@ def test_non_kubernetes_file_is_rejected(tmp_path: Path, problem: str) -> None:
         ({"kind": "Status", "code": 403}, "found a Status instead of objects", False),
         ({"kind": "PodList", "items": PODS}, "found a PodList instead of objects", False),
         (node("x") | {"kind": "NODE"}, "unknown kind 'NODE': did you mean Node?", False),
+        (
+            obj("PodDisruptionBudget", "x", {"namespace": "Shop"}),
+            "poddisruptionbudget/Shop/x: the namespace 'Shop' is invalid",
+            False,
+        ),
+        (obj("Namespace", "a.b"), "namespace/a.b: the namespace 'a.b' is invalid", False),
         (obj("Node", ""), "node: it has no metadata.name", False),
     ],
 )
