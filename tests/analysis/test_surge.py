@@ -194,6 +194,20 @@ def test_the_deployments_of_the_sample_can_surge():
     assert "deployment/shop/admin" in findings["surge-would-help"]["why"]
 
 
+@pytest.mark.parametrize("subject", ["node/b", "pod/default/web-0"])
+@pytest.mark.parametrize(
+    ("spec", "expected"),
+    [
+        ({}, "its replacement would start first"),
+        ({"paused": True}, "Deployment default/web is paused"),
+    ],
+)
+def test_explain_says_whether_a_surge_would_pass_a_pdb(subject, spec, expected):
+    items = [*cluster({}, **spec), strict_pdb()]
+
+    assert expected in v1_dumps.read_report(items, "explain", subject)
+
+
 def test_check_reports_a_restart_cost_that_is_put_beside_the_surge_annotation(tmp_path):
     snapshot = dumps.load_snapshot(tmp_path, *cluster(SURGE | {names.RESTART_COST: "5"}))
 

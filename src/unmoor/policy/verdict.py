@@ -119,6 +119,8 @@ class Reason(StrEnum):
     """The node has the annotation ``unmoor.dev/replace``."""
     REPAIR_INVALID = "repair-invalid"
     """An annotation for repair is invalid. The message gives the value and the remedy."""
+    REPAIR_QUEUED = "repair-queued"
+    """Another node of the pool is being repaired. The message gives the command."""
     REPAIR_OUTAGE = "repair-outage"
     """Too many nodes of the pool or zone are unhealthy, or were a short time ago."""
     REPAIR_HALTED = "repair-halted"

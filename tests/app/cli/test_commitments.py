@@ -60,6 +60,14 @@ def test_check_reports_unused_expired_and_unknown_commitments(report):
     assert "the reservation of 1 m99.large matches no offering" in text
 
 
+def test_check_reports_a_reservation_that_costs_more_than_on_demand(report):
+    rows = "reserved,m5.large,,2,87,,\nreserved,c5.large,,2,0.17,,\ncompute,,,,1,0%,"
+    text = " ".join(report("check", text=f"{HEADER}\n{rows}").stdout.split())
+
+    assert "2 m5.large costs 87 USD/h, but the same instances cost 0.192 USD/h on demand" in text
+    assert text.count("on demand") == 1
+
+
 def test_check_reports_an_invalid_setting():
     sample = build_settings("nonsense")
     arguments = ["check", "--from", str(SAMPLE), "--from", "-"]

@@ -217,3 +217,12 @@ def test_json_has_every_fact_of_the_text(kind: str) -> None:
         shown = re.findall(r"^  (pass|BLOCKED|n/a|info) ", text, re.MULTILINE)
         statuses = (gate["status"] for section in document["sections"] for gate in section["gates"])
         assert shown == [status for status in statuses if status != "skip"]
+
+
+def test_the_footer_fits_the_terminal() -> None:
+    arguments = ["explain", "node/ip-10-0-13-200.ec2.internal", "--from", str(SAMPLE)]
+    output = CliRunner().invoke(main, arguments, env={"COLUMNS": "80"}).stdout
+    footer = output[output.index("As of") :].partition("Note:")[0]
+
+    assert "prices:" in footer
+    assert all(len(line) <= 80 or " " not in line for line in footer.splitlines())

@@ -154,7 +154,7 @@ def test_one_node_per_pool(pods):
 
     assert disrupted_nodes(propose(*nodes)) == ["a"]
     running = command("b", DisruptionPhase.DELETING)
-    assert reason(*nodes, running) is Reason.AWAITING_NEXT_COMMAND
+    assert reason(*nodes, running) is Reason.REPAIR_QUEUED
 
 
 def test_node_with_a_protected_pod_waits_even_while_another_is_repaired():

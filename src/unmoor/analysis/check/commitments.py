@@ -1,4 +1,4 @@
-"""Checks for Savings Plans and Reserved Instances that are invalid, ending or unused."""
+"""Checks for Savings Plans and Reserved Instances that are invalid, ended, overpriced or unused."""
 
 from __future__ import annotations
 
@@ -21,6 +21,13 @@ def check_commitments(cluster: CheckContext) -> Iterator[Finding]:
         yield cluster.make_finding("commitments-invalid", subject, message, f"correct {SETTING}")
     for message, fix in bill.list_ignored(view, now):
         yield cluster.make_finding("commitment-ignored", subject, message, fix)
+    for commitment, usd_per_h, covered in bill.list_overpriced(view, now):
+        message = (
+            f"{commitment.display_name} costs {usd_per_h:g} USD/h, but the same instances cost "
+            f"{covered:g} USD/h on demand"
+        )
+        fix = f"in {SETTING}, give its total cost per hour, not per month or year"
+        yield cluster.make_finding("commitment-overpriced", subject, message, fix)
     current = bill.read_bill(view, now)
     for commitment, usd_per_h, unused in current.get_totals().uses if current else ():
         if unused > MAX_UNUSED_SHARE * usd_per_h:

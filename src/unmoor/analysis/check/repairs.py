@@ -11,7 +11,7 @@ from unmoor.analysis.kept_nodes import NOT_BLOCKERS
 from unmoor.policy.methods import repair
 from unmoor.policy.verdict import Reason
 
-_BRIEF = frozenset({Reason.COMMAND_RUNNING, Reason.NOMINATED})
+_BRIEF = frozenset({Reason.COMMAND_RUNNING, Reason.NOMINATED, Reason.REPAIR_QUEUED})
 
 
 def check_blocked(cluster: CheckContext) -> Iterator[Finding]:

@@ -37,7 +37,7 @@ def _describe_surge(pdb: Key) -> str:
     return f"{'/'.join(pdb)} allows the eviction once the pod's replacement is ready (surge)"
 
 
-def build_pdb_gate(view: View, pod: Pod) -> GateCheck:
+def build_pdb_gate(view: View, pod: Pod, *, offers_surge: bool = False) -> GateCheck:
     pdbs = drain.get_pdbs(view, pod)
     if not drain.is_blocked_by_pdbs(pod, pdbs):
         return GateCheck(gates.PDBS, GateResult.PASS, describe_allowed_evictions(view, [pod]))
@@ -46,6 +46,8 @@ def build_pdb_gate(view: View, pod: Pod) -> GateCheck:
     message = drain.describe_pdb_block(pod, pdbs)
     if len(pdbs) > 1:
         return GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.MULTIPLE_PDBS))
+    if offers_surge:
+        message += surge_eligibility.describe_pdb_option(view, pod, pdbs[0])
     since = timing.get_exhausted_since(pdbs[0])
     return GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.PDB_BLOCKED), since=since)
 

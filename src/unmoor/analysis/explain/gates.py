@@ -30,6 +30,7 @@ from unmoor.policy.disruption import (
 )
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import MIN_SAVINGS_SETTING
+from unmoor.policy.termination import drain, surge_eligibility
 from unmoor.policy.verdict import Reason, Verdict
 
 
@@ -191,10 +192,24 @@ def describe_initialization(view: View, node: Node) -> str:
     return blocker[1] if blocker else f"it is ready, but lacks the label {names.INITIALIZED}"
 
 
+def _describe_surge_option(ctx: DisruptionContext, node: Node, pdb_name: str) -> str:
+    view, cache = ctx.view, ctx.candidate_cache
+    options = (
+        surge_eligibility.describe_pdb_option(view, pod, pdb)
+        for pod in cache.get_counted_pods(node.name)
+        for pdb in cache.get_pdbs(pod)
+        if "/".join(pdb.key) == pdb_name and drain.is_pdb_exhausted(pdb, pod)
+        if not surge_eligibility.passes_pdb(view, pod, pdb)
+    )
+    return next(options, "")
+
+
 def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) -> GateCheck:
     message = verdict.cause or verdict.message
     if verdict.reason is Reason.NOT_INITIALIZED and verdict.subject.name == node.name:
         message += f": {describe_initialization(ctx.view, node)}"
+    if verdict.reason is Reason.PDB_BLOCKED:
+        message += _describe_surge_option(ctx, node, str(verdict.evidence.get("budget")))
     return GateCheck(
         name=name,
         result=GateResult.REFUSE if verdict.is_blocking else GateResult.PASS,

@@ -64,7 +64,7 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
     checks += _work_gates(ctx, node, pod)
     plan = SchedulingResult()
     if drain_class.is_evicted:
-        checks.append(eviction.build_pdb_gate(view, pod))
+        checks.append(eviction.build_pdb_gate(view, pod, offers_surge=True))
         checks += _workload_gates(ctx, node, pod)
         plan = _simulate_move(ctx, pod)
         if pod.is_bare:

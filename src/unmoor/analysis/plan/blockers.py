@@ -309,8 +309,7 @@ def _collect_causes(
 
 
 def _describe_pdb_remedy(view: Projection, pod: Pod, pdb: PodDisruptionBudget) -> str:
-    may_surge = pdb.needs_all_pods and surge_eligibility.is_one_pod_short(pdb, pod)
-    option = surge_eligibility.describe_option(view, pod) if may_surge else ""
+    option = surge_eligibility.describe_pdb_option(view, pod, pdb)
     return f"allow one eviction: {drain.get_pdb_remedy(pdb)}{option}"
 
 

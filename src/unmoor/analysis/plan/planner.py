@@ -162,7 +162,9 @@ class Planner:
 
     def _next_command(self, index: int) -> Command | None:
         if open_breakers := self._wait_for_breakers():
-            self._stop(f"no node can be disrupted now: {'; '.join(open_breakers)}")
+            cause = "; ".join(open_breakers)
+            self._stop(f"no node can be disrupted now: {cause}")
+            self.verdicts = tuple(_hold(verdict, cause) for verdict in self.verdicts)
             return None
         idle_s = 0.0
         while True:
@@ -173,7 +175,7 @@ class Planner:
                 self.scale_up.sync(index)
             ctx = self._start_pass()
             proposal = self._propose(ctx)
-            if proposal.command is not None:
+            if proposal.command is not None and not self._must_finish_first(proposal):
                 self._nominations = _get_nominations(ctx)
                 return self._predictor.predict(proposal.command, ctx)
             has_changed = is_first and self.scale_up.sync(index)
@@ -208,6 +210,13 @@ class Planner:
             self.end_reason += "; use a longer --wait to plan further"
         return None
 
+    def _must_finish_first(self, proposal: Proposal) -> bool:
+        """A running repair that can finish does so, and lets the next one precede other methods."""
+        is_queued = any(verdict.reason is Reason.REPAIR_QUEUED for verdict in proposal.verdicts)
+        if not is_queued or self.scale_up.next_ready_s < inf:
+            return False
+        return not all(running_removals.get_waits_s(self.projection).values())
+
     def _wait_for_breakers(self) -> list[str]:
         """Wait for circuit breakers that close in time. Return the messages of the others."""
         projection, waited_s = self.projection, 0.0
@@ -225,7 +234,7 @@ class Planner:
         """
         ctx = self.new_context()
         scans = (
-            candidates.scan_pass(ctx, spec.method, spec.should_disrupt)
+            spec.screen(ctx, candidates.scan_pass(ctx, spec.method, spec.should_disrupt))
             for spec in methods_registry.select_methods(self.scope.methods)
         )
         self.verdicts = tuple(v for scan in scans for r in scan.results for v in r.verdicts)
@@ -255,6 +264,14 @@ class Planner:
             plan=simulation.simulate_removal(node_names).plan if simulation else SchedulingResult(),
         )
         return self._predictor.predict(command, ctx)
+
+
+def _hold(verdict: Verdict, cause: str) -> Verdict:
+    """Return a verdict as it stands while a circuit breaker keeps every candidate."""
+    if verdict.is_blocking:
+        return verdict
+    reason = Reason.CIRCUIT_BREAKER_OPEN
+    return replace(verdict, reason=reason, message=cause, cause=cause, is_blocking=True)
 
 
 def _get_nominations(ctx: DisruptionContext) -> dict[Key, str]:

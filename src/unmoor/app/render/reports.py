@@ -65,7 +65,7 @@ def _print_text(source: JSON, lines: Iterable[str]) -> None:
     prices = f"; prices: {source['pricesText']}" if source["pricesText"] else ""
     origin = f"As of {source['at']}, from {source['source']}{prices}."
     notes = [line for warning in source["warnings"] for line in wrap("Note: ", warning)]
-    terminal.echo_lines((*head, *lines, "", origin, *notes))
+    terminal.echo_lines((*head, *lines, "", *wrap("", origin), *notes))
 
 
 def wrap(prefix: str, text: str) -> list[str]:

@@ -163,6 +163,14 @@ def list_ignored(view: View, at: datetime) -> Iterator[tuple[str, str]]:
             yield f"{name} matches no offering with a known on-demand price", remedy
 
 
+def list_overpriced(view: View, at: datetime) -> Iterator[tuple[Commitment, float, float]]:
+    """Yield each commitment that costs more than what it covers, with both amounts per hour."""
+    for commitment in filter(lambda c: c.is_active(at), view.settings.commitments.entries):
+        priced = _price_commitment(commitment, offerings.get_types_by_name(view))
+        if priced and round(priced.usd_per_h - priced.covered_usd_per_h, 6) > 0:
+            yield priced
+
+
 def read_bill(view: View, at: datetime) -> Bill | None:
     """Return the bill of all nodes as they are, or None without an active commitment."""
     if not has_commitments(view, at):

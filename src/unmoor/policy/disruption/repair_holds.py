@@ -18,7 +18,7 @@ from math import ceil
 
 from unmoor.model import names
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import Disruption
+from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_pool import NodePool
@@ -56,12 +56,12 @@ def find_hold(
         for scope, members in scopes.items():
             if outage := _check_outage(view, pool, scope, members, moment):
                 return outage
-    for command in _filter_repairs(running, pool):
+    for command in _filter_repairs((*running, *_list_draining(view)), pool):
         message = (
             f"it waits for disruption {command.name}, since {pool.display_name} repairs one node "
             "at a time"
         )
-        return RemovalRejection(Reason.AWAITING_NEXT_COMMAND, message)
+        return RemovalRejection(Reason.REPAIR_QUEUED, message)
     return None
 
 
@@ -72,6 +72,15 @@ def find_needed_history(view: View, moment: Moment) -> Iterator[str]:
             if moment.is_recent(command.metadata.creation_timestamp, 2 * VERIFY_PERIOD_S):
                 yield command.name
         yield from (command.name for command, _, _ in _find_failed_repairs(view, pool, moment))
+
+
+def _list_draining(view: View) -> Iterator[Disruption]:
+    """Yield the commands that a plan counts as finished, although their nodes are still there."""
+    for command in view.sorted(DISRUPTIONS):
+        if command.spec.method == Method.REPAIR and command.phase is DisruptionPhase.SUCCEEDED:
+            nodes = ((view.node(recorded.name), recorded.uid) for recorded in command.nodes)
+            if any(node and node.uid == uid and node.is_deleting for node, uid in nodes):
+                yield command
 
 
 def _filter_repairs(commands: Iterable[Disruption], pool: NodePool) -> Iterator[Disruption]:

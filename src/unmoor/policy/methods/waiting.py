@@ -143,7 +143,7 @@ def _find_waiting(ctx: DisruptionContext, spec: MethodSpec) -> Iterator[WaitingN
     if found:
         scan = spec.screen(ctx, CandidateScan(spec.method, tuple(results)))
         # A node that only waits for another command keeps its taint, or its wait would restart.
-        queued = Reason.AWAITING_NEXT_COMMAND
+        queued = Reason.REPAIR_QUEUED
         kept = (r for r in scan.results if r.candidate or r.verdict.reason is queued)
         yield from (found[result.verdict.subject.name] for result in kept)
 

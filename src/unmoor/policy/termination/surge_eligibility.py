@@ -192,6 +192,11 @@ def describe_obstacle(pod: Pod, obstacle: str) -> str:
     return f"pod {'/'.join(pod.key)} cannot surge: {obstacle}"
 
 
+def describe_pdb_option(view: View, pod: Pod, pdb: PodDisruptionBudget) -> str:
+    """Like ``describe_option``, if a surge would get the pod past a PDB that allows no eviction."""
+    return describe_option(view, pod) if pdb.needs_all_pods and is_one_pod_short(pdb, pod) else ""
+
+
 def describe_option(view: View, pod: Pod) -> str:
     """Say how to make a pod surge that does not, or why it cannot. Return "" if that is unknown."""
     if not is_possible(view):

@@ -1,0 +1,66 @@
+"""A plan gives the reason that keeps a node, even if it ends before it has searched."""
+
+import pytest
+
+from tests.support.app.kubectl_dumps import NOW, obj, pod
+from tests.support.app.v1_dumps import member, node_pool, plan, read_report
+from unmoor.model import names
+from unmoor.policy.disruption.alerts import AlertStatus
+
+POOL = node_pool(disruption={"consolidateAfter": "0s", "budgets": [{"nodes": "100%"}]})
+REQUEST = {names.REPLACE: "true"}
+
+
+def list_reasons(items, name, *flags):
+    (node,) = (node for node in plan(items, *flags)["nodes"] if node["name"] == name)
+    return {stay["reason"]: stay["message"] for stay in node["stays"]}
+
+
+def test_a_node_that_the_alert_query_holds():
+    status = AlertStatus("ALERTS", series=("DiskFull",)).encode()
+    meta = {"namespace": "karpenter", "annotations": {names.ALERT_STATUS: status}}
+    config = obj(
+        "ConfigMap", "karpenter-global-settings", meta, data={"unmoor.alertQuery": "ALERTS"}
+    )
+    items = [POOL, *member("a", "Drifted"), pod("web", "a"), config]
+
+    reasons, text = list_reasons(items, "a"), read_report(items, "plan", "-v")
+
+    assert reasons["braked"] == "unmoor.alertQuery returns DiskFull"
+    assert "next-command" not in reasons
+    assert "1 node stays because the alert query" in text
+    assert "too early" not in text
+
+
+def build_repair(node_name):
+    spec = {
+        "method": "repair",
+        "nodes": [{"name": node_name, "uid": f"Node-{node_name}"}],
+        "nodePools": {"main": {}},
+    }
+    body = obj("Node", "repair-1", {"creationTimestamp": NOW})
+    head = {"apiVersion": "unmoor.dev/v1alpha1", "kind": "Disruption", "spec": spec}
+    return {"metadata": body["metadata"] | {"uid": "d"}, "status": {"phase": "Deleting"}} | head
+
+
+@pytest.mark.parametrize("flags", [(), ("--steps", "1")])
+def test_a_node_that_waits_for_another_repair(flags):
+    busy = member("b", annotations=REQUEST | {names.DISRUPTION: "repair-1"})
+    keep = pod("keep", "b", {names.DO_NOT_DISRUPT: "true"})
+    pool = node_pool(disruption=POOL["spec"]["disruption"] | {"consolidationPolicy": "WhenEmpty"})
+    items = [pool, *member("a", annotations=REQUEST), pod("web", "a"), *busy, keep]
+    items += [build_repair("b"), *member("empty")]
+
+    assert "disruption repair-1" in list_reasons(items, "a", *flags)["repair-queued"]
+    text = read_report(items, "plan", "-v", *flags)
+    assert "because another node of the pool is being repaired" in text
+    assert "too early" not in text
+
+
+def test_a_repair_follows_one_that_can_finish():
+    busy = member("b", annotations=REQUEST | {names.DISRUPTION: "repair-1"})
+    items = [POOL, *member("a", annotations=REQUEST), pod("web", "a"), *busy, build_repair("b")]
+
+    found = [(command["method"], command["nodes"]) for command in plan(items)["commands"]]
+
+    assert found[:2] == [("termination", ["b"]), ("repair", ["a"])]
