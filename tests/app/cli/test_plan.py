@@ -249,8 +249,7 @@ def test_replacement_is_priced_in_cheapest_and_most_expensive_zone(tmp_path: Pat
             [instance_type("m5.2xlarge", "8", a=1), instance_type("small", "2", a=0.2, b=0.3)]
         )
     )
-    any_zone = "--set=settings.unmoor.repack=false"
-    output = flatten(run_on_node_pool("-v", "--prices", str(path), any_zone).stdout)
+    output = flatten(run_on_node_pool("-v", "--prices", str(path)).stdout)
 
     assert "might save 584 USD a month, unverified; in the most expensive zone" in output
     assert "assume, it might save 511 USD a month" in output

@@ -155,3 +155,20 @@ def test_the_last_wave_keeps_a_node_instead_of_launching_the_same_type():
     proposal = consolidate(POOL, *nodes, *(pod(f"{n}-1", n, "300m") for n in "abcdefgh"))
 
     assert (len(disrupted_nodes(proposal)), replacement_types(proposal)) == (6, [])
+
+
+def test_a_single_replacement_is_not_pinned_to_the_cheapest_zone():
+    """One zone would leave the cloud few spot pools to choose from."""
+    offerings = tuple(
+        replace(o, price_usd_per_h=0.03 if o.zone == "test-zone-1" else 0.05)
+        if o.capacity_type == names.SPOT
+        else o
+        for o in SMALL.offerings
+    )
+    types = (replace(SMALL, offerings=offerings), MEDIUM)
+
+    command = consolidate(POOL, node("a", MEDIUM), pod("web-1", "a"), types=types).command
+
+    [replacement] = command.replacements
+    assert replacement.requirements.labels()[names.CAPACITY_TYPE] == names.SPOT
+    assert replacement.requirements.get(names.ZONE).allows("test-zone-2")

@@ -144,6 +144,7 @@ class _Search:
     def _select(self, options: list[Removal | Draft]) -> Removal | None:
         while options and self._predictions < MAX_PREDICTIONS:
             best = max(options, key=self._get_worth)
+            best = next((option for option in options if _allows_more(option, best)), best)
             options = [option for option in options if option is not best]
             if len(best.nodes) < self._min_nodes:
                 # The single-node search follows, so no node is launched to save less than it would.
@@ -216,6 +217,24 @@ class _Search:
             return objective.get_worth(nodes, price, option.usd_per_h, is_repack=True)
         new_usd_per_h = price - (option.saving_usd_per_h or 0.0)
         return objective.get_worth(nodes, price, new_usd_per_h, is_repack=option.is_repack)
+
+
+def _allows_more(option: Removal | Draft, repack: Removal | Draft) -> bool:
+    """Return whether an ordinary replacement of the same nodes may launch as the repack's only one.
+
+    The repack then seems to save more only because it is priced in its one zone.
+    """
+    if isinstance(option, Draft) or isinstance(repack, Draft):
+        return False
+    match option.plan.node_claims, repack.plan.node_claims:
+        case [free], [pinned] if repack.is_repack and not option.is_repack:
+            return (
+                {c.node.name for c in option.nodes} == {c.node.name for c in repack.nodes}
+                and free.node_pool == pinned.node_pool
+                and pinned.instance_types[0] in free.instance_types
+                and free.requirements.has_intersection(pinned.requirements)
+            )
+    return False
 
 
 def _list_prefixes(nodes: Sequence[Candidate]) -> list[Sequence[Candidate]]:
