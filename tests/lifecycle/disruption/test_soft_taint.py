@@ -271,3 +271,13 @@ def test_next_nodes_of_a_long_rollout_are_tainted() -> None:
         "n00",
         "n01",
     ]
+
+
+def test_next_nodes_of_a_wave_stay_tainted_while_a_later_command_runs() -> None:
+    env = make_env(command=builders.replace_fields(running(), spec__next_nodes=("h", "i")))
+    env.run(SOFT_TAINT, for_s=3)
+    assert tainted_names(env) == "bchi"
+
+    env.put(running(name="consolidation-2", nodes=("g",)))
+    env.run(SOFT_TAINT, for_s=3)
+    assert tainted_names(env).endswith("hi")

@@ -48,7 +48,10 @@ def select_nodes_to_taint(view: View, command: Disruption, moment: Moment) -> tu
     commands = [command, *concurrency.list_running(view, before=command)]
     disrupting = {ref.name for running in commands for ref in running.nodes}
     excluded = disrupting.union(*map(_get_destinations, commands))
-    next_nodes = map(view.node, (name for name in command.spec.next_nodes if name not in excluded))
+    # A wave relies on these taints until it ends, even if another kind of command starts meanwhile.
+    waves = (running for running in commands if running.spec.next_nodes and not running.stall)
+    wave = max(waves, key=lambda running: running.sort_key, default=command)
+    next_nodes = map(view.node, (name for name in wave.spec.next_nodes if name not in excluded))
     selected = {node.name: node for node in next_nodes if node and not node.is_cordoned}
     ctx = DisruptionContext(view, moment)
     for spec in methods_registry.METHODS:
