@@ -27,6 +27,7 @@ from unmoor.sim.environment import ControllerProcess, Environment
 POOL, PODS, BOOT_S = "shop", 4, 40.0
 OLD, NEW = "r6i.xlarge", "c6i.large"
 TYPES = {it.name: it for it in ec2_types() if it.name in {OLD, NEW}}
+ACTIVE_PHASES = (DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING, DisruptionPhase.DELETING)
 SOFT_TAINT_S = 90.0
 ROLLBACK_S = 50.0
 """Long enough for a rollback, and shorter than the backoff of a failed command."""
@@ -75,8 +76,10 @@ class RepackCluster(ScenarioCluster):
 
 
 @asynccontextmanager
-async def repack_cluster(cloud=SimulatedCloud, **pool):
-    kubelet = replace(FAST_DELAYS.kubelet, boot_s=(BOOT_S, BOOT_S), stop_s=(1.5, 1.5))
+async def repack_cluster(cloud=SimulatedCloud, start_s=FAST_DELAYS.kubelet.start_s, **pool):
+    kubelet = replace(
+        FAST_DELAYS.kubelet, boot_s=(BOOT_S, BOOT_S), start_s=start_s, stop_s=(1.5, 1.5)
+    )
     async with Environment(
         0,
         cloud=lambda api: cloud(api, tuple(TYPES.values())),
@@ -120,18 +123,37 @@ async def test_pods_move_once_and_no_command_follows():
         assert await cluster.get_price() < cluster.price_before
 
 
-@pytest.mark.parametrize(
-    "phase", [DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING, DisruptionPhase.DELETING]
-)
+@pytest.mark.parametrize("phase", [*ACTIVE_PHASES, DisruptionPhase.WORKLOAD_RECOVERY])
 @in_virtual_time
 async def test_restart_resumes_the_wave(phase):
-    async with repack_cluster() as cluster:
+    """The pods start slowly, so that the wave still waits for them after its nodes are gone."""
+    async with repack_cluster(start_s=(20.0, 20.0)) as cluster:
         command = await cluster.wait_for_phase(phase)
         await cluster.unmoor.kill()
         await cluster.unmoor.start()
 
         assert (await cluster.wait_for_phase(DisruptionPhase.SUCCEEDED)).name == command.name
         await cluster.assert_clean([NEW] * PODS)
+
+
+@pytest.mark.parametrize("phase", ACTIVE_PHASES)
+@in_virtual_time
+async def test_demand_that_returns_costs_no_more_than_without_the_wave(phase):
+    """The new pods fit on the old nodes, but not next to a moved pod on a replacement."""
+    async with repack_cluster() as cluster:
+        await cluster.wait_for_phase(phase)
+        container = {"name": "main", "image": "app:1", "resources": {"requests": {"cpu": "800m"}}}
+        await cluster.apply(
+            objects.deployment("api", namespace=POOL, replicas=2, containers=[container])
+        )
+        await cluster.elapse(300)
+
+        pods = await cluster.wait_for_pods(POOL, "web", PODS)
+        pods += await cluster.wait_for_pods(POOL, "api", 2)
+        nodes = await cluster.list_objects(kinds.NODES)
+        assert not [n.name for n in nodes if n.is_cordoned or n.spec.taints or n.disruption]
+        assert {pod.node_name for pod in pods} == {node.name for node in nodes}
+        assert await cluster.get_price() <= cluster.price_before
 
 
 @in_virtual_time
@@ -188,6 +210,7 @@ async def test_interrupted_replacement_rolls_the_wave_back():
     [
         (DisruptionPhase.PENDING, DisruptionPhase.CANCELLED, [OLD] * 2),
         (DisruptionPhase.LAUNCHING, DisruptionPhase.SUCCEEDED, [NEW] * PODS),
+        (DisruptionPhase.DELETING, DisruptionPhase.SUCCEEDED, [NEW] * PODS),
     ],
 )
 @in_virtual_time

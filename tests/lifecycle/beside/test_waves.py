@@ -74,8 +74,9 @@ async def test_a_restart_resumes_the_wave(cluster, phase):
     assert get_price(cluster) < cluster.price_before
 
 
+@pytest.mark.parametrize("restarts", [False, True])
 @in_virtual_time
-async def test_a_stock_out_after_the_first_launch_rolls_the_wave_back(cluster):
+async def test_a_stock_out_after_the_first_launch_rolls_the_wave_back(cluster, restarts):
     await start_wave(cluster, "Pending")
     launch = cluster._launch
 
@@ -84,6 +85,9 @@ async def test_a_stock_out_after_the_first_launch_rolls_the_wave_back(cluster):
         launch(claim)
 
     cluster._launch = launch_the_last_one
+    if restarts:
+        await cluster.until(lambda: cluster.sold_out)
+        await cluster.start()
 
     await expect_outcome(cluster, "Cancelled", OLD)
     assert get_price(cluster) == cluster.price_before
@@ -118,6 +122,20 @@ async def test_demand_that_returns_costs_no_more_than_without_the_wave(cluster, 
     pods = cluster.get_all(PODS)
     assert {pod["spec"].get("nodeName") for pod in pods} == set(cluster.get_names(NODES))
     assert len(pods) == 2 * len(OLD)
+
+
+@in_virtual_time
+async def test_demand_that_returns_during_the_drain_gets_new_nodes(cluster):
+    await start_wave(cluster, "Deleting")
+
+    cluster.deploy("api", replicas=len(OLD), cpu="1500m")
+    await cluster.run_for(10)
+    # The stand-in does not provision, so these are the nodes that Karpenter would launch.
+    for number in range(len(OLD)):
+        cluster.add_node(f"new-{number}", "small")
+
+    await expect_outcome(cluster, "Succeeded", [])
+    assert get_price(cluster) < cluster.price_before
 
 
 def record_pod_event(cluster, name):
