@@ -1,8 +1,9 @@
-"""Maintenance windows beside Karpenter, with the annotation of the guide."""
+"""Maintenance windows and the alert query beside Karpenter, with the examples of the guide."""
 
 import json
+from types import SimpleNamespace
 
-from tests.support.docs.maintenance import WINDOWS
+from tests.support.docs.maintenance import QUERY, WINDOWS
 from tests.support.lifecycle.beside import OLD, add_oversized, expect_cancelled, reach
 from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.model import kinds, names
@@ -37,3 +38,25 @@ async def test_a_command_that_has_not_drained_is_cancelled_when_the_window_close
     set_windows(cluster, WINDOWS.replace("Expired", "Underutilized"))
 
     await expect_cancelled(cluster, "DeprovisioningCancelled", "no maintenance window")
+
+
+@in_virtual_time
+async def test_an_alert_holds_a_command_and_is_recorded(cluster):
+    series = ['ALERTS{alertname="CheckoutDown"}']
+
+    async def query(_expression):
+        return tuple(series)
+
+    cluster.prometheus = SimpleNamespace(query=query)
+    cluster.add_pool()
+    cluster.add_node("old", "small")
+    await cluster.start(unmoor__alertQuery=QUERY)
+    await cluster.run_for(90)
+
+    [config] = (c for c in cluster.get_all(kinds.CONFIG_MAPS) if "annotations" in c["metadata"])
+    assert "CheckoutDown" in config["metadata"]["annotations"][names.ALERT_STATUS]
+    assert "CheckoutDown" in cluster.events("DeprovisioningHeld")
+    series.clear()
+    await cluster.run_for(240)
+    assert cluster.phases() == []
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"])

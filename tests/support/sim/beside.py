@@ -64,6 +64,8 @@ class BesideCluster:
         """Capacity types. A claim that allows no other one is deleted, as Karpenter does."""
         self.broken_pools = set()
         """The new nodes of these pools register, but never initialize."""
+        self.prometheus = self.status_checks = None
+        """The ports that unmoor gets at its next start."""
         self.process = None
         self.crashes = []
         self.verdicts = []
@@ -88,6 +90,7 @@ class BesideCluster:
             observers=(self._record,),
             reconcilers=select_reconcilers(identity),
         )
+        self.process.prometheus, self.process.status_checks = self.prometheus, self.status_checks
         await self.process.start()
         catalog.attach(self.process.controller.store, self.process.controller.ports.executor)
 
