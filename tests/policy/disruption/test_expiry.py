@@ -6,7 +6,13 @@ import pytest
 
 from tests.support.builders import IDENTITY, NOW, at, machine, moment, replace_fields
 from tests.support.docs.maintenance import JITTER_VALUES, WINDOWS
-from tests.support.policy.priced_cluster import consolidating_pool, node
+from tests.support.policy.priced_cluster import (
+    consolidating_pool,
+    disrupted_nodes,
+    make_context,
+    node,
+    pod,
+)
 from unmoor.analysis.check.adoption import HandoverFacts
 from unmoor.analysis.check.runner import run_checks
 from unmoor.app.dump.anonymize import Pseudonyms
@@ -19,6 +25,7 @@ from unmoor.model.moment import rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside.conditions import with_derived_conditions
 from unmoor.policy.disruption import expiry
+from unmoor.policy.methods import expiration
 
 DAY_S = 24 * 3600
 JITTER, _ = settings.read(JITTER_VALUES["settings"])
@@ -117,3 +124,42 @@ def test_pseudonyms_keep_the_jitter_and_the_order():
 
     assert list(map(expiry.get_slot, replaced)) == list(map(expiry.get_slot, uids))
     assert replaced == sorted(set(replaced) - set(uids))
+
+
+def test_jitter_has_no_effect_in_a_report_if_karpenter_expires_the_nodes():
+    config = replace_fields(JITTER, expiration_lead_time_s=None)
+    view = View.from_objects(identity=REPORT, settings=config)
+
+    assert not expiry.get_expiry(view, claim(), pool()).is_early
+
+
+@pytest.mark.parametrize(
+    ("identity", "config", "windows"),
+    [(IDENTITY, JITTER, None), (BESIDE, JITTER, None), (BESIDE, settings.DEFAULTS, WINDOWS)],
+)
+def test_early_nodes_share_a_cause_so_that_one_command_can_take_them(identity, config, windows):
+    view, own = View.from_objects(identity=identity, settings=config), pool(30, windows)
+    cohort = (with_meta(claim(f"uid-{n}"), creation_timestamp=at(60 * n)) for n in range(5))
+
+    causes = {expiry.describe_early(view, own, expiry.get_expiry(view, c, own)) for c in cohort}
+
+    assert len(causes) == 1
+
+
+@pytest.mark.parametrize(
+    ("left_s", "is_protected", "removed"),
+    [(3600, False, ["a"]), (3600, True, []), (0, True, ["a"])],
+)
+def test_jitter_starts_no_forced_drain(left_s, is_protected, removed):
+    """The drain would wait for the protected pod for days, and use the budget meanwhile."""
+    obj, own = (with_meta(o, creation_timestamp=at(left_s - 30 * DAY_S)) for o in node("a"))
+    own = replace_fields(own, spec__termination_grace_period="1h")
+    view = View.from_objects(settings=JITTER)
+    expired = check_expiration(view, own, pool(), moment()).condition
+    expired = replace_fields(expired, last_transition_time=NOW)
+    own = replace_fields(own, status__conditions=(*own.status.conditions, expired))
+    web = pod("web-1", "a", annotations={names.DO_NOT_DISRUPT: str(is_protected).lower()})
+
+    proposal = expiration.propose(make_context(pool(), obj, own, web, settings=JITTER))
+
+    assert disrupted_nodes(proposal) == removed

@@ -34,6 +34,7 @@ from unmoor.policy.disruption import (
     backoff,
     concurrency,
     do_not_disrupt,
+    expiry,
     node_health,
     pdb_deadlock,
     running_work,
@@ -163,7 +164,7 @@ def _evaluate_candidate(
         *islice(check_lost_replicas(cache, candidate, method), MAX_VERDICTS_PER_REASON),
     )
     overridden = [v for v in blocked if v.reason in forced_drain.OVERRIDDEN_REASONS]
-    if overridden and forced_drain.is_forced(cache.view, node, method):
+    if overridden and expiry.may_force_drain(cache.view, candidate, method, cache.moment):
         blocked = tuple(v for v in blocked if v not in overridden)
         verdict = replace(verdict, evidence={**verdict.evidence, OVERRIDES: overridden[0].cause})
     # A forced drain that waits for other pods anyway also waits for running work, so that the two
