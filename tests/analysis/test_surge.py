@@ -155,6 +155,17 @@ def test_plan_names_the_outage_that_a_surge_would_remove(tmp_path):
     assert "A surge would keep 1 of them running" in text.stdout
 
 
+def test_plan_does_not_take_a_released_pod_for_a_bare_one(tmp_path):
+    objects = cluster()
+    owners = [owner | {"controller": False} for owner in owned_by(objects[2])]
+    labels = {"app": "web", names.SURGING: "drain"}
+    objects[-1]["metadata"] |= {"labels": labels, "ownerReferences": owners}
+
+    [command] = plan(tmp_path, objects)["commands"]
+
+    assert (command["nodes"], command["risks"]) == (["b"], [])
+
+
 @pytest.mark.parametrize(("scope", "is_down"), [("annotated", True), ("all", False)])
 def test_replay_reports_no_downtime_with_surges(tmp_path, scope, is_down):
     scenario = ReplayScenario(hours=0.05, churn=0, settings={"unmoor.surge": scope})

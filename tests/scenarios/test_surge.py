@@ -6,6 +6,8 @@ import inspect
 import pytest
 
 from tests.support.scenarios.surge import SURGE, TIMEOUT_S, surge_cluster
+from unmoor.analysis.explain.disruption import explain_disruption
+from unmoor.analysis.explain.node import explain_node
 from unmoor.app.uninstall.runner import Uninstaller
 from unmoor.model import kinds, names
 from unmoor.runtime.middleware import ApiMiddleware
@@ -43,6 +45,10 @@ async def start_slow_surge(cluster):
     cluster.expire()
     await cluster.until(lambda: cluster.released() and len(cluster.pods()) == 2)
     await cluster.env.clock.sleep(3)
+
+
+def started(cluster):
+    return [command for command in cluster.all(kinds.DISRUPTIONS) if "status" in command]
 
 
 async def expect_moved(cluster, replicas=1):
@@ -132,6 +138,64 @@ async def test_best_effort_evicts_at_the_timeout(cluster):
     await cluster.until(lambda: not cluster.has_old_node())
 
     assert len(cluster.events("SurgeSkipped")) == len(cluster.pods()) == 1
+
+
+@scenario({names.SURGE: "best-effort"})
+async def test_best_effort_is_undone_if_the_pdb_refuses_the_eviction(cluster):
+    await start_slow_surge(cluster)
+
+    await cluster.expect_undone(timeout_s=2 * TIMEOUT_S)
+
+    (event,) = cluster.events("SurgeFailed")
+    assert "PDB" in event
+    assert not cluster.events("SurgeSkipped")
+
+
+@pytest.mark.slow
+@scenario(modes=["standalone"], has_pdb=False)
+async def test_a_stalled_command_still_keeps_the_node_of_a_failed_surge(cluster):
+    cluster.configure({"timing.drainStallTimeout": "10s"})
+    cluster.edit_template({"spec": {"containers": [{"name": "main", "image": "app"}]}})
+    cluster.server.patch(cluster.deployment, {"spec": {"replicas": 2}})
+    await cluster.until(lambda: len(cluster.ready()) == 2)
+    cluster.fewest_ready = 2
+    cluster.keep_new_pods_unready()
+    cluster.expire()
+    await cluster.until(lambda: any(c["status"].get("stalled") for c in started(cluster)))
+    stalled = started(cluster)[0]["status"]["stalled"]
+
+    cluster.make_pods_ready()
+    await cluster.env.clock.sleep(2 * TIMEOUT_S)
+
+    assert (cluster.fewest_ready, cluster.has_old_node()) == (2, True)
+    assert len(cluster.events("SurgeFailed")) == 1
+    assert "until its replacement is ready" in stalled["message"]
+
+
+@scenario(modes=["beside"], terminationGracePeriod="1h")
+async def test_a_forced_drain_waits_for_a_released_pod_that_becomes_protected(cluster):
+    await start_slow_surge(cluster)
+    old = kinds.PODS.ref(cluster.old, cluster.namespace)
+
+    cluster.server.patch(old, {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}})
+    cluster.make_pods_ready()
+    await cluster.env.clock.sleep(20)
+
+    assert cluster.old in cluster.ready()
+    cluster.server.patch(old, {"metadata": {"annotations": {names.DO_NOT_DISRUPT: None}}})
+    await expect_moved(cluster)
+
+
+@scenario()
+async def test_explain_names_the_released_pod(cluster):
+    await start_slow_surge(cluster)
+    view, now = cluster.process().controller.store, cluster.env.clock.now()
+    node = view.node(cluster.node)
+    command = view.disruption(node.disruption)
+
+    reports = explain_node(view, now, node), explain_disruption(view, now, command)
+
+    assert all("keeps running until its replacement is ready" in str(r) for r in reports)
 
 
 @scenario()

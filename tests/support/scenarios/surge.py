@@ -110,12 +110,14 @@ class SurgeCluster:
 
 
 @asynccontextmanager
-async def surge_cluster(mode, directory, annotations=SURGE, *, has_pdb=True, interceptor=None):
+async def surge_cluster(
+    mode, directory, annotations=SURGE, *, has_pdb=True, interceptor=None, **claim_spec
+):
     """Yield a cluster whose ``expire`` makes the pod's node due for replacement."""
     if mode == "beside":
         async with beside_cluster(directory) as beside:
             beside.add_pool(disruption={"budgets": [{"nodes": "1"}], "consolidateAfter": "Never"})
-            beside.add_node("old", "small")
+            beside.add_node("old", "small", **claim_spec)
             beside.deploy()
             await beside.start(**SETTINGS)
             cluster = SurgeCluster(beside.env, "default", ("karpenter-global-settings", NAMESPACE))

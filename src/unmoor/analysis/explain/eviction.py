@@ -59,8 +59,7 @@ def build_drain_section(ctx: DisruptionContext, node: Node) -> GateSection:
 def _last_replica_gates(view: View, node: Node, waiting: Iterable[Pod]) -> Iterator[GateCheck]:
     command = last_replica.get_draining_command(view, node)
     for pod in surge.list_released(view, node.name):
-        message = f"pod {'/'.join(pod.key)} keeps running until its replacement is ready"
-        yield GateCheck("surge", GateResult.REFUSE, message, str(Reason.SURGING))
+        yield GateCheck("surge", GateResult.REFUSE, surge.describe_wait(pod), str(Reason.SURGING))
     wait_s = view.settings.last_replica_wait_s
     if command is None or wait_s is None:
         return

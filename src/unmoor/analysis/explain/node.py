@@ -202,7 +202,7 @@ def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
 
 def _explain_ineligible(ctx: DisruptionContext, node: Node, report: Explanation) -> Explanation:
     reasons = {gate.reason for gate in report.because}
-    if node.is_deleting:
+    if node.is_deleting or node.has_drain_signal:
         drain = eviction.build_drain_section(ctx, node)
         because = (*report.because, *drain.failures)
         report = replace(report, because=because, sections=(*report.sections, drain))

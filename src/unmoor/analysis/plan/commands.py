@@ -309,6 +309,8 @@ def _find_outage(
 ) -> Iterator[tuple[RiskKind, str]]:
     """Yield the worst consequence of the pod's eviction for its workload, if there is one."""
     owner = pod.metadata.controller
+    if pod.is_released:
+        return  # Its ReplicaSet has already created its replacement.
     if owner is None:
         message = "it has no controller, so it is not recreated after eviction"
         yield (RiskKind.BARE_POD, "; ".join((message, *_describe_deadlocks(view, command, pod))))

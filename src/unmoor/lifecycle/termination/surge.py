@@ -30,6 +30,7 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.do_not_disrupt import get_pod_protection
 from unmoor.policy.termination import drain, last_replica, reclaim, surge, surge_eligibility
 from unmoor.policy.termination.drain import DrainPlan
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -44,11 +45,13 @@ def start_before_evicting(
 ) -> tuple[DrainPlan, Step[Any]]:
     """Return the plan without the pods that surge, and the step that releases and reports them.
 
-    A released pod has had its turn, so it is evicted as soon as it is replaced.
+    A released pod has had its turn, so it is evicted as soon as it is replaced. If it has become
+    protected, the plan decides.
     """
     if not surge_eligibility.is_possible(view):
         return plan, Step()
     released = [] if plan.to_force_delete else surge.list_released(view, voluntary.node.name)
+    released = [p for p in released if not get_pod_protection(p, moment) or p in plan.to_evict]
     due, effects, verdicts = list[Pod](), list[AnyEffect](), list[Verdict]()
     releasing = Counter[str]()
     for pod in (*released, *(pod for pod in plan.to_evict if not pod.is_released)):
@@ -90,7 +93,7 @@ def _decide_eviction(
     if voluntary.left_s is not None and voluntary.left_s <= pod.grace_s + reclaim.MARGIN_S:
         return True, _skip(node, pod, method, "the drain's deadline is near")
     if cause := surge.find_failure(view, pod, moment):
-        if surge.is_best_effort(view, node, pod):
+        if surge.is_best_effort(view, node, pod, moment):
             return True, _skip(node, pod, method, cause)
         # The orchestrator publishes the failure once, when it keeps the node.
         failure = surge.build_failure_verdict(node, pod, method, cause)
@@ -100,8 +103,7 @@ def _decide_eviction(
         done = _build_verdict(node, pod, method, f"pod {name} {state}; evicting it", "Surged")
         return True, msgspec.structs.replace(done, is_blocking=False)
     if pod.is_released:
-        message = f"pod {name} keeps running until its replacement is ready on another node"
-        return False, _build_verdict(node, pod, method, message, "Surging")
+        return False, _build_verdict(node, pod, method, surge.describe_wait(pod), "Surging")
     pdbs = drain.get_pdbs(view, pod)
     may_pass = len(pdbs) == 1 and surge_eligibility.passes_pdb(view, pod, pdbs[0])
     if drain.is_blocked_by_pdbs(pod, pdbs) and not may_pass:

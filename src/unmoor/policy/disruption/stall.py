@@ -14,7 +14,7 @@ from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy import pods
-from unmoor.policy.termination import drain, forced_drain
+from unmoor.policy.termination import drain, forced_drain, surge
 
 _Blocker = tuple[StallReason, str, str]
 """The reason, the name of the blocking object and a message."""
@@ -68,6 +68,8 @@ def _explain_pod(view: View, pod: Pod) -> _Blocker:
     if pod.is_deleting:
         message = f"pod {name} is still terminating; its grace period is {pod.grace_s}s"
         return StallReason.TERMINATING_POD, name, message
+    if pod.is_released and not surge.is_replaced(view, pod):
+        return StallReason.POD, name, surge.describe_wait(pod)
     pdbs = drain.get_pdbs(view, pod)
     if drain.is_blocked_by_pdbs(pod, pdbs):
         return StallReason.PDB, "/".join(pdbs[0].key), drain.describe_pdb_block(pod, pdbs)

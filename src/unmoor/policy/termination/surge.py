@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime
 
 from unmoor.model import kinds, names
-from unmoor.model.core.meta import find_condition
+from unmoor.model.core.meta import find_condition, with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment, ReplicaSet
@@ -22,7 +22,7 @@ from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.modes import get_mode
-from unmoor.policy.termination import forced_drain, last_replica, surge_eligibility
+from unmoor.policy.termination import drain, forced_drain, last_replica, surge_eligibility
 from unmoor.policy.termination.surge_eligibility import BEST_EFFORT, PERMISSION_REMEDY
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -145,16 +145,32 @@ def _describe_timeout(view: View, pod: Pod) -> str:
         return f"its Deployment did not become available within {limit}"
     if not late.node_name:
         return f"pod {late.name} was not scheduled within {limit}; see its events"
+    is_held = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
     return (
         f"pod {late.name} did not become ready within {limit}; if only one pod can be ready at a "
-        f'time, set the annotation {names.SURGE} to "false" or "{BEST_EFFORT}"'
+        f"time, {'relax its PDB and ' if is_held else ''}set the annotation {names.SURGE} to "
+        f'"false" or "{BEST_EFFORT}"'
     )
 
 
-def is_best_effort(view: View, node: Node, pod: Pod) -> bool:
+def is_best_effort(view: View, node: Node, pod: Pod, moment: Moment) -> bool:
     """Return whether the pod is evicted even if its surge fails."""
-    annotation = surge_eligibility.get_annotation(view, pod)
-    return (annotation is not None and annotation[0] == BEST_EFFORT) or _must_go(view, node)
+    if _must_go(view, node):
+        return True
+    value, _ = surge_eligibility.get_annotation(view, pod) or ("", "")
+    return value == BEST_EFFORT and not _is_held_by_pdb(view, pod, moment)
+
+
+def _is_held_by_pdb(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a PDB refuses the eviction, and there is no use in waiting for it."""
+    pdbs = drain.get_pdbs(view, pod)
+    # A PDB can show an accepted eviction before the pod does.
+    if last_replica.was_evicted(view, pod) or any(
+        pod.name in p.status.disrupted_pods for p in pdbs
+    ):
+        return False
+    is_late = pod.is_released and has_timed_out(view, pod, moment)
+    return drain.is_blocked_by_pdbs(pod, pdbs) and (is_late or pdbs[0].needs_all_pods)
 
 
 def _must_go(view: View, node: Node) -> bool:
@@ -184,8 +200,10 @@ def delays_deletion(view: View, command: Disruption, node: Node) -> bool:
     if list_released(view, node.name):
         return True
     # A drain deadline counts from the deletion, so a stalled drain must not put that off.
-    pods = () if command.stall else view.pods_on(node.name)
-    decisions = filter(None, (surge_eligibility.decide(view, pod) for pod in pods))
+    deleted = with_meta(node, deletion_timestamp=command.created_at) if command.stall else None
+    if deleted is not None and drain.find_deadline(view, deleted).at is not None:
+        return False
+    decisions = filter(None, (surge_eligibility.decide(view, p) for p in view.pods_on(node.name)))
     return any(decision.keeps_node or not decision.obstacle for decision in decisions)
 
 
@@ -197,7 +215,7 @@ def check_node(view: View, command: Disruption, node: Node, moment: Moment) -> V
         return None
     for pod in view.pods_on(node.name):
         cause = "" if pod.is_deleting else find_failure(view, pod, moment)
-        if cause and not is_best_effort(view, node, pod):
+        if cause and not is_best_effort(view, node, pod, moment):
             return build_failure_verdict(node, pod, Method.TERMINATION, cause)
     return None
 
@@ -208,6 +226,10 @@ def _is_starting(view: View, command: Disruption, moment: Moment) -> bool:
     return view.identity.awaits_surge_kinds and moment.is_recent(
         command.status.phase_since, timeout_s
     )
+
+
+def describe_wait(pod: Pod) -> str:
+    return f"pod {'/'.join(pod.key)} keeps running until its replacement is ready on another node"
 
 
 def build_failure_verdict(node: Node, pod: Pod, method: Method, cause: str) -> Verdict:
