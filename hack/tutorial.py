@@ -115,7 +115,8 @@ class Shell:
         self._bash = subprocess.Popen(
             ["bash", "--noprofile", "--norc", "-e"],
             cwd=ROOT,
-            env=environment,
+            # The pages show reports as they are written to a pipe, without a terminal's width.
+            env={name: value for name, value in environment.items() if name != "COLUMNS"},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -55,8 +55,9 @@ async def daemon_and_static_pods(cluster: ScenarioCluster) -> None:
     evicted: list[str] = []
 
     async def is_node_gone() -> bool:
-        alive = await cluster.find(kinds.NODES.ref(node_name)) is not None
+        # The pods are read first: those of a node that goes between the two reads may go too.
         running = {pod.uid for pod in await cluster.pods(pool) if not pod.is_deleting}
+        alive = await cluster.find(kinds.NODES.ref(node_name)) is not None
         if alive and not {agent.uid, static.uid} <= running:
             evicted.append("a pod was removed before its node")
         return not alive
