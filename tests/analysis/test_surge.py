@@ -259,3 +259,4 @@ def test_plan_forces_the_drain_of_a_node_whose_surge_has_no_room():
     document = v1_dumps.plan(without_room("Drifted", terminationGracePeriod="10m"))
 
     assert document["commands"][0]["nodes"] == ["b"]
+    assert "the surge has no room" in json.dumps(document["commands"][0]["risks"])

@@ -304,20 +304,62 @@ async def test_a_malformed_annotation_keeps_the_node_until_it_is_corrected(clust
     await expect_moved(cluster)
 
 
+def add_local_service(cluster):
+    spec = {"selector": {"app": "web"}, "ports": [{"port": 80}], "externalTrafficPolicy": "Local"}
+    service = {"metadata": {"name": "web"}, "spec": spec | {"type": "LoadBalancer"}}
+    cluster.server.create(kinds.SERVICES.ref("web", cluster.namespace), service)
+
+
+@scenario()
+async def test_a_node_stays_in_load_balancers_until_they_can_reach_the_new_pod(cluster):
+    add_local_service(cluster)
+    await start_slow_surge(cluster)
+
+    def is_target():
+        node = cluster.server.get(kinds.NODES.ref(cluster.node))
+        taints = {taint["key"] for taint in node["spec"].get("taints", ())}
+        signals = {names.EXCLUDE_FROM_LOAD_BALANCERS, "ToBeDeletedByClusterAutoscaler"}
+        return not signals & {*node["metadata"]["labels"], *taints}
+
+    await cluster.env.clock.sleep(15)
+    assert is_target()
+    cluster.make_pods_ready()
+    await expect_moved(cluster)
+    assert cluster.fewest_ready == len(cluster.events("Surging")) == 1
+
+
+@scenario()
+async def test_a_surge_that_fails_before_the_drain_is_announced_is_undone(cluster):
+    add_local_service(cluster)
+    await start_slow_surge(cluster)
+
+    await cluster.expect_undone()
+
+
 class Forbidding(Interceptor):
-    def __init__(self, verb, kind):
-        self._call = verb, kind
+    def __init__(self, verb, kind, code=403, reason="Forbidden"):
+        self._call, self._error = (verb, kind), (code, reason)
 
     def wrap_api(self, api):
-        forbidden = self._call
+        forbidden, error = self._call, self._error
 
         class Restricted(ApiMiddleware):
             async def _intercept(self, call, send):
                 if (call.verb, call.ref.kind) == forbidden:
-                    raise ApiError(403, "Forbidden", f"cannot {call.verb} {call.ref.kind}")
+                    raise ApiError(*error, f"cannot {call.verb} {call.ref.kind}")
                 return await send()
 
         return Restricted(api)
+
+
+@scenario(modes=["standalone"], interceptor=Forbidding("patch", "Pod", 500, "InternalError"))
+async def test_a_webhook_that_keeps_failing_ends_the_surge_at_its_timeout(cluster):
+    cluster.expire()
+
+    await cluster.expect_undone()
+
+    (event,) = cluster.events("SurgeFailed")
+    assert "check the admission webhooks" in event
 
 
 @scenario(modes=["standalone"], interceptor=Forbidding("patch", "Pod"))

@@ -301,6 +301,16 @@ class SendsInterruptions(Protocol):
         ...
 
 
+def build_eviction_body(ref: Ref) -> JSON:
+    """Return the Eviction of exactly this pod, not of a later one with the same name."""
+    return {
+        "apiVersion": "policy/v1",
+        "kind": "Eviction",
+        "metadata": {"name": ref.name, "namespace": ref.namespace},
+        "deleteOptions": {"preconditions": {"uid": ref.uid}},
+    }
+
+
 def get_interruptions(cloud: object, clock: Clock) -> Interruptions | None:
     return cloud.interruptions(clock) if isinstance(cloud, SendsInterruptions) else None
 

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
+from unmoor.app.drain import surges
 from unmoor.app.drain.dry_run import dry_run_drain
 from unmoor.app.drain.progress import format_event, format_result
 from unmoor.app.drain.runner import DrainEvent, DrainPorts, DrainResult, NodeDrainer
@@ -143,6 +144,23 @@ def test_surge_without_room_is_undone_however_the_drain_ends(ending: str) -> Non
         assert "returned pod default/" in harness.printed_lines()[-1]
         if ending == "surge timeout":
             assert "was not scheduled within 1m" in task.result().blockers[0]
+
+    run_scenario(scenario)
+
+
+def test_undoing_a_surge_evicts_a_pod_whose_replica_set_is_gone() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(2, available=1)
+        name, *_ = await harness.ready_pods()
+        labels = {names.POD_TEMPLATE_HASH: None, names.SURGING: "drain"}
+        metadata = {"labels": labels, "annotations": {names.SURGE_HASH: "gone"}}
+        await harness.api.patch(PODS.ref(name, "default"), {"metadata": metadata})
+
+        notes = await surges.restore_pods(harness.api, "a")
+
+        assert notes == [
+            f"evicted pod default/{name}, whose ReplicaSet was deleted during its surge"
+        ]
 
     run_scenario(scenario)
 

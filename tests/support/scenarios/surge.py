@@ -133,7 +133,7 @@ async def surge_cluster(
         yield cluster
         harness.process.raise_if_crashed()
         await harness.process.kill()
-    assert [str(violation) for violation in harness.checker.violations] == []
+    assert not harness.checker.violations, [*map(str, harness.checker.violations)]
 
 
 async def prepare_standalone(harness, annotations=SURGE, *, has_pdb=True):

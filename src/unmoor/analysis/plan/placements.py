@@ -76,6 +76,8 @@ class PlacementPredictor:
             self.deadlock = rolling.outage
             if are_all_forced(ctx.view, node_names, command.method) and rolling.deadlock:
                 self.deadlocked_pdb = rolling.deadlock.evidence.get("budget", "")
+                if not self.deadlocked_pdb:  # A surge without room ends in a plain eviction.
+                    self.deadlock = rolling.deadlock
         if not self._is_enabled or len(self._projection.all(kinds.NODES)) > MAX_ORDER_SEARCH_NODES:
             return command
         projection = Projection(self._projection, self._projection.moment)

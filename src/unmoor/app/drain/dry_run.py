@@ -23,12 +23,12 @@ from unmoor.app.errors import Failure
 from unmoor.engine.pods.replacement import OWNER_KINDS, describe_pinned_node
 from unmoor.model.config.parsers import ALL
 from unmoor.model.config.settings import Settings
-from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.core.meta import Ref
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
-from unmoor.model.kinds import NODES, PDBS, PODS, Resource
+from unmoor.model.kinds import NODES, PDBS, PODS, Resource, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
@@ -36,7 +36,7 @@ from unmoor.policy.disruption import pdb_deadlock
 from unmoor.policy.disruption.job_failure import describe_job_failure
 from unmoor.policy.rescheduling.prediction import may_deadlock
 from unmoor.policy.termination import drain, drain_warnings, surge_eligibility
-from unmoor.runtime.ports import Api, ApiError, Query, Undecodable
+from unmoor.runtime.ports import Api, ApiError, Query, Undecodable, build_eviction_body
 
 T = TypeVar("T")
 
@@ -216,13 +216,9 @@ def _describe_warnings(pod: Pod) -> list[str]:
 
 
 async def _try_eviction(api: Api, pod: Pod) -> ApiError | None:
-    body: JSON = {
-        "apiVersion": "policy/v1",
-        "kind": "Eviction",
-        "metadata": {"name": pod.name, "namespace": pod.namespace},
-        "deleteOptions": {"dryRun": ["All"], "preconditions": {"uid": pod.uid}},
-    }
-    ref = PODS.ref(pod.name, pod.namespace)
+    ref = object_ref(pod)
+    body = build_eviction_body(ref)
+    body["deleteOptions"]["dryRun"] = ["All"]
     try:
         await api.create(ref, body, subresource="eviction", dry_run=True)
     except ApiError as error:

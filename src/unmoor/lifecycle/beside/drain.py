@@ -12,7 +12,7 @@ from __future__ import annotations
 from unmoor.lifecycle.beside import deadline
 from unmoor.lifecycle.beside.objections import check_node
 from unmoor.lifecycle.disruption import events, replacements
-from unmoor.lifecycle.effects import Delete, MetricSample, Publish, announce_drain
+from unmoor.lifecycle.effects import Delete, MetricSample, Publish
 from unmoor.lifecycle.step import Step, join
 from unmoor.lifecycle.termination import drain, surge
 from unmoor.lifecycle.termination.eviction import Memory
@@ -49,9 +49,9 @@ def _drain(view: View, node: Node, memory: Memory | None, moment: Moment) -> Ste
     if claim is None or not is_listed or get_draining_command(view, node) is None:
         return Step()
     poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
-    if announcement := announce_drain(node, cause=f"{command.name}: announcing the drain"):
+    if (effects := surge.announce(view, command, node, moment)) is not None:
         must_stop = _must_stop(view, command, node, moment)
-        return Step(effects=() if must_stop else (announcement,), memory=memory, wake_at=poll_at)
+        return Step(effects=() if must_stop else effects, memory=memory, wake_at=poll_at)
     options = deadline.add_to_options(view, node, OPTIONS)
     progress = drain.reconcile(view, node, options, memory, moment)
     progress = drain.confirm(view, node, OPTIONS.method, progress, moment)

@@ -17,7 +17,6 @@ from unmoor.lifecycle.effects import (
     AnyEffect,
     MetricSample,
     Patch,
-    announce_drain,
     cordon,
     delete_node,
     taint_disrupted,
@@ -25,6 +24,7 @@ from unmoor.lifecycle.effects import (
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
 from unmoor.lifecycle.step import Step, join
+from unmoor.lifecycle.termination.surge import announce
 from unmoor.model.core.meta import Object
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase, ReplacementSpec
@@ -90,7 +90,9 @@ class NodeDriver(Protocol):
     def blocks_provisioning(self, claim: NodeClaim) -> bool:
         """Return whether no node is launched for pending pods while the claim exists."""
 
-    def delete(self, view: View, command: Disruption, node: Node) -> tuple[AnyEffect, ...]:
+    def delete(
+        self, view: View, command: Disruption, node: Node, moment: Moment
+    ) -> tuple[AnyEffect, ...]:
         """Return the effects that start the node's removal in the phase Deleting."""
 
     def get_deleted_object(self, view: View, node: Node) -> Object | None:
@@ -165,10 +167,11 @@ class StandaloneDriver(NodeDriver):
     def blocks_provisioning(self, claim: NodeClaim) -> bool:
         return False
 
-    def delete(self, view: View, command: Disruption, node: Node) -> tuple[AnyEffect, ...]:
+    def delete(
+        self, view: View, command: Disruption, node: Node, moment: Moment
+    ) -> tuple[AnyEffect, ...]:
         if surge.delays_deletion(view, command, node):
-            announcement = announce_drain(node, cause=f"{command.name}: announcing the drain")
-            return (announcement,) if announcement else ()
+            return announce(view, command, node, moment) or ()
         labels = {"reason": command.action, "provisioner": node.node_pool_name}
         count = (MetricSample("machines_terminated", labels),)
         cause = f"{command.name}: {command.spec.reason}"
@@ -235,7 +238,9 @@ class BesideDriver(NodeDriver):
     def blocks_provisioning(self, claim: NodeClaim) -> bool:
         return not claim.provider_id
 
-    def delete(self, view: View, command: Disruption, node: Node) -> tuple[AnyEffect, ...]:
+    def delete(
+        self, view: View, command: Disruption, node: Node, moment: Moment
+    ) -> tuple[AnyEffect, ...]:
         return ()
 
     def get_deleted_object(self, view: View, node: Node) -> Object | None:

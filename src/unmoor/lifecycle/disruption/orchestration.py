@@ -368,7 +368,7 @@ def _delete_nodes(
 ) -> Step[Memory]:
     driver, pending = get_driver(view), situation.pending[:MAX_NODE_WRITES_PER_STEP]
     remaining = situation.remaining
-    effects = [effect for node in pending for effect in driver.delete(view, command, node)]
+    effects = [effect for node in pending for effect in driver.delete(view, command, node, moment)]
     verdict = events.progress_verdict(
         command,
         f"waiting for nodes to terminate ({len(remaining)} left): {remaining[0].name}",

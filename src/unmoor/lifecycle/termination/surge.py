@@ -17,8 +17,10 @@ from unmoor.lifecycle.effects import (
     Evict,
     MetricSample,
     Patch,
+    announce_drain,
     owner_reference,
     patch_if_unchanged,
+    publish_all,
 )
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.lifecycle.termination.replica_wait import VoluntaryDrain
@@ -26,18 +28,56 @@ from unmoor.model import kinds, names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment
+from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.do_not_disrupt import get_pod_protection
-from unmoor.policy.termination import drain, last_replica, reclaim, surge, surge_eligibility
+from unmoor.policy.termination import (
+    drain,
+    forced_drain,
+    last_replica,
+    reclaim,
+    surge,
+    surge_eligibility,
+)
 from unmoor.policy.termination.drain import DrainPlan
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MANUAL_MARGIN_S = 60.0
 """The controller restores a pod that ``unmoor drain`` released this long after the timeout."""
 RETRY_S = 5.0
+
+
+def announce(
+    view: View, command: Disruption, node: Node, moment: Moment
+) -> tuple[AnyEffect, ...] | None:
+    """Return the effects that lead to the announcement of a drain, or None once it is announced.
+
+    The announcement takes the node out of load balancers. A surging pod that they can reach only
+    through this node is therefore replaced before it.
+    """
+    if (
+        announcement := announce_drain(node, cause=f"{command.name}: announcing the drain")
+    ) is None:
+        return None
+    left_s = forced_drain.get_deadline(view, node).get_remaining_s(moment.wall)
+    voluntary = VoluntaryDrain(node, Method.TERMINATION, command.moved, left_s)
+    awaited = tuple(p for p in view.pods_on(node.name) if _is_awaited(view, voluntary, p, moment))
+    if not awaited:
+        return (announcement,)
+    _, step = start_before_evicting(view, voluntary, DrainPlan(to_evict=awaited), moment)
+    released = {effect.ref.uid for effect in step.effects if isinstance(effect, Patch)}
+    verdicts = (_report_wait(voluntary, pod) for pod in awaited if pod.uid in released)
+    return (*step.effects, *publish_all(verdicts))
+
+
+def _is_awaited(view: View, voluntary: VoluntaryDrain, pod: Pod, moment: Moment) -> bool:
+    if pod.is_deleting or not surge.is_last_target(view, pod) or get_pod_protection(pod, moment):
+        return False
+    is_due, _ = _decide_eviction(view, voluntary, pod, moment)
+    return not is_due
 
 
 def start_before_evicting(
@@ -103,13 +143,18 @@ def _decide_eviction(
         done = _build_verdict(node, pod, method, f"pod {name} {state}; evicting it", "Surged")
         return True, msgspec.structs.replace(done, is_blocking=False)
     if pod.is_released:
-        return False, _build_verdict(node, pod, method, surge.describe_wait(pod), "Surging")
+        return False, _report_wait(voluntary, pod)
     pdbs = drain.get_pdbs(view, pod)
     may_pass = len(pdbs) == 1 and surge_eligibility.passes_pdb(view, pod, pdbs[0])
     if drain.is_blocked_by_pdbs(pod, pdbs) and not may_pass:
         blocked = _build_verdict(node, pod, method, drain.describe_pdb_block(pod, pdbs), "")
         return False, msgspec.structs.replace(blocked, reason=Reason.PDB_BLOCKED)
     return False, None
+
+
+def _report_wait(voluntary: VoluntaryDrain, pod: Pod) -> Verdict:
+    message = surge.describe_wait(pod)
+    return _build_verdict(voluntary.node, pod, voluntary.method, message, "Surging")
 
 
 def _build_verdict(node: Node, pod: Pod, method: Method, message: str, event: str) -> Verdict:

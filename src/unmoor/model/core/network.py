@@ -12,6 +12,7 @@ class ServiceSpec(Struct):
     """API reference: v1.ServiceSpec."""
 
     selector: dict[str, str] = {}
+    external_traffic_policy: str = ""
 
 
 class Service(Object):

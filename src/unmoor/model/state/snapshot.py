@@ -134,6 +134,11 @@ def _index_pdb_label(pdb: PodDisruptionBudget) -> list[tuple[str, str, str]]:
     return [(pdb.namespace, *label)]
 
 
+def _index_local_traffic(service: Service) -> tuple[str, ...]:
+    is_local = service.spec.external_traffic_policy == "Local" and service.spec.selector
+    return (service.namespace,) if is_local else ()
+
+
 def _index_template_hash(obj: Service | NetworkPolicy) -> tuple[str, ...]:
     keys = [key for selector in obj.selectors for key in selector.match_labels]
     keys += [term.key for selector in obj.selectors for term in selector.match_expressions]
@@ -166,6 +171,7 @@ INDEXES: tuple[Index, ...] = (
     Index("pdbs_by_label", "PodDisruptionBudget", _index_pdb_label),
     Index("disruptions_by_cooldown_uid", "Disruption", lambda disruption: disruption.cooldown_uids),
     Index("services_by_template_hash", "Service", _index_template_hash),
+    Index("local_services_by_namespace", "Service", _index_local_traffic),
     Index("policies_by_template_hash", "NetworkPolicy", _index_template_hash),
     Index("claims_by_volume", "PersistentVolumeClaim", lambda c: _non_empty(c.spec.volume_name)),
     Index("attachments_by_node", "VolumeAttachment", lambda a: _non_empty(a.spec.node_name)),
@@ -364,6 +370,10 @@ class View:
         """The Services and NetworkPolicies that have a selector on ``pod-template-hash``."""
         services = self._lookup("services_by_template_hash", "Service", "")
         return services + self._lookup("policies_by_template_hash", "NetworkPolicy", "")
+
+    def local_services_in(self, namespace: str) -> tuple[Service, ...]:
+        """The Services whose load balancers reach a pod only through its own node."""
+        return self._lookup("local_services_by_namespace", "Service", namespace)
 
     def attachments_on(self, node_name: str) -> tuple[VolumeAttachment, ...]:
         return self._lookup("attachments_by_node", "VolumeAttachment", node_name)

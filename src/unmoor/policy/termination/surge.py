@@ -26,6 +26,8 @@ from unmoor.policy.termination import drain, forced_drain, last_replica, surge_e
 from unmoor.policy.termination.surge_eligibility import BEST_EFFORT, PERMISSION_REMEDY
 from unmoor.policy.verdict import Method, Reason, Verdict
 
+SERVER_ERROR = 500
+"""The lowest HTTP status of a server error, which is what a failing webhook causes."""
 REJECTION_TTL_S = 30.0
 """A rejected patch fails the pod's surge for this long. Then the next one is sent."""
 
@@ -74,6 +76,18 @@ def _is_serving(view: View, replica: Pod) -> bool:
         return False
     # A replica on the node of a command surges in its turn.
     return not is_leaving(view, node) or last_replica.get_draining_command(view, node) is not None
+
+
+def is_last_target(view: View, pod: Pod) -> bool:
+    """Return whether load balancers reach the pod's Deployment only through nodes that go."""
+    services = view.local_services_in(pod.namespace)
+    if not any(s.spec.selector.items() <= pod.metadata.labels.items() for s in services):
+        return False
+    if pod.is_released or (deployment := surge_eligibility.get_deployment(view, pod)) is None:
+        return pod.is_released
+    replicas = _list_replicas(view, view.replica_sets_owned_by(deployment.uid))
+    nodes = (view.node(replica.node_name) for replica in replicas if _is_serving(view, replica))
+    return all(node.disruption for node in nodes if node)
 
 
 def get_desired(view: View, pod: Pod) -> int:
@@ -130,9 +144,16 @@ def describe_rejected_patch(view: View, pod: Pod, moment: Moment) -> str:
     write = view.observation(QueryKind.WRITE, pod.uid)
     if write is None or write.problem is None or moment.mono >= write.at.after(REJECTION_TTL_S):
         return ""
-    if write.problem.kind not in {ProblemKind.FORBIDDEN, ProblemKind.INVALID}:
-        return ""
-    return f"unmoor may not patch it ({truncate_text(write.problem.message)}); {PERMISSION_REMEDY}"
+    message = truncate_text(write.problem.message)
+    if write.problem.kind in {ProblemKind.FORBIDDEN, ProblemKind.INVALID}:
+        return f"unmoor may not patch it ({message}); {PERMISSION_REMEDY}"
+    # Any other error may pass, so the patch is retried for as long as a surge may take.
+    node, timeout_s = view.node(pod.node_name), view.settings.timing.surge_timeout_s
+    command = last_replica.get_draining_command(view, node) if node else None
+    is_late = command is not None and not moment.is_recent(command.status.phase_since, timeout_s)
+    if is_late and write.problem.code >= SERVER_ERROR:
+        return f"it cannot be patched ({message}); check the admission webhooks for pods"
+    return ""
 
 
 def _describe_timeout(view: View, pod: Pod) -> str:

@@ -62,6 +62,7 @@ from unmoor.runtime.ports import (
     Recorder,
     StatusChecks,
     Unreachable,
+    build_eviction_body,
 )
 from unmoor.runtime.reconcile.interruption_inbox import InterruptionInbox
 from unmoor.runtime.trace import EffectOutcome
@@ -308,15 +309,9 @@ class Interpreter:
 
     async def _evict(self, effect: Evict) -> Problem | None:
         ref = effect.ref
-        body: JSON = {
-            "apiVersion": "policy/v1",
-            "kind": "Eviction",
-            "metadata": {"name": ref.name, "namespace": ref.namespace},
-            "deleteOptions": {"preconditions": {"uid": ref.uid}},
-        }
 
         async def evict() -> None:
-            await self._api.create(ref, body, subresource="eviction")
+            await self._api.create(ref, build_eviction_body(ref), subresource="eviction")
 
         problem = await self._write(ref, evict)
         self._record_result(QueryKind.EVICTION, ref.uid, True if problem is None else None, problem)

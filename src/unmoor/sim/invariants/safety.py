@@ -28,7 +28,7 @@ from unmoor.sim.invariants import (
     surge,
 )
 from unmoor.sim.invariants.audit import CLOUD_SUFFIX, AuditedWrite, AuditLog
-from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.command_history import CommandHistory, command_phase, evicting_command
 from unmoor.sim.invariants.ground_truth import (
     USER,
     GroundTruth,
@@ -46,6 +46,12 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
     user_owned_fields,
 )
+
+
+def _is_early_surge(truth: GroundTruth, entry: WriteRecord) -> bool:
+    """A command that has passed validation may release a pod before it announces the drain."""
+    command = evicting_command(truth, entry.obj) if surge.is_surge_patch(entry) else None
+    return command is not None and command_phase(command) == "Deleting"
 
 
 def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord) -> Iterator[str]:
@@ -67,7 +73,7 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
         case "Pod":
             node = obj["spec"].get("nodeName", "")
             is_drained = node in truth.deleted_nodes or node in truth.announced_nodes
-            is_managed = is_drained or surge.is_released(obj)
+            is_managed = is_drained or surge.is_released(obj) or _is_early_surge(truth, entry)
         case "PodDisruptionBudget":
             is_managed = write.call.subresource == "eviction"
         case "Lease":
