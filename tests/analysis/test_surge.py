@@ -260,3 +260,9 @@ def test_plan_forces_the_drain_of_a_node_whose_surge_has_no_room():
 
     assert document["commands"][0]["nodes"] == ["b"]
     assert "the surge has no room" in json.dumps(document["commands"][0]["risks"])
+
+
+def test_explain_says_why_a_node_passes_a_pdb_that_allows_nothing():
+    report = v1_dumps.read_report([*cluster(), strict_pdb()], "explain", "node/b")
+
+    assert "default/web allows the eviction once the pod's replacement is ready" in report

@@ -100,7 +100,7 @@ def test_blocked_node_reports_controller_reason(reason: str) -> None:
     explanation = explain_node_a(*PERMANENT_BLOCKERS[reason])
 
     assert not controller_acts(*PERMANENT_BLOCKERS[reason])
-    assert explanation.answer.startswith("Node a stays")
+    assert explanation.answer.startswith(("Node a stays: ", "Node a stays, "))
     assert [gate.until for gate in explanation.because if gate.reason == reason] == [None]
 
 

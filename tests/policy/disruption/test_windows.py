@@ -9,6 +9,7 @@ from tests.support.builders import NOW, disruption, replace_fields
 from tests.support.docs.maintenance import WINDOWS
 from tests.support.policy.priced_cluster import consolidating_pool, make_context, node, pod
 from tests.support.policy.rolling_replacement import due_node
+from unmoor.analysis.explain.node import explain_node
 from unmoor.analysis.explain.node_pool import explain_node_pool
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
@@ -162,3 +163,32 @@ def test_explain_shows_a_calendar_of_14_days():
     }
     assert {rfc3339(gate.until) for gate in explanation.because} == {"2024-05-04T20:00:00Z"}
     assert calendar.title in format_explanation(explanation, NOW)
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        (NIGHT, [f"window {reason}" for reason in windows.REASONS]),
+        (NIGHT | {"timeZone": "Europe/Berln"}, ["maintenance window"]),
+    ],
+)
+def test_explain_blames_the_window_and_not_the_budget(value, expected):
+    ctx = make_context(pool(value), node("a"))
+
+    of_node = explain_node(ctx.view, ctx.moment, ctx.view.node("a"))
+    of_pool = explain_node_pool(ctx.view, ctx.moment, ctx.view.node_pool("default"))
+
+    assert of_node.answer == "Node a stays: consolidation is blocked (maintenance window)."
+    assert [gate.name for gate in of_pool.because] == expected
+
+
+@pytest.mark.parametrize(
+    ("node_pool", "expected"),
+    [(consolidating_pool(), set()), (pool({"start": "00:00", "end": "24:00"}), {"pass"})],
+)
+def test_explain_lists_the_window_check_only_for_a_pool_with_windows(node_pool, expected):
+    ctx = make_context(node_pool, node("a"))
+
+    sections = explain_node(ctx.view, ctx.moment, ctx.view.node("a")).sections
+
+    assert {g.status for s in sections for g in s.gates if "window" in g.name} == expected

@@ -253,3 +253,15 @@ def test_check_reports_a_malformed_request():
 
     assert (finding.object, finding.fix) == ("node/a", repair.REQUEST_REMEDY)
     assert '"yes"' in finding.why
+
+
+@pytest.mark.parametrize("age_s", [60, 1799])
+@pytest.mark.parametrize("rules", [RULES, None])
+def test_explain_says_when_a_starting_node_is_due_for_repair(age_s, rules):
+    ctx, due_at = make_context(pool(rules), starting(age_s)), at(1800 - age_s)
+
+    report = explain_node(ctx.view, ctx.moment, ctx.view.node("a"))
+
+    assert "Node a stays: it has not finished starting." in report.answer
+    assert (f"due for repair at {rfc3339(due_at)}" in report.answer) is bool(rules)
+    assert [g.until for g in report.because if g.name == "repair"] == [due_at] * bool(rules)

@@ -24,8 +24,15 @@ def describe_allowed_evictions(view: View, selected: Iterable[Pod]) -> str:
     pairs = [(pdb, pod) for pod in selected for pdb in drain.get_pdbs(view, pod)]
     pdbs = {pdb.key: pdb for pdb, _ in pairs}
     consumed = {pdb.key for pdb, pod in pairs if pdb.is_consumed_by(pod)}
+    surging = {
+        pdb.key
+        for pdb, pod in pairs
+        if drain.is_pdb_exhausted(pdb, pod) and surge_eligibility.passes_pdb(view, pod, pdb)
+    }
     message = join_limited(
-        f"{'/'.join(key)} allows {pluralize(pdbs[key].status.disruptions_allowed, 'eviction')}"
+        _describe_surge(key)
+        if key in surging
+        else f"{'/'.join(key)} allows {pluralize(pdbs[key].status.disruptions_allowed, 'eviction')}"
         if key in consumed
         else f"{'/'.join(key)} allows evicting pods that are not ready"
         for key in sorted(pdbs)

@@ -49,7 +49,7 @@ class GateSpec(NamedTuple):
 # The trigger gate checks whether a method applies to the node, for example because it drifted.
 TRIGGER, PDBS, NODE_BUDGET = "trigger", "PDBs", "disruption budget"
 PLACEMENT, SAVING, WORKLOADS = "placement", "savings", "workloads"
-WORK = "running work"
+WORK, WINDOW = "running work", "maintenance window"
 
 ELIGIBILITY = (
     GateSpec("managed", "it belongs to a {terms.noun}", (Reason.NOT_MANAGED, Reason.NO_NODE_CLAIM)),
@@ -89,9 +89,8 @@ another.
 """
 PER_METHOD = (
     GateSpec("observe mode", "observe mode is off", (Reason.OBSERVED,)),
-    GateSpec(
-        NODE_BUDGET, "", (Reason.OUTSIDE_WINDOW, Reason.BUDGET_EXHAUSTED, Reason.CONCURRENCY_LIMIT)
-    ),
+    GateSpec(WINDOW, "the pool's windows allow it now", (Reason.OUTSIDE_WINDOW,)),
+    GateSpec(NODE_BUDGET, "", (Reason.BUDGET_EXHAUSTED, Reason.CONCURRENCY_LIMIT)),
     GateSpec(
         PLACEMENT,
         "every pod can be rescheduled",

@@ -6,6 +6,7 @@ Other nodes are not evaluated, and no multi-node search is run.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 from itertools import islice
 
 from msgspec.structs import replace
@@ -26,10 +27,10 @@ from unmoor.model import names, resources
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import format_cost, join_limited, pluralize
 from unmoor.model.kinds import object_ref
-from unmoor.model.moment import Moment
+from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import budget_accounting, candidates, causes
+from unmoor.policy.disruption import budget_accounting, candidates, causes, windows
 from unmoor.policy.disruption.bill import read_bill
 from unmoor.policy.disruption.concurrency import CommandLocks
 from unmoor.policy.disruption.context import DisruptionContext
@@ -42,10 +43,11 @@ from unmoor.policy.disruption.types import (
     accept_candidate,
 )
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.methods import waiting
+from unmoor.policy.methods import repair, waiting
+from unmoor.policy.modes import get_mode
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination import forced_drain
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
+from unmoor.policy.verdict import EVENTUAL_METHODS, NOT_APPLICABLE_REASONS, Method, Reason, Verdict
 
 MAX_DETAILED_PODS = 3
 """For this many unschedulable pods, the report lists the nodes on which they come closest to
@@ -214,7 +216,29 @@ def _explain_ineligible(ctx: DisruptionContext, node: Node, report: Explanation)
     if reasons & {Reason.NOT_MANAGED, Reason.NO_NODE_CLAIM}:
         answer = f"Node {node.name} stays: unmoor does not manage it."
         return replace(report, outcome="unmanaged", answer=answer)
-    return report
+    if Reason.NOT_INITIALIZED in reasons:
+        return _explain_uninitialized(ctx, node, report)
+    blockers = join_limited(dict.fromkeys(gate.name for gate in report.because))
+    return replace(report, answer=f"Node {node.name} stays: every method is blocked ({blockers}).")
+
+
+def _explain_uninitialized(ctx: DisruptionContext, node: Node, report: Explanation) -> Explanation:
+    """Say that the node is starting, and when it becomes due for repair if it does not finish."""
+    report = replace(report, answer=f"Node {node.name} stays: it has not finished starting.")
+    view = ctx.view
+    claim, pool = view.node_claim_for_node(node), view.node_pool(node.node_pool_name)
+    if not (claim and pool) or get_mode(view.identity).check_disruption(view, pool):
+        return report
+    verdict = repair.should_disrupt(Candidate(node, claim, pool, ()), ctx.moment)
+    if verdict.reason in NOT_APPLICABLE_REASONS:
+        return report
+    gate = gates.build_gate(ctx, node, str(Method.REPAIR), verdict)
+    answer = report.answer
+    if verdict.reason is Reason.FAULT_RECENT:
+        due_at = datetime.fromisoformat(str(verdict.evidence["until"]))
+        gate = replace(gate, until=due_at)
+        answer += f" Unless it recovers, it is due for repair at {rfc3339(due_at)}."
+    return replace(report, answer=answer, because=(*report.because, gate))
 
 
 def _build_method_section(
@@ -258,6 +282,7 @@ def _method_gates(
         gate._replace(pass_message=passes.get(gate.name, gate.pass_message))
         for gate in gates.PER_METHOD
         if spec.is_cost_driven or gate.name != gates.SAVING
+        if windows.has_windows(candidate.node_pool) or gate.name != gates.WINDOW
     ]
     for gate in gates.evaluate_gates(
         ctx, node, specs, failures, stop_on_failure=True, is_evaluated=is_evaluated

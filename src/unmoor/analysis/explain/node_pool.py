@@ -25,7 +25,7 @@ from unmoor.model.kinds import NODES
 from unmoor.model.moment import MAX_TIME, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pause
-from unmoor.policy.disruption import annotation_errors, budgets, candidates
+from unmoor.policy.disruption import annotation_errors, budgets, candidates, windows
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.savings import NodePricer
 from unmoor.policy.methods import registry as methods_registry
@@ -168,7 +168,12 @@ def _disruption_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCh
     elif state:
         yield GateCheck("rollout", GateResult.PASS, f"its next command is a {state.stage}")
     for kind in budgets.REASONS:
-        yield replace(gates.build_budget_gate(ctx, pool, kind), name=f"budget {kind}")
+        gate = gates.build_budget_gate(ctx, pool, kind)
+        if windows.parse_windows(pool)[1]:
+            yield replace(gate, name=gates.WINDOW)  # The error is the same for every reason.
+            return
+        noun = "window" if gate.reason == Reason.OUTSIDE_WINDOW else "budget"
+        yield replace(gate, name=f"{noun} {kind}")
 
 
 def _build_method_section(
