@@ -123,3 +123,26 @@ def test_running_command_is_not_counted_as_failed():
 
     assert "1 of 1 finished command succeeded" in text
     assert "1 command is still running." in text
+
+
+def test_saving_of_less_than_a_cent_is_left_out():
+    assert "That has saved" not in report(succeeded("a", "0.1", -10))[1]
+    assert "That has saved 0.10 USD" in report(succeeded("a", "0.1", -HOUR))[1]
+
+
+def test_totals_fit_the_terminal(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    env = FakeEnvironment(succeeded("a", "0.096", -HOUR))
+    entries = history.list_entries(env.view, None)
+    pools = pool_history.summarize(env.view, (), env.moment, None)
+    totals = replace_fields(
+        history.sum_entries(entries),
+        compared=1,
+        compared_predicted_per_hour=0.096,
+        compared_real_per_hour=0.096,
+    )
+
+    text = "\n".join(format_history(entries, totals, pools)).partition("\n\n")[0]
+
+    assert "predicted" in text
+    assert max(map(len, text.splitlines())) <= 80

@@ -64,3 +64,14 @@ def test_a_repair_follows_one_that_can_finish():
     found = [(command["method"], command["nodes"]) for command in plan(items)["commands"]]
 
     assert found[:2] == [("termination", ["b"]), ("repair", ["a"])]
+
+
+def test_the_cause_follows_the_reason_that_it_belongs_to():
+    protected = [*member("a", annotations={names.DO_NOT_DISRUPT: "true"})]
+    protected += member("b", annotations={names.DO_NOT_DISRUPT: "true"})
+    other = [*member("c"), pod("keep", "c", {names.DO_NOT_DISRUPT: "true"})]
+
+    text = read_report([POOL, *protected, *other], "plan")
+
+    assert "2 nodes stay because an annotation protects the node. The cause on node a" in text
+    assert "1 node stays because an annotation protects a pod." in text

@@ -54,3 +54,9 @@ async def test_wrong_target_is_refused(cluster, target, code, message):
 
     assert result.exit_code == code
     assert message in result.stderr
+
+
+async def test_dry_run_does_not_claim_that_the_node_is_marked(cluster):
+    result = await replace(cluster, "node/a", "--dry-run")
+
+    assert result.stdout == "node/a would be marked for replacement (dry run)\n"

@@ -18,10 +18,14 @@ if TYPE_CHECKING:
     from unmoor.runtime.ports import Api
 
 _MESSAGES = {
-    "requested": "node/{0} is marked for replacement{1}; follow it with unmoor explain node/{0}",
+    "requested": "node/{0} is marked for replacement; follow it with unmoor explain node/{0}",
     "already-requested": "node/{0} is already marked for replacement; see unmoor explain node/{0}",
-    "cancelled": "node/{0} is no longer marked for replacement{1}",
+    "cancelled": "node/{0} is no longer marked for replacement",
     "not-requested": "node/{0} is not marked for replacement",
+}
+_DRY_RUN_MESSAGES = _MESSAGES | {
+    "requested": "node/{0} would be marked for replacement (dry run)",
+    "cancelled": "node/{0} would no longer be marked for replacement (dry run)",
 }
 
 
@@ -66,7 +70,8 @@ def replace(node: str, **kwargs: Any) -> None:
         summary = {"node": options.node, "result": result, "dry_run": options.dry_run}
         print_json({**summary, "warnings": warnings})
     else:
-        terminal.echo(_MESSAGES[result].format(options.node, " (dry run)" * options.dry_run))
+        messages = _DRY_RUN_MESSAGES if options.dry_run else _MESSAGES
+        terminal.echo(messages[result].format(options.node))
 
 
 async def _run(options: ReplaceOptions) -> tuple[str, list[str]]:

@@ -26,7 +26,8 @@ def format_history(
 ) -> Iterator[str]:
     if not entries:
         yield "No commands are recorded. A running unmoor keeps each as a Disruption object."
-    yield from _format_totals(entries, totals)
+    for sentence in _format_totals(entries, totals):
+        yield from wrap("", sentence)
     if commitments is not None:
         yield (
             f"Commitments cost {format_usd(commitments.price_per_hour)} USD/h, of which "
@@ -121,7 +122,7 @@ def describe_savings(pool: PoolSavings) -> Iterator[str]:
         f"In {_name_pool(pool.pool)}, {pluralize(pool.commands, 'command')} "
         f"{'lowered' if total >= 0 else 'raised'} the cost by {format_cost(abs(total))}."
     )
-    if pool.saved_usd > 0:
+    if round(pool.saved_usd, 2) > 0:
         yield f"That has saved {pool.saved_usd:,.2f} USD so far, if the pool has not grown again."
 
 

@@ -324,9 +324,9 @@ def _describe_stays(plan: PlanDocument) -> Iterator[str]:
     for reason, count in common:
         verb = "stays" if count == 1 else "stay"
         yield f"{pluralize(count, 'node')} {verb} because {describe_reason(reason)}."
-    if common and not _format_consolidation_saving(plan):
-        name = next(name for name, skip in stays.items() if skip.reason == common[0][0])
-        yield f"The cause on node {name} is: {stays[name].message.partition('; ')[0]}."
+        if reason == common[0][0] and not _format_consolidation_saving(plan):
+            name = next(name for name, skip in stays.items() if skip.reason == reason)
+            yield f"The cause on node {name} is: {stays[name].message.partition('; ')[0]}."
 
 
 def _describe_rollouts(plan: PlanDocument) -> Iterator[str]:
