@@ -192,3 +192,14 @@ def test_explain_lists_the_window_check_only_for_a_pool_with_windows(node_pool, 
     sections = explain_node(ctx.view, ctx.moment, ctx.view.node("a")).sections
 
     assert {g.status for s in sections for g in s.gates if "window" in g.name} == expected
+
+
+def test_an_invalid_annotation_does_not_keep_a_node_that_is_marked_for_replacement():
+    marked, *others = node("old")
+    marked = replace_fields(
+        marked, metadata__annotations=marked.metadata.annotations | {names.REPLACE: "true"}
+    )
+
+    proposal = registry.propose(make_context(pool("{"), (marked, *others), pod("web-1", "old")))
+
+    assert proposal.command.method is Method.REPAIR

@@ -1,7 +1,8 @@
 """Parses and evaluates a pool's maintenance windows, the annotation ``unmoor.dev/windows``.
 
 The windows are an allow list: a reason that any of them names acts only inside those that name it.
-Budgets apply as well. An invalid annotation allows no disruptions for any reason.
+Budgets apply as well. An invalid annotation blocks every reason that a window could name, which
+leaves only repair.
 
 A window belongs to the day on which it starts, and excludes its end. A time that a clock change
 skips moves to the end of the gap, and a time that it repeats means its first occurrence.
@@ -91,7 +92,7 @@ def select_windows(pool: NodePool, reason: str) -> list[Window]:
 
 def get_next_open_time(pool: NodePool, reason: str, now: datetime) -> datetime | None:
     """Return the first time from ``now`` at which the reason may act, or None if there is none."""
-    if parse_windows(pool)[1]:
+    if reason in REASONS and parse_windows(pool)[1]:
         return None
     if not (windows := select_windows(pool, reason)):
         return now
@@ -102,10 +103,10 @@ def get_next_open_time(pool: NodePool, reason: str, now: datetime) -> datetime |
 
 def explain_closed(pool: NodePool, reason: str, now: datetime) -> str:
     """Return why the windows do not allow the reason now, or "" if they do."""
-    if errors := parse_windows(pool)[1]:
-        return f"disruption is blocked by an invalid maintenance window: {errors[0]}"
     if (opens_at := get_next_open_time(pool, reason, now)) == now:
         return ""
+    if errors := parse_windows(pool)[1]:
+        return f"disruption is blocked by an invalid maintenance window: {errors[0]}"
     message = f"no maintenance window of {pool.display_name} is open for {reason}"
     return f"{message} until {rfc3339(opens_at)}" if opens_at else message
 
