@@ -57,6 +57,17 @@ def test_replacement_with_a_pod_is_kept() -> None:
     assert replacement(env).replacement_for == ""  # type: ignore[union-attr]
 
 
+def test_replacement_with_a_pod_is_kept_although_the_watch_missed_its_node() -> None:
+    env = launching_env()
+    env.missed_by_watch.append(builders.node("new", provider_id=replacement(env).provider_id))
+    env.put(pod("other-1", "new"))
+    env.change(env.view.node("a"), spec__unschedulable=False)
+    env.run(*RECONCILERS, for_s=20)
+
+    assert env.names("Node") == ["a", "new"]
+    assert replacement(env).replacement_for == ""
+
+
 def test_replacement_with_a_nominated_pod_is_kept() -> None:
     env = launching_env()
     node_claim = replacement(env)

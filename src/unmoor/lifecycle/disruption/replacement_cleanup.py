@@ -91,8 +91,11 @@ def _roll_back(view: View, node_claim: NodeClaim, cause: str, moment: Moment) ->
     is_blocking = get_driver(view).blocks_provisioning(node_claim)
     if not is_blocking and (use := _describe_use(view, node_claim, moment)):
         return Step(effects=(_release(node_claim, f"{cause}, and {use}"),))
-    for node in view.nodes_by_provider_id(node_claim.provider_id):
-        read = live_reads.list_pods(view, node, Method.LIFECYCLE)
+    nodes = view.nodes_by_provider_id(node_claim.provider_id)
+    reads = [live_reads.list_pods(view, node, Method.LIFECYCLE) for node in nodes]
+    if node_claim.provider_id and not nodes:  # A stalled watch may hide a node that has pods.
+        reads = [live_reads.list_nodes(view, node_claim)]
+    for read in reads:
         read_step = live_reads.ensure_fresh(view, read, moment.mono - read.max_age_s, moment)
         if read_step is not None:
             return read_step
