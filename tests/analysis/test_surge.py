@@ -12,6 +12,7 @@ from unmoor.analysis.check.runner import run_checks
 from unmoor.app.cli import main
 from unmoor.app.replay.run import ReplayScenario, replay
 from unmoor.model import kinds, names
+from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.termination import surge_eligibility
 from unmoor.sim import virtual_time
 
@@ -104,6 +105,17 @@ def test_check_says_why_a_workload_cannot_surge(tmp_path, objects, cause):
 )
 def test_shared_and_ephemeral_volumes_and_ordinary_services_are_no_obstacle(tmp_path, objects):
     assert decide(tmp_path, objects).obstacle == ""
+
+
+def test_a_replica_with_its_own_annotation_is_checked_separately(tmp_path):
+    *objects, pod = cluster()
+    own = {"name": "web-1", "uid": "web-1", "annotations": {names.SURGE: "yes"}}
+    sibling = pod | {"metadata": pod["metadata"] | own}
+    snapshot = dumps.load_snapshot(tmp_path, *objects, pod, sibling)
+    cache = CandidateCache(snapshot.store, snapshot.moment)
+    flagged = filter(cache.may_surge_keep_node, snapshot.store.sorted(kinds.PODS))
+
+    assert [pod.name for pod in flagged] == ["web-1"]
 
 
 def test_only_the_pods_of_a_deployment_surge(tmp_path):

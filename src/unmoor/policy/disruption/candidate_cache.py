@@ -15,6 +15,7 @@ from typing import TypeAlias
 import msgspec
 
 from unmoor.engine.pods.replacement import are_templates_unchanged
+from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
@@ -100,6 +101,7 @@ class CandidateCache:
         self._stale_namespaces = changed or frozenset()
         self._previous_entries = {} if previous is None or changed is None else previous.entries
         self._pdbs: dict[tuple[str, int], tuple[PodDisruptionBudget, ...]] = {}
+        self._surge_risks: dict[object, bool] = {}
         self.candidates: dict[str, Candidate] = {}
         """Candidates built so far, by node name, reused by later methods."""
 
@@ -128,6 +130,15 @@ class CandidateCache:
         if key not in self._pdbs:
             self._pdbs[key] = drain.get_pdbs(self.view, pod)
         return self._pdbs[key]
+
+    def may_surge_keep_node(self, pod: Pod) -> bool:
+        """Return False if the pod's surge cannot keep its node. Replicas share the result."""
+        meta = pod.metadata
+        annotation = meta.annotations.get(names.SURGE)
+        key = (meta.namespace, meta.owner_references, annotation, pod.is_released)
+        if (risk := self._surge_risks.get(key)) is None:
+            risk = self._surge_risks[key] = surge_eligibility.may_keep_node(self.view, pod)
+        return risk
 
     def get_node_claim(self, node: Node) -> NodeClaim | None:
         """Return the node's NodeClaim, or None if it has none or is not managed."""

@@ -403,7 +403,8 @@ def check_surges(
     cache: CandidateCache, candidate: Candidate, blocking: Sequence[Pod], method: Method
 ) -> Iterator[Verdict]:
     view, node, node_claim = cache.view, candidate.node, candidate.node_claim
-    for pod in blocking if surge_eligibility.is_possible(view) else ():
+    is_possible = surge_eligibility.is_possible(view)
+    for pod in filter(cache.may_surge_keep_node, blocking if is_possible else ()):
         if (decision := surge_eligibility.decide(view, pod)) and decision.keeps_node:
             message = surge_eligibility.describe_obstacle(pod, decision.obstacle)
             yield build_blocked_verdict(node, node_claim, method, Reason.SURGE_BLOCKED, message)

@@ -27,6 +27,7 @@ SETTING = "unmoor.surge"
 BEST_EFFORT = "best-effort"
 """The annotation value that evicts the old pod even if its surge fails."""
 PERMISSION_REMEDY = "set the chart value surge.enabled=true, or grant the same permissions"
+_REQUESTING_VALUES = frozenset({None, names.TRUE, BEST_EFFORT})
 _SHARED_ACCESS_MODES = frozenset({"ReadWriteMany", "ReadOnlyMany"})
 
 
@@ -68,12 +69,12 @@ def decide(view: View, pod: Pod) -> SurgeDecision | None:
     if not is_possible(view) or pod.is_released or pod.is_deleting or pod.is_daemon_or_static:
         return None
     value, source = get_annotation(view, pod) or (None, "")
-    if value == names.FALSE or (value is None and not _is_covered_by_setting(view, pod)):
+    if not _is_requested(view, pod, value):
         return None
     is_annotated = value is not None
     if refusal := find_refusal(view, pod):
         return SurgeDecision(is_annotated, refusal)
-    if value not in {None, names.TRUE, BEST_EFFORT}:
+    if value not in _REQUESTING_VALUES:
         blocker = (
             f'annotation {names.SURGE} of {source} is "{truncate_text(value or "")}": use "true", '
             f'"false" or "{BEST_EFFORT}"'
@@ -81,6 +82,14 @@ def decide(view: View, pod: Pod) -> SurgeDecision | None:
     else:
         blocker = _find_blocker(view, pod)
     return SurgeDecision(is_annotated, blocker, bool(blocker) and value != BEST_EFFORT)
+
+
+def may_keep_node(view: View, pod: Pod) -> bool:
+    """Return False if ``decide`` keeps the node of no pod with these owners and this annotation."""
+    value, _ = get_annotation(view, pod) or (None, "")
+    if not _is_requested(view, pod, value):
+        return False
+    return value not in _REQUESTING_VALUES or bool(_find_blocker(view, pod))
 
 
 def will_surge(view: View, pod: Pod) -> bool:
@@ -104,7 +113,9 @@ def is_one_pod_short(pdb: PodDisruptionBudget, pod: Pod) -> bool:
     return is_known and pdb.status.current_healthy >= pdb.status.desired_healthy
 
 
-def _is_covered_by_setting(view: View, pod: Pod) -> bool:
+def _is_requested(view: View, pod: Pod, annotation: str | None) -> bool:
+    if annotation is not None:
+        return annotation != names.FALSE
     if view.settings.surge != ALL or not isinstance(owner := get_owner(view, pod), ReplicaSet):
         return False
     return (get_deployment(view, pod) or owner).spec.desired == 1
