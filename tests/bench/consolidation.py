@@ -11,6 +11,7 @@ from tests.bench import (
     aws_terminations,
     catalog,
     engine,
+    feature_cost,
     head_to_head,
     interruption,
     planning,
@@ -231,6 +232,7 @@ BENCHMARKS = (
         run_disruption_pass,
         read_disruption_pass,
     ),
+    feature_cost.BENCHMARK,
     Benchmark(
         "convergence",
         "Planned consolidation",

@@ -59,14 +59,14 @@ def measure(nodes: int, pods: int) -> dict[str, Any]:
     gc.freeze()
     figures = {"nodes": nodes, "pods": pods} | _measure_search(cluster.new_context())
     cluster.clear_caches()
-    figures |= {f"cold_{key}": value for key, value in _measure_pass(cluster).items()}
-    figures |= {f"same_{key}": value for key, value in _measure_pass(cluster).items()}
+    figures |= {f"cold_{key}": value for key, value in measure_pass(cluster).items()}
+    figures |= {f"same_{key}": value for key, value in measure_pass(cluster).items()}
     names = [node.name for node in cluster.store.sorted(kinds.NODES)]
     figures["changed_pods"] = change_pods(cluster.store, names, 0)
-    figures |= {f"changed_{key}": value for key, value in _measure_pass(cluster).items()}
+    figures |= {f"changed_{key}": value for key, value in measure_pass(cluster).items()}
     change_pods(cluster.store, names, 2)
     cluster.moment = Moment(cluster.moment.wall, cluster.moment.after(MAX_THROTTLE_S))
-    figures |= {f"rested_{key}": value for key, value in _measure_pass(cluster).items()}
+    figures |= {f"rested_{key}": value for key, value in measure_pass(cluster).items()}
     figures |= {"peak_mb": memory_mb()}
     return figures | asyncio.run(_measure_loop_latency(cluster, names))
 
@@ -88,7 +88,7 @@ async def _run_pass_in_thread(
     timed = _GcTimer(collections)
     gc.callbacks.append(timed)
     async with LoopLatency() as pauses:
-        figures = await executor.run(lambda: _measure_pass(cluster))
+        figures = await executor.run(lambda: measure_pass(cluster))
     gc.callbacks.remove(timed)
     longest_ms = max(collections, default=0.0) * 1000
     return {"beside_s": figures["s"], "longest_collection_ms": longest_ms} | pauses.percentiles_ms()
@@ -126,7 +126,7 @@ def _measure_search(ctx: DisruptionContext) -> dict[str, Any]:
     }
 
 
-def _measure_pass(cluster: ProjectedCluster) -> dict[str, Any]:
+def measure_pass(cluster: ProjectedCluster) -> dict[str, Any]:
     """Measure a pass without a command, and the fraction of candidates with a verdict."""
     eligible = _get_eligible_nodes(cluster.new_context())
     watch = Stopwatch()

@@ -33,7 +33,7 @@ def change_pods(store: Store, nodes: list[str], round_: int) -> int:
     """Change one pod in ``CHANGE_ONE_IN``, and return the count."""
     pods = [pod for pod in store.sorted(PODS) if pod.node_name][round_::CHANGE_ONE_IN]
     for index, pod in enumerate(pods):
-        if index % 2:
+        if index % 2 or pod.spec.resource_claims:  # A claim cannot follow its pod to another node.
             annotations = {**pod.metadata.annotations, "round": str(round_)}
             store.put(
                 PODS, with_metadata(pod, {"annotations": annotations, "resource_version": "2"})

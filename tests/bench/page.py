@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.bench import trace_head_to_head
+from tests.bench import feature_cost, trace_head_to_head
 from tests.bench.__main__ import RESULTS_FILE, format_figure
 from tests.bench.consolidation import BENCHMARKS
 from tests.bench.harness import ROOT, Figure
@@ -44,6 +44,14 @@ KEY_FIGURES = {
         "unplanned nodes",
     ),
     "recorded-budget": ("price before", "price after", "evictions", "unplanned nodes"),
+    "recorded-surge": (
+        "with surges: workloads down",
+        "with surges: single-replica downtime",
+        "with surges: spend",
+        "without surges: workloads down",
+        "without surges: single-replica downtime",
+        "without surges: spend",
+    ),
     "trace": (
         "duration",
         "seeds",
@@ -59,6 +67,15 @@ KEY_FIGURES = {
         "first pass without a command",
         "pass after 1 % of the pods changed",
         "peak memory, with the cluster",
+    ),
+    "features": (
+        *(
+            f"{variant}: {label} / baseline"
+            for variant in ("control", "surge", "maintenance")
+            for label in feature_cost.PASSES.values()
+        ),
+        *(f"baseline: {label}" for label in feature_cost.PASSES.values()),
+        "maintenance: peak memory",
     ),
     "repack": (
         "300 nodes: price / bound of the settled cluster",
@@ -83,6 +100,7 @@ _REPACK_BOUND = (
     "the bound ignores constraints between pods, and lets pods of spot nodes move to new nodes, "
     "which needs `unmoor.spotToSpot`"
 )
+_SURGE_COST = "not traced; at 300 nodes the goal is met"
 _REPACK_MOVES = "later commands remove nodes that the first repack left out and filled"
 MISS_REASONS = {
     ("watch", "event rate"): "one core is saturated",
@@ -110,6 +128,8 @@ MISS_REASONS = {
         "consolidation",
         "longest pause during a later pass",
     ): f"garbage collection, and {_SHARED_CORES}",
+    ("features", "surge: first pass / baseline"): _SURGE_COST,
+    ("features", "surge: later pass / baseline"): _SURGE_COST,
     ("repack", "300 nodes: price / bound"): _REPACK_BOUND,
     ("repack", "1,000 nodes: price / bound"): _REPACK_BOUND,
     ("repack", "300 nodes: moves per moved pod"): _REPACK_MOVES,
@@ -118,6 +138,10 @@ MISS_REASONS = {
         "rollout",
         "moves per moved pod",
     ): "the scheduler spreads pods over the new nodes, so a few large ones fit only on old nodes",
+    ("planning", "reading"): "not traced; the run shared two saturated cores",
+    ("planning", "explain a protected node, after reading"): (
+        "it indexes every pod, to tell whether the node could go without its protection"
+    ),
     ("planning", "explain a node that needs a simulation"): "the engine first indexes every pod",
     (
         "small-plans",

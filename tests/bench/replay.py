@@ -33,10 +33,10 @@ RECORDED_GOALS = {"pricePerHourAfter": 21.6, "evictions": 620}
 
 
 def replay(*args: str) -> dict[str, Any]:
-    """Return the figures and the price series of one replay."""
+    """Return the figures, the violation counts and the price series of one replay."""
     command = [UNMOOR, "sim", "replay", "--output=json", *args]
     report = json.loads(subprocess.check_output(command, timeout=LIMIT_S))
-    return report["figures"] | {"priceSeries": report["priceSeries"]}
+    return report["figures"] | report["wishes"] | {"priceSeries": report["priceSeries"]}
 
 
 def run_traces(size: BenchSize) -> dict[str, Any]:
@@ -59,18 +59,34 @@ def read_traces(raw: dict[str, Any]) -> Iterator[Figure]:
             yield Figure(f"{trace}: {name}", value, unit, goal)
 
 
-def run_recorded(_: BenchSize) -> dict[str, Any]:
+def run_recorded(_: BenchSize, *args: str) -> dict[str, Any]:
     """Replay the recorded cluster for 30 minutes, with Karpenter's defaults and no churn."""
     source = (f"--from={karpenter_dump.DUMP}", f"--prices={karpenter_dump.TYPES}")
     disruption = CONSOLIDATION | {"consolidateAfter": "0s"}
     edit = f"nodepool/default.spec.disruption={json.dumps(disruption)}"
-    return replay(*source, f"--set={edit}", "--hours=0.5", "--churn=0")
+    return replay(*source, f"--set={edit}", "--hours=0.5", "--churn=0", *args)
 
 
 def read_recorded(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield the same figures as for a trace, with goals for the price and the evictions."""
     for key, (name, unit, goal) in TRACE_FIGURES.items():
         yield Figure(name, raw[key], unit, RECORDED_GOALS.get(key, goal))
+
+
+def run_surge(size: BenchSize) -> dict[str, Any]:
+    """Replay the recorded cluster with and without surges."""
+    surging = run_recorded(size, "--set=settings.unmoor.surge=all")
+    return {"with surges": surging, "without surges": run_recorded(size)}
+
+
+def read_surge(raw: dict[str, Any]) -> Iterator[Figure]:
+    """Yield the outages of both replays, and what each replay achieved."""
+    for name, measured in raw.items():
+        goal = 0 if name == "with surges" else None
+        down = measured["workloadDown"] + measured["multiReplicaWorkloadDown"]
+        yield Figure(f"{name}: workloads down", down, "", goal)
+        for key, (label, unit, _) in TRACE_FIGURES.items():
+            yield Figure(f"{name}: {label}", measured[key], unit, goal if unit == "s" else None)
 
 
 BENCHMARKS = (
@@ -80,6 +96,13 @@ BENCHMARKS = (
         "`unmoor sim replay` of the dump of 103 nodes for 30 minutes, with a budget of 10 %.",
         run_recorded,
         read_recorded,
+    ),
+    Benchmark(
+        "recorded-surge",
+        "Surges",
+        "That replay with `unmoor.surge: all`, and without.",
+        run_surge,
+        read_surge,
     ),
     Benchmark(
         "trace",

@@ -9,7 +9,7 @@ from xml.etree import ElementTree as ET
 import pytest
 import yaml
 
-from tests.bench import head_to_head, interruption, page, replay, trace_head_to_head
+from tests.bench import feature_cost, head_to_head, interruption, page, replay, trace_head_to_head
 from tests.bench.__main__ import format_figure, format_number
 from tests.bench.engine import BENCHMARKS
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
@@ -189,3 +189,10 @@ def test_trace_benchmark_has_its_key_figures() -> None:
 
     assert set(page.KEY_FIGURES["trace"]) <= set(figures)
     assert figures["openb: spend"] > figures["services: spend"] > 0
+
+
+@pytest.mark.slow
+def test_feature_benchmark_has_its_key_figures() -> None:
+    raw = feature_cost.run(BenchSize(nodes=60, pods=900))
+
+    assert set(page.KEY_FIGURES["features"]) <= {figure.name for figure in feature_cost.read(raw)}
