@@ -100,7 +100,7 @@ _REPACK_BOUND = (
     "the bound ignores constraints between pods, and lets pods of spot nodes move to new nodes, "
     "which needs `unmoor.spotToSpot`"
 )
-_SURGE_COST = "not traced; at 300 nodes the goal is met"
+_SURGE_COST = "not traced; a profile at 400 nodes shows little added work"
 _REPACK_MOVES = "later commands remove nodes that the first repack left out and filled"
 MISS_REASONS = {
     ("watch", "event rate"): "one core is saturated",
