@@ -21,12 +21,14 @@ from unmoor.model.core.meta import Key
 from unmoor.model.kinds import (
     CSI_NODES,
     DAEMON_SETS,
+    DEVICE_CLASSES,
     NODE_CLAIMS,
     NODE_CLASSES,
     NODE_OVERLAYS,
     NODE_POOLS,
     NODES,
     PODS,
+    RESOURCE_CLAIMS,
     RESOURCE_SLICES,
 )
 from unmoor.model.resources import Resources
@@ -42,6 +44,8 @@ STATE_KINDS = (
     NODE_CLASSES.kind,
     NODE_OVERLAYS.kind,
     RESOURCE_SLICES.kind,
+    RESOURCE_CLAIMS.kind,
+    DEVICE_CLASSES.kind,
 )
 """The kinds that a state is built from."""
 
