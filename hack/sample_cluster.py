@@ -113,7 +113,7 @@ SLOW = {"terminationGracePeriodSeconds": 120}
 WORKLOADS = (  # name, replicas, prefix of the groups that they run on
     # Blockers: PDBs that allow no disruptions, and a Job that must not be interrupted. Other
     # pods can use the room beside the invoicer and the export, so those two cost little. No pod can
-    # use the nodes of the cart, whose requests were lowered after the sale, or the cordoned one.
+    # use the cart's oversized nodes or the cordoned node, so those blockers cost money.
     ("shop/cart", 3, "cart", CART),
     ("billing/invoicer", 1, "legacy", Workload(250, 1024, pdb={"minAvailable": 1})),
     ("analytics/export", 1, "export", Workload(4000, 8192, kind="Job", annotations=PROTECTED)),

@@ -271,7 +271,7 @@ BENCHMARKS = (
     Benchmark(
         "planning",
         "Planning",
-        "An 878 MB dump of 5,000 nodes and 100,000 pods. CPU time.",
+        "A dump of 5,000 nodes and 100,000 pods. CPU time.",
         run_planning,
         read_planning,
     ),

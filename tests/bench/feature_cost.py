@@ -4,7 +4,7 @@ python -m tests.bench.feature_cost --nodes 5000 --pods 100000
 
 The cluster has adopted NodePools, since only a pass beside Karpenter computes jitter. Each variant
 runs in a fork of it, and all take turns on one core, so that other load slows them equally. The
-control has no feature, so its ratio shows the least noise to expect: a variant with features starts
+control has no feature, so its ratio shows the minimum noise: a variant with features starts
 its passes a few seconds later, when the load may have changed.
 """
 
@@ -229,8 +229,8 @@ BENCHMARK = Benchmark(
     "Cost of optional features",
     "That cluster with NodePools, beside Karpenter. *Surge* has `unmoor.surge: all`. *Maintenance* "
     "has a window, an alert query, jitter, a repair rule, a commitment, and a DRA claim on one "
-    "node in 20. *Control* has no feature, and shows the least noise. All take turns on one "
-    "core. CPU time.",
+    "node in 20. *Control* repeats the baseline, so its ratio shows the minimum noise. All take "
+    "turns on one core. CPU time.",
     run,
     read,
 )

@@ -83,7 +83,13 @@ KEY_FIGURES = {
         "1,000 nodes: price after",
         "1,000 nodes: price / bound of the settled cluster",
     ),
-    "planning": ("time to the first command", "time to the whole plan", "peak memory"),
+    "planning": (
+        "size of the file",
+        "time to the first command",
+        "time to the first command that moves pods",
+        "time to the whole plan",
+        "peak memory",
+    ),
     "zone": (
         "over HTTP: until all nodes are tainted",
         "over HTTP: until all pods and volumes are freed",

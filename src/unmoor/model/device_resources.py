@@ -50,8 +50,8 @@ _Amounts: TypeAlias = dict[
 class DeviceRecord(msgspec.Struct, frozen=True):
     """What a NodePool's annotation keeps after its nodes and pods have gone.
 
-    ``types`` has the devices of a node by instance type, and ``claims`` those that a claim got, by
-    a digest of its requests.
+    ``types`` has the devices of a node by instance type, and ``claims`` those that were allocated
+    to a claim, by a digest of its requests.
     """
 
     types: dict[str, _Amounts] = {}

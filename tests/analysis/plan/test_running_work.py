@@ -227,10 +227,10 @@ def test_the_work_that_a_job_would_lose_counts_unless_it_states_its_cost():
 
 @pytest.mark.parametrize("ratio", ["0", "0.1"])
 def test_the_cap_does_not_put_off_the_deadline_of_a_repair(ratio):
-    sick = member("a", annotations={names.REPLACE: "true"}, terminationGracePeriod="1h")
+    broken = member("a", annotations={names.REPLACE: "true"}, terminationGracePeriod="1h")
     drifted = waiting(member("b", "Drifted", terminationGracePeriod="99h"), minutes=-1)
     work = [step("s", "a"), step("t", "b")]
-    items = [drift_pool(), *sick, *drifted, *work, settings(maxWaitingRatio=ratio)]
+    items = [drift_pool(), *broken, *drifted, *work, settings(maxWaitingRatio=ratio)]
 
     assert f"is due to get the taint {names.WAITING}" in explain(items, "node/a")
     command = commands(items, "--wait", "2h")[0]

@@ -140,12 +140,12 @@ def with_annotations(body, annotations):
     return body | {"metadata": body["metadata"] | {"annotations": annotations}}
 
 
-def sick_cluster(*slices, is_sick=True, record="{}"):
+def broken_cluster(*slices, is_broken=True, record="{}"):
     """Return a pool with a repair rule, and its only node, whose pod holds device ``gpu-1``."""
     rules = '[{"type": "AcceleratedHardwareReady", "status": "False", "for": "1s"}]'
     node, claim = node_with_claim("a")
     [ready] = node["status"]["conditions"]
-    fault = ready | {"type": "AcceleratedHardwareReady", "status": str(not is_sick)}
+    fault = ready | {"type": "AcceleratedHardwareReady", "status": str(not is_broken)}
     node["status"]["conditions"] = [ready, fault]
     return [
         with_annotations(POOL, {names.REPAIR: rules, names.DEVICES: record}),
@@ -155,21 +155,21 @@ def sick_cluster(*slices, is_sick=True, record="{}"):
 
 
 @pytest.mark.parametrize("slices", [[], [resource_slice("a", 1)], [resource_slice("a", slices=2)]])
-def test_a_sick_node_whose_devices_vanished_is_replaced_by_its_own_type(slices):
-    [command] = plan(sick_cluster(*slices)).commands
+def test_a_broken_node_whose_devices_vanished_is_replaced_by_its_own_type(slices):
+    [command] = plan(broken_cluster(*slices)).commands
     [replacement] = command.replacements
 
     assert (command.method, replacement.instance_types) == ("repair", ("m5.2xlarge",))
     assert only_devices(replacement.requests) == {f"{DRIVER}/dra-any": "1"}
-    assert plan(sick_cluster(*slices, is_sick=False)).commands == ()
+    assert plan(broken_cluster(*slices, is_broken=False)).commands == ()
 
 
-def test_the_pod_of_a_sick_node_does_not_move_to_another_type_with_unknown_devices():
+def test_the_pod_of_a_broken_node_does_not_move_to_another_type_with_unknown_devices():
     node, claim = node_with_claim("b")
     node["metadata"]["labels"] |= {names.INSTANCE_TYPE: "m5.4xlarge"}
     others = (node, claim, PINNED, resource_slice("b", product="t4"))
 
-    [command] = plan(sick_cluster(*others)).commands
+    [command] = plan(broken_cluster(*others)).commands
 
     assert [r.instance_types for r in command.replacements] == [("m5.2xlarge",)]
 
@@ -179,7 +179,7 @@ def test_the_pod_of_a_sick_node_does_not_move_to_another_type_with_unknown_devic
     ["", "[]", '{"types": {"m5.large": {"cpu": 1}}}', '{"types": {"a": {"d/dra-any": -1}}}'],
 )
 def test_a_malformed_record_of_devices_is_ignored(record):
-    assert list(load_snapshot(*sick_cluster(record=record)).store.pool_devices["main"]) == [
+    assert list(load_snapshot(*broken_cluster(record=record)).store.pool_devices["main"]) == [
         "m5.2xlarge"
     ]
 

@@ -69,8 +69,8 @@ def explain_disruption(view: View, moment: Moment, command: Disruption) -> Expla
 def _is_draining(command: Disruption, node: Node) -> bool:
     """Beside Karpenter, and for a surge, a node is drained first and deleted only afterwards."""
     is_marked = node.has_disrupted_taint or node.has_drain_signal
-    is_tainted = is_marked and node.disruption == command.name
-    return node.is_deleting or (is_tainted and command.phase is DisruptionPhase.DELETING)
+    is_in_command = is_marked and node.disruption == command.name
+    return node.is_deleting or (is_in_command and command.phase is DisruptionPhase.DELETING)
 
 
 def _describe_state(command: Disruption) -> str:

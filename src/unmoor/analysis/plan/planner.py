@@ -164,7 +164,7 @@ class Planner:
         if open_breakers := self._wait_for_breakers():
             cause = "; ".join(open_breakers)
             self._stop(f"no node can be disrupted now: {cause}")
-            self.verdicts = tuple(_hold(verdict, cause) for verdict in self.verdicts)
+            self.verdicts = tuple(_block_by_breaker(verdict, cause) for verdict in self.verdicts)
             return None
         idle_s = 0.0
         while True:
@@ -211,7 +211,7 @@ class Planner:
         return None
 
     def _must_finish_first(self, proposal: Proposal) -> bool:
-        """A running repair that can finish does so, and lets the next one precede other methods."""
+        """Return whether to finish a running repair, so that the next precedes other methods."""
         is_queued = any(verdict.reason is Reason.REPAIR_QUEUED for verdict in proposal.verdicts)
         if not is_queued or self.scale_up.next_ready_s < inf:
             return False
@@ -266,7 +266,7 @@ class Planner:
         return self._predictor.predict(command, ctx)
 
 
-def _hold(verdict: Verdict, cause: str) -> Verdict:
+def _block_by_breaker(verdict: Verdict, cause: str) -> Verdict:
     """Return a verdict as it stands while a circuit breaker keeps every candidate."""
     if verdict.is_blocking:
         return verdict

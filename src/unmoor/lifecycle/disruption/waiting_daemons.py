@@ -31,7 +31,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership
 
 ADMISSION_TIMEOUT_S = 60.0
-"""Other pods can land on the node meanwhile, so a pod that is not bound must not keep it open."""
+"""How long a missing pod is awaited. It is short, since other pods can land on the node too."""
 
 
 class Memory(msgspec.Struct, frozen=True):

@@ -58,9 +58,8 @@ def announce(
     The announcement takes the node out of load balancers. A surging pod that they can reach only
     through this node is therefore replaced before it.
     """
-    if (
-        announcement := announce_drain(node, cause=f"{command.name}: announcing the drain")
-    ) is None:
+    announcement = announce_drain(node, cause=f"{command.name}: announcing the drain")
+    if announcement is None:
         return None
     left_s = forced_drain.get_deadline(view, node).get_remaining_s(moment.wall)
     voluntary = VoluntaryDrain(node, Method.TERMINATION, command.moved, left_s)
@@ -86,7 +85,7 @@ def start_before_evicting(
     """Return the plan without the pods that surge, and the step that releases and reports them.
 
     A released pod has had its turn, so it is evicted as soon as it is replaced. If it has become
-    protected, the plan decides.
+    protected, it is evicted only if the plan has it.
     """
     if not surge_eligibility.is_possible(view):
         return plan, Step()

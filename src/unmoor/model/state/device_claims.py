@@ -80,7 +80,7 @@ def update_record(view: View, pool: NodePool) -> DeviceRecord:
     nodes = [
         node
         for node in map(view.node, sorted(with_slices))
-        if node is not None and node.node_pool_name == pool.name and _is_settled(view, node)
+        if node is not None and node.node_pool_name == pool.name and _is_consistent(view, node)
     ]
     types = record.types | device_resources.learn_devices(nodes).get(pool.name, {})
     current: dict[str, dict[str, int]] = {}
@@ -88,7 +88,7 @@ def update_record(view: View, pool: NodePool) -> DeviceRecord:
         for entry in pod.spec.resource_claims:
             name = entry.resource_claim_template_name
             template = view.get(kinds.CLAIM_TEMPLATES, name, pod.namespace)
-            if template is not None and _shows_model(entry):
+            if template is not None and _has_known_model(entry):
                 digest = _compute_claim_digest(view, template.spec.claim.devices)
                 current.setdefault(digest, dict(entry.devices))
     published = {name for amounts in types.values() for name in amounts}
@@ -101,7 +101,7 @@ def update_record(view: View, pool: NodePool) -> DeviceRecord:
     return DeviceRecord(types, dict(claims[:MAX_RECORDED_CLAIMS]))
 
 
-def _is_settled(view: View, node: Node) -> bool:
+def _is_consistent(view: View, node: Node) -> bool:
     """Check that the node's pools are complete, and that its claims and its pods match."""
     pools = {item.pool_id for item in view.slices_on(node.name)}
     if node.is_deleting or any(_get_devices(view, pool, node.name) is None for pool in pools):
@@ -120,7 +120,7 @@ def pin_instance_type(pod: Pod) -> Pod:
     return pod
 
 
-def _shows_model(entry: PodResourceClaim) -> bool:
+def _has_known_model(entry: PodResourceClaim) -> bool:
     return bool(entry.devices) and not (entry.problem or _get_pinned_type(entry))
 
 
@@ -314,7 +314,7 @@ def _predict_devices(
 ) -> Mapping[str, int]:
     """Return devices that would satisfy the claim of a pending pod.
 
-    Unless the claim accepts every model, they are those that an equal claim has got.
+    Unless the claim accepts every model, they are those that were allocated to an equal claim.
     """
     counts: Counter[str] = Counter()
     for request in _list_requests(wanted):
@@ -327,12 +327,10 @@ def _predict_devices(
     owner, template = pod.metadata.controller, entry.resource_claim_template_name
     for sibling in view.pods_owned_by(owner.uid) if owner else ():
         for claim in sibling.spec.resource_claims if sibling.node_name else ():
-            if claim.resource_claim_template_name == template and _shows_model(claim):
+            if claim.resource_claim_template_name == template and _has_known_model(claim):
                 return dict(claim.devices)
-    digest, selected = (
-        _compute_claim_digest(view, wanted),
-        names.get_pool_name(pod.spec.node_selector),
-    )
+    digest = _compute_claim_digest(view, wanted)
+    selected = names.get_pool_name(pod.spec.node_selector)
     for pool in sorted(view.sorted(kinds.NODE_POOLS), key=lambda pool: pool.name != selected):
         if recorded := device_resources.read_record(pool).claims.get(digest):
             return recorded

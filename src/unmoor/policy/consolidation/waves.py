@@ -220,7 +220,7 @@ class _Search:
 
 
 def _allows_more(option: Removal | Draft, repack: Removal | Draft) -> bool:
-    """Return whether an ordinary replacement of the same nodes may launch as the repack's only one.
+    """Return whether an ordinary replacement of the same nodes could launch the repack's one node.
 
     The repack then seems to save more only because it is priced in its one zone.
     """

@@ -58,7 +58,7 @@ def select_nodes(ctx: DisruptionContext) -> dict[str, WaitingNode]:
     if view.settings.apply_only:
         return {}
     for spec in methods_registry.select_methods(EVENTUAL_METHODS):
-        if not (view.settings.max_waiting_ratio or _has_own_place(spec)):
+        if not (view.settings.max_waiting_ratio or _is_cap_exempt(spec)):
             continue
         for found in _find_waiting(ctx, spec):
             node = found.candidate.node
@@ -66,7 +66,7 @@ def select_nodes(ctx: DisruptionContext) -> dict[str, WaitingNode]:
     selected: dict[str, WaitingNode] = {}
     for pool, waiting in by_pool.items():
         ordered = sorted(waiting, key=lambda name: _rank(ctx, waiting[name]))
-        for first in islice((name for name in ordered if _has_own_place(waiting[name].spec)), 1):
+        for first in islice((name for name in ordered if _is_cap_exempt(waiting[name].spec)), 1):
             selected[first] = waiting[first]
         for first in islice(
             (name for name in ordered if name not in selected), _get_cap(view, pool)
@@ -113,7 +113,7 @@ def with_taint(node: Node, moment: Moment | None) -> Node:
     return replace(node, spec=replace(node.spec, taints=taints))
 
 
-def _has_own_place(spec: MethodSpec) -> bool:
+def _is_cap_exempt(spec: MethodSpec) -> bool:
     """A method that takes one node of a pool at a time may have that node wait beyond the cap."""
     return spec.rolling_method is not None and spec.rolling_method.is_serial
 
@@ -222,9 +222,9 @@ def describe_state(ctx: DisruptionContext, node: Node) -> str:
     if found is None:
         return ""
     others = _list_waiting(view, node.node_pool_name)
-    is_placed = any(_is_due_with_own_place(ctx, found.candidate.node_pool, n) for n in others)
-    has_own_place = _has_own_place(found.spec) and not is_placed
-    if has_own_place or len(others) - is_placed < _get_cap(view, node.node_pool_name):
+    has_exempt = any(_is_due_for_exempt_method(ctx, found.candidate.node_pool, n) for n in others)
+    is_exempt = _is_cap_exempt(found.spec) and not has_exempt
+    if is_exempt or len(others) - has_exempt < _get_cap(view, node.node_pool_name):
         return f"it is due to get the taint {names.WAITING}, which keeps new pods away"
     return (
         f"it still takes new pods, because its pool already has "
@@ -232,11 +232,11 @@ def describe_state(ctx: DisruptionContext, node: Node) -> str:
     )
 
 
-def _is_due_with_own_place(ctx: DisruptionContext, pool: NodePool, node: Node) -> bool:
+def _is_due_for_exempt_method(ctx: DisruptionContext, pool: NodePool, node: Node) -> bool:
     claim = ctx.view.node_claim_for_node(node)
     return claim is not None and any(
         not spec.should_disrupt(Candidate(node, claim, pool, ()), ctx.moment).is_blocking
-        for spec in filter(_has_own_place, methods_registry.METHODS)
+        for spec in filter(_is_cap_exempt, methods_registry.METHODS)
     )
 
 

@@ -147,7 +147,7 @@ def describe_rejected_patch(view: View, pod: Pod, moment: Moment) -> str:
     message = truncate_text(write.problem.message)
     if write.problem.kind in {ProblemKind.FORBIDDEN, ProblemKind.INVALID}:
         return f"unmoor may not patch it ({message}); {PERMISSION_REMEDY}"
-    # Any other error may pass, so the patch is retried for as long as a surge may take.
+    # Any other error may be temporary, so the patch is retried for as long as a surge may take.
     node, timeout_s = view.node(pod.node_name), view.settings.timing.surge_timeout_s
     command = last_replica.get_draining_command(view, node) if node else None
     is_late = command is not None and not moment.is_recent(command.status.phase_since, timeout_s)
@@ -186,9 +186,8 @@ def _is_held_by_pdb(view: View, pod: Pod, moment: Moment) -> bool:
     """Return whether a PDB refuses the eviction, and there is no use in waiting for it."""
     pdbs = drain.get_pdbs(view, pod)
     # A PDB can show an accepted eviction before the pod does.
-    if last_replica.was_evicted(view, pod) or any(
-        pod.name in p.status.disrupted_pods for p in pdbs
-    ):
+    is_recorded = any(pod.name in pdb.status.disrupted_pods for pdb in pdbs)
+    if is_recorded or last_replica.was_evicted(view, pod):
         return False
     is_late = pod.is_released and has_timed_out(view, pod, moment)
     return drain.is_blocked_by_pdbs(pod, pdbs) and (is_late or pdbs[0].needs_all_pods)

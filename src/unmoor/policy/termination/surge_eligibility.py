@@ -85,7 +85,7 @@ def decide(view: View, pod: Pod) -> SurgeDecision | None:
 
 
 def may_keep_node(view: View, pod: Pod) -> bool:
-    """Return False if ``decide`` keeps the node of no pod with these owners and this annotation."""
+    """Return whether ``decide`` may keep a node. Only the pod's owners and annotation matter."""
     value, _ = get_annotation(view, pod) or (None, "")
     if not _is_requested(view, pod, value):
         return False
