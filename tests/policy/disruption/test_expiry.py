@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from tests.support.builders import IDENTITY, NOW, at, machine, moment, replace_fields
+from tests.support.builders import IDENTITY, NOW, at, disruption, machine, moment, replace_fields
 from tests.support.docs.maintenance import JITTER_VALUES, WINDOWS
 from tests.support.policy.priced_cluster import (
     consolidating_pool,
@@ -20,12 +20,15 @@ from unmoor.lifecycle.node_claim.disruption_conditions import check_expiration
 from unmoor.model import names
 from unmoor.model.config import settings
 from unmoor.model.core.meta import with_meta
+from unmoor.model.disruption import DisruptedNode, DisruptionPhase
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.model.moment import rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside.conditions import with_derived_conditions
 from unmoor.policy.disruption import expiry
 from unmoor.policy.methods import expiration
+from unmoor.policy.termination import surge
+from unmoor.policy.verdict import Method
 
 DAY_S = 24 * 3600
 JITTER, _ = settings.read(JITTER_VALUES["settings"])
@@ -163,3 +166,20 @@ def test_jitter_starts_no_forced_drain(left_s, is_protected, removed):
     proposal = expiration.propose(make_context(pool(), obj, own, web, settings=JITTER))
 
     assert disrupted_nodes(proposal) == removed
+
+
+@pytest.mark.parametrize(("left_s", "is_evicted"), [(3600, False), (0, True)])
+def test_a_failed_surge_keeps_a_node_that_only_jitter_has_made_due(left_s, is_evicted):
+    obj, own = (with_meta(o, creation_timestamp=at(left_s - 30 * DAY_S)) for o in node("a"))
+    obj = with_meta(obj, annotations=obj.metadata.annotations | {names.DISRUPTION: "expire"})
+    own = replace_fields(own, spec__termination_grace_period="1h")
+    command = replace_fields(
+        disruption("expire", phase=DisruptionPhase.DELETING),
+        spec__method=Method.EXPIRATION,
+        spec__nodes=(DisruptedNode(obj.name, obj.uid),),
+        status__phase_since=NOW,
+    )
+    web = pod("web-1", "a")
+    view = View.from_objects(pool(), obj, own, web, command, settings=JITTER)
+
+    assert surge.is_best_effort(view, obj, web, moment()) is is_evicted

@@ -192,7 +192,7 @@ def validate_command(
     candidates = tuple(result.candidate for result in results if result.candidate is not None)
     _raise_if_blocked(
         revalidate_budgets(view, draft, candidates, moment)
-        or validation.find_deadlocked_nodes(view, draft, candidates)
+        or validation.find_deadlocked_nodes(view, draft, candidates, moment)
     )
     if unplanned := list(_find_unplanned_pods(plan, index, candidates)):
         raise PreconditionError(*unplanned)
@@ -219,7 +219,7 @@ def validate_command(
     removal = Removal(candidates, command.plan, None, None)
     rejection = backoff.check_validation_backoff(ctx, removal, spec.method)
     node_names = [ref.name for ref in command.nodes]
-    is_forced = forced_drain.are_all_forced(view, node_names, spec.method)
+    is_forced = forced_drain.are_all_forced(view, node_names, spec.method, moment.wall)
     request = Drain(
         node_names, command.plan, spec.is_cost_driven, is_repack=is_repack, is_forced=is_forced
     )

@@ -15,6 +15,7 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy import lifetime
 from unmoor.policy.disruption import alerts, budgets, concurrency, expiry, rollout, windows
 from unmoor.policy.disruption.types import Candidate
 
@@ -103,7 +104,7 @@ def _find_miss(cluster: CheckContext, candidate: Candidate) -> datetime | None:
     allowed, since = windows.select_windows(pool, budgets.EXPIRED), now
     if allowed:
         # Before the pool is adopted, the due time does not include the lead yet.
-        lead_s = due.ttl_s * expiry.MAX_LEAD_FRACTION
+        lead_s = due.ttl_s * lifetime.MAX_LEAD_FRACTION
         since = max(now, min(due.due_at, add_seconds(due.expires_at, -lead_s)))
     period = windows.find_next_period(allowed or windows.parse_windows(pool)[0], since)
     return due.expires_at if period is None or period.start >= max(due.expires_at, now) else None

@@ -22,11 +22,11 @@ from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS
 from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
+from unmoor.policy import lifetime
 from unmoor.policy.disruption import (
     annotation_errors,
     budget_accounting,
     budgets,
-    cost,
     node_health,
     rollout,
     windows,
@@ -299,7 +299,7 @@ def _estimate_replacements(
     Empty nodes are skipped, because they are all deleted in one batch.
     """
     for node in nodes:
-        if node.pods and (ttl_s := cost.get_ttl_s(node.node_claim, node.node_pool)) is not None:
+        if node.pods and (ttl_s := lifetime.get_ttl_s(node.node_claim, node.node_pool)) is not None:
             yield estimate_replacement_s(node, measured_s), round(ttl_s * (1 - jitter / 2))
 
 

@@ -26,7 +26,11 @@ def find_held_pods(
     view: Projection, command: Command, candidates: Sequence[Candidate], deadlocked_pdb: str
 ) -> Iterator[HeldPod]:
     """``deadlocked_pdb`` names a PDB that a topology constraint keeps from recovering, if any."""
-    forced = [c for c in candidates if forced_drain.is_forced(view, c.node, command.method)]
+    forced = [
+        c
+        for c in candidates
+        if forced_drain.is_forced(view, c.node, command.method, view.moment.wall)
+    ]
     get_pdbs = partial(drain.get_pdbs, view)
     by_bare_pods = pdb_deadlock.find_deadlocked_pdbs([p for c in forced for p in c.pods], get_pdbs)
     deadlocked = {deadlocked_pdb, *("/".join(pdb.key) for pdb in by_bare_pods)}

@@ -29,7 +29,7 @@ def find_awaited_pods(
             view.pods_on(node.name), moment, pods.get_stuck_timeouts(view)
         )
         yield from (_describe_terminating(view, node, pod) for pod in counted if pod.is_deleting)
-        if forced_drain.is_forced(view, node, command.method) and any(
+        if forced_drain.is_forced(view, node, command.method, view.moment.wall) and any(
             work.find_holds(node, counted, command.method)
         ):
             yield HeldPod(max(drain.get_allowed_duration_s(view, node, moment) or 0, 0), None)

@@ -74,7 +74,10 @@ class PlacementPredictor:
         elif not any(spec.is_cost_driven for spec in select_methods({command.method})):
             rolling = predict_drain(ctx, Drain(node_names, command.plan))
             self.deadlock = rolling.outage
-            if are_all_forced(ctx.view, node_names, command.method) and rolling.deadlock:
+            if (
+                are_all_forced(ctx.view, node_names, command.method, ctx.moment.wall)
+                and rolling.deadlock
+            ):
                 self.deadlocked_pdb = rolling.deadlock.evidence.get("budget", "")
                 if not self.deadlocked_pdb:  # A surge without room ends in a plain eviction.
                     self.deadlock = rolling.deadlock

@@ -62,7 +62,7 @@ def _list_objections(view: View, command: Disruption, node: Node, moment: Moment
     if do_not_disrupt.get_node_protection(node, claim):
         yield f'it has the annotation "{names.DO_NOT_DISRUPT}"'
     yield zonal_shift.explain_shift(node)
-    if forced_drain.is_forced(view, node, command.spec.method):
+    if forced_drain.is_forced(view, node, command.spec.method, moment.wall):
         return  # The drain waits for protected pods until its deadline.
     blocking = pods.filter_evictable(view.pods_on(node.name), moment, pods.get_stuck_timeouts(view))
     candidate = Candidate(node, claim, pool, blocking)

@@ -246,7 +246,7 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
     remaining = _filter_undeleted(view, nodes)
     results = [revalidate_node(view, command, node, moment) for node in remaining]
     if blocked := _blocking_verdicts(results) or validation.find_deadlocked_nodes(
-        view, command, _candidates(results)
+        view, command, _candidates(results), moment
     ):
         # Only the blocked nodes are left out, so that one busy node does not cancel the others.
         return ExcludingNodes(blocked)
@@ -281,7 +281,7 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
     has_timed_out = _has_timed_out(view, command, memory, moment)
     results = [revalidate_node(view, command, node, moment) for node in remaining]
     blocked = _blocking_verdicts(results) or validation.find_deadlocked_nodes(
-        view, command, _candidates(results)
+        view, command, _candidates(results), moment
     )
     # An exhausted PDB may allow evictions again by the time the replacements are ready.
     if permanent := blocked if has_timed_out else _blocking_verdicts(results, Reason.PDB_BLOCKED):

@@ -34,7 +34,6 @@ from unmoor.policy.disruption import (
     backoff,
     concurrency,
     do_not_disrupt,
-    expiry,
     node_health,
     pdb_deadlock,
     running_work,
@@ -164,7 +163,7 @@ def _evaluate_candidate(
         *islice(check_lost_replicas(cache, candidate, method), MAX_VERDICTS_PER_REASON),
     )
     overridden = [v for v in blocked if v.reason in forced_drain.OVERRIDDEN_REASONS]
-    if overridden and expiry.may_force_drain(cache.view, candidate, method, cache.moment):
+    if overridden and forced_drain.is_forced(cache.view, candidate.node, method, cache.moment.wall):
         blocked = tuple(v for v in blocked if v not in overridden)
         verdict = replace(verdict, evidence={**verdict.evidence, OVERRIDES: overridden[0].cause})
     # A forced drain that waits for other pods anyway also waits for running work, so that the two
@@ -320,7 +319,7 @@ def _check_surge_backoff(
     """
     node = candidate.node
     failed = [c for c in view.disruptions_excluding(node.uid) if node.uid in c.failed_surge_uids]
-    if not failed or forced_drain.is_forced(view, node, method):
+    if not failed or forced_drain.is_forced(view, node, method, moment.wall):
         return None
     if not any(p.is_released or surge_eligibility.will_surge(view, p) for p in candidate.pods):
         return None

@@ -7,31 +7,14 @@ combined disruption cost is available as an option.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import datetime
 from math import isfinite
 
 from unmoor.model import names
 from unmoor.model.config.settings import LEAST_COST
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.node_claim import NodeClaim, parse_seconds
-from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
-from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.types import Candidate
-
-
-def get_ttl_s(node_claim: NodeClaim, node_pool: NodePool) -> int | None:
-    """Return the NodeClaim's lifetime in seconds, None when it never expires."""
-    return parse_seconds(node_claim.spec.expire_after or node_pool.expire_after)
-
-
-def get_creation_time(view: View, node_claim: NodeClaim) -> datetime | None:
-    """Return the earlier creation time of the NodeClaim and its Node, if it has exactly one."""
-    nodes = view.nodes_by_provider_id(node_claim.provider_id)
-    objects = (node_claim, *nodes) if len(nodes) == 1 else (node_claim,)
-    times = [obj.metadata.creation_timestamp for obj in objects]
-    return min((time for time in times if time is not None), default=None)
-
+from unmoor.policy.lifetime import get_ttl_s
 
 DELETION_COST_UNIT = 2.0**27
 PRIORITY_UNIT = 2.0**25

@@ -212,7 +212,11 @@ class RunningWork:
         for pod in node_pods:
             if pod.is_deleting:
                 cut_s = get_cut_off_s(view, node, pod, self._moment)
-                if cut_s and pod.stops_by and not forced_drain.is_forced(view, node, method):
+                if (
+                    cut_s
+                    and pod.stops_by
+                    and not forced_drain.is_forced(view, node, method, self._moment.wall)
+                ):
                     cause = (
                         f"it is terminating until {rfc3339(pod.stops_by)}, and the drain deadline "
                         "would cut its grace period short"

@@ -10,7 +10,8 @@ from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.model.moment import Moment
-from unmoor.policy.disruption import budgets, cost
+from unmoor.policy import lifetime
+from unmoor.policy.disruption import budgets
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.expiry import EXPIRES_SOON
 from unmoor.policy.disruption.types import Candidate, Proposal, accept_candidate, reject_candidate
@@ -74,4 +75,4 @@ def _describe_early_expiry(candidate: Candidate) -> str:
 
 
 def _get_candidate_ttl_s(candidate: Candidate) -> int | None:
-    return cost.get_ttl_s(candidate.node_claim, candidate.node_pool)
+    return lifetime.get_ttl_s(candidate.node_claim, candidate.node_pool)

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from unmoor.model.formatting import format_names
-from unmoor.policy.disruption import budget_accounting, candidates, expiry, running_work
+from unmoor.policy.disruption import budget_accounting, candidates, running_work
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, CandidateScan, RemovalRejection
+from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Reason
 
 
@@ -52,7 +53,7 @@ def select_group(
                 group.append(by_name[name])
             elif name not in by_name and is_blocked(name):
                 blocked.append(name)
-    if blocked and not expiry.may_force_drain(ctx.view, first, scan.method, ctx.moment):
+    if blocked and not forced_drain.is_forced(ctx.view, first.node, scan.method, ctx.moment.wall):
         message = (
             f"it shares a gang with {format_names(blocked)}, which cannot go yet, and the nodes of "
             f"a gang are replaced together; run unmoor explain node/{blocked[0]}"

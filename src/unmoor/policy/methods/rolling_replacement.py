@@ -33,7 +33,6 @@ from unmoor.policy.disruption import (
     causes,
     committed_capacity,
     concurrency,
-    expiry,
     pdb_deadlock,
     pool_limits,
     rollout,
@@ -53,6 +52,7 @@ from unmoor.policy.disruption.types import (
 from unmoor.policy.methods import gangs, static_replacement
 from unmoor.policy.modes import get_mode
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
+from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 TRANSIENT_BLOCKERS = frozenset({Reason.PDB_BLOCKED, Reason.NOMINATED})
@@ -269,7 +269,9 @@ def _choose_outcome(
     others = (option for option in options if option is not default)
     allowed = (option for option in others if not _check_blocked(ctx, spec, [candidate], option))
     chosen = next(allowed, rejection or default)
-    if chosen is rejection and expiry.may_force_drain(ctx.view, candidate, spec.method, ctx.moment):
+    if chosen is rejection and forced_drain.is_forced(
+        ctx.view, candidate.node, spec.method, ctx.moment.wall
+    ):
         return _check_blocked(ctx, spec, [candidate], default, is_forced=True) or default
     return chosen
 
@@ -293,7 +295,7 @@ def _choose_static_outcome(
 ) -> SchedulingOutcome | RemovalRejection:
     if rejection := static_replacement.check_size(ctx, candidate):
         return rejection
-    is_forced = expiry.may_force_drain(ctx.view, candidate, spec.method, ctx.moment)
+    is_forced = forced_drain.is_forced(ctx.view, candidate.node, spec.method, ctx.moment.wall)
     for outcome in list_static_outcomes(ctx, spec.method, should_disrupt, candidate):
         if not outcome.is_feasible:
             rejection = reject_unschedulable(ctx.explain_unschedulable(outcome))

@@ -19,6 +19,7 @@ from unmoor.model.core.meta import Key, parse_key
 from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason, NodeExclusion
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import object_ref
+from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import buffer_room, cooldown, pdb_deadlock, zonal_shift
 from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
@@ -160,7 +161,8 @@ def _check_deadlock(
     request = Drain(node_names, replace(outcome.plan, node_claims=()), is_repack=command.is_repack)
     if (deadlock := predict_drain(ctx, request).deadlock) is None:
         return ""
-    is_forced = forced_drain.are_all_forced(ctx.view, [deadlock.evidence[HELD_NODE]], method)
+    held = [deadlock.evidence[HELD_NODE]]
+    is_forced = forced_drain.are_all_forced(ctx.view, held, method, ctx.moment.wall)
     return "" if is_forced else deadlock.message
 
 
@@ -214,11 +216,11 @@ def _is_valid_without(
 
 
 def find_deadlocked_nodes(
-    view: View, command: Disruption, nodes: Sequence[Candidate]
+    view: View, command: Disruption, nodes: Sequence[Candidate], moment: Moment
 ) -> tuple[Verdict, ...]:
     """Return verdicts for nodes whose drain would deadlock together with the others."""
-    get_pdbs = partial(drain.get_pdbs, view)
-    nodes = [c for c in nodes if not forced_drain.is_forced(view, c.node, command.spec.method)]
+    get_pdbs, method = partial(drain.get_pdbs, view), command.spec.method
+    nodes = [c for c in nodes if not forced_drain.is_forced(view, c.node, method, moment.wall)]
     drainable = {c.node.uid: c.pods for c in pdb_deadlock.filter_deadlock_free(nodes, get_pdbs)}
     evicted = [pod for pods in drainable.values() for pod in pods]
     return tuple(

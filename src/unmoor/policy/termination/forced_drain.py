@@ -15,6 +15,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import parse_seconds
 from unmoor.model.moment import add_seconds
 from unmoor.model.state.snapshot import View
+from unmoor.policy import lifetime
 from unmoor.policy.termination.drain import DrainDeadline
 from unmoor.policy.termination.last_replica import get_draining_command
 from unmoor.policy.verdict import FORCING_METHODS, Method, Reason
@@ -32,12 +33,23 @@ def get_grace_period_s(view: View, node: Node) -> int | None:
     return parse_seconds(text) if text else None
 
 
-def is_forced(view: View, node: Node, method: str) -> bool:
-    return method in FORCING_METHODS and get_grace_period_s(view, node) is not None
+def is_forced(view: View, node: Node, method: str, now: datetime) -> bool:
+    """Return whether a command may take the node now although its pods would block the drain.
+
+    Jitter and maintenance windows make a node due days before its expiry. A forced drain that began
+    then would wait for those pods, and use the budget, for all that time.
+    """
+    if method not in FORCING_METHODS or get_grace_period_s(view, node) is None:
+        return False
+    claim, pool = view.node_claim_for_node(node), view.node_pool(node.node_pool_name)
+    if method != Method.EXPIRATION or claim is None or pool is None:
+        return True
+    return not lifetime.is_brought_forward(view, claim, pool, now)
 
 
-def are_all_forced(view: View, node_names: Iterable[str], method: str) -> bool:
-    return all(is_forced(view, node, method) for node in filter(None, map(view.node, node_names)))
+def are_all_forced(view: View, node_names: Iterable[str], method: str, now: datetime) -> bool:
+    nodes = filter(None, map(view.node, node_names))
+    return all(is_forced(view, node, method, now) for node in nodes)
 
 
 def get_deadline(view: View, node: Node) -> DrainDeadline:

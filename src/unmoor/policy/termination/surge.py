@@ -194,7 +194,12 @@ def _is_held_by_pdb(view: View, pod: Pod, moment: Moment) -> bool:
 
 
 def _must_go(view: View, node: Node) -> bool:
-    return is_leaving(view, node) or forced_drain.get_deadline(view, node).at is not None
+    if is_leaving(view, node):
+        return True
+    command = last_replica.get_draining_command(view, node)
+    if command is None or (since := command.status.phase_since) is None:
+        return False
+    return forced_drain.is_forced(view, node, command.spec.method, since)
 
 
 def may_release(view: View, pod: Pod, deployment: Deployment, releasing: int) -> bool:
