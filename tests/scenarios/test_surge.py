@@ -6,6 +6,7 @@ import inspect
 import pytest
 
 from tests.support.scenarios.surge import SURGE, TIMEOUT_S, surge_cluster
+from tests.support.sim.disruption_bugs import ReplacementAssumedReady
 from unmoor.analysis.explain.disruption import explain_disruption
 from unmoor.analysis.explain.node import explain_node
 from unmoor.app.uninstall.runner import Uninstaller
@@ -67,6 +68,27 @@ async def test_a_single_replica_passes_its_pdb_and_is_never_down(cluster):
     assert cluster.fewest_ready == 1
     assert cluster.server.get(cluster.deployment)["spec"] == spec
     assert len(cluster.events("Surging")) == len(cluster.events("Surged")) == 1
+
+
+@scenario()
+async def test_a_repair_surges(cluster):
+    annotated = {"metadata": {"annotations": {names.REPLACE: "true"}}}
+    cluster.server.patch(kinds.NODES.ref(cluster.node), annotated)
+
+    await expect_moved(cluster)
+
+    assert cluster.fewest_ready == 1
+    assert [command["spec"]["method"] for command in started(cluster)] == ["repair"]
+
+
+@scenario(modes=["standalone"])
+async def test_an_expiration_surges(cluster):
+    cluster.server.patch(kinds.PROVISIONERS.ref("red"), {"spec": {"ttlSecondsUntilExpired": 200}})
+
+    await expect_moved(cluster)
+
+    assert cluster.fewest_ready == 1
+    assert [command["spec"]["method"] for command in started(cluster)] == ["expiration"]
 
 
 @scenario({}, has_pdb=False)
@@ -302,6 +324,19 @@ async def test_a_malformed_annotation_keeps_the_node_until_it_is_corrected(clust
     cluster.server.patch(cluster.deployment, {"metadata": {"annotations": SURGE}})
 
     await expect_moved(cluster)
+
+
+def test_the_invariant_notices_an_eviction_before_the_replacement_is_ready(tmp_path):
+    async def main():
+        bug = ReplacementAssumedReady()
+        async with surge_cluster("standalone", tmp_path, has_pdb=False, interceptor=bug) as cluster:
+            cluster.keep_new_pods_unready()
+            await cluster.env.clock.sleep(300)  # A recent edit of the Deployment is an excuse.
+            cluster.expire()
+            await cluster.until(lambda: cluster.fewest_ready == 0)
+
+    with pytest.raises(AssertionError, match="a-surge-keeps-its-replicas-ready"):
+        run(main())
 
 
 def add_local_service(cluster):

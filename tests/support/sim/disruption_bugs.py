@@ -13,7 +13,7 @@ from unmoor.lifecycle.step import Step
 from unmoor.model import device_resources, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.devices import Device
-from unmoor.model.core.meta import with_meta
+from unmoor.model.core.meta import ConditionState, with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_pool import without_budgets
@@ -269,6 +269,21 @@ class LastReplicaEvicted(_ViewBug):
 
     def overrides(self, view: View) -> dict[str, Any]:
         return {"settings": msgspec.structs.replace(view.settings, last_replica_wait_s=None)}
+
+
+class ReplacementAssumedReady(_ViewBug):
+    """Evicts a released pod although its replacement is not ready."""
+
+    reconciler_names = ("termination",)
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        replace, ready = msgspec.structs.replace, (ConditionState("Ready", "True"),)
+        return {
+            "pods_owned_by": lambda uid: [
+                replace(pod, status=replace(pod.status, conditions=ready))
+                for pod in view.pods_owned_by(uid)
+            ]
+        }
 
 
 class RunningWorkIgnored(_ViewBug):

@@ -35,6 +35,8 @@ class MethodContract(msgspec.Struct, frozen=True, kw_only=True):
 
     is_enabled: Callable[[JSON], bool]
     """Whether a NodePool enables the method."""
+    request_annotation: str = ""
+    """The annotation by which a node asks for the method, whatever its NodePool says."""
     evicts_pods: bool
     """Whether it may delete a node that has workload pods."""
     overdue_reason: Callable[[GroundTruth, JSON, JSON], str]
@@ -167,6 +169,7 @@ def _has_repair_rules(node_pool: JSON) -> bool:
 METHODS: dict[str, MethodContract] = {
     "repair": MethodContract(
         is_enabled=_has_repair_rules,
+        request_annotation=names.REPLACE,
         evicts_pods=True,
         overdue_reason=_never_overdue,
         budget_reason="Unhealthy",

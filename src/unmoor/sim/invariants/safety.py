@@ -499,7 +499,7 @@ def _limits_hold(
 def _method_is_enabled(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A command includes only nodes whose NodePool enables its method."""
+    """A command includes only nodes whose NodePool enables its method, or that ask for it."""
     del write
     if entry.type != "ADDED":
         return
@@ -513,7 +513,8 @@ def _method_is_enabled(
         if node is None or uid_of(node) != candidate["uid"]:
             continue
         node_pool = checker.truth.node_pool_for(node)
-        if node_pool is None or not contract.is_enabled(node_pool):
+        is_requested = get_annotations(node).get(contract.request_annotation) == names.TRUE
+        if node_pool is None or not (contract.is_enabled(node_pool) or is_requested):
             yield f"no Provisioner enables {method} for node {candidate['name']}"
 
 
