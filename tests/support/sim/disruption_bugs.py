@@ -298,7 +298,7 @@ class DevicesAssumed(_ViewBug):
 
     def overrides(self, view: View) -> dict[str, Any]:
         replace = msgspec.structs.replace
-        added = {device_resources.get_resource_name(claims.DRIVER, Device()): 16}
+        added = dict.fromkeys(device_resources.list_resource_names(claims.DRIVER, Device()), 16)
         nodes = {
             key: replace(n, status=replace(n.status, allocatable=n.status.allocatable | added))
             for key, n in view.all(NODES).items()
