@@ -217,9 +217,24 @@ class NominationChecker:
     def _cached_infeasible(self, batch: NominationBatch) -> list[InfeasibleNomination]:
         cache_key = (batch.targets, batch.failed)
         if cache_key != self._cache_key:
-            self._cached_result = list(find_infeasible(self._truth, *cache_key))
+            infeasible = find_infeasible(self._truth, *cache_key)
+            self._cached_result = [n for n in infeasible if not self._fits_launched(batch, n)]
             self._cache_key = cache_key
         return self._cached_result
+
+    def _fits_launched(self, batch: NominationBatch, nomination: InfeasibleNomination) -> bool:
+        """Return whether only NodeClaims without an instance keep the pod off an existing node.
+
+        The true state lets such a NodeClaim add a topology domain in every zone that it allows.
+        During a shortage unmoor knows that it cannot launch in some of them.
+        """
+        truth = self._truth
+        if truth.has_unlimited_capacity or nomination.target.startswith(NODE_CLAIM_PREFIX):
+            return False
+        claims = truth.all("NodeClaim")
+        unlaunched = [name_of(c) for c in claims if not get_status(c).get("providerID")]
+        remaining = find_infeasible(truth, batch.targets, without=unlaunched)
+        return all(other.pod_info.pod.key != nomination.pod_info.pod.key for other in remaining)
 
     def _check_second_node_claim(
         self, batch: NominationBatch, pod: JSON, target: str, cutoff: float
@@ -404,11 +419,13 @@ def find_infeasible(
     targets: PodsByTarget,
     failed: Mapping[str, JSON] = MappingProxyType({}),
     devices: DeviceCounts | None = None,
+    without: Collection[str] = (),
 ) -> Iterator[InfeasibleNomination]:
     """Yield the nominations whose pods do not fit their targets.
 
     Placement is retried until no more pods fit, because one pod can depend on another. The
-    NodeClaims in ``failed`` are treated as existing. ``devices`` are those of new nodes.
+    NodeClaims in ``failed`` are treated as existing, and those in ``without`` as absent.
+    ``devices`` are those of new nodes.
     """
     target_by_pod = {key: target for target, keys in targets.items() for key in keys}
     bodies = (truth.get("Pod", name, namespace) for namespace, name in target_by_pod)
@@ -420,7 +437,7 @@ def find_infeasible(
     if not pods:
         return
     run = reference.ReferenceScheduler(
-        spare_capacity.build_true_state(truth, pods, overrides=failed, devices=devices)
+        spare_capacity.build_true_state(truth, pods, without, overrides=failed, devices=devices)
     )
     run.watch(pods)
     nodes: dict[str, ExistingNode | PendingNodeClaim] = {node.name: node for node in run.existing}

@@ -69,7 +69,7 @@ class RepairInvariant:
             return
         current = {f"{c['type']}={c['status']}" for c in get_status(node).get("conditions") or ()}
         if (node["metadata"].get("labels") or {}).get(names.INITIALIZED) != names.TRUE:
-            current = {STARTING}
+            current.add(STARTING)
         if get_annotations(node).get(names.REPLACE) == names.TRUE:
             current.add(REQUESTED)
         states, now_s = self._states.setdefault(uid_of(node), {}), self._truth.time_s()
@@ -86,7 +86,11 @@ class RepairInvariant:
         age_s = (self._truth.now() - created_at(node)).total_seconds()
         timeouts = {f"{r['type']}={r['status']}": 60.0 * int(r["for"][:-1]) for r in rules}
         timeouts |= {REQUESTED: 0.0, STARTING: INITIALIZATION_TIMEOUT_S}
-        for state, (start_s, end_s) in self._states.get(uid_of(node), {}).items():
+        states = self._states.get(uid_of(node), {})
+        is_starting = states.get(STARTING, (0.0, 0.0))[1] == inf
+        for state, (start_s, end_s) in states.items():
+            if is_starting and state not in {STARTING, REQUESTED}:
+                continue  # A condition ages while the node starts, but counts only afterwards.
             length_s = age_s if state == STARTING else now_s - start_s
             is_visible = end_s >= now_s - tolerances.staleness_s
             # The API's timestamps are rounded down to whole seconds.
@@ -101,6 +105,8 @@ class RepairInvariant:
         unhealthy = 0
         for member in (member for member in members if not is_deleting(member)):
             states = self._states.get(uid_of(member), {})
+            if states.get(STARTING, (0.0, 0.0))[1] >= cutoff_s:
+                continue
             spans = (states.get(f"{rule['type']}={rule['status']}") for rule in rules)
             unhealthy += any(span and span[0] < cutoff_s and span[1] == inf for span in spans)
         if unhealthy > ceil(len(members) / 5) + 1:  # One more, for a node that has just gone.
