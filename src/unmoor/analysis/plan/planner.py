@@ -211,7 +211,7 @@ class Planner:
         return None
 
     def _must_finish_first(self, proposal: Proposal) -> bool:
-        """Return whether to finish a running repair, so that the next precedes other methods."""
+        """Return whether the plan finishes a running repair first, since another one is due."""
         is_queued = any(verdict.reason is Reason.REPAIR_QUEUED for verdict in proposal.verdicts)
         if not is_queued or self.scale_up.next_ready_s < inf:
             return False

@@ -79,7 +79,7 @@ def _is_serving(view: View, replica: Pod) -> bool:
 
 
 def is_last_target(view: View, pod: Pod) -> bool:
-    """Return whether load balancers reach the pod's Deployment only through nodes that go."""
+    """Return whether load balancers reach the pod's Deployment only through draining nodes."""
     services = view.local_services_in(pod.namespace)
     if not any(s.spec.selector.items() <= pod.metadata.labels.items() for s in services):
         return False

@@ -90,7 +90,7 @@ class RepairInvariant:
         is_starting = states.get(STARTING, (0.0, 0.0))[1] == inf
         for state, (start_s, end_s) in states.items():
             if is_starting and state not in {STARTING, REQUESTED}:
-                continue  # A condition ages while the node starts, but counts only afterwards.
+                continue  # The conditions of a node that is still starting match no rule.
             length_s = age_s if state == STARTING else now_s - start_s
             is_visible = end_s >= now_s - tolerances.staleness_s
             # The API's timestamps are rounded down to whole seconds.
