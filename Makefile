@@ -171,7 +171,7 @@ e2e-aws: $(STAMP) controlplane chart-tools ## Run `unmoor run --cloud aws` on th
 
 .PHONY: e2e-karpenter
 e2e-karpenter: $(STAMP) controlplane chart-tools ## Run unmoor beside real Karpenter on that control plane
-	@$(PYTEST_E2E) -m ci_karpenter
+	@$(PYTEST_E2E) -m ci_karpenter tests/e2e/karpenter
 
 .PHONY: e2e-nodes
 e2e-nodes: $(STAMP) controlplane chart-tools ## Run the image, the chart and the agent on real kubelets (needs root)

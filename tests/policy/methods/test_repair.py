@@ -13,6 +13,8 @@ from tests.support.builders import at, condition, replace_fields
 from tests.support.policy.priced_cluster import (
     EXHAUSTED_PDB,
     MEDIUM,
+    SMALL,
+    consolidate,
     consolidating_pool,
     disrupted_nodes,
     get_verdict,
@@ -74,6 +76,18 @@ def test_example_in_the_guide_launches_a_replacement():
 
     assert proposal.command.action == "repair/replace"
     assert "KernelReady is False" in proposal.command.reason
+
+
+@pytest.mark.parametrize(("rules", "removed"), [(RULES, []), (None, ["b"])])
+def test_consolidation_moves_no_pod_to_a_node_whose_repair_is_not_yet_due(rules, removed):
+    annotations = {} if rules is None else {names.REPAIR: rules}
+    consolidating = replace_fields(consolidating_pool(), metadata__annotations=annotations)
+    protected = pod("db-1", "a", cpu="100m", annotations={names.DO_NOT_DISRUPT: "true"})
+    moved = pod("web-1", "b", cpu="100m")
+
+    proposal = consolidate(consolidating, sick("a", 60), node("b", SMALL), protected, moved)
+
+    assert disrupted_nodes(proposal) == removed
 
 
 def starting(age_s):

@@ -18,7 +18,9 @@ from unmoor.model import duration, names
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import add_seconds, to_utc
+from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError, truncate_text
 
 FIELD = f"metadata.annotations[{names.REPAIR}]"
@@ -94,6 +96,14 @@ def find_fault(node: Node, pool: NodePool) -> Fault | None:
         return None
     faults = _list_faults(node, parse_rules(pool)[0])
     return min(faults, key=lambda fault: fault.due_at, default=None)
+
+
+def list_unhealthy(view: View) -> Iterator[str]:
+    """Yield the names of the nodes that have a fault, whether or not their repair is due."""
+    pools = {pool.name: pool for pool in view.sorted(NODE_POOLS) if is_enabled(pool)}
+    for node in view.all(NODES).values() if pools else ():
+        if (pool := pools.get(node.node_pool_name)) and find_fault(node, pool):
+            yield node.name
 
 
 def get_status_check_failure(node: Node) -> datetime | None:

@@ -2,9 +2,9 @@
 
 Pending pods, pods on deleted nodes and pods that running commands move are placed first, and their
 capacity is not available to others. Pods are never moved to nodes that are uninitialized, NotReady,
-cordoned or in a zonal shift, nor to in-flight NodeClaims. The virtual pods of CapacityBuffers are
-placed last. Every query keeps room for them, but no result moves them and ``state`` does not have
-them.
+unhealthy, cordoned or in a zonal shift, nor to in-flight NodeClaims. The virtual pods of
+CapacityBuffers are placed last. Every query keeps room for them, but no result moves them and
+``state`` does not have them.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from unmoor.model.names import ZONAL_SHIFT
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.policy import modes
-from unmoor.policy.disruption import buffer_placement
+from unmoor.policy.disruption import buffer_placement, node_health
 from unmoor.policy.disruption.buffer_placement import BufferDemand
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.provisioning import nomination, pool_rules
@@ -483,15 +483,16 @@ class SimulationCache:
             state = msgspec.structs.replace(state, nominations=nominations)
         last, self._last = self._last, None  # If this fails midway, the state is not reused.
         demand = buffer_placement.find_demand(view)
+        closed = moves.replacements.union(node_health.list_unhealthy(view))
         if (
             last is None
             or last.demand != demand
-            or last.closed != moves.replacements
+            or last.closed != closed
             or not last.inputs.matches(state, pending.pods)
         ):
             cached_loads = {} if last is None else last.simulation.cached_loads
             what_if, virtual_pods = self._update_with_pending(
-                state, pending, None if last is None else last.what_if, moves.replacements, demand
+                state, pending, None if last is None else last.what_if, closed, demand
             )
             simulation = SchedulingSimulation(
                 what_if,
@@ -502,7 +503,7 @@ class SimulationCache:
         else:
             what_if, simulation = last.what_if, last.simulation
         self._last = _CachedSimulation(
-            SolveInputs(state, pending.pods), what_if, simulation, moves.replacements, demand
+            SolveInputs(state, pending.pods), what_if, simulation, closed, demand
         )
         return simulation
 
