@@ -58,7 +58,7 @@ def test_the_verdict_names_the_setting_and_the_saving_that_is_needed():
     [
         (-600, {}, ["a"]),
         (-30, {}, []),
-        (-30, {"eviction_cost_s": 300}, ["a"]),
+        (-30, {"eviction_cost_s": 240}, ["a"]),
         (-600, {"workload_move_cooldown_s": 1800}, []),
     ],
 )

@@ -33,7 +33,7 @@ HORIZON_H = 1.0
 """Scaling and rollouts undo a packing, so no saving is expected to last longer than this."""
 OVERLAP_H = 0.05
 """A replacement is paid for about this long before the nodes that it replaces are gone."""
-RECENT_MOVE_FACTOR = 3.0
+RECENT_MOVE_FACTOR = 6.0
 """Moving a pod costs this many times as much if a recent command has already moved it."""
 MIN_WORTH_USD = 1e-6
 """Anything less is a rounding error."""
