@@ -57,6 +57,15 @@ def test_jitter_spreads_a_cohort_and_never_adds_time(identity, lead_h):
     assert len(set(list_due(JITTER))) > 60
 
 
+@pytest.mark.parametrize(("labels", "count"), [({}, 3), ({names.GANG_LABELS[0]: "train"}, 1)])
+def test_jitter_does_not_separate_the_nodes_of_a_gang(labels, count):
+    pairs = [node(name) for name in "abc"]
+    pods = [pod(f"worker-{name}", name, labels=labels) for name in "abc"]
+    view = make_context(*pairs, *pods, settings=JITTER).view
+
+    assert len({expiry.get_expiry(view, own, pool()).due_at for _, own in pairs}) == count
+
+
 @pytest.mark.parametrize("value", ["0.6", "10%", "-0.1", "nan"])
 def test_invalid_jitter_is_rejected(value):
     parsed, [error] = settings.read({"unmoor.expirationJitter": value})

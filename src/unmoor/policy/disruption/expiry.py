@@ -17,7 +17,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.policy import lifetime
-from unmoor.policy.disruption import budgets, windows
+from unmoor.policy.disruption import budgets, running_work, windows
 from unmoor.policy.modes import get_mode
 
 EXPIRES_SOON = "ExpiresSoon"
@@ -51,12 +51,19 @@ def get_expiry(view: View, claim: NodeClaim, pool: NodePool) -> Expiry | None:
     if lead_s is None:
         return Expiry(expires_at, expires_at, expires_at, ttl_s)
     due_at = latest = add_seconds(expires_at, -lead_s)
-    if jitter := view.settings.expiration_jitter:
+    if (jitter := view.settings.expiration_jitter) and not _hosts_gang(view, claim):
         due_at = add_seconds(due_at, -int(ttl_s * jitter * get_slot(claim.uid) / JITTER_SLOTS))
     if _expires_before_karpenter(view):
         earliest = add_seconds(due_at, lead_s - ttl_s * lifetime.MAX_LEAD_FRACTION)
         due_at = windows.find_last_open_time(pool, budgets.EXPIRED, earliest, due_at) or due_at
     return Expiry(due_at, latest, expires_at, ttl_s)
+
+
+def _hosts_gang(view: View, claim: NodeClaim) -> bool:
+    """A gang restarts whenever one of its nodes goes, so those nodes must be due together."""
+    nodes = view.nodes_by_provider_id(claim.provider_id)
+    pods = (pod for node in nodes for pod in view.pods_on(node.name) if not pod.is_terminal)
+    return any(map(running_work.get_gang, pods))
 
 
 def get_slot(uid: str) -> int:
