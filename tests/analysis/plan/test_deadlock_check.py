@@ -256,7 +256,7 @@ def test_consolidation_keeps_the_node_of_replicas_that_cannot_leave_each_other(
 ) -> None:
     places = enumerate(("held", other_node))
     pods = [pod(f"web-{n}", name, affinity=pod_affinity("web")) for n, name in places]
-    ctx = build_context(tmp_path, protected_node("a", BIG), node("held"), *pods)
+    ctx = build_context(tmp_path, protected_node("a"), node("held"), *pods)
     proposal = consolidation_method.propose(ctx)
     assert (proposal.command is None) == is_down
     messages = " ".join(verdict.message for verdict in proposal.verdicts)
