@@ -225,7 +225,7 @@ class Recorder:
         self.evicted: set[str] = set()
         self.down: set[str] = set()
         self.minutes: list[dict[str, float]] = []
-        self.pending_pod_s = 0.0
+        self.pending_pod_s = self.spent_usd = 0.0
 
     async def connect(self, stack: AsyncExitStack) -> None:
         """Start watching, and wait for the first lists."""
@@ -247,17 +247,21 @@ class Recorder:
         if not any(p.is_ready and not p.is_deleting and p.uid != old.uid for p in siblings):
             self.down |= {old.metadata.labels["app"]} & self._replicated
 
+    def _get_price(self) -> float:
+        return sum(get_node_price(self._types, n) for n in self.store.all(kinds.NODES).values())
+
     def sample(self, elapsed_s: float) -> None:
-        """Charge the time since the last sample to the pods that have no node."""
+        """Charge the time since the last sample to the nodes, and to the pods that have none."""
+        self.spent_usd += elapsed_s / 3600 * self._get_price()
         self.pending_pod_s += elapsed_s * sum(not pod.node_name for pod in self._list_pods())
 
     def record_minute(self) -> dict[str, float]:
         """Record the running totals."""
         check_running(self.karpenter)
-        nodes = self.store.sorted(kinds.NODES)
         row = {
-            "usd_per_h": sum(get_node_price(self._types, node) for node in nodes),
-            "nodes": len(nodes),
+            "usd_per_h": self._get_price(),
+            "spent_usd": self.spent_usd,
+            "nodes": len(self.store.all(kinds.NODES)),
             "evictions": len(self.evicted),
             "moved_pods": len(self.evicted & self.initial_pods),
             "pending_pod_s": self.pending_pod_s,
@@ -317,6 +321,7 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
         zero, max_cpu_s = (0, cpu[ALONE]) if name == BESIDE else (None, None)
         for minute, row in enumerate(raw[name]):
             yield Figure(f"{name}: price at minute {minute}", row["usd_per_h"], "USD/h")
+        yield Figure(f"{name}: spend", last["spent_usd"], "USD")
         yield Figure(f"{name}: nodes after", last["nodes"], "")
         yield Figure(f"{name}: evictions", last["evictions"], "")
         moves = last["evictions"] / max(last["moved_pods"], 1)
@@ -327,6 +332,8 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
         yield Figure(f"{name}: unplanned nodes", unplanned, "", zero)
         yield Figure(f"{name}: CPU time", cpu[name], "s", max_cpu_s)
         yield Figure(f"{name}: peak memory", last[f"{name} peak_mb"], "MB")
+    ratio = raw[BESIDE][-1]["spent_usd"] / raw[ALONE][-1]["spent_usd"]
+    yield Figure("spend / Karpenter's", ratio, "", 1.0)
     beside_s = raw[BESIDE][-1][f"{ALONE} cpu_s"] - raw[BESIDE][0][f"{ALONE} cpu_s"]
     yield Figure("CPU time of Karpenter beside unmoor", beside_s, "s")
 

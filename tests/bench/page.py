@@ -43,6 +43,7 @@ KEY_FIGURES = {
         "moves per moved pod",
         "unplanned nodes",
     ),
+    "head-to-head": ("spend / Karpenter's",),
     "recorded-budget": ("price before", "price after", "evictions", "unplanned nodes"),
     "recorded-surge": (
         "with surges: workloads down",

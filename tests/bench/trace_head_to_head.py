@@ -44,6 +44,7 @@ SAMPLES_PER_MINUTE = 6
 SETUP_SPEED, SETUP_LIMIT_S = 30, 3600
 TOTALS = {
     "spent_usd": ("spend", "USD", None),
+    "usd_per_h": ("price at the end", "USD/h", None),
     "evictions": ("evictions", "", None),
     "single_replica_s": ("single-replica downtime", "s", None),
     "multi_replica_s": ("multi-replica downtime", "s", None),

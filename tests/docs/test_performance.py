@@ -145,15 +145,15 @@ def test_head_to_head_counts_from_the_start_and_has_a_column_for_each_controller
         usage = {
             f"{name} {key}": cpu_s for name in head_to_head.RUNS for key in ("cpu_s", "peak_mb")
         }
-        return (
-            {"usd_per_h": usd_per_h, "nodes": 9, "load": 1} | dict.fromkeys(counts, count) | usage
-        )
+        prices = {"usd_per_h": usd_per_h, "spent_usd": usd_per_h / 2}
+        return prices | {"nodes": 9, "load": 1} | dict.fromkeys(counts, count) | usage
 
     raw = {"Karpenter": [row(8, 1, 5), row(6, 4, 7)], "unmoor": [row(8, 1, 1), row(5, 1, 4)]}
     figures = list(head_to_head.read(raw))
     text = page.render_head_to_head(make_record(*figures))
 
     assert "| price at minute 1 | 6 USD/h | 5 USD/h |" in text
+    assert "| spend | 3 USD | 2.5 USD |" in text
     assert "| unplanned nodes | 3 | 0 |" in text
     assert "| CPU time | 2 s | 3 s |" in text
     assert "unmoor: CPU time" in {figure.name for figure in figures if not figure.is_met}
