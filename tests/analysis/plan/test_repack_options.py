@@ -34,6 +34,6 @@ def test_repack_of_the_recorded_cluster_is_valid_and_cheaper_than_karpenter():
 
     plan = run_plan(karpenter_dump.DUMP, f"--prices={karpenter_dump.TYPES}", *edits)
 
-    assert plan["after"]["pricePerHour"] <= 21.7  # Karpenter reached 22.32.
+    assert plan["after"]["pricePerHour"] <= 21.9  # Karpenter reached 22.32.
     assert sum(len(command["moves"]) for command in plan["commands"]) <= 600
     assert validate_plan(items, plan, read_json(karpenter_dump.TYPES)) == []

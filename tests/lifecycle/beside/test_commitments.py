@@ -9,7 +9,6 @@ from unmoor.analysis.history import build_entry
 from unmoor.model import kinds, names
 from unmoor.model.config.commitments import HEADER, SETTING
 from unmoor.model.disruption import Disruption
-from unmoor.policy.disruption.cooldown import DEFAULT_WORKLOAD_COOLDOWN_S
 
 ANY_CAPACITY = {"key": names.CAPACITY_TYPE, "operator": "In", "values": ["spot", "on-demand"]}
 
@@ -38,7 +37,6 @@ async def test_pods_return_from_spot_to_a_new_commitment_and_stay(cluster):
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
     assert list_capacity_types(cluster) == [names.SPOT]
 
-    await cluster.run_for(DEFAULT_WORKLOAD_COOLDOWN_S)  # Until then, a second move costs too much.
     commit(cluster, 0.15)
     cluster.launch_labels = {names.INSTANCE_TYPE: "small"}
     await cluster.until(lambda: cluster.phases() == ["Succeeded"] * 2)

@@ -58,12 +58,23 @@ def test_the_verdict_names_the_setting_and_the_saving_that_is_needed():
     [
         (-600, {}, ["a"]),
         (-30, {}, []),
-        (-30, {"eviction_cost_s": 240}, ["a"]),
+        (-30, {"eviction_cost_s": 300}, ["a"]),
         (-600, {"workload_move_cooldown_s": 1800}, []),
     ],
 )
 def test_a_moved_pod_costs_more_and_a_cooldown_holds_only_if_set(created_s, settings, removed):
     assert disrupted_nodes(shrink(MOVE, created_s=created_s, **settings)) == removed
+
+
+@pytest.mark.parametrize(("other_created_s", "removed"), [(-600, ["a"]), (-30, [])])
+def test_a_moved_pod_costs_more_still_while_workloads_scale(other_created_s, removed):
+    protected = {names.DO_NOT_DISRUPT: "true"}
+    other = pod("api-1", "b", "4", owners=(), annotations=protected)
+    other = replace_fields(other, metadata__creation_timestamp=at(other_created_s))
+
+    proposal = shrink(MOVE, node("b", MEDIUM), other, created_s=-30, eviction_cost_s=360)
+
+    assert disrupted_nodes(proposal) == removed
 
 
 def test_a_workload_that_found_no_room_is_left_alone():

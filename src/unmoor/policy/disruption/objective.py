@@ -33,8 +33,12 @@ HORIZON_H = 1.0
 """Scaling and rollouts undo a packing, so no saving is expected to last longer than this."""
 OVERLAP_H = 0.05
 """A replacement is paid for about this long before the nodes that it replaces are gone."""
-RECENT_MOVE_FACTOR = 6.0
+RECENT_MOVE_FACTOR = 3.0
 """Moving a pod costs this many times as much if a recent command has already moved it."""
+HIGH_CHURN = 0.02
+"""That factor grows with the share of pods that scaling and rollouts have created meanwhile, and
+has doubled at this share. They keep undoing the packing, so pods would be moved again and again.
+"""
 MIN_WORTH_USD = 1e-6
 """Anything less is a rounding error."""
 
@@ -101,8 +105,16 @@ class Objective:
         return sum(usd for usd, _ in restart_cost.list_costs(self._ctx, candidate))
 
     def _get_weight(self, pod: Pod) -> float:
-        factor = RECENT_MOVE_FACTOR if self._was_moved(pod) else 1.0
+        factor = self._recent_move_factor if self._was_moved(pod) else 1.0
         return factor * max(cost.get_eviction_cost(pod), 0.0)
+
+    @cached_property
+    def _recent_move_factor(self) -> float:
+        since = min(start for periods in self._moves.values() for start, _ in periods)
+        get_pods = self._ctx.candidate_cache.get_counted_pods
+        pods = [pod for node in self._simulation.state.nodes for pod in get_pods(node.name)]
+        new = sum(pod.created_at > since and not self._was_moved(pod) for pod in pods)
+        return RECENT_MOVE_FACTOR * (1.0 + min(new / max(len(pods), 1) / HIGH_CHURN, 1.0))
 
     def _was_moved(self, pod: Pod) -> bool:
         owner, created_at = pod.metadata.controller, pod.metadata.creation_timestamp
