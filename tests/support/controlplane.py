@@ -50,7 +50,7 @@ POLL_S: Final = 0.05
 READY_S: Final = 60.0  # A start takes 2 s; the rest allows for a loaded machine.
 TERMINATE_S: Final = 10.0  # then a component is killed
 LOG_TAIL_LINES: Final = 15
-LESS_GC: Final = {"GOGC": "400"}  # The heaps are small, and several control planes share the CPU.
+GO_GC_ENV: Final = {"GOGC": "400"}  # The heaps are small, and several control planes share the CPU.
 
 
 class ControlPlaneError(RuntimeError):
@@ -241,7 +241,7 @@ class ControlPlane:
             check=False,
             timeout=timeout_s,
             # Keep kubectl's caches in our directory, and bypass any proxy.
-            env={"KUBECONFIG": str(self.kubeconfig), "HOME": str(self.directory), **LESS_GC},
+            env={"KUBECONFIG": str(self.kubeconfig), "HOME": str(self.directory), **GO_GC_ENV},
         )
         if check and result.returncode != 0:
             raise ControlPlaneError(f"kubectl {' '.join(args)}: {result.stderr.strip()}")
@@ -268,7 +268,7 @@ class ControlPlane:
         assert component not in self._running, f"{component} is already running"
         arguments = [*self._arguments(component), *self._extra_args.get(component, ())]
         command = [self.binaries / component, *arguments]
-        self._running[component] = self.spawn(command, self.log_file(component), **LESS_GC)
+        self._running[component] = self.spawn(command, self.log_file(component), **GO_GC_ENV)
 
     def _await_ready(self, component: Component) -> None:
         process = self._running[component]

@@ -67,7 +67,7 @@ def test_a_moved_pod_costs_more_and_a_cooldown_holds_only_if_set(created_s, sett
 
 
 @pytest.mark.parametrize(("other_created_s", "removed"), [(-600, ["a"]), (-30, [])])
-def test_a_moved_pod_costs_more_still_while_workloads_scale(other_created_s, removed):
+def test_a_moved_pod_costs_even_more_while_workloads_scale(other_created_s, removed):
     protected = {names.DO_NOT_DISRUPT: "true"}
     other = pod("api-1", "b", "4", owners=(), annotations=protected)
     other = replace_fields(other, metadata__creation_timestamp=at(other_created_s))

@@ -78,14 +78,17 @@ def test_example_in_the_guide_launches_a_replacement():
     assert "KernelReady is False" in proposal.command.reason
 
 
-@pytest.mark.parametrize(("rules", "removed"), [(RULES, []), (None, ["b"])])
-def test_consolidation_moves_no_pod_to_a_node_whose_repair_is_not_yet_due(rules, removed):
+@pytest.mark.parametrize(
+    ("rules", "own", "removed"), [(RULES, {}, []), (None, REQUEST, []), (None, {}, ["b"])]
+)
+def test_consolidation_moves_no_pod_to_a_node_that_awaits_repair(rules, own, removed):
     annotations = {} if rules is None else {names.REPAIR: rules}
     consolidating = replace_fields(consolidating_pool(), metadata__annotations=annotations)
     protected = pod("db-1", "a", cpu="100m", annotations={names.DO_NOT_DISRUPT: "true"})
     moved = pod("web-1", "b", cpu="100m")
+    waiting = sick("a", 60, annotations=own)
 
-    proposal = consolidate(consolidating, sick("a", 60), node("b", SMALL), protected, moved)
+    proposal = consolidate(consolidating, waiting, node("b", SMALL), protected, moved)
 
     assert disrupted_nodes(proposal) == removed
 

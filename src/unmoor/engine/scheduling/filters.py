@@ -133,7 +133,7 @@ def _filter_unschedulable(
 ) -> Iterable[FilterFailure]:
     if node.is_marked_for_deletion:
         message = (
-            "the node is being deleted"
+            "the node is being deleted, unhealthy or reserved for other pods"
             if node.is_up
             else "the node is not initialized or not Ready"
         )

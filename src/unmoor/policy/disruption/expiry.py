@@ -1,8 +1,9 @@
 """Decides when a node is due for replacement by expiration, which is never after ``expireAfter``.
 
-Jitter brings the time forward by an amount that depends only on the NodeClaim's UID. Beside
-Karpenter, which deletes a node at ``expireAfter`` whatever its budgets and windows, the node is due
-a lead time earlier, or at the start of the last maintenance window before that.
+Jitter brings the time forward by an amount that follows from the NodeClaim's UID, except on the
+nodes of a gang. Beside Karpenter, which deletes a node at ``expireAfter`` whatever its budgets and
+windows, the node is due a lead time earlier, or at the start of the last maintenance window before
+that.
 """
 
 from __future__ import annotations
@@ -60,10 +61,11 @@ def get_expiry(view: View, claim: NodeClaim, pool: NodePool) -> Expiry | None:
 
 
 def _hosts_gang(view: View, claim: NodeClaim) -> bool:
-    """A gang restarts whenever one of its nodes goes, so those nodes must be due together."""
+    """A gang restarts whenever one of its nodes is removed, so jitter must not separate them."""
     nodes = view.nodes_by_provider_id(claim.provider_id)
-    pods = (pod for node in nodes for pod in view.pods_on(node.name) if not pod.is_terminal)
-    return any(map(running_work.get_gang, pods))
+    pods = (pod for node in nodes for pod in view.pods_on(node.name))
+    live = (p for p in pods if not (p.is_daemon_or_static or p.is_terminal or p.is_deleting))
+    return any(map(running_work.get_gang, live))
 
 
 def get_slot(uid: str) -> int:

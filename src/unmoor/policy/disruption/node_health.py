@@ -99,11 +99,16 @@ def find_fault(node: Node, pool: NodePool) -> Fault | None:
 
 
 def list_unhealthy(view: View) -> Iterator[str]:
-    """Yield the names of the nodes that have a fault, whether or not their repair is due."""
+    """Yield the names of the nodes that have a fault, however recent, or are to be replaced."""
     pools = {pool.name: pool for pool in view.sorted(NODE_POOLS) if is_enabled(pool)}
-    for node in view.all(NODES).values() if pools else ():
-        if (pool := pools.get(node.node_pool_name)) and find_fault(node, pool):
+    for node in view.all(NODES).values():
+        pool = pools.get(node.node_pool_name)
+        if is_replacement_requested(node) or (pool and find_fault(node, pool)):
             yield node.name
+
+
+def is_replacement_requested(node: Node) -> bool:
+    return node.metadata.annotations.get(names.REPLACE) == names.TRUE
 
 
 def get_status_check_failure(node: Node) -> datetime | None:

@@ -20,7 +20,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.moment import HOUR
+from unmoor.model.moment import HOUR, add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import cooldown, cost, restart_cost
 from unmoor.policy.disruption.context import DisruptionContext
@@ -35,9 +35,9 @@ OVERLAP_H = 0.05
 """A replacement is paid for about this long before the nodes that it replaces are gone."""
 RECENT_MOVE_FACTOR = 3.0
 """Moving a pod costs this many times as much if a recent command has already moved it."""
-HIGH_CHURN = 0.02
-"""That factor grows with the share of pods that scaling and rollouts have created meanwhile, and
-has doubled at this share. They keep undoing the packing, so pods would be moved again and again.
+HIGH_CHURN_RATIO = 0.02
+"""The share of other new pods at which ``RECENT_MOVE_FACTOR`` has doubled. Scaling and rollouts
+keep undoing the packing, so the same pods would otherwise be moved again and again.
 """
 MIN_WORTH_USD = 1e-6
 """Anything less is a rounding error."""
@@ -110,11 +110,15 @@ class Objective:
 
     @cached_property
     def _recent_move_factor(self) -> float:
-        since = min(start for periods in self._moves.values() for start, _ in periods)
-        get_pods = self._ctx.candidate_cache.get_counted_pods
+        ctx = self._ctx
+        started_at = min(start for periods in self._moves.values() for start, _ in periods)
+        # Older pods may come from commands that are no longer recent.
+        recent_s = cooldown.get_workload_cooldown_s(ctx.view.settings)
+        since = max(started_at, add_seconds(ctx.moment.wall, -recent_s))
+        get_pods = ctx.candidate_cache.get_counted_pods
         pods = [pod for node in self._simulation.state.nodes for pod in get_pods(node.name)]
         new = sum(pod.created_at > since and not self._was_moved(pod) for pod in pods)
-        return RECENT_MOVE_FACTOR * (1.0 + min(new / max(len(pods), 1) / HIGH_CHURN, 1.0))
+        return RECENT_MOVE_FACTOR * (1.0 + min(new / max(len(pods), 1) / HIGH_CHURN_RATIO, 1.0))
 
     def _was_moved(self, pod: Pod) -> bool:
         owner, created_at = pod.metadata.controller, pod.metadata.creation_timestamp

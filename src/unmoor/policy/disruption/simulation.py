@@ -1,7 +1,7 @@
 """Scheduling simulations for the disruption methods.
 
 Pending pods, pods on deleted nodes and pods that running commands move are placed first, and their
-capacity is not available to others. Pods are never moved to nodes that are uninitialized, NotReady,
+capacity is not available to others. No move is planned to nodes that are uninitialized, NotReady,
 unhealthy, cordoned or in a zonal shift, nor to in-flight NodeClaims. The virtual pods of
 CapacityBuffers are placed last. Every query keeps room for them, but no result moves them and
 ``state`` does not have them.

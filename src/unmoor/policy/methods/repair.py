@@ -49,7 +49,7 @@ def describe_malformed_request(node: Node) -> str:
 
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     node, pool = candidate.node, candidate.node_pool
-    if node.metadata.annotations.get(names.REPLACE) == names.TRUE:
+    if node_health.is_replacement_requested(node):
         return _accept(candidate, Reason.REPLACEMENT_REQUESTED, f"it has {names.REPLACE}=true")
     fault = node_health.find_fault(node, pool)
     if fault is not None and fault.due_at <= moment.wall:
