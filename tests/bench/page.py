@@ -164,9 +164,9 @@ MISS_REASONS = {
     ("head-to-head-trace", "spend / Karpenter's"): (
         "the first waves pay for old and new nodes, and new pods take the planned room"
     ),
-    ("head-to-head-trace", "unmoor: unplanned nodes"): "not traced",
-    ("head-to-head", "unmoor: moves per moved pod"): "not traced",
-    ("head-to-head", "unmoor: unplanned nodes"): "not traced",
+    ("head-to-head-trace", "unmoor: unplanned nodes"): "the cause was not investigated",
+    ("head-to-head", "unmoor: moves per moved pod"): "the cause was not investigated",
+    ("head-to-head", "unmoor: unplanned nodes"): "the cause was not investigated",
     ("interruption", "warning to launch, first after startup"): _GIL,
     ("interruption", "warning to launch, slowest"): f"{_GIL}, and waits for its own running pass",
 }
