@@ -22,8 +22,9 @@ from unmoor.lifecycle.effects import Delete, Evict, MarkUnavailable, Observe, Pa
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceState
 from unmoor.model.cluster import Lease
+from unmoor.model.config.settings import AWSSettings, Settings
 from unmoor.model.core.meta import ObjectMeta
-from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED
+from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, CLAIM_LAUNCHED
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import DecodeFailure, OperatorIdentity
 
@@ -81,6 +82,26 @@ def test_node_claim_with_instance_is_kept() -> None:
     assert len(env.effects_by_type(Observe)) > 10
     assert env.names("Machine") == ["m-a"]
     assert env.effects_by_type(Delete) == []
+
+
+@pytest.mark.parametrize(
+    ("queue", "conditions", "is_deleted"),
+    [
+        ("notices", LAUNCHED, True),
+        ("", LAUNCHED, False),
+        ("notices", (*LAUNCHED, condition(CLAIM_INITIALIZED)), False),
+    ],
+    ids=["missed-notice", "no-queue", "initialized"],
+)
+def test_node_claim_whose_instance_stopped_during_its_launch(queue, conditions, is_deleted):
+    env = FakeEnvironment(
+        machine(conditions=conditions),
+        instances=[instance(state=InstanceState.STOPPED)],
+        settings=Settings(aws=AWSSettings(interruption_queue_name=queue)),
+    )
+    env.run(GARBAGE_COLLECTION, for_s=5)
+
+    assert len(env.effects_by_type(Delete)) == is_deleted
 
 
 def test_recently_launched_node_claim_is_kept() -> None:

@@ -86,6 +86,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     if listed is not None and listed.result is not None:
         for suspects in (
             _node_claims_without_instance(view, listed, moment),
+            _node_claims_stopped_at_launch(view, listed, moment),
             _instances_without_node_claim(view, listed, moment),
         ):
             batch = _limit_batch(suspects)
@@ -162,6 +163,29 @@ def _node_claims_without_instance(
     return [*steps, _report_missing_but_alive(view, still_alive, moment)]
 
 
+def _node_claims_stopped_at_launch(
+    view: View, listed: InstanceList, moment: Moment
+) -> list[Step[Memory]]:
+    """Delete the uninitialized NodeClaims whose instance is stopped, as an interruption would.
+
+    The notice is missed if it arrives long before the outcome of the launch is known.
+    """
+    if not view.settings.aws.interruption_queue_name:
+        return []
+    stopped = (i.provider_id for i in listed.result or () if i.state is InstanceState.STOPPED)
+    steps: list[Step[Memory]] = []
+    for claim in (c for key in sorted(stopped) for c in view.node_claims_by_provider_id(key)):
+        if claim.is_initialized or not _is_collectable_node_claim(view, claim, listed):
+            continue
+        cause = "confirming that the instance is stopped"
+        query = Observe(kind=QueryKind.INSTANCE, subject=claim.provider_id, cause=cause)
+        if (observation := _observed_since_list(view, query, listed)) is None:
+            steps.append(Step(effects=(query,)))
+        elif observation.result is not None and observation.result.state is InstanceState.STOPPED:
+            steps.append(_collect_node_claim(claim, moment, is_stopped=True))
+    return steps
+
+
 def _is_collectable_node_claim(view: View, node_claim: NodeClaim, listed: InstanceList) -> bool:
     if node_claim.is_deleting or not node_claim.provider_id:
         return False
@@ -171,13 +195,16 @@ def _is_collectable_node_claim(view: View, node_claim: NodeClaim, listed: Instan
     return listed.at.since_s(launched_at) > view.settings.timing.machine_gc_grace_period_s
 
 
-def _collect_node_claim(node_claim: NodeClaim, moment: Moment) -> Step[Memory]:
-    """Delete a NodeClaim whose instance is gone."""
+def _collect_node_claim(
+    node_claim: NodeClaim, moment: Moment, *, is_stopped: bool = False
+) -> Step[Memory]:
+    """Delete a NodeClaim whose instance is gone or stopped."""
+    fate = "stopped before its node was ready" if is_stopped else "no longer exists"
     verdict = Verdict(
         subject=object_ref(node_claim),
         method=Method.LIFECYCLE,
         reason=Reason.INSTANCE_MISSING,
-        message=f"instance {node_claim.provider_id} of {node_claim.display_name} no longer exists",
+        message=f"instance {node_claim.provider_id} of {node_claim.display_name} {fate}",
         evidence={
             "provider_id": node_claim.provider_id,
             "age_s": round(moment.since_s(node_claim.metadata.creation_timestamp)),
@@ -185,8 +212,9 @@ def _collect_node_claim(node_claim: NodeClaim, moment: Moment) -> Step[Memory]:
         event="InstanceMissing",
         is_warning=True,
     )
+    cause = "its instance is stopped" if is_stopped else "its instance is gone"
     return delete_failed_node_claim(
-        node_claim, verdict, cause="its instance is gone", metric_reason="garbage_collected"
+        node_claim, verdict, cause=cause, metric_reason="garbage_collected"
     )
 
 
