@@ -12,8 +12,9 @@ from unmoor.analysis.check.runner import run_checks
 from unmoor.app.cli import main
 from unmoor.app.replay.run import ReplayScenario, replay
 from unmoor.model import kinds, names
+from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.candidate_cache import CandidateCache
-from unmoor.policy.termination import surge_eligibility
+from unmoor.policy.termination import surge, surge_eligibility
 from unmoor.sim import virtual_time
 
 SURGE = {names.SURGE: "true"}
@@ -65,6 +66,25 @@ def check(tmp_path, objects):
     snapshot = dumps.load_snapshot(tmp_path, *objects)
     findings = run_checks(snapshot.store, snapshot.moment)
     return {f.rule: f for f in findings if f.rule.startswith(("surge", "pdb"))}
+
+
+@pytest.mark.parametrize("is_cordoned", [True, False])
+def test_a_replica_on_a_deleted_node_counts_until_its_owner_drains_it(tmp_path, is_cordoned):
+    _, foreign, deployment, *_ = objects = cluster()
+    foreign["metadata"] |= {"deletionTimestamp": "2020-01-01T00:00:00Z", "finalizers": ["a.b/c"]}
+    foreign["spec"]["unschedulable"] = is_cordoned
+    old = dumps.pod("web-old", "a")
+    owner = owned_by(deployment)[0] | {"controller": False}
+    old["metadata"] |= {"labels": {names.SURGING: "command"}, "ownerReferences": [owner]}
+    snapshot = dumps.load_snapshot(tmp_path, *objects, old)
+    resources = (kinds.NODES, kinds.DEPLOYMENTS, kinds.REPLICA_SETS, kinds.PODS)
+    # A report counts every node as managed, unlike the controller.
+    view = View.from_objects(*(obj for kind in resources for obj in snapshot.store.sorted(kind)))
+
+    failure = surge.find_failure(view, view.get(kinds.PODS, "web-old", "default"), snapshot.moment)
+
+    waiting = "pod web-0 is on node b, which must finish its drain first"
+    assert failure == (waiting if is_cordoned else "")
 
 
 def plan(tmp_path, objects, *options):

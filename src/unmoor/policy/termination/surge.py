@@ -22,6 +22,7 @@ from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.modes import get_mode
+from unmoor.policy.ownership import is_managed_node
 from unmoor.policy.termination import drain, forced_drain, last_replica, surge_eligibility
 from unmoor.policy.termination.surge_eligibility import BEST_EFFORT, PERMISSION_REMEDY
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -74,8 +75,15 @@ def _is_serving(view: View, replica: Pod) -> bool:
     node = view.node(replica.node_name)
     if node is None or not replica.is_ready or last_replica.was_evicted(view, replica):
         return False
+    if node.is_deleting and not (is_managed_node(view, node) or _is_closed(node)):
+        # Its owner has not begun to drain it, and may never do so. New pods still land on it.
+        return True
     # A replica on the node of a command surges in its turn.
     return not is_leaving(view, node) or last_replica.get_draining_command(view, node) is not None
+
+
+def _is_closed(node: Node) -> bool:
+    return node.is_cordoned or node.has_taint(names.KARPENTER_DISRUPTED)
 
 
 def is_last_target(view: View, pod: Pod) -> bool:
@@ -166,6 +174,8 @@ def _describe_timeout(view: View, pod: Pod) -> str:
         return f"its Deployment did not become available within {limit}"
     if not late.node_name:
         return f"pod {late.name} was not scheduled within {limit}; see its events"
+    if late.is_ready:
+        return f"pod {late.name} is on node {late.node_name}, which must finish its drain first"
     is_held = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
     return (
         f"pod {late.name} did not become ready within {limit}; if only one pod can be ready at a "
