@@ -53,7 +53,8 @@ class SurgeInvariant:
 
     A node that is being deleted or interrupted goes regardless, and so does a pod whose owner asks
     for that. A pod that something else took away, or a change of the replica count, is an excuse
-    for as long as unmoor may not know about it.
+    for as long as unmoor may not know about it. Nodes drain in parallel, so a pod that the drain of
+    another node has released within that time counts too, provided that it is still ready.
     """
 
     name = "a-surge-keeps-its-replicas-ready"
@@ -62,6 +63,8 @@ class SurgeInvariant:
         self._history, self._truth = history, history.truth
         self._disturbed_at: dict[str, float] = {}
         """By UID: when a Deployment was last scaled, or a ReplicaSet last lost a ready pod."""
+        self._releases: dict[str, tuple[float, str]] = {}
+        """By UID: when a pod was released, and from which ReplicaSet."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         pod, truth = entry.old, self._truth
@@ -75,12 +78,19 @@ class SurgeInvariant:
             if get_annotations(deployment).get(names.SURGE) == "best-effort":
                 continue
             uids = {uid_of(rs) for rs in truth.all("ReplicaSet") if owner_uid(rs) in owners}
-            others = (p for p in truth.all("Pod") if owner_uid(p) in uids and not is_released(p))
+            known_until = truth.time_s() - self._history.tolerances.staleness_s
+            others = (p for p in truth.all("Pod") if self._counts(p, pod, uids, known_until))
             ready, desired = sum(map(_is_serving, others)), deployment["spec"].get("replicas", 1)
             changed_at = max(self._disturbed_at.get(uid, -inf) for uid in (*uids, *owners))
-            is_known = changed_at < truth.time_s() - self._history.tolerances.staleness_s
-            if ready < desired and is_known:
+            if ready < desired and changed_at < known_until:
                 yield f"Deployment {name_of(deployment)} has {ready} of {desired} pods ready"
+
+    def _counts(self, other: JSON, evicted: JSON, replica_sets: set[str], since_s: float) -> bool:
+        if not is_released(other):
+            return owner_uid(other) in replica_sets
+        released_at, replica_set = self._releases.get(uid_of(other), (-inf, ""))
+        is_elsewhere = other["spec"]["nodeName"] != evicted["spec"]["nodeName"]
+        return is_elsewhere and replica_set in replica_sets and released_at >= since_s
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         del writer
@@ -92,6 +102,7 @@ class SurgeInvariant:
         elif obj.get("kind") == "Pod" and _is_serving(old) and _stops_serving(entry):
             self._disturbed_at[owner_uid(old)] = now_s
         elif obj.get("kind") == "Pod" and is_released(obj) and not is_released(old):
+            self._releases[uid_of(obj)] = now_s, owner_uid(old)
             self._history.coverage["surges started"] += 1
         elif obj.get("kind") == "Pod" and is_released(old) and not is_released(obj):
             self._history.coverage["surges undone"] += 1

@@ -151,7 +151,12 @@ class StallInjector:
     def _is_spare_gone_or_used(self) -> bool:
         node_claim = self._truth.get("NodeClaim", SPARE)
         node = get_status(node_claim).get("nodeName")
-        return node_claim is None or bool(node and any(map(is_workload, self._truth.pods_on(node))))
+        # The spare node is rightly kept for any other pod that the stalled node still holds.
+        nodes = {node, *(pod["spec"].get("nodeName") for pod in self._list_pods())}
+        pods = (pod for name in nodes if name for pod in self._truth.pods_on(name))
+        return node_claim is None or any(
+            is_workload(pod) and not name_of(pod).startswith(STUCK) for pod in pods
+        )
 
     def _list_pods(self) -> list[JSON]:
         return [pod for pod in self._truth.all("Pod") if name_of(pod).startswith(STUCK)]
