@@ -43,6 +43,7 @@ from unmoor.policy.methods.registry import (
     revalidate_budgets,
     revalidate_node,
 )
+from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.orchestration import validation
 from unmoor.policy.repack import validation as repack_validation
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
@@ -301,8 +302,9 @@ def _simulate_placement(
     candidates: Sequence[Candidate],
     planned: Sequence[PlanReplacement],
 ) -> Placement:
-    if spec.is_rolling and (static := [c for c in candidates if c.node_pool.is_static]):
-        return _simulate_static(ctx, spec, static[0], planned if len(candidates) == 1 else ())
+    rolling = spec.rolling_method
+    if rolling and (static := [c for c in candidates if c.node_pool.is_static]):
+        return _simulate_static(ctx, rolling, static[0], planned if len(candidates) == 1 else ())
     if not (planned or ctx.buffers.pods or any(candidate.pods for candidate in candidates)):
         return Placement()
     assert ctx.simulation is not None, "a cluster snapshot includes instance types"
@@ -311,9 +313,7 @@ def _simulate_placement(
     if not outcome.is_feasible:
         raise PreconditionError(f"not all pods would schedule: {outcome.diagnosis}")
     for alternative in (
-        rolling_replacement.rank_outcomes(ctx, spec.method, spec.should_disrupt, nodes, outcome)
-        if spec.is_rolling
-        else ()
+        rolling_replacement.rank_outcomes(ctx, rolling, nodes, outcome) if rolling else ()
     ):
         with suppress(PreconditionError):  # The method also falls back to the next outcome.
             return _match_planned_replacements(ctx.simulation, alternative, planned)
@@ -354,12 +354,12 @@ def _simulate_repack(
 
 
 def _simulate_static(
-    ctx: DisruptionContext, spec: MethodSpec, node: Candidate, planned: Sequence[PlanReplacement]
+    ctx: DisruptionContext, spec: RollingMethod, node: Candidate, planned: Sequence[PlanReplacement]
 ) -> Placement:
     assert ctx.simulation is not None, "a cluster snapshot includes instance types"
     if rejection := static_replacement.check_size(ctx, node):
         raise PreconditionError(rejection.message)
-    options = rolling_replacement.list_static_outcomes(ctx, spec.method, spec.should_disrupt, node)
+    options = rolling_replacement.list_static_outcomes(ctx, spec, node)
     for outcome in (option for option in options if option.is_feasible):
         with suppress(PreconditionError):
             return _match_planned_replacements(ctx.simulation, outcome, planned)

@@ -23,8 +23,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy.disruption import budgets, rollout
-from unmoor.policy.disruption.candidates import evaluate_node
+from unmoor.policy.disruption import budgets, candidates, rollout
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
     Candidate,
@@ -41,17 +40,11 @@ from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.modes import get_mode
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-ROLLING_METHOD = RollingMethod(
-    Method.DRIFT, CLAIM_DRIFTED, names.DISRUPTION_DRIFTED, budgets.DRIFTED
-)
-
 
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return a command for all empty drifted nodes, else for those drifted longest."""
-    scan = screen(ctx, rolling_replacement.scan_candidates(ctx, ROLLING_METHOD, should_disrupt))
-    return rolling_replacement.propose(
-        ctx, ROLLING_METHOD, should_disrupt, scan, _get_reasons(scan)
-    )
+    scan = screen(ctx, candidates.scan_pass(ctx, Method.DRIFT, should_disrupt))
+    return rolling_replacement.propose(ctx, ROLLING_METHOD, scan, _get_reasons(scan))
 
 
 def screen(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
@@ -72,6 +65,11 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     cause = _describe(condition)
     message = f"node {node.name} has drifted, {cause or 'as its Drifted condition reports'}"
     return accept_candidate(candidate, Method.DRIFT, Reason.DRIFTED, message, drifted_s=drifted_s)
+
+
+ROLLING_METHOD = RollingMethod(
+    Method.DRIFT, should_disrupt, CLAIM_DRIFTED, names.DISRUPTION_DRIFTED, budgets.DRIFTED
+)
 
 
 def _get_reasons(scan: CandidateScan) -> Mapping[str, str]:
@@ -169,7 +167,7 @@ def _find_drifted_candidates(ctx: DisruptionContext, node_claims: Iterable[str])
     existing = filter(None, map(view.node_claim, node_claims))
     nodes = {node.name: node for m in existing for node in view.nodes_by_provider_id(m.provider_id)}
     results = (
-        evaluate_node(view, nodes[name], Method.DRIFT, should_disrupt, ctx.moment)
+        candidates.evaluate_node(view, nodes[name], Method.DRIFT, should_disrupt, ctx.moment)
         for name in sorted(nodes)
     )
     return [result.candidate for result in results if result.candidate is not None]

@@ -11,7 +11,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.model.moment import Moment
 from unmoor.policy import lifetime
-from unmoor.policy.disruption import budgets
+from unmoor.policy.disruption import budgets, candidates
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.expiry import EXPIRES_SOON
 from unmoor.policy.disruption.types import Candidate, Proposal, accept_candidate, reject_candidate
@@ -19,21 +19,10 @@ from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-ROLLING_METHOD = RollingMethod(
-    Method.EXPIRATION,
-    CLAIM_EXPIRED,
-    names.DISRUPTION_EXPIRED,
-    budgets.EXPIRED,
-    is_oldest_first=True,
-)
-"""Among nodes that expired at the same time, the oldest goes first. Such ties are common after a
-restart or a shortened TTL.
-"""
-
 
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return a command for all empty expired nodes, else for those expired longest."""
-    scan = rolling_replacement.scan_candidates(ctx, ROLLING_METHOD, should_disrupt)
+    scan = candidates.scan_pass(ctx, Method.EXPIRATION, should_disrupt)
     reasons = {
         candidate.node.uid: _describe_early_expiry(candidate)
         or (
@@ -42,7 +31,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
         )
         for candidate in scan.candidates
     }
-    return rolling_replacement.propose(ctx, ROLLING_METHOD, should_disrupt, scan, reasons)
+    return rolling_replacement.propose(ctx, ROLLING_METHOD, scan, reasons)
 
 
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
@@ -67,6 +56,19 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     return accept_candidate(
         candidate, Method.EXPIRATION, Reason.EXPIRED, message, expired_s=expired_s, ttl_s=ttl_s
     )
+
+
+ROLLING_METHOD = RollingMethod(
+    Method.EXPIRATION,
+    should_disrupt,
+    CLAIM_EXPIRED,
+    names.DISRUPTION_EXPIRED,
+    budgets.EXPIRED,
+    is_oldest_first=True,
+)
+"""Among nodes that expired at the same time, the oldest goes first. Such ties are common after a
+restart or a shortened TTL.
+"""
 
 
 def _describe_early_expiry(candidate: Candidate) -> str:

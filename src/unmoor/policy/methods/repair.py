@@ -13,7 +13,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption import budgets, node_health, repair_holds
+from unmoor.policy.disruption import budgets, candidates, node_health, repair_holds
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
     Candidate,
@@ -28,13 +28,11 @@ from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-ROLLING_METHOD = RollingMethod(Method.REPAIR, "", "", budgets.UNHEALTHY, is_serial=True)
-
 
 def propose(ctx: DisruptionContext) -> Proposal:
-    scan = screen(ctx, rolling_replacement.scan_candidates(ctx, ROLLING_METHOD, should_disrupt))
+    scan = screen(ctx, candidates.scan_pass(ctx, Method.REPAIR, should_disrupt))
     reasons = {r.candidate.node.uid: r.verdict.cause for r in scan.results if r.candidate}
-    return rolling_replacement.propose(ctx, ROLLING_METHOD, should_disrupt, scan, reasons)
+    return rolling_replacement.propose(ctx, ROLLING_METHOD, scan, reasons)
 
 
 REQUEST_REMEDY = 'set it to "true" to replace the node, or remove it'
@@ -72,6 +70,11 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
         return reject_candidate(candidate, Method.REPAIR, Reason.NOT_CONFIGURED, message)
     message = f"node {node.name} matches no repair rule"
     return reject_candidate(candidate, Method.REPAIR, Reason.HEALTHY, message)
+
+
+ROLLING_METHOD = RollingMethod(
+    Method.REPAIR, should_disrupt, "", "", budgets.UNHEALTHY, is_serial=True
+)
 
 
 def screen(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:

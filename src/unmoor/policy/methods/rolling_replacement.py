@@ -61,40 +61,47 @@ MAX_BATCH_NODES = 100
 """The most non-empty nodes in one command. One failed replacement cancels all of them."""
 
 
-def find_due_nodes(
-    ctx: DisruptionContext, method: Method, should_disrupt: candidates.ShouldDisrupt
-) -> list[Node]:
+class RollingMethod(msgspec.Struct, frozen=True):
+    """What distinguishes these methods: their eligibility test, the NodeClaim condition and node
+    annotation value, which repair does not have, and the budget reason.
+
+    With ``is_oldest_first``, the older NodeClaim goes first if two got the condition in the same
+    second. With ``is_serial``, a command has one node.
+    """
+
+    method: Method
+    should_disrupt: candidates.ShouldDisrupt
+    condition: str
+    annotation_value: str
+    budget_reason: str
+    is_oldest_first: bool = False
+    is_serial: bool = False
+
+
+def find_due_nodes(ctx: DisruptionContext, spec: RollingMethod) -> list[Node]:
     """Return the nodes that a method should disrupt and that are at most briefly blocked."""
     view, nodes = ctx.view, []
-    for result in candidates.scan_pass(ctx, method, should_disrupt).results:
+    for result in candidates.scan_pass(ctx, spec.method, spec.should_disrupt).results:
         if result.candidate is None and any(
             verdict.reason not in TRANSIENT_BLOCKERS for verdict in result.verdicts
         ):
             continue
         node = view.node(result.verdict.subject.name)
         node_pool = None if node is None else view.node_pool(node.node_pool_name)
-        if (
-            node
-            and node_pool
-            and (ctx.is_observing or not observe_mode.get_observe_reason(view, method, node_pool))
-        ):
+        if node is None or node_pool is None:
+            continue
+        if ctx.is_observing or not observe_mode.get_observe_reason(view, spec.method, node_pool):
             nodes.append(node)
     return nodes
 
 
-def _find_avoided_nodes(
-    ctx: DisruptionContext, method: Method, should_disrupt: candidates.ShouldDisrupt
-) -> set[str]:
+def _find_avoided_nodes(ctx: DisruptionContext, spec: RollingMethod) -> set[str]:
     is_enabled = ctx.view.settings.soft_taints and get_mode(ctx.view.identity).allows_soft_taints
-    return {n.name for n in find_due_nodes(ctx, method, should_disrupt)} if is_enabled else set()
+    return {n.name for n in find_due_nodes(ctx, spec)} if is_enabled else set()
 
 
 def rank_outcomes(
-    ctx: DisruptionContext,
-    method: Method,
-    should_disrupt: candidates.ShouldDisrupt,
-    nodes: Sequence[str],
-    default: SchedulingOutcome,
+    ctx: DisruptionContext, spec: RollingMethod, nodes: Sequence[str], default: SchedulingOutcome
 ) -> Iterator[SchedulingOutcome]:
     """Yield the feasible outcomes of removing ``nodes``, best first and ``default`` last.
 
@@ -103,7 +110,7 @@ def rank_outcomes(
     If kube-scheduler would leave a pod Pending in an outcome, or its drain would deadlock, a
     variant with extra NodeClaims is yielded before it.
     """
-    due = _find_avoided_nodes(ctx, method, should_disrupt)
+    due = _find_avoided_nodes(ctx, spec)
     alternatives = [default]
     if ctx.simulation is not None and not due.isdisjoint(default.plan.placements.values()):
         alternatives.insert(0, ctx.simulation.with_cordoned(due).simulate_removal(nodes))
@@ -114,22 +121,6 @@ def rank_outcomes(
         if prediction.without_deadlock is not None:
             yield SchedulingOutcome(prediction.without_deadlock)
         yield outcome
-
-
-class RollingMethod(msgspec.Struct, frozen=True):
-    """What distinguishes these methods: the NodeClaim condition and node annotation value, which
-    repair does not have, and the budget reason.
-
-    With ``is_oldest_first``, the older NodeClaim goes first if two got the condition in the same
-    second. With ``is_serial``, a command has one node.
-    """
-
-    method: Method
-    condition: str
-    annotation_value: str
-    budget_reason: str
-    is_oldest_first: bool = False
-    is_serial: bool = False
 
 
 def check_other_controller(candidate: Candidate, spec: RollingMethod) -> Verdict | None:
@@ -158,11 +149,7 @@ def has_cause(reason: str, cause: str) -> bool:
 
 
 def propose(
-    ctx: DisruptionContext,
-    spec: RollingMethod,
-    should_disrupt: candidates.ShouldDisrupt,
-    scan: CandidateScan,
-    reasons: Mapping[str, str],
+    ctx: DisruptionContext, spec: RollingMethod, scan: CandidateScan, reasons: Mapping[str, str]
 ) -> Proposal:
     """Return the next command. ``reasons`` holds the command reason by node UID."""
     ordered = _sort_candidates(ctx, spec, scan)
@@ -189,7 +176,7 @@ def propose(
             rejections[candidate.node.uid] = msgspec.structs.replace(verdict, event="")
             continue
         choose = _choose_static_outcome if candidate.node_pool.is_static else _choose_outcome
-        chosen = choose(ctx, spec, should_disrupt, candidate)
+        chosen = choose(ctx, spec, candidate)
         if isinstance(chosen, RemovalRejection):
             rejections[candidate.node.uid] = block_candidate(candidate, spec.method, chosen)
             continue
@@ -198,14 +185,14 @@ def propose(
         if spec.is_serial:
             batch = [candidate]
         elif gangs.list_linked_nodes(ctx, candidate):
-            batch = _select_gang(ctx, spec, should_disrupt, scan, candidate, others)
+            batch = _select_gang(ctx, spec, scan, candidate, others)
         else:
             others = [c for c in others if not gangs.list_linked_nodes(ctx, c)]
             batch = _select_batch(ctx, spec, scan, [candidate, *others], reasons)
         if isinstance(batch, RemovalRejection):
             rejections[candidate.node.uid] = block_candidate(candidate, spec.method, batch)
             continue
-        batch, chosen = _plan_batch(ctx, spec, should_disrupt, batch) or ([candidate], chosen)
+        batch, chosen = _plan_batch(ctx, spec, batch) or ([candidate], chosen)
         work = _describe_work(batch, len(chosen.node_claims))
         reason = format_reason(reasons[candidate.node.uid], work)
         plan = capacity_reservations.list_reserved_types(ctx.simulation, chosen.plan)
@@ -248,10 +235,7 @@ def _sort_candidates(
 
 
 def _choose_outcome(
-    ctx: DisruptionContext,
-    spec: RollingMethod,
-    should_disrupt: candidates.ShouldDisrupt,
-    candidate: Candidate,
+    ctx: DisruptionContext, spec: RollingMethod, candidate: Candidate
 ) -> SchedulingOutcome | RemovalRejection:
     """Return the best outcome that nothing blocks, or why the default one is blocked.
 
@@ -265,7 +249,7 @@ def _choose_outcome(
     rejection = _check_blocked(ctx, spec, [candidate], default)
     if rejection is not None and HELD_NODE not in rejection.evidence:
         return rejection
-    options = rank_outcomes(ctx, spec.method, should_disrupt, [candidate.node.name], default)
+    options = rank_outcomes(ctx, spec, [candidate.node.name], default)
     others = (option for option in options if option is not default)
     allowed = (option for option in others if not _check_blocked(ctx, spec, [candidate], option))
     chosen = next(allowed, rejection or default)
@@ -277,26 +261,20 @@ def _choose_outcome(
 
 
 def list_static_outcomes(
-    ctx: DisruptionContext,
-    method: Method,
-    should_disrupt: candidates.ShouldDisrupt,
-    candidate: Candidate,
+    ctx: DisruptionContext, spec: RollingMethod, candidate: Candidate
 ) -> Iterator[SchedulingOutcome]:
     """Yield the outcomes of replacing a node of a static pool, best first."""
-    due = _find_avoided_nodes(ctx, method, should_disrupt) - {candidate.node.name}
+    due = _find_avoided_nodes(ctx, spec) - {candidate.node.name}
     return static_replacement.simulate(ctx, candidate, due)
 
 
 def _choose_static_outcome(
-    ctx: DisruptionContext,
-    spec: RollingMethod,
-    should_disrupt: candidates.ShouldDisrupt,
-    candidate: Candidate,
+    ctx: DisruptionContext, spec: RollingMethod, candidate: Candidate
 ) -> SchedulingOutcome | RemovalRejection:
     if rejection := static_replacement.check_size(ctx, candidate):
         return rejection
     is_forced = forced_drain.is_forced(ctx.view, candidate.node, spec.method, ctx.moment.wall)
-    for outcome in list_static_outcomes(ctx, spec.method, should_disrupt, candidate):
+    for outcome in list_static_outcomes(ctx, spec, candidate):
         if not outcome.is_feasible:
             rejection = reject_unschedulable(ctx.explain_unschedulable(outcome))
         elif (
@@ -347,12 +325,11 @@ def _select_batch(
 def _select_gang(
     ctx: DisruptionContext,
     spec: RollingMethod,
-    should_disrupt: candidates.ShouldDisrupt,
     scan: CandidateScan,
     first: Candidate,
     others: Sequence[Candidate],
 ) -> Sequence[Candidate] | RemovalRejection:
-    group = gangs.select_group(ctx, scan, first, others, spec.budget_reason, should_disrupt)
+    group = gangs.select_group(ctx, scan, first, others, spec.budget_reason, spec.should_disrupt)
     if isinstance(group, RemovalRejection):
         return group
     get_pdbs = ctx.candidate_cache.get_pdbs
@@ -361,22 +338,19 @@ def _select_gang(
 
 
 def _plan_batch(
-    ctx: DisruptionContext,
-    spec: RollingMethod,
-    should_disrupt: candidates.ShouldDisrupt,
-    batch: Sequence[Candidate],
+    ctx: DisruptionContext, spec: RollingMethod, batch: Sequence[Candidate]
 ) -> tuple[Sequence[Candidate], SchedulingOutcome] | None:
     """Halve the batch until it can be drained without moving a pod to a node that is due too.
 
     A gang is not split for that. Return None if only one node is left.
     """
     assert ctx.simulation is not None, "the first node was simulated"
-    due = _find_avoided_nodes(ctx, spec.method, should_disrupt) if len(batch) > 1 else set()
+    due = _find_avoided_nodes(ctx, spec) if len(batch) > 1 else set()
     is_gang = len(batch) > 1 and bool(gangs.list_linked_nodes(ctx, batch[0]))
     while len(batch) > 1:
         nodes = [candidate.node.name for candidate in batch]
         default = ctx.simulation.simulate_removal(nodes)
-        for option in rank_outcomes(ctx, spec.method, should_disrupt, nodes, default):
+        for option in rank_outcomes(ctx, spec, nodes, default):
             is_final = is_gang or due.isdisjoint(option.plan.placements.values())
             if is_final and not _check_blocked(ctx, spec, batch, option):
                 return batch, option
@@ -421,12 +395,6 @@ def _find_unremovable(
         for candidate, blocking in pairs
         if blocking is not None
     }
-
-
-def scan_candidates(
-    ctx: DisruptionContext, spec: RollingMethod, should_disrupt: candidates.ShouldDisrupt
-) -> CandidateScan:
-    return candidates.scan_pass(ctx, spec.method, should_disrupt)
 
 
 def get_condition_age_s(candidate: Candidate, condition: str, moment: Moment) -> int | None:

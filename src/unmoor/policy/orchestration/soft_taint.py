@@ -27,6 +27,7 @@ from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.registry import MethodSpec
+from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
 
 MAX_UTILIZATION = 0.5
@@ -57,7 +58,7 @@ def select_nodes_to_taint(view: View, command: Disruption, moment: Moment) -> tu
     for spec in methods_registry.METHODS:
         rolling = spec.rolling_method
         for node in (
-            _list_rolling_nodes(ctx, spec, rolling)
+            _list_rolling_nodes(ctx, rolling)
             if rolling
             else _list_likely_nodes(ctx, spec, disrupting, excluded)
         ):
@@ -67,12 +68,9 @@ def select_nodes_to_taint(view: View, command: Disruption, moment: Moment) -> tu
     return tuple(selected.values())[:limit]
 
 
-def _list_rolling_nodes(
-    ctx: DisruptionContext, spec: MethodSpec, rolling: rolling_replacement.RollingMethod
-) -> list[Node]:
-    due = rolling_replacement.find_due_nodes(ctx, spec.method, spec.should_disrupt)
+def _list_rolling_nodes(ctx: DisruptionContext, rolling: RollingMethod) -> list[Node]:
     return sorted(
-        due,
+        rolling_replacement.find_due_nodes(ctx, rolling),
         key=lambda n: rolling_replacement.get_sort_key(n, ctx.view.node_claim_for_node(n), rolling),
     )
 

@@ -114,19 +114,15 @@ def _validate_by_simulation(
     node_names, spec = ([candidate.node.name for candidate in nodes], get_method_spec(command))
     outcome = _simulate(ctx, command, node_names)
     message = _check_fit(command, outcome)
-    is_rolling = spec is not None and spec.is_rolling
+    rolling = spec.rolling_method if spec else None
     # The list is empty if all of the command's nodes are already being deleted.
     is_static = bool(nodes) and nodes[0].node_pool.is_static
-    if spec and is_rolling and command.phase in _NOT_STARTED and is_static:
-        options = rolling_replacement.list_static_outcomes(
-            ctx, spec.method, spec.should_disrupt, nodes[0]
-        )
+    if rolling and command.phase in _NOT_STARTED and is_static:
+        options = rolling_replacement.list_static_outcomes(ctx, rolling, nodes[0])
         is_valid = any(not _check_fit(command, option) for option in options)
         message = "" if is_valid else "its static pool can no longer launch the replacement"
-    elif message and spec is not None and is_rolling:
-        alternatives = rolling_replacement.rank_outcomes(
-            ctx, spec.method, spec.should_disrupt, node_names, outcome
-        )
+    elif message and rolling:
+        alternatives = rolling_replacement.rank_outcomes(ctx, rolling, node_names, outcome)
         message = message if all(_check_fit(command, option) for option in alternatives) else ""
     if message and command.phase not in _NOT_STARTED and not command.is_repack:
         # Greedy packing may miss the original solution now that the replacement is an existing
