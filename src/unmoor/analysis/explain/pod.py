@@ -26,6 +26,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption import candidates, causes, do_not_disrupt, job_failure, running_work
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import block_candidate
 from unmoor.policy.methods import static_replacement
 from unmoor.policy.provisioning import offerings, pending_pods
 from unmoor.policy.termination import forced_drain
@@ -110,7 +111,8 @@ def _build_annotation_gate(
 
 def _work_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCheck]:
     if (candidate := ctx.candidate_cache.candidates.get(node.name)) is not None:
-        for verdict in candidates.check_work(ctx.candidate_cache, candidate, Method.LIFECYCLE, pod):
+        for hold in candidates.check_work(ctx.candidate_cache, candidate, Method.LIFECYCLE, pod):
+            verdict = block_candidate(candidate, Method.LIFECYCLE, hold)
             yield gates.build_gate(ctx, node, gates.WORK, verdict)
     if problem := running_work.describe_malformed_cost(pod):
         remedy = running_work.RESTART_COST_REMEDY
@@ -123,11 +125,11 @@ def _work_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCh
 def _workload_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCheck]:
     if (candidate := ctx.candidate_cache.candidates.get(node.name)) is None:
         return
-    alone, cache = replace(candidate, pods=(pod,)), ctx.candidate_cache
-    for verdict in (
-        *candidates.check_schedulers(cache, alone, [pod], Method.LIFECYCLE),
-        *candidates.check_lost_replicas(cache, alone, Method.LIFECYCLE),
+    for rejection in (
+        *candidates.check_schedulers(ctx.view, [pod]),
+        *candidates.check_lost_replicas(ctx.candidate_cache, replace(candidate, pods=(pod,))),
     ):
+        verdict = block_candidate(candidate, Method.LIFECYCLE, rejection)
         yield gates.build_gate(ctx, node, gates.WORKLOADS, verdict)
 
 

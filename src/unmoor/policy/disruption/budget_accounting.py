@@ -320,7 +320,7 @@ def _exclude(
     scan: CandidateScan, ordered: Sequence[Candidate], verdicts: Mapping[str, Verdict]
 ) -> tuple[CandidateScan, tuple[Candidate, ...]]:
     remaining = tuple(candidate for candidate in ordered if candidate.node.uid not in verdicts)
-    return scan.with_verdicts(verdicts) if verdicts else scan, remaining
+    return scan.with_verdicts(verdicts), remaining
 
 
 def _check_rollout(

@@ -11,7 +11,7 @@ from unmoor.policy.disruption.types import (
     Candidate,
     CandidateScan,
     RemovalRejection,
-    build_blocked_verdict,
+    block_candidate,
 )
 from unmoor.policy.verdict import Reason
 
@@ -61,11 +61,6 @@ def keep_for_unreadable(ctx: DisruptionContext, scan: CandidateScan) -> Candidat
 
 
 def _reject_in(scan: CandidateScan, rejections: dict[str, RemovalRejection]) -> CandidateScan:
-    verdicts = {
-        c.node.uid: build_blocked_verdict(
-            c.node, c.node_claim, scan.method, why.reason, why.message
-        )
-        for c in scan.candidates
-        if (why := rejections.get(c.node.uid))
-    }
-    return scan.with_verdicts(verdicts) if verdicts else scan
+    rejected = ((c, rejections.get(c.node.uid)) for c in scan.candidates)
+    verdicts = {c.node.uid: block_candidate(c, scan.method, why) for c, why in rejected if why}
+    return scan.with_verdicts(verdicts)

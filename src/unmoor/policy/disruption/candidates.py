@@ -47,6 +47,8 @@ from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,
     CandidateScan,
+    RemovalRejection,
+    block_candidate,
     build_blocked_verdict,
 )
 from unmoor.policy.modes import get_mode
@@ -156,11 +158,14 @@ def _evaluate_candidate(
         return CandidateResult(_ineligible_verdict(node, node_claim, method, reason, message))
     if is_unwanted:
         return CandidateResult(verdict)
+    block = partial(block_candidate, candidate, method)
     blocked = (
         *_check_node_metadata(node, node_claim, method),
-        *_check_node_state(cache, candidate, method),
-        *cache.get_pod_verdicts(candidate, method, partial(_check_pods, cache, candidate, method)),
-        *islice(check_lost_replicas(cache, candidate, method), MAX_VERDICTS_PER_REASON),
+        *map(block, _check_node_state(cache, candidate, method)),
+        *cache.get_pod_verdicts(
+            candidate, method, lambda: map(block, _check_pods(cache, candidate))
+        ),
+        *map(block, islice(check_lost_replicas(cache, candidate), MAX_VERDICTS_PER_REASON)),
     )
     overridden = [v for v in blocked if v.reason in forced_drain.OVERRIDDEN_REASONS]
     if overridden and forced_drain.is_forced(cache.view, candidate.node, method, cache.moment.wall):
@@ -169,7 +174,8 @@ def _evaluate_candidate(
     # A forced drain that waits for other pods anyway also waits for running work, so that the two
     # waits do not add up.
     if OVERRIDES not in verdict.evidence and cache.get_work_pods(node.name):
-        blocked += tuple(islice(check_work(cache, candidate, method), MAX_VERDICTS_PER_REASON))
+        holds = islice(check_work(cache, candidate, method), MAX_VERDICTS_PER_REASON)
+        blocked += tuple(map(block, holds))
     if verdict.is_blocking:
         return _blocked_result(verdict, *blocked)
     return _blocked_result(*blocked) if blocked else CandidateResult(verdict, candidate)
@@ -237,37 +243,39 @@ def _check_node_metadata(node: Node, node_claim: NodeClaim, method: Method) -> I
 
 def _check_node_state(
     cache: CandidateCache, candidate: Candidate, method: Method
-) -> Iterator[Verdict]:
+) -> Iterator[RemovalRejection]:
     view, moment = cache.view, cache.moment
     node, node_claim = candidate.node, candidate.node_claim
-    block = partial(build_blocked_verdict, node, node_claim, method)
     if paused := pause.explain_pause(view, node, candidate.node_pool, moment):
         evidence = {"setting": pause.SETTING} if pause.get_cluster_pause(view, moment) else {}
         end = pause.get_pause_end(view, node, candidate.node_pool, moment)
         evidence |= {"until": rfc3339(end)} if end else {}
-        yield block(Reason.PAUSED, paused, **evidence)
+        yield RemovalRejection(Reason.PAUSED, paused, evidence)
     if errors := cache.get_errors(candidate.node_pool):
-        yield block(
-            Reason.NODE_POOL_INVALID,
-            f"its {candidate.node_pool.terms.noun} is invalid: {errors[0]}",
-        )
+        message = f"its {candidate.node_pool.terms.noun} is invalid: {errors[0]}"
+        yield RemovalRejection(Reason.NODE_POOL_INVALID, message)
     if status.is_announced_by_kubelet(node) or (node.has_shutdown_taint and node.is_ready):
-        yield block(Reason.SHUTTING_DOWN, "it is shutting down")
+        yield RemovalRejection(Reason.SHUTTING_DOWN, "it is shutting down")
     elif until := _get_reboot_deadline(view, node, moment):
         message = f"it may be rebooting; skipped until {until}"
-        yield block(Reason.SHUTTING_DOWN, message, until=until)
+        yield RemovalRejection(Reason.SHUTTING_DOWN, message, {"until": until})
     if cause := zonal_shift.explain_shift(node):
-        yield block(Reason.ZONAL_SHIFT, cause)
+        yield RemovalRejection(Reason.ZONAL_SHIFT, cause)
     # Pending pods may be nominated to a node that never initializes for as long as it exists.
     nominated = nomination.find_nominated_pod(view, node, moment) if node.is_initialized else None
     if nominated is not None:
         message = f"it is nominated for the pending pod {nominated.namespace}/{nominated.name}"
-        yield block(Reason.NOMINATED, message)
+        yield RemovalRejection(Reason.NOMINATED, message)
     elif get_mode(view.identity).may_be_nominated(view, node_claim, moment):
-        yield block(Reason.NOMINATED, "it is new, and Karpenter may expect pending pods on it")
-    for check in (_check_replacement_backoff, _check_exclusion_cooldown, _check_surge_backoff):
-        if (verdict := check(view, candidate, method, moment)) is not None:
-            yield verdict
+        yield RemovalRejection(
+            Reason.NOMINATED, "it is new, and Karpenter may expect pending pods on it"
+        )
+    backoffs = (
+        _check_replacement_backoff(view, candidate, method, moment),
+        _check_exclusion_cooldown(view, node, moment),
+        _check_surge_backoff(view, candidate, method, moment),
+    )
+    yield from filter(None, backoffs)
 
 
 def _get_reboot_deadline(view: View, node: Node, moment: Moment) -> str:
@@ -283,14 +291,11 @@ def _get_reboot_deadline(view: View, node: Node, moment: Moment) -> str:
     return rfc3339(add_seconds(since, limit_s))
 
 
-def _check_exclusion_cooldown(
-    view: View, candidate: Candidate, method: Method, moment: Moment
-) -> Verdict | None:
-    """Return a blocking verdict if a recent command had to continue without this node.
+def _check_exclusion_cooldown(view: View, node: Node, moment: Moment) -> RemovalRejection | None:
+    """Return a rejection if a recent command had to continue without this node.
 
     That happens when a user uncordons the node or the API server rejects an update to it.
     """
-    node = candidate.node
     cooldown_s = view.settings.timing.uncordon_cooldown_s
     for command in view.disruptions_excluding(node.uid):
         since = command.status.finished_at
@@ -306,14 +311,14 @@ def _check_exclusion_cooldown(
             reason, exclusion = Reason.NODE_UPDATE_REJECTED, command.status.excluded[node.name]
             cause = f"disruption {command.name} excluded it: {exclusion.message}"
         until = add_seconds(since, cooldown_s)
-        return _skipped_verdict(candidate, method, reason, cause, command.name, until)
+        return _skip_until(reason, cause, command.name, until)
     return None
 
 
 def _check_surge_backoff(
     view: View, candidate: Candidate, method: Method, moment: Moment
-) -> Verdict | None:
-    """Return a blocking verdict after a failed surge, for twice as long with each failure.
+) -> RemovalRejection | None:
+    """Return a rejection after a failed surge, for twice as long with each failure.
 
     The backoff ends early once no pod on the node would surge.
     """
@@ -323,32 +328,25 @@ def _check_surge_backoff(
         return None
     if not any(p.is_released or surge_eligibility.will_surge(view, p) for p in candidate.pods):
         return None
-    last, cooldown_s = (
-        max(failed, key=lambda c: c.sort_key),
-        view.settings.timing.uncordon_cooldown_s,
-    )
+    last = max(failed, key=lambda c: c.sort_key)
+    cooldown_s = view.settings.timing.uncordon_cooldown_s
     delay_s = exponential_delay_s(cooldown_s, len(failed) - 1, MAX_SURGE_BACKOFF_S)
     since = last.status.finished_at or moment.wall
     if not moment.is_recent(since, delay_s):
         return None
     cause, until = last.status.excluded[node.name].message, add_seconds(since, delay_s)
-    return _skipped_verdict(candidate, method, Reason.SURGE_FAILED, cause, last.name, until)
+    return _skip_until(Reason.SURGE_FAILED, cause, last.name, until)
 
 
-def _skipped_verdict(
-    candidate: Candidate, method: Method, reason: Reason, cause: str, command: str, until: datetime
-) -> Verdict:
+def _skip_until(reason: Reason, cause: str, command: str, until: datetime) -> RemovalRejection:
     message = f"{cause}; skipped until {rfc3339(until)}"
-    evidence = {"disruption": command, "until": rfc3339(until)}
-    return build_blocked_verdict(
-        candidate.node, candidate.node_claim, method, reason, message, **evidence
-    )
+    return RemovalRejection(reason, message, {"disruption": command, "until": rfc3339(until)})
 
 
 def _check_replacement_backoff(
     view: View, candidate: Candidate, method: Method, moment: Moment
-) -> Verdict | None:
-    """Return a blocking verdict while this method backs off from a failed replacement of the node.
+) -> RemovalRejection | None:
+    """Return a rejection while this method backs off from a failed replacement of the node.
 
     An empty node is not blocked, as it needs no replacement. Nor are other methods, which may
     choose a different one.
@@ -368,20 +366,20 @@ def _check_replacement_backoff(
     _, name, is_shortage = max(failed)
     outcome = "found no capacity" if is_shortage else "failed"
     cause = f"its replacement in disruption {name} {outcome}"
-    return _skipped_verdict(candidate, method, Reason.REPLACEMENT_FAILED, cause, name, until)
+    return _skip_until(Reason.REPLACEMENT_FAILED, cause, name, until)
 
 
-def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> Iterator[Verdict]:
-    """Check PDBs, annotations and schedulers, reporting a few verdicts per reason.
+def _check_pods(cache: CandidateCache, candidate: Candidate) -> Iterator[RemovalRejection]:
+    """Check PDBs, annotations and schedulers, reporting a few pods per reason.
 
     A pod that cannot be decoded blocks the node, since it could be protected.
     """
-    view, node, node_claim = cache.view, candidate.node, candidate.node_claim
-    for unreadable in view.unreadable_pods_on(node.name)[:MAX_VERDICTS_PER_REASON]:
+    view = cache.view
+    for unreadable in view.unreadable_pods_on(candidate.node.name)[:MAX_VERDICTS_PER_REASON]:
         message = pods.describe_unreadable(*unreadable)
-        yield build_blocked_verdict(node, node_claim, method, Reason.UNREADABLE_POD, message)
+        yield RemovalRejection(Reason.UNREADABLE_POD, message)
     blocking = pods.filter_evictable(candidate.pods, cache.moment, pods.get_stuck_timeouts(view))
-    yield from islice(_check_pdbs(cache, candidate, blocking, method), MAX_VERDICTS_PER_REASON)
+    yield from islice(_check_pdbs(cache, candidate, blocking), MAX_VERDICTS_PER_REASON)
     for protected in islice(
         do_not_disrupt.find_protected_pods(view, candidate, blocking, cache.moment),
         MAX_VERDICTS_PER_REASON,
@@ -391,67 +389,53 @@ def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> 
             f'"{protected.annotation}"; {protected.remedy}'
         )
         evidence = {"until": rfc3339(protected.until)} if protected.until else {}
-        yield build_blocked_verdict(
-            node, node_claim, method, Reason.DO_NOT_EVICT, message, **evidence
-        )
-    yield from islice(check_schedulers(cache, candidate, blocking, method), MAX_VERDICTS_PER_REASON)
-    yield from islice(check_surges(cache, candidate, blocking, method), MAX_VERDICTS_PER_REASON)
+        yield RemovalRejection(Reason.DO_NOT_EVICT, message, evidence)
+    yield from islice(check_schedulers(view, blocking), MAX_VERDICTS_PER_REASON)
+    yield from islice(_check_surges(cache, blocking), MAX_VERDICTS_PER_REASON)
 
 
-def check_surges(
-    cache: CandidateCache, candidate: Candidate, blocking: Sequence[Pod], method: Method
-) -> Iterator[Verdict]:
-    view, node, node_claim = cache.view, candidate.node, candidate.node_claim
+def _check_surges(cache: CandidateCache, blocking: Sequence[Pod]) -> Iterator[RemovalRejection]:
+    view = cache.view
     is_possible = surge_eligibility.is_possible(view)
     for pod in filter(cache.may_surge_keep_node, blocking if is_possible else ()):
         if (decision := surge_eligibility.decide(view, pod)) and decision.keeps_node:
             message = surge_eligibility.describe_obstacle(pod, decision.obstacle)
-            yield build_blocked_verdict(node, node_claim, method, Reason.SURGE_BLOCKED, message)
+            yield RemovalRejection(Reason.SURGE_BLOCKED, message)
 
 
-def check_schedulers(
-    cache: CandidateCache, candidate: Candidate, blocking: Sequence[Pod], method: Method
-) -> Iterator[Verdict]:
-    view, node, node_claim = cache.view, candidate.node, candidate.node_claim
+def check_schedulers(view: View, blocking: Sequence[Pod]) -> Iterator[RemovalRejection]:
     for cause in filter(None, (unsimulated.describe_other_scheduler(view, p) for p in blocking)):
-        message, setting = f"{cause}; {unsimulated.SCHEDULER_REMEDY}", unsimulated.SETTING
-        yield build_blocked_verdict(
-            node, node_claim, method, Reason.OTHER_SCHEDULER, message, setting=setting
-        )
+        message = f"{cause}; {unsimulated.SCHEDULER_REMEDY}"
+        yield RemovalRejection(Reason.OTHER_SCHEDULER, message, {"setting": unsimulated.SETTING})
 
 
 def check_work(
     cache: CandidateCache, candidate: Candidate, method: Method, only: Pod | None = None
-) -> Iterator[Verdict]:
-    node, node_claim = candidate.node, candidate.node_claim
+) -> Iterator[RemovalRejection]:
+    node = candidate.node
     for hold in cache.running_work.find_holds(node, cache.get_work_pods(node.name), method):
         if only is None or only.key == hold.pod.key:
             remedy = running_work.get_remedy(cache.view, node, hold, method)
             message = f"pod {'/'.join(hold.pod.key)} keeps the node: {hold.cause}; {remedy}"
             evidence = {"setting": running_work.SETTING, "pod": "/".join(hold.pod.key)}
             evidence |= {"until": rfc3339(hold.until)} if hold.until else {}
-            yield build_blocked_verdict(node, node_claim, method, hold.reason, message, **evidence)
+            yield RemovalRejection(hold.reason, message, evidence)
 
 
-def check_lost_replicas(
-    cache: CandidateCache, candidate: Candidate, method: Method
-) -> Iterator[Verdict]:
-    node, node_claim = candidate.node, candidate.node_claim
-    for command, workload in cache.lost_replicas.find_blocking(candidate.pods, node_claim.name):
+def check_lost_replicas(cache: CandidateCache, candidate: Candidate) -> Iterator[RemovalRejection]:
+    claim_name = candidate.node_claim.name
+    for command, workload in cache.lost_replicas.find_blocking(candidate.pods, claim_name):
         message = (
             f"disruption {command.name} evicted pods, and {workload}; fix the workload, "
             f"or run kubectl delete disruption {command.name} to allow further evictions"
         )
-        yield build_blocked_verdict(
-            node, node_claim, method, Reason.REPLICAS_LOST, message, disruption=command.name
-        )
+        yield RemovalRejection(Reason.REPLICAS_LOST, message, {"disruption": command.name})
 
 
 def _check_pdbs(
-    cache: CandidateCache, candidate: Candidate, blocking: Sequence[Pod], method: Method
-) -> Iterator[Verdict]:
+    cache: CandidateCache, candidate: Candidate, blocking: Sequence[Pod]
+) -> Iterator[RemovalRejection]:
     """Report each PDB once, however many of its pods are on the node."""
-    node, node_claim = candidate.node, candidate.node_claim
     reported: set[tuple[str, ...]] = set()
     for pod in blocking:
         pdbs = cache.get_pdbs(pod)
@@ -468,19 +452,12 @@ def _check_pdbs(
         reported.add(pdb_names)
         message = drain.describe_pdb_block(pod, pdbs)
         if has_multiple:
-            yield build_blocked_verdict(node, node_claim, method, Reason.MULTIPLE_PDBS, message)
+            yield RemovalRejection(Reason.MULTIPLE_PDBS, message)
         else:
-            yield _pdb_verdict(candidate, method, pdb_names[0], message)
+            yield RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": pdb_names[0]})
     for pdb in pdb_deadlock.find_deadlocked_pdbs(blocking, cache.get_pdbs):
-        yield _pdb_verdict(
-            candidate, method, "/".join(pdb.key), pdb_deadlock.describe_deadlock(pdb)
-        )
-
-
-def _pdb_verdict(candidate: Candidate, method: Method, pdb_name: str, message: str) -> Verdict:
-    return build_blocked_verdict(
-        candidate.node, candidate.node_claim, method, Reason.PDB_BLOCKED, message, budget=pdb_name
-    )
+        message = pdb_deadlock.describe_deadlock(pdb)
+        yield RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb.key)})
 
 
 def _ineligible_verdict(

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import NamedTuple
 
 from unmoor.engine import node_classes
 from unmoor.engine.results import NewNodeClaim
@@ -26,22 +25,14 @@ ALL_LIMITS = "limits"
 """The ``bound`` of a violation if a pool has no room for the old and new nodes together."""
 
 
-class PoolLimitViolation(NamedTuple):
-    """A violated limit: its pool, the name of the limit in JSON output, and a message."""
-
-    pool: str
-    bound: str
-    message: str
-
-    @property
-    def rejection(self) -> RemovalRejection:
-        evidence = {"pool": self.pool, "bound": self.bound}
-        return RemovalRejection(Reason.NODE_POOL_CONSTRAINT, self.message, evidence)
+def reject(pool: str, bound: str, message: str) -> RemovalRejection:
+    """``bound`` is the name of the violated limit in JSON output."""
+    return RemovalRejection(Reason.NODE_POOL_CONSTRAINT, message, {"pool": pool, "bound": bound})
 
 
 def check_launch_limits(
     ctx: DisruptionContext, nodes: Sequence[Candidate], node_claims: Sequence[NewNodeClaim]
-) -> PoolLimitViolation | None:
+) -> RemovalRejection | None:
     counts_old = get_mode(ctx.view.identity).limits_count_old_nodes
     over_limits = limits.find_over_limits(ctx.view, node_claims) if counts_old else {}
     if short := capacity_reservations.find_shortage(ctx, node_claims):
@@ -49,11 +40,11 @@ def check_launch_limits(
             f"the capacity reservations of NodePool {short.node_pool} have no room for all "
             "replacements; enlarge one, or allow on-demand in its requirements"
         )
-        return PoolLimitViolation(short.node_pool, "capacityReservations", message)
+        return reject(short.node_pool, "capacityReservations", message)
     for node_claim in node_claims:
         pool = node_claim.node_pool
         if node_claim.name in over_limits:
-            return PoolLimitViolation(pool, ALL_LIMITS, over_limits[node_claim.name])
+            return reject(pool, ALL_LIMITS, over_limits[node_claim.name])
         if (owner := ctx.view.node_pool(pool)) is None:
             continue
         max_nodes = owner.max_nodes
@@ -64,7 +55,7 @@ def check_launch_limits(
             message = (
                 f"NodePool {pool} would have {pluralize(size, 'node')}; limits.nodes is {max_nodes}"
             )
-            return PoolLimitViolation(pool, names.MAX_NODES, message)
+            return reject(pool, names.MAX_NODES, message)
         for req in owner.spec.template.spec.requirements:
             if min_values := req.min_values:
                 key = names.normalize_label(req.key)
@@ -75,13 +66,13 @@ def check_launch_limits(
                         f"a replacement would have {pluralize(count, 'value')} of {key} to choose "
                         f"from; minValues of NodePool {pool} is {min_values}"
                     )
-                    return PoolLimitViolation(pool, names.MIN_VALUES, message)
+                    return reject(pool, names.MIN_VALUES, message)
     return None
 
 
 def check_min_size(
     ctx: DisruptionContext, nodes: Sequence[Candidate], node_claims: Sequence[NewNodeClaim]
-) -> PoolLimitViolation | None:
+) -> RemovalRejection | None:
     removed = Counter(candidate.node_pool.name for candidate in nodes)
     for pool in removed - Counter(node_claim.node_pool for node_claim in node_claims):
         owner = ctx.view.node_pool(pool)
@@ -91,7 +82,7 @@ def check_min_size(
                 f"node group {pool} would have {pluralize(size, 'node')}; its minimum is "
                 f"{min_nodes}"
             )
-            return PoolLimitViolation(pool, names.MIN_NODES, message)
+            return reject(pool, names.MIN_NODES, message)
     return None
 
 

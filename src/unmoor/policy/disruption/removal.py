@@ -72,7 +72,7 @@ def reject_infeasible(
         other = relaxed.simulate_removal([candidate.node.name for candidate in nodes])
         needed = other.node_claims if other.is_feasible else ()
         if violation := pool_limits.check_launch_limits(ctx, nodes, needed):
-            return violation.rejection
+            return violation
     return reject_unschedulable(ctx.explain_unschedulable(outcome))
 
 
@@ -184,20 +184,19 @@ def _check_replacement(
 
 def _check_worth(ctx: DisruptionContext, removal: Removal) -> Removal | RemovalRejection:
     price, saving = removal.price_usd_per_h, removal.saving_usd_per_h
-    checked = check_limits_and_balance(ctx, removal)
-    if checked is not removal or price is None or saving is None:
-        return checked
+    if rejection := check_limits_and_balance(ctx, removal):
+        return rejection
+    if price is None or saving is None:
+        return removal
     return objective.get_objective(ctx).check(removal.nodes, price, saving) or removal
 
 
-def check_limits_and_balance(
-    ctx: DisruptionContext, removal: Removal
-) -> Removal | RemovalRejection:
+def check_limits_and_balance(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
     for check in (pool_limits.check_min_size, pool_limits.check_launch_limits):
         if violation := check(ctx, removal.nodes, removal.plan.node_claims):
-            return violation.rejection
+            return violation
     message = balanced.check_balance(ctx, removal.nodes, removal.saving_usd_per_h)
-    return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message) if message else removal
+    return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message) if message else None
 
 
 def get_billed_price(ctx: DisruptionContext, nodes: Collection[Candidate]) -> float | None:

@@ -81,6 +81,8 @@ class CandidateScan(msgspec.Struct, frozen=True):
         """Return a copy in which the candidates in ``verdicts``, keyed by node UID, are
         rejected.
         """
+        if not verdicts:
+            return self
         results = tuple(
             CandidateResult(verdicts[result.candidate.node.uid])
             if result.candidate is not None and result.candidate.node.uid in verdicts

@@ -49,7 +49,10 @@ def propose(ctx: DisruptionContext) -> Proposal:
 
 def screen(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
     """Reject the candidates for which drift is off or on hold."""
-    scan = _apply_drift_ratio_limit(ctx, _apply_feature_gate(ctx, scan))
+    if ctx.view.settings.drift_enabled is False:  # Their condition was set before that.
+        message = "featureGates.driftEnabled is false"
+        return _reject_without_event(scan, scan.candidates, Reason.NOT_CONFIGURED, message)
+    scan = _apply_drift_ratio_limit(ctx, scan)
     return _block_repeated_drift(ctx, _block_empty_selectors(ctx, scan))
 
 
@@ -86,31 +89,22 @@ def _get_node_pools(scan: CandidateScan) -> dict[str, NodePool]:
     return {candidate.node_pool.name: candidate.node_pool for candidate in scan.candidates}
 
 
-def _apply_feature_gate(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
-    """Reject all candidates if drift was disabled after their condition was set."""
-    if ctx.view.settings.drift_enabled is not False:
-        return scan
-    message = "featureGates.driftEnabled is false"
-    return _reject_without_event(scan, lambda _: message, Reason.NOT_CONFIGURED)
-
-
 def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
     max_ratio = ctx.view.settings.max_drifted_ratio
     if max_ratio >= 1:
         return scan
-    blocked = {}
     for name, node_pool in _get_node_pools(scan).items():
         node_claims = ctx.view.node_claims_launched_by(name)
         drifted = sum(node_claim.has(CLAIM_DRIFTED) for node_claim in node_claims)
         if drifted > max_ratio * len(node_claims):
-            blocked[name] = (
+            message = (
                 f"{drifted} of the {len(node_claims)} {node_pool.terms.claim_noun}s of "
                 f"{node_pool.display_name} have drifted, more than unmoor.maxDriftedRatio "
                 f"({max_ratio:g}) allows"
             )
-    return _reject_without_event(
-        scan, lambda candidate: blocked.get(candidate.node_pool.name, ""), Reason.TOO_MANY_DRIFTED
-    )
+            members = (c for c in scan.candidates if c.node_pool.name == name)
+            scan = _reject_without_event(scan, members, Reason.TOO_MANY_DRIFTED, message)
+    return scan
 
 
 def _block_empty_selectors(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
@@ -131,8 +125,6 @@ def _block_empty_selectors(ctx: DisruptionContext, scan: CandidateScan) -> Candi
                 f"{' and '.join(empty)}, so no replacement can be launched; fix the selector or "
                 "the cloud resources",
             )
-    if not blocked:
-        return scan
     return _reject_with_event(scan, lambda candidate: blocked.get(candidate.node_pool.name))
 
 
@@ -147,13 +139,8 @@ def _block_repeated_drift(ctx: DisruptionContext, scan: CandidateScan) -> Candid
     blocked: dict[tuple[str, str], RemovalRejection] = {}
     for node in _find_drifted_candidates(ctx, command_by_node_claim) if scan.candidates else ():
         command = command_by_node_claim.get(node.node_claim.name)
-        if (
-            command is not None
-            and (rejection := _check_replacement_drifted(ctx, node, command)) is not None
-        ):
+        if command and (rejection := _check_replacement_drifted(ctx, node, command)):
             blocked.setdefault((node.node_pool.name, _get_drift_signature(node)), rejection)
-    if not blocked:
-        return scan
     return _reject_with_event(
         scan, lambda c: blocked.get((c.node_pool.name, _get_drift_signature(c)))
     )
@@ -223,14 +210,9 @@ def _get_drift_signature(candidate: Candidate) -> str:
 
 
 def _reject_without_event(
-    scan: CandidateScan, get_message: Callable[[Candidate], str], reason: Reason
+    scan: CandidateScan, nodes: Iterable[Candidate], reason: Reason, message: str
 ) -> CandidateScan:
-    """Reject each candidate for which ``get_message`` returns a message."""
-    verdicts = {
-        candidate.node.uid: reject_candidate(candidate, Method.DRIFT, reason, message)
-        for candidate in scan.candidates
-        if (message := get_message(candidate))
-    }
+    verdicts = {c.node.uid: reject_candidate(c, Method.DRIFT, reason, message) for c in nodes}
     return scan.with_verdicts(verdicts)
 
 

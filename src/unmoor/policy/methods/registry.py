@@ -187,23 +187,18 @@ def revalidate_node(
     if spec.is_screened_again:
         ctx = DisruptionContext(view, moment).for_command(disruption)
         (result,) = spec.screen(ctx, CandidateScan(spec.method, (result,))).results
-    if result.candidate is None or disruption.is_observed:
+    if (candidate := result.candidate) is None or disruption.is_observed:
         return result
-    if result.candidate.pods and (
-        halt := rollout.find_halt(view, result.candidate.node_pool, moment)
-    ):
-        return CandidateResult(
-            reject_candidate(result.candidate, spec.method, Reason.ROLLOUT_HALTED, halt.cause)
-        )
-    pool, budget_reason = result.candidate.node_pool, spec.budget_reason(result.candidate)
-    if closed := windows.explain_closed(pool, budget_reason, moment.wall):
-        verdict = reject_candidate(result.candidate, spec.method, Reason.OUTSIDE_WINDOW, closed)
+    pool = candidate.node_pool
+    if candidate.pods and (halt := rollout.find_halt(view, pool, moment)):
+        verdict = reject_candidate(candidate, spec.method, Reason.ROLLOUT_HALTED, halt.cause)
+        return CandidateResult(verdict)
+    if closed := windows.explain_closed(pool, spec.budget_reason(candidate), moment.wall):
+        verdict = reject_candidate(candidate, spec.method, Reason.OUTSIDE_WINDOW, closed)
         return CandidateResult(msgspec.structs.replace(verdict, event="DeprovisioningCancelled"))
-    if reason := observe_mode.get_observe_reason(view, spec.method, result.candidate.node_pool):
+    if reason := observe_mode.get_observe_reason(view, spec.method, pool):
         message = f"it is now in observe mode: {reason}"
-        return CandidateResult(
-            reject_candidate(result.candidate, spec.method, Reason.OBSERVED, message)
-        )
+        return CandidateResult(reject_candidate(candidate, spec.method, Reason.OBSERVED, message))
     return result
 
 

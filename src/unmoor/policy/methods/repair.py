@@ -21,7 +21,7 @@ from unmoor.policy.disruption.types import (
     Proposal,
     RemovalRejection,
     accept_candidate,
-    build_blocked_verdict,
+    block_candidate,
     reject_candidate,
 )
 from unmoor.policy.methods import rolling_replacement
@@ -54,10 +54,8 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
         cause = f"{fault.cause} (for more than {format_duration(fault.timeout_s)})"
         return _accept(candidate, Reason.UNHEALTHY, cause)
     if problem := describe_malformed_request(node):
-        cause = f"{problem}; {REQUEST_REMEDY}"
-        return build_blocked_verdict(
-            node, candidate.node_claim, Method.REPAIR, Reason.REPAIR_INVALID, cause
-        )
+        rejection = RemovalRejection(Reason.REPAIR_INVALID, f"{problem}; {REQUEST_REMEDY}")
+        return block_candidate(candidate, Method.REPAIR, rejection)
     if fault is not None:
         until = rfc3339(fault.due_at)
         message = f"node {node.name} is repaired at {until} if it is still true that {fault.cause}"
@@ -89,9 +87,7 @@ def screen(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
                 ctx.view, pool, zone, ctx.other_commands, ctx.moment
             )
         if hold := holds[key]:
-            verdict = build_blocked_verdict(
-                node, candidate.node_claim, scan.method, hold.reason, hold.message, **hold.evidence
-            )
+            verdict = block_candidate(candidate, scan.method, hold)
             rejected[node.uid] = replace(verdict, is_warning=hold.reason is Reason.REPAIR_HALTED)
     return scan.with_verdicts(rejected)
 

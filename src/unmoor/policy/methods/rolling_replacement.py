@@ -374,7 +374,7 @@ def _check_blocked(
     is_forced: bool = False,
 ) -> RemovalRejection | None:
     if violation := pool_limits.check_launch_limits(ctx, batch, outcome.node_claims):
-        return violation.rejection
+        return violation
     removal = Removal(tuple(batch), outcome.plan, None, None)
     request = Drain([candidate.node.name for candidate in batch], outcome.plan, is_forced=is_forced)
     return check_backoff(ctx, removal, spec.method) or predict_drain(ctx, request).rejection

@@ -50,7 +50,7 @@ def check_size(ctx: DisruptionContext, candidate: Candidate) -> RemovalRejection
         f"{pool.display_name} would have {pluralize(len(claims) + 1, 'node')} while one is "
         f"replaced; limits.nodes is {pool.max_nodes}"
     )
-    return pool_limits.PoolLimitViolation(pool.name, names.MAX_NODES, message).rejection
+    return pool_limits.reject(pool.name, names.MAX_NODES, message)
 
 
 def simulate(

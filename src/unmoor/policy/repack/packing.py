@@ -202,7 +202,7 @@ class Packer:
         price = get_billed_price(self._ctx, nodes) or 0.0
         saving = price - (plan.price_usd_per_h or inf)
         removal = Removal(tuple(nodes), plan, price, saving, is_repack=True)
-        return removal if check_limits_and_balance(self._ctx, removal) is removal else None
+        return None if check_limits_and_balance(self._ctx, removal) else removal
 
 
 def _is_complete(plan: SchedulingResult) -> bool:
