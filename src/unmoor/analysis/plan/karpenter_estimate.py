@@ -60,7 +60,7 @@ class KarpenterPlanner(Planner):
             return proposal
         scan = candidates.scan_pass(ctx, METHOD, should_disrupt)
         if scan.candidates and (simulation := ctx.simulation) is not None:
-            ctx.objective = _AnySaving(ctx)
+            ctx.cached[Objective] = _AnySaving(ctx)
             ordered = sorted(scan.candidates, key=lambda c: _rank(simulation, c))
             scan, allowed = budget_accounting.filter_individually_allowed(
                 ctx, scan, ordered, get_budget_reason

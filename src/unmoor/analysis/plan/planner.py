@@ -28,7 +28,7 @@ from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.policy.disruption import budget_accounting, candidates, circuit_breakers
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.cooldown import get_workload_cooldowns
+from unmoor.policy.disruption.cooldown import find_workload_cooldowns
 from unmoor.policy.disruption.types import Command, Proposal
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import waiting
@@ -318,7 +318,9 @@ def _get_next_pass_s(
     """
     delays = [float(v.evidence["left_s"]) for v in verdicts if v.reason is Reason.TTL_NOT_EXPIRED]
     if any(verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN for verdict in verdicts):
-        cooldowns = (c for recent in get_workload_cooldowns(ctx).values() for c in recent)
+        cooldowns = (
+            c for recent in ctx.get_cached(find_workload_cooldowns).values() for c in recent
+        )
         delays += [(cooldown.until - ctx.moment.wall).total_seconds() for cooldown in cooldowns]
     held = (state.rejection for state in ctx.rollouts.values() if state.rejection)
     bake_ends = (rejection.evidence.get("until") for rejection in held)

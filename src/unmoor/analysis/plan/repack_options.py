@@ -40,7 +40,7 @@ def read_repack_settings(ctx: DisruptionContext) -> RepackSettings | None:
     if not pools or ctx.simulation is None:
         return None
     per_pod = ctx.view.settings.repack_min_saving_per_pod
-    by_default = min(objective.get_objective(ctx).usd_per_move.values(), default=0.0)
+    by_default = min(ctx.get_cached(objective.Objective).usd_per_move.values(), default=0.0)
     return RepackSettings(
         any(objective.allows_repack(ctx.view, pool) for pool in pools),
         float(f"{by_default:.2g}") if per_pod is None else per_pod,

@@ -18,9 +18,8 @@ from typing import NamedTuple
 from unmoor.model import names, resources
 from unmoor.policy.disruption import cooldown
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.objective import HORIZON_H, OVERLAP_H, allows_repack, get_objective
+from unmoor.policy.disruption.objective import HORIZON_H, OVERLAP_H, Objective, allows_repack
 from unmoor.policy.disruption.removal import get_billed_price
-from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
 
 FILL = 0.9
@@ -92,9 +91,7 @@ def find_target(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> Target:
 
 class _PoolEstimate:
     def __init__(self, ctx: DisruptionContext, pool: str, nodes: Sequence[Candidate]) -> None:
-        assert ctx.simulation is not None
-        self._ctx = ctx
-        self._simulation: SchedulingSimulation = ctx.simulation
+        self._ctx, self._simulation = ctx, ctx.required_simulation
         members = [n for n in self._simulation.state.nodes if n.node_pool == pool]
         self._requests = resources.total(self._simulation.get_load(n.name).used for n in members)
         groups = (group for c in nodes for group in self._simulation.list_pod_groups(c.node.name))
@@ -125,7 +122,7 @@ class _PoolEstimate:
             loads[is_restricted] = loads[is_restricted].plus(Load(fmean(shares), usd_per_h))
         price = get_billed_price(self._ctx, [candidate]) or 0.0
         is_repack = allows_repack(self._ctx.view, candidate.node_pool)
-        move_usd = get_objective(self._ctx).get_move_cost([candidate], is_repack=is_repack)
+        move_usd = self._ctx.get_cached(Objective).get_move_cost([candidate], is_repack=is_repack)
         return NodeValue(
             candidate, price, move_usd, loads[True], loads[False], self._get_room(name)
         )

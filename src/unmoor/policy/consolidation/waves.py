@@ -22,7 +22,7 @@ from unmoor.policy.consolidation.multi_node import MIN_NODES
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.disruption import budget_accounting, budgets, cooldown, pdb_deadlock
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.objective import MIN_WORTH_USD, allows_repack, get_objective
+from unmoor.policy.disruption.objective import MIN_WORTH_USD, Objective, allows_repack
 from unmoor.policy.disruption.removal import Removal, get_billed_price, try_removal
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate, CandidateScan
@@ -80,9 +80,8 @@ def improve_prefix(
     ctx: DisruptionContext, prefix: Removal | None, ranked: Sequence[Candidate], restrict: Restrict
 ) -> Removal | None:
     """Return the multi-node removal of a Provisioner: ``prefix``, unless another saves more."""
-    assert ctx.simulation is not None
-    search = _Search(ctx, ctx.simulation, restrict, MIN_NODES)
-    return search.run([_limit_work(ctx.simulation, ranked)], [prefix] if prefix else [])
+    search = _Search(ctx, ctx.required_simulation, restrict, MIN_NODES)
+    return search.run([_limit_work(ctx.required_simulation, ranked)], [prefix] if prefix else [])
 
 
 def _limit_work(
@@ -96,17 +95,17 @@ def _list_groups(
     ctx: DisruptionContext, scan: CandidateScan, ordered: Sequence[Candidate]
 ) -> Iterator[Sequence[Candidate]]:
     """Yield the first nodes that one command may remove together, and then the next ones."""
-    assert ctx.simulation is not None
+    simulation = ctx.required_simulation
     available = {candidate.node.name for candidate in scan.candidates if candidate.pods}
-    available -= ctx.simulation.find_unremovable(sorted(available)).keys()
+    available -= simulation.find_unremovable(sorted(available)).keys()
     nodes = [candidate for candidate in ordered if candidate.node.name in available]
-    size, get_pdbs = len(ctx.simulation.state.nodes), ctx.candidate_cache.get_pdbs
+    size, get_pdbs = len(simulation.state.nodes), ctx.candidate_cache.get_pdbs
     max_nodes = min(max(MIN_WAVE_LIMIT, ceil(MAX_WAVE_SHARE * size)), MAX_COMMAND_NODES)
     for _ in range(MAX_GROUPS):
         _, allowed = budget_accounting.select_within_budgets(
             ctx, scan, nodes, budgets.UNDERUTILIZED
         )
-        if not (group := _limit_work(ctx.simulation, allowed[:max_nodes]) or allowed[:1]):
+        if not (group := _limit_work(simulation, allowed[:max_nodes]) or allowed[:1]):
             return
         safe = pdb_deadlock.filter_safe_from_returning_pods(group, get_pdbs)
         yield pdb_deadlock.filter_deadlock_free(safe, get_pdbs)
@@ -209,7 +208,7 @@ class _Search:
                 return
 
     def _get_worth(self, option: Removal | Draft) -> float:
-        nodes, objective = option.nodes, get_objective(self._ctx)
+        nodes, objective = option.nodes, self._ctx.get_cached(Objective)
         price = get_billed_price(self._ctx, nodes)
         if price is None:  # Without prices, fewer nodes are the only saving that can be seen.
             return MIN_WORTH_USD * len(nodes)

@@ -42,13 +42,10 @@ def check_balance(ctx: DisruptionContext, nodes: Sequence[Candidate], saving: fl
         return ""
     removed = _sum_weights(simulation, ((c.node, c.pods) for c in nodes))
     removed_price = sum(weight.price for weight in removed.values())
-    totals = (
-        _get_total_weights(ctx, simulation) if any(w.disruption for w in removed.values()) else {}
-    )
     for name, (factor, source) in sorted(rules.items()):
-        weight, total = removed[name], totals.get(name, BalanceWeight())
-        if not weight.disruption:
+        if not (weight := removed[name]).disruption:
             continue
+        total = ctx.get_cached(_get_total_weights).get(name, BalanceWeight())
         pool_saving = (saving or 0.0) * weight.price / removed_price if removed_price else 0.0
         ratio = compute_balance_score(pool_saving, weight.disruption, total)
         if ratio * factor < 1 - EPSILON:
@@ -89,15 +86,11 @@ def _sum_weights(
     return weights
 
 
-def _get_total_weights(
-    ctx: DisruptionContext, simulation: SchedulingSimulation
-) -> Mapping[str, BalanceWeight]:
+def _get_total_weights(ctx: DisruptionContext) -> Mapping[str, BalanceWeight]:
     """Return the price and eviction cost of each NodePool's initialized managed nodes,
     candidates or not.
     """
-    if ctx.balance_totals is None:
-        view, get_pods = ctx.view, ctx.candidate_cache.get_counted_pods
-        initialized = (node for node in view.sorted(NODES) if node.is_initialized)
-        managed = (node for node in initialized if ownership.is_managed_node(view, node))
-        ctx.balance_totals = _sum_weights(simulation, ((n, get_pods(n.name)) for n in managed))
-    return ctx.balance_totals
+    view, get_pods = ctx.view, ctx.candidate_cache.get_counted_pods
+    initialized = (node for node in view.sorted(NODES) if node.is_initialized)
+    managed = (node for node in initialized if ownership.is_managed_node(view, node))
+    return _sum_weights(ctx.required_simulation, ((n, get_pods(n.name)) for n in managed))

@@ -52,11 +52,11 @@ def reject_blocking_pod(
     """Explain why a pod that ``find_unremovable`` reported fits on no new or existing node."""
     from unmoor.engine.removal.unremovable import NO_DESTINATION  # noqa: PLC0415 - imports numpy
 
-    assert ctx.simulation is not None
-    [pod] = find_pods(ctx.simulation, node, [blocking.pod])
+    simulation = ctx.required_simulation
+    [pod] = find_pods(simulation, node, [blocking.pod])
     cause = str(blocking.failure)
     if blocking.failure is NO_DESTINATION:
-        failures = ctx.simulation.explain_launch(pod) if ctx.explanations_left > 0 else ()
+        failures = simulation.explain_launch(pod) if ctx.explanations_left > 0 else ()
         cause = join_limited(map(str, failures), "; ") or blocking.failure.message
     rejection = reject_unschedulable(f"pod {'/'.join(pod.key)}: {cause}")
     return _add_refusals(ctx, node, [pod], rejection)
@@ -64,14 +64,13 @@ def reject_blocking_pod(
 
 def add_cause(ctx: DisruptionContext, node: str, rejection: RemovalRejection) -> RemovalRejection:
     """If the node's pods do not all fit on other nodes, add the reason to the rejection."""
-    if ctx.simulation is None:
-        return rejection
-    outcome = ctx.simulation.simulate_removal([node])
-    if ctx.simulation.virtual_pods and (outcome.node_claims or not outcome.is_feasible):
+    simulation = ctx.required_simulation
+    outcome = simulation.simulate_removal([node])
+    if simulation.virtual_pods and (outcome.node_claims or not outcome.is_feasible):
         stranded = list_stranded_buffers(outcome.plan)
-        bare = ctx.simulation.without_buffers().simulate_removal([node])
+        bare = simulation.without_buffers().simulate_removal([node])
         if bare.is_feasible and not (bare.node_claims and outcome.is_feasible):
-            held = (pod.key for pods in ctx.simulation.virtual_pods.values() for pod in pods)
+            held = (pod.key for pods in simulation.virtual_pods.values() for pod in pods)
             cause = buffer_room.reject(stranded or list_buffer_names(held))
             if rejection.reason not in _KEPT_REASONS:
                 return cause
@@ -80,19 +79,19 @@ def add_cause(ctx: DisruptionContext, node: str, rejection: RemovalRejection) ->
             note = f"it also holds room for CapacityBuffer {format_names(stranded)}"
             rejection = replace(rejection, message=f"{rejection.message}; {note}")
     keys = list_stranded_pods(outcome.plan)
-    return _add_refusals(ctx, node, find_pods(ctx.simulation, node, keys), rejection)
+    return _add_refusals(ctx, node, find_pods(simulation, node, keys), rejection)
 
 
 def _add_refusals(
     ctx: DisruptionContext, node: str, pods: list[Pod], rejection: RemovalRejection
 ) -> RemovalRejection:
-    if ctx.simulation is None or not pods:
+    if not pods:
         return rejection
     if ctx.explanations_left <= 0:
         hint = f"unmoor explain node/{node} shows why other nodes refuse its pods"
         return replace(rejection, message=f"{rejection.message}; {hint}")
     ctx.explanations_left -= 1
-    refusals = ctx.simulation.find_refusals(node, pods[0])
+    refusals = ctx.required_simulation.find_refusals(node, pods[0])
     if refusals is None:
         return rejection
     more = f", and {pluralize(len(pods) - 1, 'more pod')} cannot move either" * (len(pods) > 1)

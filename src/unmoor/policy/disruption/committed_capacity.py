@@ -32,9 +32,8 @@ class CommittedCapacity:
     """The commitments that are unused once some nodes are gone."""
 
     def __init__(self, ctx: DisruptionContext, bill: Bill, nodes: Sequence[Candidate]) -> None:
-        assert ctx.simulation is not None, "replacements are planned by a simulation"
         self._ctx, self._bill, self._nodes = ctx, bill, nodes
-        self._get_types = ctx.simulation.get_instance_types
+        self._get_types = ctx.required_simulation.get_instance_types
         self._coverage = bill.without(candidate.node for candidate in nodes)
 
     def pin(

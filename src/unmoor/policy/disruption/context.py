@@ -6,9 +6,9 @@ first use. It is None until the instance types are known.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection
 from functools import cached_property
-from typing import TYPE_CHECKING
+from typing import TypeVar, cast
 
 from msgspec.structs import replace
 
@@ -32,10 +32,7 @@ from unmoor.policy.disruption.simulation import (
 from unmoor.policy.provisioning import offerings, pending_pods, reservations
 from unmoor.policy.provisioning.buffers import Buffers, read_buffers
 
-if TYPE_CHECKING:
-    from unmoor.policy.disruption.balanced import BalanceWeight
-    from unmoor.policy.disruption.objective import Objective
-    from unmoor.policy.disruption.types import WorkloadCooldown
+_T = TypeVar("_T")
 
 MAX_DIAGNOSED_NODES_PER_PASS = 2_000
 """Caps the work spent on explaining unschedulable pods. One diagnosis filters every node, at about
@@ -81,12 +78,8 @@ class DisruptionContext:
         """How many more (pod, node) pairs drain simulations may score. After that, only bin packing
         is used.
         """
-        self.balance_totals: Mapping[str, BalanceWeight] | None = None
-        """Cached total price and eviction cost per NodePool, for balanced consolidation."""
-        self.cooldowns: dict[str, list[WorkloadCooldown]] | None = None
-        """Cached workload cooldowns."""
-        self.objective: Objective | None = None
-        """The cached objective."""
+        self.cached: dict[object, object] = {}
+        """The results of ``get_cached``, by the function that built them."""
         self._command: Disruption | None = None
 
     def for_command(self, command: Disruption) -> DisruptionContext:
@@ -95,6 +88,12 @@ class DisruptionContext:
         """
         self._command = command
         return self
+
+    def get_cached(self, build: Callable[[DisruptionContext], _T]) -> _T:
+        """Return the result of ``build``, which is called once in this pass."""
+        if build not in self.cached:
+            self.cached[build] = build(self)
+        return cast("_T", self.cached[build])
 
     @cached_property
     def other_commands(self) -> list[Disruption]:
@@ -217,3 +216,9 @@ class DisruptionContext:
             self.view, types, pending, self._exclude_failing_pools(), moves
         )
         return simulation.with_removed(self.assumed_removed) if self.assumed_removed else simulation
+
+    @property
+    def required_simulation(self) -> SchedulingSimulation:
+        """The simulation, for code that runs only once the instance types are known."""
+        assert self.simulation is not None, "the instance types are not known yet"
+        return self.simulation

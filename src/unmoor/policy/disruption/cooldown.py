@@ -13,22 +13,37 @@ was unschedulable.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from typing import NamedTuple
 
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
-from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import HOUR, MINUTE, add_seconds, rfc3339
 from unmoor.policy.disruption import workload_recovery
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate, RemovalRejection, WorkloadCooldown
+from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Reason
 
 WORKLOAD_SETTING = "unmoor.workloadMoveCooldown"
 INSTANCE_TYPE_SETTING = "unmoor.instanceTypeCooldown"
 DEFAULT_WORKLOAD_COOLDOWN_S = 30 * MINUTE
 DEFAULT_INSTANCE_TYPE_COOLDOWN_S = 6 * HOUR
+
+
+class WorkloadCooldown(NamedTuple):
+    """A recently moved workload, the command that moved it, and when the cooldown ends.
+
+    ``unschedulable_pod`` names a pod that was unschedulable after the move, if any.
+    """
+
+    owner: MovedOwner
+    command_name: str
+    until: datetime
+    blocks_deletions: bool
+    unschedulable_pod: str
 
 
 def has_thresholds(candidate: Candidate) -> bool:
@@ -50,7 +65,7 @@ def _has_workload_cooldown(settings: Settings, candidate: Candidate) -> bool:
 def _list_blocking(
     ctx: DisruptionContext, nodes: Iterable[Candidate], *, is_deletion: bool
 ) -> Iterator[WorkloadCooldown]:
-    cooldowns = get_workload_cooldowns(ctx)
+    cooldowns = ctx.get_cached(find_workload_cooldowns)
     for candidate in nodes if cooldowns else ():
         is_held = not is_deletion and _has_workload_cooldown(ctx.view.settings, candidate)
         for uid in _get_owner_uids(candidate):
@@ -143,16 +158,9 @@ def _get_owner_uids(candidate: Candidate) -> Iterator[str]:
     return (owner.uid for owner in controllers if owner is not None)
 
 
-def get_workload_cooldowns(ctx: DisruptionContext) -> Mapping[str, Sequence[WorkloadCooldown]]:
-    """Return the recent moves by the UID of the owner, cached since every node set needs them."""
-    if ctx.cooldowns is None:
-        ctx.cooldowns = {}
-        for cooldown in _find_cooldowns(ctx):
-            ctx.cooldowns.setdefault(cooldown.owner.uid, []).append(cooldown)
-    return ctx.cooldowns
-
-
-def _find_cooldowns(ctx: DisruptionContext) -> Iterator[WorkloadCooldown]:
+def find_workload_cooldowns(ctx: DisruptionContext) -> Mapping[str, Sequence[WorkloadCooldown]]:
+    """Return the recent moves by the UID of the owner."""
+    cooldowns: dict[str, list[WorkloadCooldown]] = {}
     settings = ctx.view.settings
     cooldown_s = get_workload_cooldown_s(settings)
     is_strict = settings.workload_move_cooldown_on_delete
@@ -164,4 +172,6 @@ def _find_cooldowns(ctx: DisruptionContext) -> Iterator[WorkloadCooldown]:
             until, pending = (add_seconds(finished_at, cooldown_s), command.status.unschedulable)
             for owner in command.moved:
                 pod = pending.get(owner.uid, "")
-                yield WorkloadCooldown(owner, command.name, until, is_strict or bool(pod), pod)
+                cooldown = WorkloadCooldown(owner, command.name, until, is_strict or bool(pod), pod)
+                cooldowns.setdefault(owner.uid, []).append(cooldown)
+    return cooldowns

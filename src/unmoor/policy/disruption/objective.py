@@ -59,18 +59,11 @@ def get_min_savings_ratio(view: View, nodes: Sequence[Candidate]) -> float:
     return PROVISIONER_MIN_SAVINGS_RATIO if any(map(cooldown.has_thresholds, nodes)) else 0.0
 
 
-def get_objective(ctx: DisruptionContext) -> Objective:
-    if ctx.objective is None:
-        ctx.objective = Objective(ctx)
-    return ctx.objective
-
-
 class Objective:
     """Values removals in one pass, which must have a simulation."""
 
     def __init__(self, ctx: DisruptionContext) -> None:
-        assert ctx.simulation is not None, "prices come from the simulation"
-        self._ctx, self._simulation = ctx, ctx.simulation
+        self._ctx, self._simulation = ctx, ctx.required_simulation
         self._move_costs: dict[str, float] = {}
 
     @cached_property
@@ -129,7 +122,7 @@ class Objective:
     def _moves(self) -> dict[str, list[tuple[datetime, datetime]]]:
         """When recent and running commands moved each workload, by the UID of the owner."""
         ctx, periods = self._ctx, dict[str, list[tuple[datetime, datetime]]]()
-        recent = chain.from_iterable(cooldown.get_workload_cooldowns(ctx).values())
+        recent = chain.from_iterable(ctx.get_cached(cooldown.find_workload_cooldowns).values())
         moves = [(move.command_name, move.owner) for move in recent]
         moves += [
             (command.name, owner) for command in ctx.other_commands for owner in command.moved

@@ -188,7 +188,7 @@ def _check_worth(ctx: DisruptionContext, removal: Removal) -> Removal | RemovalR
         return rejection
     if price is None or saving is None:
         return removal
-    return objective.get_objective(ctx).check(removal.nodes, price, saving) or removal
+    return ctx.get_cached(objective.Objective).check(removal.nodes, price, saving) or removal
 
 
 def check_limits_and_balance(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:

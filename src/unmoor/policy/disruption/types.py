@@ -7,7 +7,6 @@ replacements first. A pass proposes one command; other candidates get a verdict 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from datetime import datetime
 from itertools import chain
 
 import msgspec
@@ -15,7 +14,7 @@ import msgspec
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import DisruptedNode, MovedOwner
+from unmoor.model.disruption import DisruptedNode
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import object_ref
@@ -227,16 +226,3 @@ def _next_command_verdict(candidate: Candidate, command: Command) -> Verdict:
     name = candidate.node.name
     message = f"node {name} is waiting for the command that disrupts {command.summary} to finish"
     return reject_candidate(candidate, command.method, Reason.AWAITING_NEXT_COMMAND, message)
-
-
-class WorkloadCooldown(msgspec.Struct, frozen=True):
-    """A recently moved workload, the command that moved it, and when the cooldown ends.
-
-    ``unschedulable_pod`` names a pod that was unschedulable after the move, if any.
-    """
-
-    owner: MovedOwner
-    command_name: str
-    until: datetime
-    blocks_deletions: bool
-    unschedulable_pod: str

@@ -241,8 +241,7 @@ def _choose_outcome(
 
     Another outcome can only get around a deadlock. If none does, a forced drain accepts it.
     """
-    assert ctx.simulation is not None, "instance types are known"
-    default = ctx.simulation.simulate_removal([candidate.node.name])
+    default = ctx.required_simulation.simulate_removal([candidate.node.name])
     if not default.is_feasible:
         unschedulable = reject_infeasible(ctx, [candidate], default)
         return causes.add_cause(ctx, candidate.node.name, unschedulable)
@@ -344,12 +343,11 @@ def _plan_batch(
 
     A gang is not split for that. Return None if only one node is left.
     """
-    assert ctx.simulation is not None, "the first node was simulated"
     due = _find_avoided_nodes(ctx, spec) if len(batch) > 1 else set()
     is_gang = len(batch) > 1 and bool(gangs.list_linked_nodes(ctx, batch[0]))
     while len(batch) > 1:
         nodes = [candidate.node.name for candidate in batch]
-        default = ctx.simulation.simulate_removal(nodes)
+        default = ctx.required_simulation.simulate_removal(nodes)
         for option in rank_outcomes(ctx, spec, nodes, default):
             is_final = is_gang or due.isdisjoint(option.plan.placements.values())
             if is_final and not _check_blocked(ctx, spec, batch, option):

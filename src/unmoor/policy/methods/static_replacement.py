@@ -60,12 +60,11 @@ def simulate(
 
     The first moves no pod to an ``avoided`` node.
     """
-    assert ctx.simulation is not None, "instance types are known"
-    template = ctx.simulation.get_template(candidate.node_pool.name)
+    template = ctx.required_simulation.get_template(candidate.node_pool.name)
     if template is None or template.problem or template.hold != STATIC_HOLD:
         return
     template = _keep_size(template, candidate.node.metadata.labels.get(names.INSTANCE_TYPE, ""))
-    opened = ctx.simulation.with_template(
+    opened = ctx.required_simulation.with_template(
         replace(template, hold=_ONE_NODE_CLAIM, weight=MAX_WEIGHT + 1)
     )
     for cordoned in (avoided, ()) if avoided else ((),):
@@ -79,9 +78,8 @@ def simulate(
 
 def simulate_removal(ctx: DisruptionContext, candidate: Candidate) -> SchedulingOutcome:
     """Simulate the removal of a node of any pool. One of a static pool gets its replacement."""
-    assert ctx.simulation is not None, "instance types are known"
     replaced = next(simulate(ctx, candidate), None) if candidate.node_pool.is_static else None
-    return replaced or ctx.simulation.simulate_removal([candidate.node.name])
+    return replaced or ctx.required_simulation.simulate_removal([candidate.node.name])
 
 
 def explain_no_replacement(ctx: DisruptionContext, candidate: Candidate) -> RemovalRejection:

@@ -63,10 +63,9 @@ def _may_lose_savings(view: View, command: Disruption) -> bool:
 def _simulate(
     ctx: DisruptionContext, command: Disruption, node_names: Sequence[str]
 ) -> SchedulingOutcome:
-    assert ctx.simulation is not None
     if command.is_repack:
-        return repack_validation.simulate_drain(ctx.simulation, node_names)
-    return ctx.simulation.simulate_removal(node_names)
+        return repack_validation.simulate_drain(ctx.required_simulation, node_names)
+    return ctx.required_simulation.simulate_removal(node_names)
 
 
 def validate_command(
@@ -110,7 +109,6 @@ def find_surplus_replacements(
 def _validate_by_simulation(
     ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
 ) -> Verdict | None:
-    assert ctx.simulation is not None
     node_names, spec = ([candidate.node.name for candidate in nodes], get_method_spec(command))
     outcome = _simulate(ctx, command, node_names)
     message = _check_fit(command, outcome)
@@ -127,7 +125,7 @@ def _validate_by_simulation(
     if message and command.phase not in _NOT_STARTED and not command.is_repack:
         # Greedy packing may miss the original solution now that the replacement is an existing
         # node, so retry with the placements that the command recorded.
-        recorded = ctx.simulation.with_nominations(
+        recorded = ctx.required_simulation.with_nominations(
             reservations.get_recorded_placements(ctx.view, command)
         ).simulate_removal(node_names)
         message = "" if recorded.is_feasible and not recorded.node_claims else message

@@ -21,7 +21,7 @@ from unmoor.model import names, resources
 from unmoor.model.core.meta import Key
 from unmoor.model.kinds import PODS
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.objective import get_objective
+from unmoor.policy.disruption.objective import Objective
 from unmoor.policy.disruption.removal import (
     Removal,
     check_limits_and_balance,
@@ -72,7 +72,7 @@ class Packer:
     def _get_max_price(self, nodes: Sequence[Candidate]) -> float:
         """Return the most that the replacements of these nodes may cost."""
         price = get_billed_price(self._ctx, nodes) or 0.0
-        return get_objective(self._ctx).get_max_repack_price(nodes, price)
+        return self._ctx.get_cached(Objective).get_max_repack_price(nodes, price)
 
     def _is_affordable(self, nodes: Sequence[Candidate], claims: Sequence[NewNodeClaim]) -> bool:
         return replacements.get_worst_price(self._simulation, claims) <= self._get_max_price(nodes)

@@ -93,8 +93,7 @@ class TypeSelector:
     """Lists the instance types of the replacements for some nodes."""
 
     def __init__(self, ctx: DisruptionContext, nodes: Sequence[Candidate]) -> None:
-        assert ctx.simulation is not None, "a repack requires a simulation"
-        self._ctx, self._simulation, self._nodes = ctx, ctx.simulation, nodes
+        self._ctx, self._simulation, self._nodes = ctx, ctx.required_simulation, nodes
         self._label_keys: set[str] = set()
         for pod in (pod for candidate in nodes for pod in candidate.pods):
             info = build_required_pod_info(pod, ctx.view)

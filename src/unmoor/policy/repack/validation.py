@@ -58,8 +58,7 @@ def check_before_launch(
     Every type of every replacement must still suit the pods, and the command must save enough at
     the highest price that they may launch at.
     """
-    simulation = ctx.simulation
-    assert simulation is not None
+    simulation = ctx.required_simulation
     try:
         node_claims = [_to_node_claim(i, spec) for i, spec in enumerate(command.replacements)]
     except RequirementError as error:

@@ -242,7 +242,6 @@ class DrainSimulation:
     """The drain of some nodes, which can be run repeatedly in different orders."""
 
     def __init__(self, ctx: DisruptionContext, request: Drain) -> None:
-        assert ctx.simulation is not None, "a drain simulation requires a scheduling simulation"
         drained, tainted = frozenset(request.node_names), request.tainted
         if tainted is None:
             tainted = {node.name for node in ctx.view.sorted(kinds.NODES) if node.has_soft_taint}
@@ -254,7 +253,7 @@ class DrainSimulation:
         self.evict_first = () if is_deadline_near else request.evict_first
         self.run_count = 0
         self._usage, self._variants = request.usage or ctx.usage, request.variants
-        nodes = (n for n in ctx.simulation.state.nodes if n.is_node)
+        nodes = (n for n in ctx.required_simulation.state.nodes if n.is_node)
         # Ties go to the first node, and must not depend on the names of replacements.
         ordered = sorted(nodes, key=lambda n: n.name in request.launched)
         state_nodes = [_as_seen_by_scheduler(ctx.view, n, request.launched) for n in ordered]

@@ -42,14 +42,14 @@ def add_for_deadlock(
 
     Return None if none is needed, none helps or limits allow none.
     """
-    simulation, plan = ctx.simulation, request.plan
+    plan = request.plan
     added: dict[Key, NewNodeClaim] = {}
     while found := deadlock_check.find_deadlock(ctx, replace(request, plan=plan), at_risk):
-        assert simulation is not None, "the drain was simulated"
         if (key := found.pod.key) in added or len(added) == MAX_DEADLOCK_NODE_CLAIMS:
             return None
         evicted = StateNode(name=_EVICTED_NODE, labels={}, allocatable={}, pods=(found.pod,))
-        outcome = simulation.with_nodes([*found.nodes, evicted]).simulate_removal([_EVICTED_NODE])
+        simulation = ctx.required_simulation.with_nodes([*found.nodes, evicted])
+        outcome = simulation.simulate_removal([_EVICTED_NODE])
         if not outcome.node_claims:
             return None
         node_claim = replace(outcome.node_claims[0], name=placeholder_name(len(added)))
@@ -69,8 +69,7 @@ def _pack_others(
 
     Other pods may join it if its instance type is certain.
     """
-    simulation, pods = ctx.simulation, ctx.view.all(PODS)
-    assert simulation is not None, "the drain was simulated"
+    simulation, pods = ctx.required_simulation, ctx.view.all(PODS)
     nodes = [
         replace(node, pods=tuple(pod for pod in node.pods if pod.key not in added))
         if node.name in node_names
@@ -127,8 +126,7 @@ def _add_node_claims(
     ctx: DisruptionContext, request: Drain, result: SimulationResult
 ) -> SchedulingResult | None:
     """Add the NodeClaims that provisioning would launch once the other pods are bound."""
-    simulation, node_names, plan = ctx.simulation, request.node_names, request.plan
-    assert simulation is not None, "the drain was simulated"
+    simulation, node_names, plan = ctx.required_simulation, request.node_names, request.plan
     remainder = drain_simulation.simulate_remainder(simulation, request, result.binder)
     extra = (
         replace(node_claim, name=placeholder_name(index))
@@ -163,8 +161,7 @@ def _pin_node_claim(
     ctx: DisruptionContext, node_claim: NewNodeClaim, pods: tuple[Key, ...]
 ) -> NewNodeClaim:
     """Pin the zone and capacity type, since the drain simulation assumed them."""
-    simulation = ctx.simulation
-    assert simulation is not None, "the drain was simulated"
+    simulation = ctx.required_simulation
     labels = drain_simulation.build_expected_node(simulation, node_claim).labels
     pinned = Requirements.from_labels({key: labels[key] for key in ZONE_AND_CAPACITY_TYPE})
     requirements = node_claim.requirements.intersection(pinned)

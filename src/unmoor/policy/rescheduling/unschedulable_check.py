@@ -132,9 +132,8 @@ def _needs_existing_node(ctx: DisruptionContext, pod: Pod) -> bool:
 
 def _list_launch_options(ctx: DisruptionContext, pod: Pod) -> Iterator[Requirements]:
     """Yield the requirements of each kind of new NodeClaim whose labels and taints suit the pod."""
-    assert ctx.simulation is not None, "the pod was bin packed"
     info = ctx.usage.get_pod_info(pod, ctx.view)
-    for template in ctx.simulation.state.templates:
+    for template in ctx.required_simulation.state.templates:
         if template.problem or not taint.tolerates_all(info.tolerations, template.taints):
             continue
         for required in info.alternatives:
