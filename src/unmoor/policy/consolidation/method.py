@@ -144,10 +144,7 @@ def _propose_among(
     scan, allowed = budget_accounting.select_within_budgets(
         ctx, scan, fixed, budgets.UNDERUTILIZED, empty
     )
-    get_pdbs = ctx.candidate_cache.get_pdbs
-    combinable = pdb_deadlock.filter_deadlock_free(
-        pdb_deadlock.filter_safe_from_returning_pods((*empty, *allowed), get_pdbs), get_pdbs
-    )
+    combinable = pdb_deadlock.filter_drainable((*empty, *allowed), ctx.candidate_cache.get_pdbs)
     if allowed and len(combinable) >= multi_node.MIN_NODES and ctx.simulation is not None:
         prefix = multi_node.find_best_removal(ctx, combinable)
         ranked = find_target(ctx, (c for c in combinable if c.pods)).ranked

@@ -107,8 +107,7 @@ def _list_groups(
         )
         if not (group := _limit_work(simulation, allowed[:max_nodes]) or allowed[:1]):
             return
-        safe = pdb_deadlock.filter_safe_from_returning_pods(group, get_pdbs)
-        yield pdb_deadlock.filter_deadlock_free(safe, get_pdbs)
+        yield pdb_deadlock.filter_drainable(group, get_pdbs)
         nodes = _exclude(nodes, {candidate.node.name for candidate in group})
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pdb import PodDisruptionBudget
@@ -31,33 +31,22 @@ class Deadlock(NamedTuple):
     waiting: list[Pod]
 
 
-class DrainingCluster(Protocol):
-    """The cluster in which a simulated drain takes place."""
+class DrainingCluster:
+    """The cluster in which a simulated drain takes place. This one has room for every pod."""
 
-    def evict(self, pod: Pod) -> None: ...
+    def evict(self, pod: Pod) -> None:
+        """Remove the pod from its node."""
 
-    def delete_node(self, name: str) -> None: ...
+    def delete_node(self, name: str) -> None:
+        """Remove a node whose last pod is gone."""
 
     def schedule(self, pods: list[Pod]) -> list[Pod]:
         """Start replacements for these evicted pods, and return the pods that get none now."""
+        return list(filter(_is_ready_bare_pod, pods))
 
     def provision(self, pods: list[Pod]) -> list[Pod]:
         """Do the same on new NodeClaims."""
-
-
-class _UnlimitedCluster:
-    """A cluster with room for every pod."""
-
-    def evict(self, pod: Pod) -> None:
-        pass
-
-    def delete_node(self, name: str) -> None:
-        pass
-
-    def schedule(self, pods: list[Pod]) -> list[Pod]:
-        return list(filter(_is_ready_bare_pod, pods))
-
-    provision = schedule
+        return self.schedule(pods)
 
 
 def simulate_evictions(
@@ -106,7 +95,7 @@ def find_deadlocked_pdbs(evicted: Sequence[Pod], get_pdbs: PdbLookup) -> list[Po
     if not at_risk:
         return []
     covered = [pod for pod in evicted if at_risk & _get_pdb_keys([pod], get_pdbs)]
-    deadlocks = simulate_evictions(covered, get_pdbs, _UnlimitedCluster())
+    deadlocks = simulate_evictions(covered, get_pdbs, DrainingCluster())
     return [found.pdb for found in deadlocks if found.pdb.status.disruptions_allowed > 0]
 
 
@@ -133,11 +122,9 @@ def find_too_strict_pdbs(pods: Iterable[Pod], get_pdbs: PdbLookup) -> dict[Key, 
     return {p.key: needed[p.key] for p in pdbs if p.status.disruptions_allowed < needed[p.key]}
 
 
-def filter_safe_from_returning_pods(
-    ordered: Sequence[Candidate], get_pdbs: PdbLookup
-) -> list[Candidate]:
-    """Select, in order, the nodes that can be drained together even if all their pods that tolerate
-    the cordon return to one of them.
+def filter_drainable(ordered: Sequence[Candidate], get_pdbs: PdbLookup) -> list[Candidate]:
+    """Like ``filter_deadlock_free``, even if all the pods that tolerate the cordon return to one of
+    the nodes.
     """
     selected, tolerating = [], list[Pod]()
     for candidate in ordered:
@@ -145,7 +132,7 @@ def filter_safe_from_returning_pods(
         if not (added and find_too_strict_pdbs([*tolerating, *added], get_pdbs)):
             selected.append(candidate)
             tolerating += added
-    return selected
+    return filter_deadlock_free(selected, get_pdbs)
 
 
 def describe_returning_pods(pdb_key: Key, needed: int) -> str:

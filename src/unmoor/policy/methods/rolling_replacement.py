@@ -313,10 +313,7 @@ def _select_batch(
     removable = (c for c in similar if simulation.simulate_removal([c.node.name]).is_feasible)
     # A node that is free to remove is allowed even if the budget is overspent.
     size = min(max(allowed.get(first.node_pool.name, 1), 1), MAX_BATCH_NODES)
-    batch = [*islice(removable, size)]
-    get_pdbs = ctx.candidate_cache.get_pdbs
-    batch = pdb_deadlock.filter_safe_from_returning_pods(batch, get_pdbs)
-    batch = pdb_deadlock.filter_deadlock_free(batch, get_pdbs)
+    batch = pdb_deadlock.filter_drainable([*islice(removable, size)], ctx.candidate_cache.get_pdbs)
     _, selected = budget_accounting.select_within_budgets(ctx, scan, batch, spec.budget_reason)
     return selected if selected and selected[0] is first else [first]
 
@@ -331,9 +328,7 @@ def _select_gang(
     group = gangs.select_group(ctx, scan, first, others, spec.budget_reason, spec.should_disrupt)
     if isinstance(group, RemovalRejection):
         return group
-    get_pdbs = ctx.candidate_cache.get_pdbs
-    safe = pdb_deadlock.filter_safe_from_returning_pods(group[:MAX_BATCH_NODES], get_pdbs)
-    return pdb_deadlock.filter_deadlock_free(safe, get_pdbs)
+    return pdb_deadlock.filter_drainable(group[:MAX_BATCH_NODES], ctx.candidate_cache.get_pdbs)
 
 
 def _plan_batch(

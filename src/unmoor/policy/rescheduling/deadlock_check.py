@@ -265,7 +265,7 @@ def _list_orders(pods: Sequence[Pod]) -> Iterator[Sequence[Pod]]:
         yield sorted(pods, key=lambda pod: rank[pod.key])
 
 
-class _DrainingCluster:
+class _DrainingCluster(pdb_deadlock.DrainingCluster):
     """The scheduler's cache during one simulated drain."""
 
     def __init__(self, check: DeadlockCheck, nodes: Iterable[StateNode]) -> None:
