@@ -6,8 +6,6 @@ launch, mark and delete nodes, are in ``lifecycle/disruption/drivers.py``.
 
 from __future__ import annotations
 
-from typing import Protocol
-
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
@@ -20,64 +18,26 @@ from unmoor.policy import managed_by
 from unmoor.policy.beside import permission
 
 
-class Mode(Protocol):
-    """Each ``check_`` method returns the reason why unmoor must not act, or ""."""
+class Mode:
+    """The rules of standalone mode, which the other modes override.
 
-    launches_instances: bool
-    """Whether unmoor reads node classes, launches instances and enforces a pool's limits itself."""
-    writes_conditions: bool
-    """Whether the Empty, Expired and Drifted conditions of a NodeClaim are unmoor's own."""
-    allows_soft_taints: bool
-    limits_count_old_nodes: bool
-    """Whether a replacement must fit its pool's limits while the nodes that it replaces exist."""
-    has_own_deadlines: bool
-    """Whether ``unmoor.drainDeadline`` and a node's deadline annotation limit its drain."""
-    expires_before_karpenter: bool
-    """Whether Karpenter deletes a node at ``expireAfter``, so that unmoor must be earlier."""
-    drain_taints: tuple[Taint, ...]
-    """The taints that a node has while a command drains it."""
-
-    def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool: ...
-
-    def manages_node(self, view: View, node: Node) -> bool: ...
-
-    def explain_unmanaged_node(self, view: View, node: Node) -> str: ...
-
-    def is_marked(self, node: Node) -> bool:
-        """Return whether the node has what a command sets to keep new pods away."""
-
-    def is_being_removed(self, view: View, node: Node) -> bool:
-        """Return whether the node's removal has begun and cannot be cancelled."""
-
-    def is_disrupted_by_another(self, view: View, node: Node) -> bool:
-        """Return whether another controller has chosen the node for removal, or is draining it."""
-
-    def may_be_nominated(self, view: View, claim: NodeClaim, moment: Moment) -> bool:
-        """Return whether pending pods may be nominated to the node where unmoor cannot see it."""
-
-    def get_template_read_at(self, view: View, pool: NodePool) -> float | None:
-        """Return the monotonic time by which the pool's hash covers its last edit, if that lags."""
-
-    def check_provisioner(self, view: View, moment: Moment) -> str:
-        """Check that a node would be launched for a pod that needs one."""
-
-    def check_disruption(self, view: View, pool: NodePool) -> str:
-        """Check that unmoor may disrupt the pool's nodes."""
-
-    def check_launch(self, view: View, pool: NodePool) -> str:
-        """Check that unmoor may create a NodeClaim in the pool."""
-
-
-class StandaloneMode(Mode):
-    """unmoor provisions and terminates the nodes that are annotated for this cluster."""
+    unmoor provisions and terminates the nodes that are annotated for this cluster. Each ``check_``
+    method returns the reason why unmoor must not act, or "".
+    """
 
     launches_instances = True
+    """Whether unmoor reads node classes, launches instances and enforces a pool's limits itself."""
     writes_conditions = True
+    """Whether the Empty, Expired and Drifted conditions of a NodeClaim are unmoor's own."""
     allows_soft_taints = True
     limits_count_old_nodes = False
+    """Whether a replacement must fit its pool's limits while the nodes that it replaces exist."""
     has_own_deadlines = True
+    """Whether ``unmoor.drainDeadline`` and a node's deadline annotation limit its drain."""
     expires_before_karpenter = False
+    """Whether Karpenter deletes a node at ``expireAfter``, so that unmoor must be earlier."""
     drain_taints: tuple[Taint, ...] = (taint.CORDON,)
+    """The taints that a node has while a command drains it."""
 
     def manages_claim(self, claim: NodeClaim, identity: OperatorIdentity) -> bool:
         return managed_by.is_own_claim(claim, identity)
@@ -89,27 +49,35 @@ class StandaloneMode(Mode):
         return managed_by.explain_foreign_node(view, node)
 
     def is_marked(self, node: Node) -> bool:
+        """Return whether the node has what a command sets to keep new pods away."""
         return node.spec.unschedulable
 
     def is_being_removed(self, view: View, node: Node) -> bool:
+        """Return whether the node's removal has begun and cannot be cancelled."""
         return node.is_deleting
 
     def is_disrupted_by_another(self, view: View, node: Node) -> bool:
+        """Return whether another controller has chosen the node for removal, or is draining it."""
         return False
 
     def may_be_nominated(self, view: View, claim: NodeClaim, moment: Moment) -> bool:
+        """Return whether pending pods may be nominated to the node where unmoor cannot see it."""
         return False
 
     def get_template_read_at(self, view: View, pool: NodePool) -> float | None:
+        """Return the monotonic time by which the pool's hash covers its last edit, if that lags."""
         return None
 
     def check_provisioner(self, view: View, moment: Moment) -> str:
+        """Check that a node would be launched for a pod that needs one."""
         return ""
 
     def check_disruption(self, view: View, pool: NodePool) -> str:
+        """Check that unmoor may disrupt the pool's nodes."""
         return ""
 
     def check_launch(self, view: View, pool: NodePool) -> str:
+        """Check that unmoor may create a NodeClaim in the pool."""
         return ""
 
 
@@ -166,7 +134,7 @@ class BesideMode(Mode):
         return permission.check_launch(view, pool)
 
 
-class BesideReportMode(StandaloneMode):
+class BesideReportMode(Mode):
     """A report on a cluster with an adopted pool.
 
     It covers every pool, as if unmoor ran alone, but its commands would run beside Karpenter.
@@ -181,9 +149,9 @@ class BesideReportMode(StandaloneMode):
         return node.is_cordoned
 
 
-STANDALONE: Mode = StandaloneMode()
-BESIDE: Mode = BesideMode()
-BESIDE_REPORT: Mode = BesideReportMode()
+STANDALONE = Mode()
+BESIDE = BesideMode()
+BESIDE_REPORT = BesideReportMode()
 
 
 def get_mode(identity: OperatorIdentity) -> Mode:
