@@ -27,7 +27,6 @@ from unmoor.policy.disruption import candidates, cost
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import (
     MAX_THROTTLE_S,
-    SchedulingOutcome,
     SchedulingSimulation,
 )
 from unmoor.policy.methods import registry as methods_registry
@@ -46,10 +45,10 @@ class RejectingSimulation(SchedulingSimulation):
         """Share the state of ``inner``."""
         self.__dict__ = inner.__dict__
 
-    def simulate_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
+    def simulate_removal(self, nodes: Collection[str]) -> SchedulingResult:
         """Run the simulation and discard its result."""
         super().simulate_removal(nodes)
-        return SchedulingOutcome(INFEASIBLE_PLAN)
+        return INFEASIBLE_PLAN
 
 
 def measure(nodes: int, pods: int) -> dict[str, Any]:

@@ -93,7 +93,7 @@ def test_pods_of_assumed_removed_nodes_consume_capacity() -> None:
 
     assert (alone.is_feasible, alone.node_claims) == (True, ())
     assert [replacement.pods for replacement in after.node_claims] != []
-    assert set(after.plan.placements) == {("shop", "web-1")}
+    assert set(after.placements) == {("shop", "web-1")}
 
 
 def test_pass_covers_either_observed_or_acted_on_nodes() -> None:

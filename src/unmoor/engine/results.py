@@ -62,6 +62,10 @@ class SchedulingResult(msgspec.Struct, frozen=True, kw_only=True):
     virtual_placements: dict[Key, str] = {}
 
     @property
+    def is_feasible(self) -> bool:
+        return not self.unschedulable
+
+    @property
     def price_usd_per_h(self) -> float | None:
         """The total price of the new NodeClaims, or None if any price is unknown."""
         prices = [node_claim.price_usd_per_h for node_claim in self.node_claims]

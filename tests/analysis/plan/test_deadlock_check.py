@@ -180,7 +180,7 @@ def test_separated_peers_are_detected_in_large_cluster(tmp_path: Path) -> None:
     nodes = [node("old", BIG), protected_node("large", BIG), *padding()]
     pods = [pod("db-0", "old"), pod("web-0", "old", "2", affinity=pod_affinity("db"))]
     ctx = build_context(tmp_path, *nodes, *pods, pod("x-0", "large", "13"))
-    plan = ctx.simulation.simulate_removal(["old"]).plan
+    plan = ctx.simulation.simulate_removal(["old"])
     assert "where it cannot follow" in predict_drain(ctx, Drain(["old"], plan)).rejection.message
 
 
@@ -189,7 +189,7 @@ def test_command_that_is_too_large_to_simulate_gets_smaller(tmp_path: Path) -> N
     pods = [pod(f"web-{name}-{n}", name, "10m") for name in drained for n in range(25)]
     pods += [pod("db-0", "n-0"), pod("api-0", "old-3", affinity=pod_affinity("db"))]
     ctx = build_context(tmp_path, *padding(), *map(node, drained), *pods)
-    prediction = predict_drain(ctx, Drain(drained, ctx.simulation.simulate_removal(drained).plan))
+    prediction = predict_drain(ctx, Drain(drained, ctx.simulation.simulate_removal(drained)))
     assert prediction.rejection is not None
     assert set(prediction.nodes_to_omit) == {"old-3"}
 

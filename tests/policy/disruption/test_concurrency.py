@@ -94,7 +94,7 @@ def test_a_pod_whose_replacement_is_not_created_yet_takes_no_other_capacity(
     objects = (node("a", disruption="first"), WEB, node("b", SMALL), node("c"))
     ctx = make_context(*objects, pod("api-1", "c", "1500m"), command, settings=TWO)
 
-    assert ctx.simulation.simulate_removal(["c"]).plan.placements == {("shop", "api-1"): "b"}
+    assert ctx.simulation.simulate_removal(["c"]).placements == {("shop", "api-1"): "b"}
 
 
 @pytest.mark.parametrize(
@@ -115,7 +115,7 @@ def test_a_replacement_that_may_be_rolled_back_takes_no_other_pods() -> None:
     def list_targets(phase: DisruptionPhase) -> list[str]:
         command = running(phase=phase, spec__replacements=(ReplacementSpec(name="m-b"),))
         objects = (node("a", disruption="first"), WEB, node("b"), node("c"), pod("api-1", "c"))
-        plan = make_context(*objects, command).simulation.simulate_removal(["c"]).plan
+        plan = make_context(*objects, command).simulation.simulate_removal(["c"])
         return list(plan.placements.values())
 
     assert list_targets(DELETING) == ["b"]

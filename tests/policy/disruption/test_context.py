@@ -10,7 +10,6 @@ from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.meta import Key
 from unmoor.policy.disruption.context import MAX_DIAGNOSED_NODES_PER_PASS
-from unmoor.policy.disruption.simulation import SchedulingOutcome
 
 FAILURE = FilterFailure(Constraint.RESOURCES, "", "no room")
 
@@ -36,8 +35,7 @@ def diagnose(nodes: int, queries: int) -> tuple[list[str], int]:
     """Return the messages and the lookup count for repeated diagnoses in one pass."""
     failures, ctx = CountingFailures(), make_context(*(node(f"n{index}") for index in range(nodes)))
     messages = [
-        ctx.explain_unschedulable(SchedulingOutcome(SchedulingResult(unschedulable=failures)))
-        for _ in range(queries)
+        ctx.explain_unschedulable(SchedulingResult(unschedulable=failures)) for _ in range(queries)
     ]
     return messages, failures.lookups
 

@@ -17,12 +17,13 @@ from tests.support.policy.priced_cluster import (
     node,
     pod,
 )
+from unmoor.engine.results import SchedulingResult
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import (
-    SchedulingOutcome,
     SchedulingSimulation,
     SimulationCache,
+    diagnose,
 )
 from unmoor.policy.provisioning import pending_pods
 
@@ -35,7 +36,7 @@ def make_simulation(*objects: Any) -> SchedulingSimulation:
     return result
 
 
-def simulate_removal(removed: str, *objects: Any) -> SchedulingOutcome:
+def simulate_removal(removed: str, *objects: Any) -> SchedulingResult:
     return make_simulation(*objects).simulate_removal([removed])
 
 
@@ -44,8 +45,8 @@ def test_pods_move_to_node_with_capacity() -> None:
 
     assert outcome.is_feasible
     assert outcome.node_claims == ()
-    assert outcome.plan.placements == {("shop", "web-1"): "b"}
-    assert outcome.diagnosis == ""
+    assert outcome.placements == {("shop", "web-1"): "b"}
+    assert diagnose(outcome) == ""
 
 
 def test_pending_pods_are_placed_first() -> None:
@@ -77,7 +78,7 @@ def test_bare_pods_are_not_rescheduled() -> None:
     full = (pod("api-1", "b", "1800m"),)
     bare = pod("web-1", "a", owners=[])
 
-    assert simulate_removal("a", *NODES, *full, bare).plan.placements == {}
+    assert simulate_removal("a", *NODES, *full, bare).placements == {}
 
 
 def test_diagnosis_names_unschedulable_pods() -> None:
@@ -89,8 +90,8 @@ def test_diagnosis_names_unschedulable_pods() -> None:
 
     assert not outcome.is_feasible
     assert len(outcome.unschedulable) == 7
-    assert outcome.diagnosis.startswith("pod shop/web-0: ")
-    assert outcome.diagnosis.endswith(" and 2 others")
+    assert diagnose(outcome).startswith("pod shop/web-0: ")
+    assert diagnose(outcome).endswith(" and 2 others")
 
 
 def test_node_load_and_free_capacity() -> None:

@@ -55,7 +55,7 @@ def select_first_node(ctx: DisruptionContext, nodes: Sequence[Node]) -> Node:
     cordoned.simulation = simulation
     for node in ordered:
         outcome = simulation.simulate_removal([node.name])
-        prediction = predict_drain(cordoned, Drain([node.name], outcome.plan))
+        prediction = predict_drain(cordoned, Drain([node.name], outcome))
         if outcome.is_feasible and not outcome.node_claims and prediction.deadlock is None:
             return node
     raise PreconditionError(

@@ -34,7 +34,7 @@ from unmoor.policy.disruption import backoff, circuit_breakers, do_not_disrupt
 from unmoor.policy.disruption.candidates import OVERRIDES
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import Removal
-from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
+from unmoor.policy.disruption.simulation import SchedulingSimulation, diagnose
 from unmoor.policy.disruption.types import Candidate, CandidateResult, Command
 from unmoor.policy.methods import rolling_replacement, static_replacement
 from unmoor.policy.methods.registry import (
@@ -311,7 +311,7 @@ def _simulate_placement(
     nodes = [candidate.node.name for candidate in candidates]
     outcome = ctx.simulation.simulate_removal(nodes)
     if not outcome.is_feasible:
-        raise PreconditionError(f"not all pods would schedule: {outcome.diagnosis}")
+        raise PreconditionError(f"not all pods would schedule: {diagnose(outcome)}")
     for alternative in (
         rolling_replacement.rank_outcomes(ctx, rolling, nodes, outcome) if rolling else ()
     ):
@@ -345,7 +345,7 @@ def _simulate_repack(
             )
         )
     nodes = [candidate.node.name for candidate in candidates]
-    plan = repack_validation.simulate_with_replacements(ctx.simulation, nodes, claims).plan
+    plan = repack_validation.simulate_with_replacements(ctx.simulation, nodes, claims)
     filled = (
         replace(claim, pods=tuple(key for key, to in plan.placements.items() if to == claim.name))
         for claim in claims
@@ -367,7 +367,7 @@ def _simulate_static(
 
 
 def _match_planned_replacements(
-    simulation: SchedulingSimulation, outcome: SchedulingOutcome, planned: Sequence[PlanReplacement]
+    simulation: SchedulingSimulation, outcome: Placement, planned: Sequence[PlanReplacement]
 ) -> Placement:
     if len(outcome.node_claims) != len(planned):
         needs = pluralize(len(outcome.node_claims), "new node")
@@ -398,4 +398,4 @@ def _match_planned_replacements(
                 price_usd_per_h=new.price_per_hour,
             )
         )
-    return replace(outcome.plan, node_claims=tuple(node_claims))
+    return replace(outcome, node_claims=tuple(node_claims))

@@ -210,14 +210,15 @@ def check_immovable_pods(cluster: CheckContext) -> Iterator[Finding]:
     by_name = {candidate.node.name: candidate for candidate in nodes}
     for index, candidate in enumerate(nodes):
         cluster.progress(f"simulating the removal of node {index + 1:,} of {len(nodes):,}")
-        unschedulable = static_replacement.simulate_removal(cluster.ctx, candidate).unschedulable
+        plan = static_replacement.simulate_removal(cluster.ctx, candidate)
+        unschedulable = set(plan.unschedulable)  # A lookup in the plan would diagnose the pod.
         stuck += [pod for pod in candidate.pods if pod.key in unschedulable]
     for index, (name, pods) in enumerate(cluster.group_by_workload(stuck).items()):
         cluster.progress(f"explaining {name}")
         message = f"{pluralize(len(pods), 'pod')} would fit on no other node, existing or new"
         fix = f"see unmoor explain pod/{'/'.join(pods[0].key)}"
         if index * len(cluster.pods) < MAX_DIAGNOSED_PODS:
-            plan = static_replacement.simulate_removal(cluster.ctx, by_name[pods[0].node_name]).plan
+            plan = static_replacement.simulate_removal(cluster.ctx, by_name[pods[0].node_name])
             failures = plan.unschedulable[pods[0].key]
             closest = tuple(f for f in failures if f.destination == failures[0].destination)
             message += f"; closest: {join_limited(map(str, closest), '; ')}"
@@ -236,7 +237,7 @@ def check_deadlocks(cluster: CheckContext) -> Iterator[Finding]:
             continue
         cluster.progress(f"simulating the drain of node {name}")
         outcome = static_replacement.simulate_removal(cluster.ctx, candidate)
-        prediction = predict_drain(cluster.ctx, Drain([name], outcome.plan))
+        prediction = predict_drain(cluster.ctx, Drain([name], outcome))
         if outcome.is_feasible and prediction.deadlock and not prediction.without_deadlock:
             found = prediction.deadlock
             if pdb := found.evidence.get("budget"):

@@ -12,6 +12,7 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
+from unmoor.engine.results import SchedulingResult
 from unmoor.lifecycle.node_claim import disruption_conditions
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.model.core.node import Node
@@ -22,7 +23,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import SchedulingOutcome
+from unmoor.policy.disruption.simulation import diagnose
 from unmoor.policy.drift.static import get_missing_annotations
 
 MAX_PODS_FOR_DETAILS = 10_000
@@ -58,10 +59,10 @@ class FocusedContext(DisruptionContext):
         cache.restrict(lambda node: node.name in self._names or not node.is_initialized)
         return cache
 
-    def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
+    def explain_unschedulable(self, outcome: SchedulingResult) -> str:
         """Return why the pods are unschedulable, or only their names in a large cluster."""
         if has_details(self.view):
-            return outcome.diagnosis
+            return diagnose(outcome)
         return f"unschedulable: {format_names(tuple('/'.join(k) for k in outcome.unschedulable))}"
 
 

@@ -299,7 +299,7 @@ def _add_details(
     gate = replace(gate, remedy="; or ".join(filter(None, (gate.remedy, *options))))
     if gate.name != gates.SAVING or ctx.simulation is None:
         return gate
-    needed = _describe_plan(ctx.view, ctx.simulation.simulate_removal([candidate.node.name]).plan)
+    needed = _describe_plan(ctx.view, ctx.simulation.simulate_removal([candidate.node.name]))
     price = _describe_cost(ctx, candidate.node)
     message = f"{gate.message}. Node cost: {price}. If the node were removed, {needed}"
     if extra := describe_extra_nodes(ctx, [candidate.node.name]):
@@ -370,7 +370,7 @@ def _explain_blocked(
         )
     if not failed_gates & _SIMULATED_GATES or ctx.simulation is None:
         return report
-    plan = ctx.simulation.simulate_removal([node.name]).plan
+    plan = ctx.simulation.simulate_removal([node.name])
     limit = MAX_DETAILED_PODS if has_details(ctx.view) else 0
     detailed = (
         placement.explain_unschedulable(ctx.view, plan, key)

@@ -139,8 +139,8 @@ def _simulate_move(ctx: DisruptionContext, pod: Pod) -> SchedulingResult:
     if ctx.simulation is None:
         return SchedulingResult()
     if candidate := ctx.candidate_cache.candidates.get(pod.node_name):
-        return static_replacement.simulate_removal(ctx, candidate).plan
-    return ctx.simulation.simulate_removal([pod.node_name]).plan
+        return static_replacement.simulate_removal(ctx, candidate)
+    return ctx.simulation.simulate_removal([pod.node_name])
 
 
 def _simulate_provisioning(view: View, moment: Moment) -> SchedulingResult:

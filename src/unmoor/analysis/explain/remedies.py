@@ -85,13 +85,13 @@ def list_remedies(
     if simulation is None:
         return
     outcome = simulation.simulate_removal([name])
-    pods = causes.find_pods(simulation, name, causes.list_stranded_pods(outcome.plan))
+    pods = causes.find_pods(simulation, name, causes.list_stranded_pods(outcome))
     fixes = []
     for pod in pods[:MAX_PODS]:
         refusals = simulation.find_refusals(name, pod)
         destinations = list(refusals.closest if refusals else ())
         if not is_cost_driven and not outcome.is_feasible and has_details(ctx.view):
-            destinations[:0] = group_by_destination(outcome.plan.unschedulable[pod.key])
+            destinations[:0] = group_by_destination(outcome.unschedulable[pod.key])
         fix = describe_fix(ctx.view, destinations)
         fixes.append(fix and f"to fit pod {'/'.join(pod.key)} {fix}")
     if fixes and all(fixes):

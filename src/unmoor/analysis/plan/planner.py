@@ -261,7 +261,7 @@ class Planner:
             method=Method.TERMINATION,
             reason=reason,
             nodes=tuple(nodes),
-            plan=simulation.simulate_removal(node_names).plan if simulation else SchedulingResult(),
+            plan=simulation.simulate_removal(node_names) if simulation else SchedulingResult(),
         )
         return self._predictor.predict(command, ctx)
 

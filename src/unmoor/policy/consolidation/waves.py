@@ -194,7 +194,7 @@ class _Search:
             yield removal
         for _ in range(MAX_SHRINKS):
             self._packer.placements += sum(len(candidate.pods) for candidate in nodes)
-            plan = self._simulation.simulate_spread_removal([c.node.name for c in nodes]).plan
+            plan = self._simulation.simulate_spread_removal([c.node.name for c in nodes])
             left_over = {*plan.unschedulable, *(key for m in plan.node_claims for key in m.pods)}
             if not (left_over or plan.node_claims):
                 if (removal := try_removal(self._ctx, nodes)) and not removal.is_replacement:

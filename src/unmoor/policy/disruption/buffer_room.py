@@ -36,9 +36,7 @@ def find_needed(
     deleted = [c.node.name for c in empties if c.node.name not in simulation.virtual_pods]
     needed = {}
     for node in (c.node for c in empties if c.node.name in simulation.virtual_pods):
-        if stranded := list_stranded_buffers(
-            simulation.simulate_removal([*deleted, node.name]).plan
-        ):
+        if stranded := list_stranded_buffers(simulation.simulate_removal([*deleted, node.name])):
             needed[node.uid] = reject(stranded)
         else:
             deleted.append(node.name)

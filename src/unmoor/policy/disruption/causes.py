@@ -67,7 +67,7 @@ def add_cause(ctx: DisruptionContext, node: str, rejection: RemovalRejection) ->
     simulation = ctx.required_simulation
     outcome = simulation.simulate_removal([node])
     if simulation.virtual_pods and (outcome.node_claims or not outcome.is_feasible):
-        stranded = list_stranded_buffers(outcome.plan)
+        stranded = list_stranded_buffers(outcome)
         bare = simulation.without_buffers().simulate_removal([node])
         if bare.is_feasible and not (bare.node_claims and outcome.is_feasible):
             held = (pod.key for pods in simulation.virtual_pods.values() for pod in pods)
@@ -78,7 +78,7 @@ def add_cause(ctx: DisruptionContext, node: str, rejection: RemovalRejection) ->
         if stranded:
             note = f"it also holds room for CapacityBuffer {format_names(stranded)}"
             rejection = replace(rejection, message=f"{rejection.message}; {note}")
-    keys = list_stranded_pods(outcome.plan)
+    keys = list_stranded_pods(outcome)
     return _add_refusals(ctx, node, find_pods(simulation, node, keys), rejection)
 
 

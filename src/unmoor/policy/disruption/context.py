@@ -14,9 +14,11 @@ from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import Exclusions, NodePoolHold
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
+from unmoor.engine.results import SchedulingResult
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption
+from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -24,10 +26,10 @@ from unmoor.policy.disruption import concurrency, pool_breaker, rollout
 from unmoor.policy.disruption.bill import Bill, predict_bill
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.simulation import (
-    SchedulingOutcome,
     SchedulingSimulation,
     SimulationCache,
     compute_throttle,
+    diagnose,
 )
 from unmoor.policy.provisioning import offerings, pending_pods, reservations
 from unmoor.policy.provisioning.buffers import Buffers, read_buffers
@@ -144,7 +146,7 @@ class DisruptionContext:
         holds = {name: NodePoolHold(cause) for name, cause in causes.items()}
         return replace(self._exclusions, holds={**self._exclusions.holds, **holds})
 
-    def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
+    def explain_unschedulable(self, outcome: SchedulingResult) -> str:
         """Return why the outcome's pods are unschedulable.
 
         A diagnosis is much slower than the simulation. In a large cluster, only the first few calls
@@ -152,9 +154,12 @@ class DisruptionContext:
         """
         nodes = len(self.view.all(NODES))
         if self._diagnosed_nodes and self._diagnosed_nodes + nodes > MAX_DIAGNOSED_NODES_PER_PASS:
-            return outcome.unschedulable_summary
+            first, *others = outcome.unschedulable
+            more = f" and {pluralize(len(others), 'other')}" if others else ""
+            note = "details are reported only for the first nodes of a pass"
+            return f"pod {'/'.join(first)}{more}; {note}"
         self._diagnosed_nodes += nodes
-        return outcome.diagnosis
+        return diagnose(outcome)
 
     @property
     def is_search_throttled(self) -> bool:

@@ -30,7 +30,7 @@ from unmoor.policy.disruption import (
     pool_limits,
 )
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
+from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Reason
 
@@ -65,7 +65,7 @@ def reject_unschedulable(details: str) -> RemovalRejection:
 
 
 def reject_infeasible(
-    ctx: DisruptionContext, nodes: Sequence[Candidate], outcome: SchedulingOutcome
+    ctx: DisruptionContext, nodes: Sequence[Candidate], outcome: SchedulingResult
 ) -> RemovalRejection:
     """Name the pool's rule without which all pods would schedule, or else the pods that do not."""
     if relaxed := ctx.simulation and ctx.simulation.without_pool_rules:
@@ -105,7 +105,7 @@ def evaluate_outcome(
     ctx: DisruptionContext,
     simulation: SchedulingSimulation,
     nodes: tuple[Candidate, ...],
-    outcome: SchedulingOutcome,
+    outcome: SchedulingResult,
 ) -> Removal | RemovalRejection:
     if not outcome.is_feasible:
         return reject_infeasible(ctx, nodes, outcome)
@@ -118,7 +118,7 @@ def evaluate_outcome(
         to_beat = (usual.saving_usd_per_h or 0.0) if isinstance(usual, Removal) else 0.0
         cooling_down = cooldown.get_instance_type_cooldowns(ctx, nodes)
         if pinned := capacity.pin(outcome.node_claims[0], price - to_beat, cooling_down):
-            plan = msgspec.structs.replace(outcome.plan, node_claims=(pinned,))
+            plan = msgspec.structs.replace(outcome, node_claims=(pinned,))
             covered = _check_replacement(ctx, nodes, plan, price, price - capacity.get_cost(pinned))
             usual = covered if isinstance(covered, Removal) or not to_beat else usual
     return (
@@ -130,14 +130,14 @@ def _evaluate_feasible(
     ctx: DisruptionContext,
     simulation: SchedulingSimulation,
     nodes: tuple[Candidate, ...],
-    outcome: SchedulingOutcome,
+    outcome: SchedulingResult,
     price: float | None,
 ) -> Removal | RemovalRejection:
     """Evaluate a removal whose replacement, if it has one, is paid at its list price."""
     if not outcome.node_claims:
         if rejection := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=True):
             return rejection
-        return _check_worth(ctx, Removal(nodes, outcome.plan, price, price))
+        return _check_worth(ctx, Removal(nodes, outcome, price, price))
     if len(outcome.node_claims) > 1:
         message = f"can't remove without creating {len(outcome.node_claims)} nodes"
         return RemovalRejection(Reason.TOO_MANY_REPLACEMENTS, message)
@@ -155,7 +155,7 @@ def _evaluate_feasible(
     )
     if isinstance(cheaper, RemovalRejection):
         return cheaper
-    plan = msgspec.structs.replace(outcome.plan, node_claims=(cheaper,))
+    plan = msgspec.structs.replace(outcome, node_claims=(cheaper,))
     saving = price - _get_replacement_price(simulation, cheaper)
     return _check_replacement(ctx, nodes, plan, price, saving)
 

@@ -19,7 +19,7 @@ import msgspec
 from unmoor.engine.cluster_state import ClusterState, Exclusions, NodeClaimTemplate, StateNode
 from unmoor.engine.node_prices import NodePrices
 from unmoor.engine.pods.replacement import predict_replacement
-from unmoor.engine.reasons import FilterFailure, FilterFailures
+from unmoor.engine.reasons import FilterFailures
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
@@ -93,38 +93,6 @@ MAX_VIEW_LAG = 200_000
 """Caches built from a view that is more than this many changes old are dropped to free memory."""
 MAX_LISTED_FAILURES = 5
 """Number of unschedulable pods named in a message."""
-
-
-class SchedulingOutcome(msgspec.Struct, frozen=True):
-    """The result of rescheduling the pods of some nodes."""
-
-    plan: SchedulingResult
-
-    @property
-    def is_feasible(self) -> bool:
-        return not self.plan.unschedulable
-
-    @property
-    def unschedulable(self) -> tuple[Key, ...]:
-        return tuple(self.plan.unschedulable)
-
-    @property
-    def diagnosis(self) -> str:
-        """Why pods are unschedulable, or "". Expensive; use it only for messages."""
-        return _diagnose(self.plan)
-
-    @property
-    def unschedulable_summary(self) -> str:
-        """The first unschedulable pod and the number of others."""
-        first, *others = self.unschedulable
-        more = f" and {pluralize(len(others), 'other')}" if others else ""
-        return (
-            f"pod {'/'.join(first)}{more}; details are reported only for the first nodes of a pass"
-        )
-
-    @property
-    def node_claims(self) -> tuple[NewNodeClaim, ...]:
-        return self.plan.node_claims
 
 
 class NodeLoad(NamedTuple):
@@ -264,21 +232,21 @@ class SchedulingSimulation:
         state = msgspec.structs.replace(self.state, nominations=nominations)
         return self._rebuild(state, self.virtual_pods)
 
-    def simulate_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
+    def simulate_removal(self, nodes: Collection[str]) -> SchedulingResult:
         """Simulate removing these nodes and rescheduling their pods by bin packing."""
         if not self._removed:
-            return self._to_outcome(self._what_if.simulate_removal(nodes))
+            return self._apply_min_values(self._what_if.simulate_removal(nodes))
         plan = self._what_if.simulate_removal([*nodes, *sorted(self._removed.difference(nodes))])
         by_name = self._state_nodes
         moved = {pod.key for name in self._removed if name in by_name for pod in by_name[name].pods}
         placements = {pod: target for pod, target in plan.placements.items() if pod not in moved}
         base = self._what_if.simulate_removal(sorted(self._removed))
         node_claims = _get_extra_node_claims(plan, base, moved)
-        return self._to_outcome(
+        return self._apply_min_values(
             msgspec.structs.replace(plan, placements=placements, node_claims=node_claims)
         )
 
-    def _to_outcome(self, plan: SchedulingResult) -> SchedulingOutcome:
+    def _apply_min_values(self, plan: SchedulingResult) -> SchedulingResult:
         """Make each NodeClaim request enough instance types for its pool's ``minValues``."""
         if plan.node_claims and any(template.min_values for template in self.state.templates):
             templates = {template.node_pool: template for template in self.state.templates}
@@ -288,12 +256,10 @@ class SchedulingSimulation:
             plan = msgspec.structs.replace(plan, node_claims=tuple(claims))
         return self._separate(plan)
 
-    def _separate(self, plan: SchedulingResult) -> SchedulingOutcome:
-        return SchedulingOutcome(
-            buffer_placement.separate_placements(plan) if self.virtual_pods else plan
-        )
+    def _separate(self, plan: SchedulingResult) -> SchedulingResult:
+        return buffer_placement.separate_placements(plan) if self.virtual_pods else plan
 
-    def simulate_spread_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
+    def simulate_spread_removal(self, nodes: Collection[str]) -> SchedulingResult:
         """Simulate the removal with each pod, largest first, placed on the emptiest node."""
         return self._separate(
             self._what_if.simulate_removal_with_scoring([*nodes, *self._removed.difference(nodes)])
@@ -301,7 +267,7 @@ class SchedulingSimulation:
 
     def simulate_ordered_removal(
         self, nodes: Collection[str], evict_first: Iterable[EvictionPriority], seed: int = 0
-    ) -> SchedulingOutcome:
+    ) -> SchedulingResult:
         """Like ``simulate_spread_removal``, with some owners evicted first, and new NodeClaims of
         the most efficient types. ``seed`` orders equal pods.
         """
@@ -640,18 +606,13 @@ def _has_no_extra_cost(plan: SchedulingResult, other: SchedulingResult) -> bool:
     return prices[0] == prices[1]
 
 
-def _diagnose(plan: SchedulingResult) -> str:
+def diagnose(plan: SchedulingResult) -> str:
+    """Return why pods are unschedulable, or "". Expensive; use it only for messages."""
     unschedulable = list(plan.unschedulable)
-    if not unschedulable:
-        return ""
     messages = [
-        _describe_failure(pod, *plan.unschedulable[pod][:1])
+        ": ".join([f"pod {'/'.join(pod)}", *map(str, plan.unschedulable[pod][:1])])
         for pod in unschedulable[:MAX_LISTED_FAILURES]
     ]
     more = len(unschedulable) - len(messages)
     suffix = f" and {pluralize(more, 'other')}" if more else ""
     return f"{'; '.join(messages)}{suffix}"
-
-
-def _describe_failure(pod: Key, *failures: FilterFailure) -> str:
-    return ": ".join([f"pod {'/'.join(pod)}", *map(str, failures)])

@@ -19,6 +19,7 @@ from itertools import islice
 
 import msgspec
 
+from unmoor.engine.results import SchedulingResult
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import pluralize
@@ -40,7 +41,6 @@ from unmoor.policy.disruption import (
 from unmoor.policy.disruption.backoff import check_backoff
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import Removal, reject_infeasible, reject_unschedulable
-from unmoor.policy.disruption.simulation import SchedulingOutcome
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateScan,
@@ -101,8 +101,8 @@ def _find_avoided_nodes(ctx: DisruptionContext, spec: RollingMethod) -> set[str]
 
 
 def rank_outcomes(
-    ctx: DisruptionContext, spec: RollingMethod, nodes: Sequence[str], default: SchedulingOutcome
-) -> Iterator[SchedulingOutcome]:
+    ctx: DisruptionContext, spec: RollingMethod, nodes: Sequence[str], default: SchedulingResult
+) -> Iterator[SchedulingResult]:
     """Yield the feasible outcomes of removing ``nodes``, best first and ``default`` last.
 
     ``default`` is the outcome with all nodes schedulable. An outcome is better if it moves no pod
@@ -112,14 +112,14 @@ def rank_outcomes(
     """
     due = _find_avoided_nodes(ctx, spec)
     alternatives = [default]
-    if ctx.simulation is not None and not due.isdisjoint(default.plan.placements.values()):
+    if ctx.simulation is not None and not due.isdisjoint(default.placements.values()):
         alternatives.insert(0, ctx.simulation.with_cordoned(due).simulate_removal(nodes))
     for outcome in (outcome for outcome in alternatives if outcome.is_feasible):
-        prediction = predict_drain(ctx, Drain(nodes, outcome.plan, tainted=due))
+        prediction = predict_drain(ctx, Drain(nodes, outcome, tainted=due))
         if prediction.with_extra_node_claims is not None:
-            yield SchedulingOutcome(prediction.with_extra_node_claims)
+            yield prediction.with_extra_node_claims
         if prediction.without_deadlock is not None:
-            yield SchedulingOutcome(prediction.without_deadlock)
+            yield prediction.without_deadlock
         yield outcome
 
 
@@ -195,7 +195,7 @@ def propose(
         batch, chosen = _plan_batch(ctx, spec, batch) or ([candidate], chosen)
         work = _describe_work(batch, len(chosen.node_claims))
         reason = format_reason(reasons[candidate.node.uid], work)
-        plan = capacity_reservations.list_reserved_types(ctx.simulation, chosen.plan)
+        plan = capacity_reservations.list_reserved_types(ctx.simulation, chosen)
         plan = committed_capacity.prefer_committed(ctx, batch, plan)
         return build_proposal(scan.with_verdicts(rejections), batch, reason, plan)
     return build_proposal(scan.with_verdicts(rejections), (), "")
@@ -236,7 +236,7 @@ def _sort_candidates(
 
 def _choose_outcome(
     ctx: DisruptionContext, spec: RollingMethod, candidate: Candidate
-) -> SchedulingOutcome | RemovalRejection:
+) -> SchedulingResult | RemovalRejection:
     """Return the best outcome that nothing blocks, or why the default one is blocked.
 
     Another outcome can only get around a deadlock. If none does, a forced drain accepts it.
@@ -261,7 +261,7 @@ def _choose_outcome(
 
 def list_static_outcomes(
     ctx: DisruptionContext, spec: RollingMethod, candidate: Candidate
-) -> Iterator[SchedulingOutcome]:
+) -> Iterator[SchedulingResult]:
     """Yield the outcomes of replacing a node of a static pool, best first."""
     due = _find_avoided_nodes(ctx, spec) - {candidate.node.name}
     return static_replacement.simulate(ctx, candidate, due)
@@ -269,7 +269,7 @@ def list_static_outcomes(
 
 def _choose_static_outcome(
     ctx: DisruptionContext, spec: RollingMethod, candidate: Candidate
-) -> SchedulingOutcome | RemovalRejection:
+) -> SchedulingResult | RemovalRejection:
     if rejection := static_replacement.check_size(ctx, candidate):
         return rejection
     is_forced = forced_drain.is_forced(ctx.view, candidate.node, spec.method, ctx.moment.wall)
@@ -333,7 +333,7 @@ def _select_gang(
 
 def _plan_batch(
     ctx: DisruptionContext, spec: RollingMethod, batch: Sequence[Candidate]
-) -> tuple[Sequence[Candidate], SchedulingOutcome] | None:
+) -> tuple[Sequence[Candidate], SchedulingResult] | None:
     """Halve the batch until it can be drained without moving a pod to a node that is due too.
 
     A gang is not split for that. Return None if only one node is left.
@@ -344,7 +344,7 @@ def _plan_batch(
         nodes = [candidate.node.name for candidate in batch]
         default = ctx.required_simulation.simulate_removal(nodes)
         for option in rank_outcomes(ctx, spec, nodes, default):
-            is_final = is_gang or due.isdisjoint(option.plan.placements.values())
+            is_final = is_gang or due.isdisjoint(option.placements.values())
             if is_final and not _check_blocked(ctx, spec, batch, option):
                 return batch, option
         batch = batch[: len(batch) // 2]
@@ -362,14 +362,14 @@ def _check_blocked(
     ctx: DisruptionContext,
     spec: RollingMethod,
     batch: Sequence[Candidate],
-    outcome: SchedulingOutcome,
+    outcome: SchedulingResult,
     *,
     is_forced: bool = False,
 ) -> RemovalRejection | None:
     if violation := pool_limits.check_launch_limits(ctx, batch, outcome.node_claims):
         return violation
-    removal = Removal(tuple(batch), outcome.plan, None, None)
-    request = Drain([candidate.node.name for candidate in batch], outcome.plan, is_forced=is_forced)
+    removal = Removal(tuple(batch), outcome, None, None)
+    request = Drain([candidate.node.name for candidate in batch], outcome, is_forced=is_forced)
     return check_backoff(ctx, removal, spec.method) or predict_drain(ctx, request).rejection
 
 

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator
 from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import STATIC_HOLD, NodeClaimTemplate, NodePoolHold
-from unmoor.engine.results import NewNodeClaim, placeholder_name
+from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_name
 from unmoor.engine.scheduling.instance_selection import (
     MAX_INSTANCE_TYPES,
     cheapest_first,
@@ -23,7 +23,6 @@ from unmoor.model.karpenter.node_pool import MAX_WEIGHT
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.policy.disruption import pool_limits
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import SchedulingOutcome
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Reason
 
@@ -55,7 +54,7 @@ def check_size(ctx: DisruptionContext, candidate: Candidate) -> RemovalRejection
 
 def simulate(
     ctx: DisruptionContext, candidate: Candidate, avoided: Collection[str] = ()
-) -> Iterator[SchedulingOutcome]:
+) -> Iterator[SchedulingResult]:
     """Yield the outcomes of replacing a node, best first; none if its pool cannot launch a node.
 
     The first moves no pod to an ``avoided`` node.
@@ -69,14 +68,14 @@ def simulate(
     )
     for cordoned in (avoided, ()) if avoided else ((),):
         simulation = opened.with_cordoned(cordoned) if cordoned else opened
-        plan = simulation.simulate_removal([candidate.node.name]).plan
+        plan = simulation.simulate_removal([candidate.node.name])
         if any(node_claim.node_pool == template.node_pool for node_claim in plan.node_claims):
-            yield SchedulingOutcome(plan)
+            yield plan
         elif (empty := build_empty_node_claim(template, len(plan.node_claims))) is not None:
-            yield SchedulingOutcome(replace(plan, node_claims=(*plan.node_claims, empty)))
+            yield replace(plan, node_claims=(*plan.node_claims, empty))
 
 
-def simulate_removal(ctx: DisruptionContext, candidate: Candidate) -> SchedulingOutcome:
+def simulate_removal(ctx: DisruptionContext, candidate: Candidate) -> SchedulingResult:
     """Simulate the removal of a node of any pool. One of a static pool gets its replacement."""
     replaced = next(simulate(ctx, candidate), None) if candidate.node_pool.is_static else None
     return replaced or ctx.required_simulation.simulate_removal([candidate.node.name])

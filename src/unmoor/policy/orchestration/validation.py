@@ -15,6 +15,7 @@ from math import ceil
 
 from msgspec.structs import replace
 
+from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.meta import Key, parse_key
 from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason, NodeExclusion
 from unmoor.model.formatting import pluralize
@@ -24,7 +25,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import buffer_room, cooldown, pdb_deadlock, zonal_shift
 from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import SchedulingOutcome, is_reschedulable
+from unmoor.policy.disruption.simulation import diagnose, is_reschedulable
 from unmoor.policy.disruption.types import Candidate, reject_candidate
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.registry import get_method, get_method_spec
@@ -62,7 +63,7 @@ def _may_lose_savings(view: View, command: Disruption) -> bool:
 
 def _simulate(
     ctx: DisruptionContext, command: Disruption, node_names: Sequence[str]
-) -> SchedulingOutcome:
+) -> SchedulingResult:
     if command.is_repack:
         return repack_validation.simulate_drain(ctx.required_simulation, node_names)
     return ctx.required_simulation.simulate_removal(node_names)
@@ -149,10 +150,10 @@ def _check_deadlock(
     ctx: DisruptionContext,
     command: Disruption,
     node_names: Sequence[str],
-    outcome: SchedulingOutcome,
+    outcome: SchedulingResult,
 ) -> str:
     method = command.spec.method
-    request = Drain(node_names, replace(outcome.plan, node_claims=()), is_repack=command.is_repack)
+    request = Drain(node_names, replace(outcome, node_claims=()), is_repack=command.is_repack)
     if (deadlock := predict_drain(ctx, request).deadlock) is None:
         return ""
     held = [deadlock.evidence[HELD_NODE]]
@@ -174,7 +175,7 @@ def find_nodes_to_exclude(
     outcome = _simulate(ctx, command, [candidate.node.name for candidate in nodes])
     unplaced = {key for m in outcome.node_claims for key in m.pods} | set(outcome.unschedulable)
     is_launch_due = command.phase in _NOT_STARTED and command.spec.replacements
-    keys = outcome.unschedulable if is_launch_due else unplaced
+    keys = set(outcome.unschedulable) if is_launch_due else unplaced
     blocked = _reject_nodes_with(command, nodes, keys, "would now be unschedulable")
     options = (*((verdict,) for verdict in gained[:MAX_SINGLE_EXCLUSIONS]), gained, blocked)
     for verdicts in {tuple(v.subject.name for v in o): o for o in options if o}.values():
@@ -231,13 +232,13 @@ def build_types_unknown_verdict(command: Disruption, error: str) -> Verdict:
     return _cancelled_verdict(command, f"instance types are not available: {error}")
 
 
-def _check_fit(command: Disruption, outcome: SchedulingOutcome) -> str:
+def _check_fit(command: Disruption, outcome: SchedulingResult) -> str:
     is_started = command.phase not in _NOT_STARTED
     expected = () if is_started else command.spec.replacements
-    if not expected and (stranded := list_stranded_buffers(outcome.plan)):
+    if not expected and (stranded := list_stranded_buffers(outcome)):
         return buffer_room.reject(stranded).message
     if not outcome.is_feasible:
-        return f"not all pods would schedule now: {outcome.diagnosis}"
+        return f"not all pods would schedule now: {diagnose(outcome)}"
     if len(outcome.node_claims) != len(expected):
         needed = pluralize(len(outcome.node_claims), "new node")
         extra_note = f" in addition to its {len(command.replacements)}" if is_started else ""

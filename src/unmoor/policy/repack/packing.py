@@ -106,7 +106,7 @@ class Packer:
         self._work += pods * max(len(simulation.state.nodes), MIN_SCORED_NODES)
         batches = order_workloads(self._simulation, node_names)
         removed = [*node_names, *map(get_expected_name, unused)]
-        return simulation.simulate_ordered_removal(removed, batches, order).plan
+        return simulation.simulate_ordered_removal(removed, batches, order)
 
     def _spread(
         self,
@@ -206,7 +206,7 @@ class Packer:
 
 
 def _is_complete(plan: SchedulingResult) -> bool:
-    return not (plan.node_claims or plan.unschedulable)
+    return plan.is_feasible and not plan.node_claims
 
 
 def _enlarge(simulation: SchedulingSimulation, node_claim: NewNodeClaim) -> NewNodeClaim:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from unmoor.engine.results import NewNodeClaim, placeholder_name
+from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_name
 from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.requirement import RequirementError, Requirements
@@ -14,7 +14,7 @@ from unmoor.policy.disruption import buffer_room, cooldown, objective, pool_limi
 from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import get_billed_price
-from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
+from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.repack import replacements
 from unmoor.policy.repack.packing import EVICTION_ORDERS
@@ -22,9 +22,7 @@ from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.rescheduling.prediction import build_expected_node, get_expected_name
 
 
-def simulate_drain(
-    simulation: SchedulingSimulation, node_names: Sequence[str]
-) -> SchedulingOutcome:
+def simulate_drain(simulation: SchedulingSimulation, node_names: Sequence[str]) -> SchedulingResult:
     """Spread the pods of these nodes over the others, in the order in which a repack evicts.
 
     Equal pods are evicted in no fixed order, so one that fails by chance is not held against them.
@@ -39,15 +37,15 @@ def simulate_drain(
 
 def simulate_with_replacements(
     simulation: SchedulingSimulation, node_names: Sequence[str], claims: Sequence[NewNodeClaim]
-) -> SchedulingOutcome:
+) -> SchedulingResult:
     """Like ``simulate_drain``, with replacements that are not launched yet."""
     expected = (build_expected_node(simulation, claim) for claim in claims)
     outcome = simulate_drain(
         simulation.with_nodes((*simulation.state.nodes, *expected)), node_names
     )
     renamed = {get_expected_name(claim): claim.name for claim in claims}
-    placements = {key: renamed.get(to, to) for key, to in outcome.plan.placements.items()}
-    return SchedulingOutcome(replace(outcome.plan, placements=placements))
+    placements = {key: renamed.get(to, to) for key, to in outcome.placements.items()}
+    return replace(outcome, placements=placements)
 
 
 def check_before_launch(
@@ -84,7 +82,7 @@ def check_before_launch(
     outcome = simulate_with_replacements(simulation, [c.node.name for c in nodes], node_claims)
     for key in (*outcome.unschedulable, *(key for m in outcome.node_claims for key in m.pods)):
         return f"pod {'/'.join(key)} would no longer fit on the other nodes or its replacements"
-    stranded = list_stranded_buffers(outcome.plan)
+    stranded = list_stranded_buffers(outcome)
     return buffer_room.reject(stranded).message if stranded else ""
 
 

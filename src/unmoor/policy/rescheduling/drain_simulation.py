@@ -41,7 +41,7 @@ from unmoor.model.disruption import EvictionPriority
 from unmoor.model.label_aliases import add_aliases
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
+from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.modes import get_mode
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.eviction_order import (
@@ -349,7 +349,7 @@ def list_nodes(simulation: SchedulingSimulation, plan: SchedulingResult) -> dict
 
 def simulate_remainder(
     simulation: SchedulingSimulation, request: Drain, binder: PodBinder
-) -> SchedulingOutcome:
+) -> SchedulingResult:
     """Bin pack the pods that ``binder`` did not bind, assuming that the replacements are ready and
     the other pods are bound.
     """

@@ -88,7 +88,7 @@ def _pack_others(
             )
         )
         renamed[node.name] = node_claim.name
-    rest = simulation.with_nodes(nodes).simulate_removal(node_names).plan
+    rest = simulation.with_nodes(nodes).simulate_removal(node_names)
     renamed |= {m.name: placeholder_name(i) for i, m in enumerate(rest.node_claims, len(added))}
     placements = {key: node_claim.name for key, node_claim in added.items()}
     placements |= {key: renamed.get(to, to) for key, to in rest.placements.items()}

@@ -193,7 +193,7 @@ def _check_pending_competitors(
         binder.bind_all([pods])
         if not (bound := [pod for pod in pods if pod.key in binder.placements]):
             continue
-        if unschedulable := simulate_remainder(simulation, request, binder).unschedulable:
+        if unschedulable := set(simulate_remainder(simulation, request, binder).unschedulable):
             message = (
                 f"pod {'/'.join(min(unschedulable))} would stay Pending: pod "
                 f"{'/'.join(bound[0].key)}, now Pending because of podAntiAffinity or topology "
@@ -239,7 +239,7 @@ def _check_separated_peers(
     bound = [pod for wave in result.waves for pod in wave if pod.key in binder.placements]
     separated = [pod for pod in unbound if request.is_cost_driven and _find_peers(view, pod, bound)]
     if unbound and not separated:
-        unschedulable = simulate_remainder(simulation, request, binder).unschedulable
+        unschedulable = set(simulate_remainder(simulation, request, binder).unschedulable)
         separated = [pod for pod in unbound if pod.key in unschedulable]
     if not separated:
         return None
