@@ -26,6 +26,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import candidates
+from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,
@@ -52,7 +53,9 @@ def reject_all(candidate: Candidate, _moment: Moment) -> Verdict:
 def evaluate(*objects: Object, after_s: float = 0.0, **overrides: Any) -> CandidateResult:
     view = View.from_objects(provisioner(**overrides), *objects, identity=IDENTITY)
     (target,) = [obj for obj in objects if isinstance(obj, type(node()))]
-    return candidates.evaluate_node(view, target, METHOD, accept_all, moment(after_s))
+    return candidates.evaluate_node(
+        CandidateCache(view, moment(after_s)), target, METHOD, accept_all
+    )
 
 
 def blocking_verdict(*objects: Object, after_s: float = 0.0, **overrides: Any) -> Verdict:
@@ -152,7 +155,7 @@ def test_blockers_are_reported_only_if_method_would_disrupt() -> None:
     protected = node(annotations={names.DO_NOT_DISRUPT: "true"})
     view = View.from_objects(provisioner(), protected, machine(), identity=IDENTITY)
 
-    result = candidates.evaluate_node(view, protected, METHOD, reject_all, moment())
+    result = candidates.evaluate_node(CandidateCache(view, moment()), protected, METHOD, reject_all)
 
     assert result.verdict.reason is Reason.NOT_CONFIGURED
 
@@ -289,7 +292,9 @@ def test_method_rejection_does_not_hide_other_blockers() -> None:
 
     protected = node(annotations={names.DO_NOT_DISRUPT: "true"})
     view = View.from_objects(provisioner(), protected, machine(), identity=IDENTITY)
-    result = candidates.evaluate_node(view, protected, METHOD, reject_with_event, moment())
+    result = candidates.evaluate_node(
+        CandidateCache(view, moment()), protected, METHOD, reject_with_event
+    )
 
     reasons = [verdict.reason for verdict in result.verdicts]
     assert reasons == [Reason.NOT_CONFIGURED, Reason.DO_NOT_DISRUPT]

@@ -79,7 +79,7 @@ def scan_nodes(
     """Evaluate every node for one method. ``cache`` must be for this view and moment."""
     node_cache = cache or CandidateCache(view, moment, index_pods=True)
     nodes = select_nodes(node_cache, method)
-    results = (evaluate_cached(node_cache, node, method, should_disrupt) for node in nodes)
+    results = (evaluate_node(node_cache, node, method, should_disrupt) for node in nodes)
     return CandidateScan(method, tuple(results))
 
 
@@ -100,12 +100,10 @@ def scan_pass(
 
 
 def evaluate_node(
-    view: View,
+    cache: CandidateCache,
     node: Node,
     method: Method,
     should_disrupt: ShouldDisrupt,
-    moment: Moment,
-    *,
     running: str = "",
 ) -> CandidateResult:
     """Return the node as a candidate, or the verdicts that block it.
@@ -113,17 +111,6 @@ def evaluate_node(
     ``running`` names the command that is validating its own node. A node in any other command is
     rejected.
     """
-    return evaluate_cached(CandidateCache(view, moment), node, method, should_disrupt, running)
-
-
-def evaluate_cached(
-    cache: CandidateCache,
-    node: Node,
-    method: Method,
-    should_disrupt: ShouldDisrupt,
-    running: str = "",
-) -> CandidateResult:
-    """Like ``evaluate_node``, with the view and moment of a cache."""
     if (cached := cache.candidates.get(node.name)) is not None:
         return _evaluate_candidate(cache, cached, method, should_disrupt)
     view, node_claim = cache.view, cache.get_node_claim(node)

@@ -24,6 +24,7 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.policy.disruption import budgets, candidates, rollout
+from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
     Candidate,
@@ -150,11 +151,11 @@ def _find_drifted_candidates(ctx: DisruptionContext, node_claims: Iterable[str])
     """Return the drift candidates among these NodeClaims' nodes, even if the pass is restricted to
     other nodes.
     """
-    view = ctx.view
+    view, cache = ctx.view, CandidateCache(ctx.view, ctx.moment)
     existing = filter(None, map(view.node_claim, node_claims))
     nodes = {node.name: node for m in existing for node in view.nodes_by_provider_id(m.provider_id)}
     results = (
-        candidates.evaluate_node(view, nodes[name], Method.DRIFT, should_disrupt, ctx.moment)
+        candidates.evaluate_node(cache, nodes[name], Method.DRIFT, should_disrupt)
         for name in sorted(nodes)
     )
     return [result.candidate for result in results if result.candidate is not None]

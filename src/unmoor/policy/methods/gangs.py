@@ -41,7 +41,7 @@ def select_group(
     def is_blocked(name: str) -> bool:
         if (node := ctx.view.node(name)) is None:
             return False
-        result = candidates.evaluate_cached(ctx.candidate_cache, node, scan.method, should_disrupt)
+        result = candidates.evaluate_node(ctx.candidate_cache, node, scan.method, should_disrupt)
         # A report on some nodes does not scan the others, which is no reason to keep the gang.
         return name in scanned if result.candidate else bool(result.verdict.event)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 import msgspec
 
@@ -29,13 +29,13 @@ from unmoor.policy.disruption import (
     windows,
     zonal_shift,
 )
+from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.candidates import ShouldDisrupt
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,
     CandidateScan,
-    Command,
     Proposal,
     reject_candidate,
 )
@@ -87,31 +87,21 @@ class MethodSpec(msgspec.Struct, frozen=True):
         return max(timing.cordon_propagation_delay_s, own_s)
 
 
+def _build_rolling_spec(
+    rolling: RollingMethod, propose: Callable[[DisruptionContext], Proposal], **hooks: Any
+) -> MethodSpec:
+    method, reason = rolling.method, rolling.budget_reason
+    return MethodSpec(
+        method, propose, rolling.should_disrupt, lambda _: reason, rolling_method=rolling, **hooks
+    )
+
+
 METHODS: tuple[MethodSpec, ...] = (
-    MethodSpec(
-        Method.REPAIR,
-        repair.propose,
-        repair.should_disrupt,
-        lambda _: budgets.UNHEALTHY,
-        rolling_method=repair.ROLLING_METHOD,
-        screen=repair.screen,
-        is_screened_again=True,
+    _build_rolling_spec(
+        repair.ROLLING_METHOD, repair.propose, screen=repair.screen, is_screened_again=True
     ),
-    MethodSpec(
-        Method.EXPIRATION,
-        expiration.propose,
-        expiration.should_disrupt,
-        lambda _: budgets.EXPIRED,
-        rolling_method=expiration.ROLLING_METHOD,
-    ),
-    MethodSpec(
-        Method.DRIFT,
-        drift.propose,
-        drift.should_disrupt,
-        lambda _: budgets.DRIFTED,
-        rolling_method=drift.ROLLING_METHOD,
-        screen=drift.screen,
-    ),
+    _build_rolling_spec(expiration.ROLLING_METHOD, expiration.propose),
+    _build_rolling_spec(drift.ROLLING_METHOD, drift.propose, screen=drift.screen),
     MethodSpec(
         Method.EMPTINESS, emptiness.propose, emptiness.should_disrupt, lambda _: budgets.EMPTY
     ),
@@ -148,17 +138,12 @@ def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
         proposal = spec.propose(ctx)
         verdicts += proposal.verdicts
         eligible |= proposal.eligible
-        if proposal.command is not None:
-            return Proposal(_with_saving(ctx, proposal.command), tuple(verdicts), eligible)
+        if (command := proposal.command) is not None:
+            if command.saving_usd_per_h is None:
+                saving = savings.compute_saving_usd_per_h(ctx.view, command, ctx.bill)
+                command = msgspec.structs.replace(command, saving_usd_per_h=saving)
+            return Proposal(command, tuple(verdicts), eligible)
     return Proposal(verdicts=tuple(verdicts), eligible=eligible)
-
-
-def _with_saving(ctx: DisruptionContext, command: Command) -> Command:
-    if command.saving_usd_per_h is not None:
-        return command
-    return msgspec.structs.replace(
-        command, saving_usd_per_h=savings.compute_saving_usd_per_h(ctx.view, command, ctx.bill)
-    )
 
 
 def get_method_spec(disruption: Disruption) -> MethodSpec | None:
@@ -181,9 +166,8 @@ def revalidate_node(
     should_disrupt = spec.should_disrupt
     if spec.is_cost_driven and disruption.phase is DisruptionPhase.LAUNCHING:
         should_disrupt = partial(_ignore_pod_events, should_disrupt)
-    result = candidates.evaluate_node(
-        view, node, spec.method, should_disrupt, moment, running=disruption.name
-    )
+    cache = CandidateCache(view, moment)
+    result = candidates.evaluate_node(cache, node, spec.method, should_disrupt, disruption.name)
     if spec.is_screened_again:
         ctx = DisruptionContext(view, moment).for_command(disruption)
         (result,) = spec.screen(ctx, CandidateScan(spec.method, (result,))).results
@@ -235,24 +219,14 @@ def get_validation_delay_s(view: View, disruption: Disruption) -> float:
 
 def check_still_removable(view: View, disruption: Disruption, node: Node) -> Verdict | None:
     """Return why a validated command must keep a node whose removal can still be cancelled."""
+    method, evidence = get_method(disruption), {"disruption": disruption.name}
+    keep = partial(Verdict, subject=object_ref(node), method=method, evidence={**evidence})
     if cause := zonal_shift.explain_shift(node):
-        return Verdict(
-            subject=object_ref(node),
-            method=get_method(disruption),
-            reason=Reason.ZONAL_SHIFT,
-            message=f"{disruption.name} keeps node {node.name}: {cause}",
-            evidence={"disruption": disruption.name},
-            event="DeprovisioningCancelled",
-        )
+        message = f"{disruption.name} keeps node {node.name}: {cause}"
+        return keep(reason=Reason.ZONAL_SHIFT, message=message, event="DeprovisioningCancelled")
     if ownership.is_managed_node(view, node):
         return None
-    return Verdict(
-        subject=object_ref(node),
-        method=get_method(disruption),
-        reason=Reason.NOT_MANAGED,
-        message=ownership.explain_unmanaged_node(view, node),
-        evidence={"disruption": disruption.name},
-    )
+    return keep(reason=Reason.NOT_MANAGED, message=ownership.explain_unmanaged_node(view, node))
 
 
 def get_method(disruption: Disruption) -> Method:

@@ -131,7 +131,7 @@ def _find_waiting(ctx: DisruptionContext, spec: MethodSpec) -> Iterator[WaitingN
         claim = cache.get_node_claim(node)
         if claim is None or (condition and not claim.has(condition)):
             continue
-        result = candidates.evaluate_cached(cache, node, spec.method, spec.should_disrupt)
+        result = candidates.evaluate_node(cache, node, spec.method, spec.should_disrupt)
         blockers = [verdict for verdict in result.verdicts if verdict.is_blocking]
         awaited = tuple(verdict for verdict in blockers if verdict.reason in AWAITED_REASONS)
         is_tolerated = all(verdict.reason in _TOLERATED_REASONS for verdict in blockers)

@@ -22,6 +22,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
 from unmoor.policy.consolidation.method import BRIEF_BLOCKERS
 from unmoor.policy.disruption import candidates, concurrency, objective
+from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods import registry as methods_registry
@@ -96,7 +97,8 @@ def should_keep_taint(view: View, node: Node, moment: Moment) -> bool:
     if node.is_deleting or node.is_cordoned or node.disruption:
         return False
     for spec in methods_registry.METHODS:
-        result = candidates.evaluate_node(view, node, spec.method, spec.should_disrupt, moment)
+        cache = CandidateCache(view, moment)
+        result = candidates.evaluate_node(cache, node, spec.method, spec.should_disrupt)
         brief = BRIEF_BLOCKERS if spec.is_cost_driven else rolling_replacement.TRANSIENT_BLOCKERS
         if all(verdict.reason in brief for verdict in result.verdicts):
             return True
