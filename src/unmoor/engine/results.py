@@ -66,6 +66,10 @@ class SchedulingResult(msgspec.Struct, frozen=True, kw_only=True):
         return not self.unschedulable
 
     @property
+    def fits_existing_nodes(self) -> bool:
+        return self.is_feasible and not self.node_claims
+
+    @property
     def price_usd_per_h(self) -> float | None:
         """The total price of the new NodeClaims, or None if any price is unknown."""
         prices = [node_claim.price_usd_per_h for node_claim in self.node_claims]

@@ -356,6 +356,11 @@ class Disruption(Object):
         return is_cancelled and not reasons.isdisjoint(_REPLACEMENT_FAILURES)
 
     @property
+    def has_failed_health(self) -> bool:
+        """Whether the command halted the rollout of one of its pools."""
+        return any(health.is_failure for health in self.status.health.values())
+
+    @property
     def exceeded_limits(self) -> bool:
         """Whether a node was excluded because its replacement would exceed the limits."""
         excluded = self.status.excluded.values()

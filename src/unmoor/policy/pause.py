@@ -70,19 +70,15 @@ def get_cluster_pause(view: View, moment: Moment) -> Pause | None:
     return _get_active(view.settings.paused, moment)
 
 
-def get_node_pool_pause(node_pool: NodePool, moment: Moment) -> Pause | None:
-    return _get_active(node_pool.metadata.annotations.get(names.PAUSED, ""), moment)
-
-
-def get_node_pause(node: Node, moment: Moment) -> Pause | None:
-    return _get_active(node.metadata.annotations.get(names.PAUSED, ""), moment)
+def get_annotated_pause(obj: Node | NodePool, moment: Moment) -> Pause | None:
+    return _get_active(obj.metadata.annotations.get(names.PAUSED, ""), moment)
 
 
 def explain_pause(view: View, node: Node, node_pool: NodePool | None, moment: Moment) -> str:
     """Describe the pause that applies to this node and how to end it, or return ""."""
-    if pause := get_node_pause(node, moment):
+    if pause := get_annotated_pause(node, moment):
         return f'node {node.name} is {pause}; remove its annotation "{names.PAUSED}" to resume'
-    if node_pool is not None and (pause := get_node_pool_pause(node_pool, moment)):
+    if node_pool is not None and (pause := get_annotated_pause(node_pool, moment)):
         return (
             f'{node_pool.display_name} is {pause}; remove its annotation "{names.PAUSED}" to resume'
         )
@@ -94,8 +90,8 @@ def explain_pause(view: View, node: Node, node_pool: NodePool | None, moment: Mo
 def get_pause_end(view: View, node: Node, node_pool: NodePool, moment: Moment) -> datetime | None:
     """Return when the last of a node's pauses ends, or None if one of them is indefinite."""
     pauses = (
-        get_node_pause(node, moment),
-        get_node_pool_pause(node_pool, moment),
+        get_annotated_pause(node, moment),
+        get_annotated_pause(node_pool, moment),
         get_cluster_pause(view, moment),
     )
     ends = [active.until for active in pauses if active is not None]

@@ -25,7 +25,8 @@ def open_breakers(
     *objects: Any, since: float = 0.0, settings: Settings = Settings()
 ) -> tuple[str, ...]:
     view = View.from_objects(*objects, settings=settings, identity=IDENTITY)
-    return circuit_breakers.list_open_breakers(view, since, moment())
+    breakers = circuit_breakers.evaluate_breakers(view, since, moment()).values()
+    return tuple(breaker.message for breaker in breakers if breaker)
 
 
 def make_nodes(ready: int, not_ready: int, **overrides: Any) -> list[Any]:

@@ -56,7 +56,7 @@ def select_first_node(ctx: DisruptionContext, nodes: Sequence[Node]) -> Node:
     for node in ordered:
         outcome = simulation.simulate_removal([node.name])
         prediction = predict_drain(cordoned, Drain([node.name], outcome))
-        if outcome.is_feasible and not outcome.node_claims and prediction.deadlock is None:
+        if outcome.fits_existing_nodes and prediction.deadlock is None:
             return node
     raise PreconditionError(
         "its pods fit elsewhere only if its nodes are drained together, which requires a running "

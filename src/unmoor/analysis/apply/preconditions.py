@@ -184,7 +184,8 @@ def validate_command(
         raise PreconditionError(
             f"only {len(nodes)} of the {len(planned.nodes)} nodes to replace still exist"
         )
-    if open_breakers := circuit_breakers.list_open_breakers(view, -inf, moment):
+    breakers = circuit_breakers.evaluate_breakers(view, -inf, moment).values()
+    if open_breakers := [breaker.message for breaker in breakers if breaker]:
         raise PreconditionError(*open_breakers)
     draft = Disruption(spec=DisruptionSpec(method=planned.method))
     results = [revalidate_node(view, draft, node, moment) for node in nodes]

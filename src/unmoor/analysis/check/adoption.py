@@ -293,7 +293,7 @@ def _check_settings(cluster: CheckContext, pool: NodePool) -> Iterator[Differenc
     view, moment, held = cluster.view, cluster.moment, []
     if paused := pause.get_cluster_pause(view, moment):
         held.append((f"the cluster is {paused}", f"remove the setting {pause.SETTING}"))
-    if paused := pause.get_node_pool_pause(pool, moment):
+    if paused := pause.get_annotated_pause(pool, moment):
         held.append((f"it is {paused}", f"remove its annotation {names.PAUSED}"))
     if observe_mode.has_observe_annotation(pool):
         held.append(("it is only observed", f"remove its annotation {names.OBSERVE}"))

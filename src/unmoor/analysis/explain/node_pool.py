@@ -142,7 +142,7 @@ def _disruption_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCh
         for error in annotation_errors.validate_annotations(pool)
     )
     pauses = {
-        f"remove the annotation {names.PAUSED}": pause.get_node_pool_pause(pool, ctx.moment),
+        f"remove the annotation {names.PAUSED}": pause.get_annotated_pause(pool, ctx.moment),
         f"remove the setting {pause.SETTING}": pause.get_cluster_pause(ctx.view, ctx.moment),
     }
     yield from [

@@ -370,8 +370,8 @@ def _annotation_causes(
             True,
         ),
         (node, Reason.DO_NOT_CONSOLIDATE, names.DO_NOT_CONSOLIDATE, True),
-        (node, Reason.PAUSED, names.PAUSED, pause.get_node_pause(node, moment)),
-        (pool, Reason.PAUSED, names.PAUSED, pause.get_node_pool_pause(pool, moment)),
+        (node, Reason.PAUSED, names.PAUSED, pause.get_annotated_pause(node, moment)),
+        (pool, Reason.PAUSED, names.PAUSED, pause.get_annotated_pause(pool, moment)),
         (pool, Reason.OBSERVED, names.OBSERVE, observe_mode.has_observe_annotation(pool)),
     ):
         if is_set:

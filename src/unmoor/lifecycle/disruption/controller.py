@@ -44,8 +44,8 @@ class Memory(msgspec.Struct, frozen=True):
 def pause_gauges(view: View, moment: Moment) -> Iterator[MetricSample]:
     by_scope = {
         "cluster": [pause.get_cluster_pause(view, moment)],
-        "provisioner": [pause.get_node_pool_pause(p, moment) for p in view.sorted(NODE_POOLS)],
-        "node": [pause.get_node_pause(node, moment) for node in view.all(NODES).values()],
+        "provisioner": [pause.get_annotated_pause(p, moment) for p in view.sorted(NODE_POOLS)],
+        "node": [pause.get_annotated_pause(node, moment) for node in view.all(NODES).values()],
     }
     for key, items in by_scope.items():
         yield MetricSample("deprovisioning_paused", {"scope": key}, len(items) - items.count(None))

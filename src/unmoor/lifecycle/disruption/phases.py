@@ -357,7 +357,9 @@ def _validate(
         )
     if types.problem is not None:
         return ValidationFailed(
-            validation.build_types_unknown_verdict(command, types.problem.message)
+            validation.build_cancelled_verdict(
+                command, f"instance types are not available: {types.problem.message}"
+            )
         )
     ctx = _build_context(view, command, memory, moment)
     failure = validation.validate_command(ctx, command, nodes)

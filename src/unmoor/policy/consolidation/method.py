@@ -97,9 +97,8 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
 
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return the first command that a search finds, or a verdict for each node."""
-    full_scan = _relabel_pdb_verdicts(
-        candidates.scan_pass(ctx, Method.CONSOLIDATION, should_disrupt)
-    )
+    results = candidates.scan_pass(ctx, METHOD, should_disrupt).results
+    full_scan = CandidateScan(METHOD, tuple(map(_relabel_result, results)))
     full_scan = buffer_room.keep_for_unreadable(ctx, full_scan)
     order = ctx.view.settings.consolidation_order or FEWEST_PODS
     ordered = cost.sort_candidates(full_scan.candidates, order, ctx.moment)
@@ -324,9 +323,7 @@ def validate_savings(
     ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
 ) -> Verdict | None:
     """Return a verdict if the replacements cost more than the nodes left in the command."""
-    simulation = ctx.simulation
-    if simulation is None:
-        return None
+    simulation = ctx.required_simulation
     price = get_total_price(nodes, simulation)
     node_claims = (ctx.view.node_claim(node_claim.name) for node_claim in command.spec.replacements)
     prices = [simulation.get_price(m.metadata.labels) for m in node_claims if m is not None]
@@ -391,12 +388,8 @@ def _get_upcoming_capacity(ctx: DisruptionContext, scan: CandidateScan) -> list[
     ]
 
 
-def _relabel_pdb_verdicts(scan: CandidateScan) -> CandidateScan:
-    """Publish PDB verdicts as ``Unconsolidatable``, like every other reason."""
-    return CandidateScan(scan.method, tuple(map(_relabel_result, scan.results)))
-
-
 def _relabel_result(result: CandidateResult) -> CandidateResult:
+    """Publish PDB verdicts as ``Unconsolidatable``, like every other reason."""
     if all(verdict.reason is not Reason.PDB_BLOCKED for verdict in result.verdicts):
         return result
     first, *more = map(_relabel_verdict, result.verdicts)

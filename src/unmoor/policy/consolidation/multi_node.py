@@ -47,4 +47,4 @@ def _fits_with_default_scoring(ctx: DisruptionContext, removal: Removal) -> bool
     if removal.is_replacement or ctx.simulation is None:
         return True
     outcome = ctx.simulation.simulate_spread_removal([c.node.name for c in removal.nodes])
-    return outcome.is_feasible and not outcome.node_claims
+    return outcome.fits_existing_nodes

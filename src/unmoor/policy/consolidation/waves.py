@@ -167,10 +167,8 @@ class _Search:
     def _list_options(self, group: Sequence[Candidate]) -> Iterator[Removal | Draft]:
         """Yield the simple removals first, which win a tie: they leave the cloud more choice."""
         ctx = self._ctx
-        deletable, replaceable = (
-            cooldown.filter_deletable(ctx, group),
-            cooldown.filter_replaceable(ctx, group),
-        )
+        deletable = cooldown.filter_deletable(ctx, group)
+        replaceable = cooldown.filter_replaceable(ctx, group)
         prefixes = (*_list_prefixes(deletable), *_list_prefixes(replaceable))
         for nodes in {tuple(c.node.name for c in nodes): nodes for nodes in prefixes}.values():
             yield from self._list_simple(nodes)

@@ -14,7 +14,7 @@ Errors are reported on the NodePool. They never block provisioning.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from unmoor.model import names
 from unmoor.model.karpenter.node_pool import NodePool
@@ -37,37 +37,22 @@ def validate_annotations(node_pool: NodePool) -> tuple[FieldError, ...]:
     """Return the errors in these annotations, in the order of the table."""
     errors = budgets.parse_budgets(node_pool)[1] + windows.parse_windows(node_pool)[1]
     errors += node_health.parse_rules(node_pool)[1]
-    problems = (
-        *_check_observe(node_pool),
-        *_check_pause(node_pool),
-        *_check_misspelled(node_pool),
-    )
     subject = node_pool.display_ref
     return errors + tuple(
         FieldError(subject, f"metadata.annotations[{key}]", truncate_text(value), problem, remedy)
-        for key, value, problem, remedy in problems
+        for key, value, problem, remedy in _find_problems(node_pool.metadata.annotations)
     )
 
 
-def _check_observe(node_pool: NodePool) -> Iterator[tuple[str, str, str, str]]:
-    value = node_pool.metadata.annotations.get(names.OBSERVE, "")
+def _find_problems(annotations: Mapping[str, str]) -> Iterator[tuple[str, str, str, str]]:
+    value = annotations.get(names.OBSERVE, "")
     if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
         remedy = f"use {names.TRUE}, or {names.FALSE} to allow disruption"
         yield names.OBSERVE, value, f"it is treated as {names.TRUE}", remedy
-
-
-def _check_pause(node_pool: NodePool) -> Iterator[tuple[str, str, str, str]]:
-    value = node_pool.metadata.annotations.get(names.PAUSED, "")
-    parsed = pause.parse_pause(value)
-    if parsed is not None and parsed.parse_error:
+    value = annotations.get(names.PAUSED, "")
+    if (parsed := pause.parse_pause(value)) is not None and parsed.parse_error:
         yield names.PAUSED, value, parsed.parse_error, pause.INVALID_TIME_REMEDY
-
-
-def _check_misspelled(node_pool: NodePool) -> Iterator[tuple[str, str, str, str]]:
-    for key, value in sorted(node_pool.metadata.annotations.items()):
-        if (
-            key.startswith(_ANNOTATION_PREFIX)
-            and key not in KNOWN_ANNOTATIONS
-            and (suggestion := names.closest_match(key, KNOWN_ANNOTATIONS))
-        ):
+    for key, value in sorted(annotations.items()):
+        is_unknown = key.startswith(_ANNOTATION_PREFIX) and key not in KNOWN_ANNOTATIONS
+        if is_unknown and (suggestion := names.closest_match(key, KNOWN_ANNOTATIONS)):
             yield key, value, "unknown annotation", f"did you mean {suggestion}?"

@@ -24,13 +24,11 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.core.meta import find_condition
-from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
-from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption import budgets, windows
 from unmoor.policy.disruption.budgets import AllowedDisruptions
@@ -38,7 +36,8 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateScan,
-    build_blocked_verdict,
+    RemovalRejection,
+    block_candidate,
     reject_candidate,
 )
 from unmoor.policy.ownership import is_managed_node
@@ -131,7 +130,8 @@ def get_allowed_disruptions(
         return {}
     tracker, allowed = _BudgetTracker(ctx), dict[str, int]()
     for node in nodes:
-        if (remaining := tracker.get_remaining(node.node_pool, get_reason(node))) is not None:
+        if (limit := tracker.get_allowed(node.node_pool, get_reason(node)).max_nodes) is not None:
+            remaining = limit - tracker.counts.unavailable[node.node_pool.name]
             allowed[node.node_pool.name] = max(remaining, allowed.get(node.node_pool.name, 0))
     return allowed
 
@@ -189,15 +189,15 @@ class _BudgetTracker:
         self, ctx: DisruptionContext, selected: Iterable[Candidate] = (), *, running: str = ""
     ) -> None:
         self._ctx = ctx
-        self._counts = _count_nodes(ctx, running)
+        self.counts = _count_nodes(ctx, running)
         self._allowed_cache: dict[tuple[str, str], AllowedDisruptions] = {}
         for candidate in selected:
             self._consume(candidate)
 
     def check(self, candidate: Candidate, method: Method, reason: str) -> Verdict | None:
         settings, name = self._ctx.view.settings, candidate.node_pool.name
-        counts = self._counts
-        allowed = self._get_allowed(candidate.node_pool, reason)
+        counts = self.counts
+        allowed = self.get_allowed(candidate.node_pool, reason)
         in_use = 0 if is_exempt(candidate, self._ctx.moment) else counts.unavailable[name]
         if allowed.max_nodes is not None and in_use >= allowed.max_nodes:
             return self._build_exhausted_verdict(candidate, method, allowed)
@@ -231,14 +231,9 @@ class _BudgetTracker:
                 self._consume(candidate)
         return blocked
 
-    def get_remaining(self, node_pool: NodePool, reason: str) -> int | None:
-        """Return the remaining budget, or None if it is unlimited."""
-        limit = self._get_allowed(node_pool, reason).max_nodes
-        return None if limit is None else limit - self._counts.unavailable[node_pool.name]
-
     def _consume(self, candidate: Candidate) -> None:
-        self._counts.unavailable[candidate.node_pool.name] += not is_free_to_remove(candidate)
-        self._counts.disrupting[candidate.node_pool.name] += 1
+        self.counts.unavailable[candidate.node_pool.name] += not is_free_to_remove(candidate)
+        self.counts.disrupting[candidate.node_pool.name] += 1
 
     def _build_exhausted_verdict(
         self, candidate: Candidate, method: Method, allowed: AllowedDisruptions
@@ -247,21 +242,19 @@ class _BudgetTracker:
         name, reason = candidate.node_pool.name, Reason.BUDGET_EXHAUSTED
         if not allowed.max_nodes:
             return reject_candidate(candidate, method, reason, allowed.message)
-        message = f"{allowed.message}; {self._counts.unavailable[name]} disrupted now"
-        if len(not_ready := self._counts.not_ready[name]) >= allowed.max_nodes:
+        message = f"{allowed.message}; {self.counts.unavailable[name]} disrupted now"
+        if len(not_ready := self.counts.not_ready[name]) >= allowed.max_nodes:
             message += f"; {describe_not_ready(not_ready)}"
-            return build_blocked_verdict(
-                candidate.node, candidate.node_claim, method, reason, message
-            )
-        if consumers := self._counts.consumers[name]:
+            return block_candidate(candidate, method, RemovalRejection(reason, message))
+        if consumers := self.counts.consumers[name]:
             message += f", including {format_names(consumers)}"
         return reject_candidate(candidate, method, reason, message)
 
-    def _get_allowed(self, node_pool: NodePool, reason: str) -> AllowedDisruptions:
+    def get_allowed(self, node_pool: NodePool, reason: str) -> AllowedDisruptions:
         key = (node_pool.name, reason)
         if key not in self._allowed_cache:
             # A percentage must also allow a removal in a pool none of whose nodes is initialized.
-            nodes, now = self._counts.nodes[node_pool.name] or 1, self._ctx.moment.wall
+            nodes, now = self.counts.nodes[node_pool.name] or 1, self._ctx.moment.wall
             self._allowed_cache[key] = budgets.get_allowed(node_pool, reason, nodes, now)
         return self._allowed_cache[key]
 
@@ -355,11 +348,11 @@ def _check_mode(
 
 def _count_nodes(ctx: DisruptionContext, running: str = "") -> _NodeCounts:
     """Count nodes, ignoring disruptions by the command named ``running``."""
-    view, totals = (
-        ctx.view,
-        _NodeCounts(Counter(), Counter(), Counter(), defaultdict(list), defaultdict(list)),
-    )
-    for node in _list_managed_nodes(view):
+    view = ctx.view
+    totals = _NodeCounts(Counter(), Counter(), Counter(), defaultdict(list), defaultdict(list))
+    # A node that is not initialized counts only while a command removes it.
+    counted = (node for node in view.all(NODES).values() if node.is_initialized or node.disruption)
+    for node in (node for node in counted if is_managed_node(view, node)):
         node_pool = node.node_pool_name
         totals.nodes[node_pool] += node.is_initialized
         node_claim = view.node_claim_for_node(node)
@@ -374,9 +367,3 @@ def _count_nodes(ctx: DisruptionContext, running: str = "") -> _NodeCounts:
             if not is_disrupting:
                 insort(totals.not_ready[node_pool], node.name)
     return totals
-
-
-def _list_managed_nodes(view: View) -> Iterable[Node]:
-    """Yield the initialized nodes, and the others while a command removes them."""
-    counted = (node for node in view.all(NODES).values() if node.is_initialized or node.disruption)
-    return (node for node in counted if is_managed_node(view, node))

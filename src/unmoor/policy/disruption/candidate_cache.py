@@ -143,13 +143,9 @@ class CandidateCache:
     def get_node_claim(self, node: Node) -> NodeClaim | None:
         """Return the node's NodeClaim, or None if it has none or is not managed."""
         if node.name not in self._node_claims:
-            node_claim = self.view.node_claim_for_node(node)
-            is_managed = node_claim is not None and ownership.is_managed_node(self.view, node)
-            managed = (
-                observe_mode.with_observed_conditions(self.view, node_claim)
-                if node_claim and is_managed
-                else None
-            )
+            node_claim, managed = self.view.node_claim_for_node(node), None
+            if node_claim is not None and ownership.is_managed_node(self.view, node):
+                managed = observe_mode.with_observed_conditions(self.view, node_claim)
             if managed is not None and not get_mode(self.view.identity).writes_conditions:
                 is_empty = not self.get_counted_pods(node.name)
                 managed = with_derived_conditions(

@@ -286,10 +286,9 @@ def _check_exclusion_cooldown(view: View, node: Node, moment: Moment) -> Removal
     cooldown_s = view.settings.timing.uncordon_cooldown_s
     for command in view.disruptions_excluding(node.uid):
         since = command.status.finished_at
-        is_expired = since is None or not moment.is_recent(since, cooldown_s)
-        if since is None or is_expired or node.uid in command.unreplaced_uids:
+        if since is None or not moment.is_recent(since, cooldown_s):
             continue
-        if node.uid in command.failed_surge_uids:
+        if node.uid in command.unreplaced_uids or node.uid in command.failed_surge_uids:
             continue
         if node.uid in command.uncordoned_uids:
             reason = Reason.MANUALLY_UNCORDONED

@@ -38,10 +38,6 @@ class OpenBreaker(NamedTuple):
     until: datetime | None = None
 
 
-def list_open_breakers(view: View, started_at: float, moment: Moment) -> tuple[str, ...]:
-    return tuple(b.message for b in evaluate_breakers(view, started_at, moment).values() if b)
-
-
 def evaluate_breakers(
     view: View, started_at: float, moment: Moment
 ) -> dict[str, OpenBreaker | None]:

@@ -182,7 +182,7 @@ class CommandLocks:
         view = self._view
         keys = [("Node", node.name) for node in command.nodes]
         # After a failed rollout, its workloads recover only if another command replaces its nodes.
-        if not any(health.is_failure for health in command.status.health.values()):
+        if not command.has_failed_health:
             keys += (("Target", n) for n in reservations.list_replacement_nodes(view, command))
             if stalled := command.stall:
                 if stalled.reason is StallReason.FINALIZER:

@@ -8,7 +8,7 @@ not a deletion.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from math import inf
 
 import msgspec
@@ -156,7 +156,9 @@ def _evaluate_feasible(
     if isinstance(cheaper, RemovalRejection):
         return cheaper
     plan = msgspec.structs.replace(outcome, node_claims=(cheaper,))
-    saving = price - _get_replacement_price(simulation, cheaper)
+    saving = price - get_replacement_price(
+        simulation.get_instance_types(cheaper.node_pool), cheaper
+    )
     return _check_replacement(ctx, nodes, plan, price, saving)
 
 
@@ -310,7 +312,7 @@ def _filter_out_same_type(
     return [name for name in type_names if prices[name] < max_price]
 
 
-def _get_replacement_price(simulation: SchedulingSimulation, new: NewNodeClaim) -> float:
+def get_replacement_price(types: Mapping[str, InstanceType], new: NewNodeClaim) -> float:
     """Return the lowest worst-case launch price among the NodeClaim's instance types."""
-    types = simulation.get_instance_types(new.node_pool)
-    return min(get_worst_launch_price(types[name], new.requirements) for name in new.instance_types)
+    prices = (get_worst_launch_price(types[name], new.requirements) for name in new.instance_types)
+    return min(prices, default=inf)

@@ -138,8 +138,7 @@ def _list_owners(view: View, command: Disruption) -> Iterator[MovedOwner]:
     yield from command.moved
     removed = {node.node_claim for node in command.nodes}
     for earlier in view.sorted(DISRUPTIONS):
-        is_bad = any(health.is_failure for health in earlier.status.health.values())
-        if is_bad and any(r.name in removed for r in earlier.spec.replacements):
+        if earlier.has_failed_health and any(r.name in removed for r in earlier.spec.replacements):
             yield from earlier.moved
 
 

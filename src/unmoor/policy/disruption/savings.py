@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from datetime import datetime
-from math import inf, isfinite
+from math import isfinite
 from operator import attrgetter
 
 from unmoor.engine import node_classes
@@ -21,7 +21,7 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.bill import Bill, list_charges, predict_bill
-from unmoor.policy.disruption.removal import get_worst_launch_price
+from unmoor.policy.disruption.removal import get_replacement_price
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.provisioning import offerings
@@ -108,16 +108,7 @@ def compute_saving_usd_per_h(
     types = {pool: node_classes.resolve_for_pool(view, pool) for pool in pools}
     nodes = [*filter(None, (view.node(ref.name) for ref in command.nodes))]
     before = NodePricer(view).get_total_price(nodes)
-    after = sum(
-        min(
-            (
-                get_worst_launch_price(types[node_claim.node_pool][name], node_claim.requirements)
-                for name in node_claim.instance_types
-            ),
-            default=inf,
-        )
-        for node_claim in command.replacements
-    )
+    after = sum(get_replacement_price(types[new.node_pool], new) for new in command.replacements)
     if before is None or not isfinite(after):
         return None
     if bill is None or bill.problem:

@@ -590,20 +590,14 @@ def _get_extra_node_claims(
     this removal. The NodeClaims returned are those with the most pods that are not
     ``already_moved``.
     """
-    if _has_no_extra_cost(plan, base):
+    price = base.price_usd_per_h
+    is_same_price = price is not None and plan.price_usd_per_h == price
+    if is_same_price and len(plan.node_claims) <= len(base.node_claims):
         return ()
     counts = {m.name: sum(pod not in already_moved for pod in m.pods) for m in plan.node_claims}
     ranked = sorted(counts, key=lambda name: (-counts[name], name))
     chosen = frozenset(ranked[: max(len(plan.node_claims) - len(base.node_claims), 1)])
     return tuple(node_claim for node_claim in plan.node_claims if node_claim.name in chosen)
-
-
-def _has_no_extra_cost(plan: SchedulingResult, other: SchedulingResult) -> bool:
-    """Return whether ``plan`` needs no more NodeClaims than ``other``, at the same price."""
-    prices = (plan.price_usd_per_h, other.price_usd_per_h)
-    if None in prices or len(plan.node_claims) > len(other.node_claims):
-        return False
-    return prices[0] == prices[1]
 
 
 def diagnose(plan: SchedulingResult) -> str:

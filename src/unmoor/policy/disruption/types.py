@@ -23,6 +23,8 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 BLOCKED_EVENT = "DeprovisioningBlocked"
 MAX_COMMAND_NODES = 1_000
 """Caps the nodes per command, since one Disruption object must list them all."""
+MAX_BATCH_NODES = 100
+"""The most non-empty nodes in a rolling replacement. One failed launch cancels all of them."""
 MAX_SUMMARY_NODES = 2
 """Number of nodes named in a command's summary. The others are counted."""
 

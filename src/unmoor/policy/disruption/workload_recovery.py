@@ -182,16 +182,12 @@ def _has_stopped_waiting(view: View, command: Disruption) -> bool:
         return bool(command.status.message)
     if command.phase is DisruptionPhase.CANCELLED:
         return command.status.actual is not None and has_moved_pods(view, command)
-    return bool(command.stall) or _has_failed_health(command)
-
-
-def _has_failed_health(command: Disruption) -> bool:
-    return any(health.is_failure for health in command.status.health.values())
+    return bool(command.stall) or command.has_failed_health
 
 
 def _is_failed_replacement(command: Disruption, node_claim: str) -> bool:
     is_replacement = any(r.name == node_claim for r in command.spec.replacements)
-    return is_replacement and _has_failed_health(command)
+    return is_replacement and command.has_failed_health
 
 
 def _count_ready(view: View, uid: str) -> int:

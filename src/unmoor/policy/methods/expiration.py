@@ -23,19 +23,12 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return a command for all empty expired nodes, else for those expired longest."""
     scan = candidates.scan_pass(ctx, Method.EXPIRATION, should_disrupt)
-    reasons = {
-        candidate.node.uid: _describe_early_expiry(candidate)
-        or (
-            f"older than {candidate.node_pool.terms.expiry} "
-            f"({format_duration(_get_candidate_ttl_s(candidate) or 0)})"
-        )
-        for candidate in scan.candidates
-    }
+    reasons = {candidate.node.uid: _get_reason(candidate) for candidate in scan.candidates}
     return rolling_replacement.propose(ctx, ROLLING_METHOD, scan, reasons)
 
 
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
-    node, ttl_s = candidate.node, _get_candidate_ttl_s(candidate)
+    node, ttl_s = candidate.node, lifetime.get_ttl_s(candidate.node_claim, candidate.node_pool)
     if ttl_s is None:
         message = f"{candidate.node_pool.display_name} {candidate.node_pool.terms.no_expiration}"
         return reject_candidate(candidate, Method.EXPIRATION, Reason.NOT_CONFIGURED, message)
@@ -76,5 +69,7 @@ def _describe_early_expiry(candidate: Candidate) -> str:
     return condition.message if condition and condition.reason == EXPIRES_SOON else ""
 
 
-def _get_candidate_ttl_s(candidate: Candidate) -> int | None:
-    return lifetime.get_ttl_s(candidate.node_claim, candidate.node_pool)
+def _get_reason(candidate: Candidate) -> str:
+    pool = candidate.node_pool
+    ttl = format_duration(lifetime.get_ttl_s(candidate.node_claim, pool) or 0)
+    return _describe_early_expiry(candidate) or f"older than {pool.terms.expiry} ({ttl})"

@@ -5,9 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from unmoor.model.formatting import format_names
-from unmoor.policy.disruption import budget_accounting, candidates, running_work
+from unmoor.policy.disruption import budget_accounting, candidates, pdb_deadlock, running_work
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate, CandidateScan, RemovalRejection
+from unmoor.policy.disruption.types import (
+    MAX_BATCH_NODES,
+    Candidate,
+    CandidateScan,
+    RemovalRejection,
+)
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Reason
 
@@ -29,7 +34,7 @@ def select_group(
     budget_reason: str,
     should_disrupt: candidates.ShouldDisrupt,
 ) -> Sequence[Candidate] | RemovalRejection:
-    """Return ``first`` and the due nodes that its gangs connect it to, as far as budgets allow.
+    """Return ``first`` and the due nodes that its gangs connect it to, if budgets and PDBs allow.
 
     ``allowed`` are the nodes that could each go alone. If another due node cannot go, the gang is
     kept, unless a ``terminationGracePeriod`` demands progress. The gang also waits for running
@@ -65,4 +70,4 @@ def select_group(
     if len(selected) < len(group) and any(not command.stall for command in ctx.other_commands):
         message = f"the {len(group)} nodes of its gang go together when running commands have ended"
         return RemovalRejection(Reason.GANG, message)
-    return selected or [first]
+    return pdb_deadlock.filter_drainable(selected[:MAX_BATCH_NODES], ctx.candidate_cache.get_pdbs)

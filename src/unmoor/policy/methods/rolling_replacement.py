@@ -42,6 +42,7 @@ from unmoor.policy.disruption.backoff import check_backoff
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import Removal, reject_infeasible, reject_unschedulable
 from unmoor.policy.disruption.types import (
+    MAX_BATCH_NODES,
     Candidate,
     CandidateScan,
     Proposal,
@@ -57,8 +58,6 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 TRANSIENT_BLOCKERS = frozenset({Reason.PDB_BLOCKED, Reason.NOMINATED})
 """Reasons that block a node only briefly."""
-MAX_BATCH_NODES = 100
-"""The most non-empty nodes in one command. One failed replacement cancels all of them."""
 
 
 class RollingMethod(msgspec.Struct, frozen=True):
@@ -185,7 +184,9 @@ def propose(
         if spec.is_serial:
             batch = [candidate]
         elif gangs.list_linked_nodes(ctx, candidate):
-            batch = _select_gang(ctx, spec, scan, candidate, others)
+            batch = gangs.select_group(
+                ctx, scan, candidate, others, spec.budget_reason, spec.should_disrupt
+            )
         else:
             others = [c for c in others if not gangs.list_linked_nodes(ctx, c)]
             batch = _select_batch(ctx, spec, scan, [candidate, *others], reasons)
@@ -316,19 +317,6 @@ def _select_batch(
     batch = pdb_deadlock.filter_drainable([*islice(removable, size)], ctx.candidate_cache.get_pdbs)
     _, selected = budget_accounting.select_within_budgets(ctx, scan, batch, spec.budget_reason)
     return selected if selected and selected[0] is first else [first]
-
-
-def _select_gang(
-    ctx: DisruptionContext,
-    spec: RollingMethod,
-    scan: CandidateScan,
-    first: Candidate,
-    others: Sequence[Candidate],
-) -> Sequence[Candidate] | RemovalRejection:
-    group = gangs.select_group(ctx, scan, first, others, spec.budget_reason, spec.should_disrupt)
-    if isinstance(group, RemovalRejection):
-        return group
-    return pdb_deadlock.filter_drainable(group[:MAX_BATCH_NODES], ctx.candidate_cache.get_pdbs)
 
 
 def _plan_batch(

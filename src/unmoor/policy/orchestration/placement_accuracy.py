@@ -83,11 +83,7 @@ def _list_new_pods(view: View, owner: str, existing: frozenset[str]) -> Iterator
 
 
 def _resolve_node_name(view: View, target: str) -> str:
-    if target.startswith(NODE_PREFIX):
-        return target[len(NODE_PREFIX) :]
-    node_claim = (
-        view.node_claim(target[len(NODE_CLAIM_PREFIX) :])
-        if target.startswith(NODE_CLAIM_PREFIX)
-        else None
-    )
+    if not target.startswith(NODE_CLAIM_PREFIX):
+        return target.removeprefix(NODE_PREFIX)
+    node_claim = view.node_claim(target.removeprefix(NODE_CLAIM_PREFIX))
     return node_claim.node_name if node_claim is not None else target

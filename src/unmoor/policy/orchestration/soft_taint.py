@@ -121,12 +121,9 @@ def _get_destinations(command: Disruption) -> set[str]:
 
 def _select_emptiest(eligible: Iterable[Candidate]) -> list[Candidate]:
     usage = PodUsageCache()
-    ranked = [(_get_utilization(c, usage) - _get_hysteresis(c), c.node.name, c) for c in eligible]
-    return [c for used, _, c in sorted(ranked, key=lambda e: e[:2]) if used <= MAX_UTILIZATION]
-
-
-def _get_hysteresis(candidate: Candidate) -> float:
-    return HYSTERESIS if candidate.node.has_soft_taint else 0.0
+    used = [(_get_utilization(c, usage) - HYSTERESIS * c.node.has_soft_taint, c) for c in eligible]
+    ranked = sorted(used, key=lambda pair: (pair[0], pair[1].node.name))
+    return [candidate for share, candidate in ranked if share <= MAX_UTILIZATION]
 
 
 def _get_utilization(candidate: Candidate, usage_cache: PodUsageCache) -> float:

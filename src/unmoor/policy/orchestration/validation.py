@@ -78,11 +78,11 @@ def validate_command(
     if command.phase in _NOT_STARTED and (
         message := zonal_shift.check_replacements(ctx.view, command)
     ):
-        return _cancelled_verdict(command, message)
+        return build_cancelled_verdict(command, message)
     if command.is_repack and command.phase in _NOT_STARTED:
         message = repack_validation.check_before_launch(ctx, command, nodes)
         is_valid = not message or find_surplus_replacements(ctx, command, nodes)
-        return None if is_valid else _cancelled_verdict(command, message)
+        return None if is_valid else build_cancelled_verdict(command, message)
     return _validate_by_simulation(ctx, command, nodes)
 
 
@@ -129,18 +129,18 @@ def _validate_by_simulation(
         recorded = ctx.required_simulation.with_nominations(
             reservations.get_recorded_placements(ctx.view, command)
         ).simulate_removal(node_names)
-        message = "" if recorded.is_feasible and not recorded.node_claims else message
+        message = "" if recorded.fits_existing_nodes else message
     is_launch_due = command.phase in _NOT_STARTED and command.spec.replacements
     if not (message or is_launch_due):
         message = _check_deadlock(ctx, command, node_names, outcome)
     if message:
-        return _cancelled_verdict(command, message)
+        return build_cancelled_verdict(command, message)
     if spec is None:
         return None
     if command.phase in _NOT_STARTED:
         return spec.validate(ctx, command, nodes) if spec.validate is not None else None
     if spec.is_cost_driven and (message := cooldown.describe_repeated_move(ctx, nodes)):
-        return _cancelled_verdict(command, message)
+        return build_cancelled_verdict(command, message)
     if spec.validate_savings is None or not _may_lose_savings(ctx.view, command):
         return None  # Replacements that are already launched are not re-evaluated.
     return spec.validate_savings(ctx, command, nodes)
@@ -228,10 +228,6 @@ def find_deadlocked_nodes(
     )
 
 
-def build_types_unknown_verdict(command: Disruption, error: str) -> Verdict:
-    return _cancelled_verdict(command, f"instance types are not available: {error}")
-
-
 def _check_fit(command: Disruption, outcome: SchedulingResult) -> str:
     is_started = command.phase not in _NOT_STARTED
     expected = () if is_started else command.spec.replacements
@@ -252,7 +248,7 @@ def _check_fit(command: Disruption, outcome: SchedulingResult) -> str:
     return ""
 
 
-def _cancelled_verdict(command: Disruption, message: str) -> Verdict:
+def build_cancelled_verdict(command: Disruption, message: str) -> Verdict:
     return Verdict(
         subject=object_ref(command),
         method=get_method(command),

@@ -159,12 +159,10 @@ def mark_unavailable(
 
     Unaffected types keep their identity, and so does the tuple if nothing is unavailable.
     """
+    if not unavailable:
+        return types
     prefixes = {prefix for name in unavailable for prefix in _list_prefixes(name)}
-    return (
-        tuple(it.without(unavailable) if it.name in prefixes else it for it in types)
-        if unavailable
-        else types
-    )
+    return tuple(it.without(unavailable) if it.name in prefixes else it for it in types)
 
 
 def get_unavailable_offerings(view: View, moment: Moment) -> dict[str, str]:

@@ -63,8 +63,8 @@ def get_node_pool_backoffs(
     """Return the active backoff per NodePool, given the ``overdue`` nodes.
 
     Nodes that never become ready are not deleted and keep costing money. After two in a row, the
-    NodePool waits for the registration timeout, doubling with each further node. The backoff
-    ends when a newer node is ready or the failed nodes are gone.
+    NodePool waits from the last one's creation: by default 30 minutes, doubling up to four hours.
+    The backoff ends when a newer node is ready or the failed nodes are gone.
     """
     if not overdue:
         return {}
@@ -78,34 +78,17 @@ def get_node_pool_backoffs(
             newest_ready[pool] = max(newest_ready.get(pool, created_at), created_at)
         elif node.name in overdue:
             failed.setdefault(pool, []).append((created_at, node.name))
-    backoffs = {}
+    backoffs, timing = {}, view.settings.timing
+    first_s, max_s = timing.registration_timeout_s, timing.max_failed_offering_ttl_s
     for pool, nodes in sorted(failed.items()):
-        ready_created_at = newest_ready.get(pool)
-        streak = sorted(
-            failure
-            for failure in nodes
-            if ready_created_at is None or failure[0] > ready_created_at
-        )
-        left_s = (
-            _get_backoff_s(view, len(streak)) - moment.since_s(streak[-1][0])
-            if len(streak) > 1
-            else 0.0
-        )
-        if left_s > 0:
+        ready_at = newest_ready.get(pool)
+        streak = sorted(failure for failure in nodes if ready_at is None or failure[0] > ready_at)
+        if len(streak) <= 1:
+            continue
+        backoff_s = exponential_delay_s(first_s, len(streak) - 1, max_s)
+        if (left_s := backoff_s - moment.since_s(streak[-1][0])) > 0:
             backoffs[pool] = NodePoolBackoff(tuple(name for _, name in streak), left_s)
     return backoffs
-
-
-def _get_backoff_s(view: View, count: int) -> float:
-    """Return the backoff after ``count`` nodes never became ready, counted from the last one's
-    creation.
-
-    By default it is 30 minutes after two nodes, doubling up to four hours.
-    """
-    timing = view.settings.timing
-    return exponential_delay_s(
-        timing.registration_timeout_s, count - 1, timing.max_failed_offering_ttl_s
-    )
 
 
 def _get_unready_duration_s(node: Node, moment: Moment) -> float:

@@ -116,7 +116,7 @@ class Packer:
     ) -> SchedulingResult:
         """Return the result of the first eviction order that leaves pods over, or of order 0."""
         for order in range(1, EVICTION_ORDERS):
-            if not _is_complete(plan := self._simulate(simulation, nodes, order, unused)):
+            if not (plan := self._simulate(simulation, nodes, order, unused)).fits_existing_nodes:
                 return plan
         return self._simulate(simulation, nodes, 0, unused)
 
@@ -129,7 +129,7 @@ class Packer:
             expected = [_with_headroom(build_expected_node(base, m)) for m in node_claims]
             simulation = base.with_nodes((*base.state.nodes, *expected))
             self._work += REBUILD_WORK_PER_NODE * len(simulation.state.nodes)
-            if _is_complete(plan := self._spread(simulation, nodes)):
+            if (plan := self._spread(simulation, nodes)).fits_existing_nodes:
                 plan = self._trim(simulation, nodes, node_claims, plan)
                 return self._build_removal(nodes, node_claims, expected, plan)
             # Spreading puts other pods on an added NodeClaim too, so more is added than is missing.
@@ -162,7 +162,7 @@ class Packer:
             if len(spare) <= count or not self._has_work_left(is_optional=True):
                 break
             smaller = self._spread(simulation, nodes, [*unused, *spare[-count:]])
-            if _is_complete(smaller):
+            if smaller.fits_existing_nodes:
                 plan, unused, spare = smaller, [*unused, *spare[-count:]], spare[:-count]
             elif count == 1:
                 spare.pop()
@@ -183,10 +183,8 @@ class Packer:
             incoming.setdefault(target, []).append(key)
         used = []
         for node_claim, node in zip(node_claims, expected, strict=True):
-            keys, virtual = (
-                incoming.get(node.name, ()),
-                simulation.list_virtual_requests(plan, node.name),
-            )
+            keys = incoming.get(node.name, ())
+            virtual = simulation.list_virtual_requests(plan, node.name)
             if keys or virtual:
                 requests = (simulation.get_requests(pods[key]) for key in keys)
                 total = resources.total((node.daemon_reserved, *requests, *virtual))
@@ -203,10 +201,6 @@ class Packer:
         saving = price - (plan.price_usd_per_h or inf)
         removal = Removal(tuple(nodes), plan, price, saving, is_repack=True)
         return None if check_limits_and_balance(self._ctx, removal) else removal
-
-
-def _is_complete(plan: SchedulingResult) -> bool:
-    return plan.is_feasible and not plan.node_claims
 
 
 def _enlarge(simulation: SchedulingSimulation, node_claim: NewNodeClaim) -> NewNodeClaim:

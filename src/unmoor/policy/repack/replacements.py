@@ -94,6 +94,7 @@ class TypeSelector:
 
     def __init__(self, ctx: DisruptionContext, nodes: Sequence[Candidate]) -> None:
         self._ctx, self._simulation, self._nodes = ctx, ctx.required_simulation, nodes
+        self._replaces_spot = any(map(cooldown.is_spot, nodes))
         self._label_keys: set[str] = set()
         for pod in (pod for candidate in nodes for pod in candidate.pods):
             info = build_required_pod_info(pod, ctx.view)
@@ -144,10 +145,6 @@ class TypeSelector:
             if not reservations.find_over_limits(self._ctx.view, node_names, choice):
                 return choice
         return None
-
-    @property
-    def _replaces_spot(self) -> bool:
-        return any(map(cooldown.is_spot, self._nodes))
 
     def _take_required(self, node_claim: NewNodeClaim, options: list[str]) -> NewNodeClaim | None:
         """Return the NodeClaim with as few types as minValues and the spot rule allow."""

@@ -30,7 +30,7 @@ def simulate_drain(simulation: SchedulingSimulation, node_names: Sequence[str]) 
     first = order_workloads(simulation, node_names)
     for seed in range(1, EVICTION_ORDERS):
         outcome = simulation.simulate_ordered_removal(node_names, first, seed)
-        if outcome.is_feasible and not outcome.node_claims:
+        if outcome.fits_existing_nodes:
             return outcome
     return simulation.simulate_ordered_removal(node_names, first)
 
@@ -68,10 +68,8 @@ def check_before_launch(
         suitable = selector.list_substitutes(node_claim)
         for name in (name for name in spec.instance_types or ("",) if name not in suitable):
             return f'replacement {spec.name} can no longer use instance type "{name}"'
-    price, worst = (
-        get_billed_price(ctx, nodes),
-        replacements.get_worst_price(simulation, node_claims),
-    )
+    price = get_billed_price(ctx, nodes)
+    worst = replacements.get_worst_price(simulation, node_claims)
     if price is None or worst >= price * (1 - objective.get_min_savings_ratio(ctx.view, nodes)):
         return (
             f"its replacements may now cost {format_usd_per_h(worst)}, which saves too little of "

@@ -195,9 +195,7 @@ class DeadlockCheck(NamedTuple):
             cluster = _DrainingCluster(self, nodes)
             for deadlock in pdb_deadlock.simulate_evictions(order, get_pdbs, cluster):
                 for pod in filter(is_reschedulable, deadlock.waiting):
-                    return TopologyDeadlock(
-                        deadlock, pod, cluster.find_failure(pod), cluster.list_nodes()
-                    )
+                    return cluster.explain(deadlock, pod)
         return None
 
     def _find_surge_without_room(
@@ -220,8 +218,7 @@ class DeadlockCheck(NamedTuple):
             if len(waiting) in {0, count}:
                 break
         for pod in waiting:
-            held = Deadlock(PodDisruptionBudget(), [pod], [pod])
-            return TopologyDeadlock(held, pod, cluster.find_failure(pod), cluster.list_nodes())
+            return cluster.explain(Deadlock(PodDisruptionBudget(), [pod], [pod]), pod)
         return None
 
     def _build_nodes(self, pods: Sequence[Pod]) -> list[StateNode]:
@@ -326,9 +323,10 @@ class _DrainingCluster(pdb_deadlock.DrainingCluster):
             if node.name not in self._check.drained:
                 yield node.name, filter_topology(topology, node)
 
-    def find_failure(self, pod: Pod) -> FilterFailure | None:
+    def explain(self, deadlock: Deadlock, pod: Pod) -> TopologyDeadlock:
         failures = self._filter_topology(self._get_info(pod))
-        return next((failed[0] for _, failed in failures if failed), None)
+        failure = next((failed[0] for _, failed in failures if failed), None)
+        return TopologyDeadlock(deadlock, pod, failure, self.list_nodes())
 
     def list_nodes(self) -> list[StateNode]:
         return [

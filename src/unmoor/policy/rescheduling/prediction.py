@@ -117,10 +117,9 @@ class DrainPrediction:
             return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
         if self._held is not None:
             return self._held
-        risk = self._pending_risk
-        return (
-            RemovalRejection(Reason.PODS_UNSCHEDULABLE, risk.message) if risk else self._lost_room
-        )
+        if risk := self._pending_risk:
+            return RemovalRejection(Reason.PODS_UNSCHEDULABLE, risk.message)
+        return self._lost_room
 
     @property
     def _lost_room(self) -> RemovalRejection | None:

@@ -156,7 +156,8 @@ class RemainingPods:
 
     def _is_remaining(self, view: View, pod: Pod, is_expected: dict[str, bool]) -> bool:
         """``is_expected`` caches, by owner UID, whether a replacement pod is yet to be created."""
-        owner = self._planned.get(_get_owner_uid(pod))
+        controller = pod.metadata.controller
+        owner = self._planned.get(controller.uid if controller else "")
         if not pod.node_name:
             return owner is not None and not pod.is_terminal
         if pod.node_name not in self._draining or not is_workload(pod):
@@ -212,8 +213,3 @@ def _is_recreating_pod(view: View, owner: MovedOwner) -> bool:
     pods = view.pods_owned_by(owner.uid)
     lacks_pods = len(pods) < workload_recovery.get_desired_ready(view, owner)
     return lacks_pods and all(pod.is_ready and not pod.is_deleting for pod in pods)
-
-
-def _get_owner_uid(pod: Pod) -> str:
-    owner = pod.metadata.controller
-    return owner.uid if owner is not None else ""
