@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 import msgspec
+from msgspec.structs import replace
 
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.node import Node
@@ -88,20 +89,22 @@ class MethodSpec(msgspec.Struct, frozen=True):
 
 
 def _build_rolling_spec(
-    rolling: RollingMethod, propose: Callable[[DisruptionContext], Proposal], **hooks: Any
+    rolling: RollingMethod, propose: Callable[[DisruptionContext], Proposal]
 ) -> MethodSpec:
     method, reason = rolling.method, rolling.budget_reason
     return MethodSpec(
-        method, propose, rolling.should_disrupt, lambda _: reason, rolling_method=rolling, **hooks
+        method, propose, rolling.should_disrupt, lambda _: reason, rolling_method=rolling
     )
 
 
 METHODS: tuple[MethodSpec, ...] = (
-    _build_rolling_spec(
-        repair.ROLLING_METHOD, repair.propose, screen=repair.screen, is_screened_again=True
+    replace(
+        _build_rolling_spec(repair.ROLLING_METHOD, repair.propose),
+        screen=repair.screen,
+        is_screened_again=True,
     ),
     _build_rolling_spec(expiration.ROLLING_METHOD, expiration.propose),
-    _build_rolling_spec(drift.ROLLING_METHOD, drift.propose, screen=drift.screen),
+    replace(_build_rolling_spec(drift.ROLLING_METHOD, drift.propose), screen=drift.screen),
     MethodSpec(
         Method.EMPTINESS, emptiness.propose, emptiness.should_disrupt, lambda _: budgets.EMPTY
     ),
@@ -141,7 +144,7 @@ def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
         if (command := proposal.command) is not None:
             if command.saving_usd_per_h is None:
                 saving = savings.compute_saving_usd_per_h(ctx.view, command, ctx.bill)
-                command = msgspec.structs.replace(command, saving_usd_per_h=saving)
+                command = replace(command, saving_usd_per_h=saving)
             return Proposal(command, tuple(verdicts), eligible)
     return Proposal(verdicts=tuple(verdicts), eligible=eligible)
 
@@ -179,7 +182,7 @@ def revalidate_node(
         return CandidateResult(verdict)
     if closed := windows.explain_closed(pool, spec.budget_reason(candidate), moment.wall):
         verdict = reject_candidate(candidate, spec.method, Reason.OUTSIDE_WINDOW, closed)
-        return CandidateResult(msgspec.structs.replace(verdict, event="DeprovisioningCancelled"))
+        return CandidateResult(replace(verdict, event="DeprovisioningCancelled"))
     if reason := observe_mode.get_observe_reason(view, spec.method, pool):
         message = f"it is now in observe mode: {reason}"
         return CandidateResult(reject_candidate(candidate, spec.method, Reason.OBSERVED, message))
@@ -190,7 +193,7 @@ def _ignore_pod_events(check: ShouldDisrupt, candidate: Candidate, moment: Momen
     """Once replacements are being launched, a pod that leaves is no reason to keep its node."""
     verdict = check(candidate, moment)
     is_waiting = verdict.reason is Reason.TTL_NOT_EXPIRED
-    return msgspec.structs.replace(verdict, is_blocking=False) if is_waiting else verdict
+    return replace(verdict, is_blocking=False) if is_waiting else verdict
 
 
 def revalidate_budgets(
