@@ -130,6 +130,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     """By node or NodeClaim name: when capacity was last freed, other than by unmoor creating the
     NodeClaim.
     """
+    pools_deleted_at: dict[str, float] = {}
+    """By NodePool name: when it was last removed."""
     devices: dict[tuple[str, str], int] = {}
     """By pool and instance type: the number of devices that a node has ever published."""
     devices_changed_at: float = float("-inf")
@@ -265,6 +267,8 @@ class GroundTruth(msgspec.Struct, eq=False):
             self._record_node(entry, writer)
         elif kind == "NodeClaim":
             self._record_node_claim(entry, writer)
+        elif kind == "NodePool" and entry.type == "DELETED":
+            self.pools_deleted_at[name_of(entry.obj)] = self.time_s()
         elif kind == "Disruption":
             self._record_command(entry, writer)
         elif kind in {"ResourceSlice", "ResourceClaim", "ResourceClaimTemplate"}:

@@ -10,6 +10,7 @@ Only what cannot be known is tolerated: a process sees a pod later than the serv
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from math import inf
 from typing import Any
 
 import msgspec
@@ -43,6 +44,7 @@ from unmoor.sim.invariants.ground_truth import (
     kind_of,
     name_of,
     owner_uid,
+    pool_name,
     uid_of,
     user_owned_fields,
 )
@@ -513,6 +515,9 @@ def _method_is_enabled(
         if node is None or uid_of(node) != candidate["uid"]:
             continue
         node_pool = checker.truth.node_pool_for(node)
+        deleted_at_s = checker.truth.pools_deleted_at.get(pool_name(node), -inf)
+        if deleted_at_s > checker.truth.time_s() - checker.tolerances.staleness_s:
+            continue  # unmoor may not have seen the NodePool's deletion yet.
         is_requested = get_annotations(node).get(contract.request_annotation) == names.TRUE
         if node_pool is None or not (contract.is_enabled(node_pool) or is_requested):
             yield f"no Provisioner enables {method} for node {candidate['name']}"

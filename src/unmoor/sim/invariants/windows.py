@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from datetime import datetime, timedelta
+from math import ceil
 from zoneinfo import ZoneInfo
 
 from unmoor.model import names
@@ -76,8 +77,8 @@ class WindowInvariant:
     def _may_seem_allowed(self, windows: list[JSON], reason: str) -> bool:
         """Allow for a skewed clock, and for the time between a decision and its write."""
         naming = [window for window in windows if reason in window.get("reasons", ALL_REASONS)]
-        late_s = int(self._history.tolerances.skew_s)
-        early_s = int(self._history.tolerances.staleness_s) + late_s
+        late_s = ceil(self._history.tolerances.skew_s)
+        early_s = ceil(self._history.tolerances.staleness_s) + late_s
         offsets = (*range(-early_s, late_s, 60), late_s)
         times = [self._truth.now() + timedelta(seconds=offset_s) for offset_s in offsets]
         return not naming or any(is_open(window, at) for window in naming for at in times)
