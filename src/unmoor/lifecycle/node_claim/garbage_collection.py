@@ -86,7 +86,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     if listed is not None and listed.result is not None:
         for suspects in (
             _node_claims_without_instance(view, listed, moment),
-            _node_claims_stopped_at_launch(view, listed, moment),
+            _node_claims_stopped_at_launch(view, listed),
             _instances_without_node_claim(view, listed, moment),
         ):
             batch = _limit_batch(suspects)
@@ -163,9 +163,7 @@ def _node_claims_without_instance(
     return [*steps, _report_missing_but_alive(view, still_alive, moment)]
 
 
-def _node_claims_stopped_at_launch(
-    view: View, listed: InstanceList, moment: Moment
-) -> list[Step[Memory]]:
+def _node_claims_stopped_at_launch(view: View, listed: InstanceList) -> list[Step[Memory]]:
     """Delete the uninitialized NodeClaims whose instance is stopped, as an interruption would.
 
     The notice is missed if it arrives long before the outcome of the launch is known.
@@ -182,7 +180,7 @@ def _node_claims_stopped_at_launch(
         if (observation := _observed_since_list(view, query, listed)) is None:
             steps.append(Step(effects=(query,)))
         elif observation.result is not None and observation.result.state is InstanceState.STOPPED:
-            steps.append(_collect_node_claim(claim, moment, is_stopped=True))
+            steps.append(_collect_stopped_node_claim(claim))
     return steps
 
 
@@ -195,16 +193,27 @@ def _is_collectable_node_claim(view: View, node_claim: NodeClaim, listed: Instan
     return listed.at.since_s(launched_at) > view.settings.timing.machine_gc_grace_period_s
 
 
-def _collect_node_claim(
-    node_claim: NodeClaim, moment: Moment, *, is_stopped: bool = False
-) -> Step[Memory]:
-    """Delete a NodeClaim whose instance is gone or stopped."""
-    fate = "stopped before its node was ready" if is_stopped else "no longer exists"
+def _collect_stopped_node_claim(claim: NodeClaim) -> Step[Memory]:
+    verdict = Verdict(
+        subject=object_ref(claim),
+        method=Method.LIFECYCLE,
+        reason=Reason.LAUNCH_FAILED,
+        message=f"instance {claim.provider_id} of {claim.display_name} stopped during its launch",
+        evidence={"provider_id": claim.provider_id},
+        event="LaunchFailed",
+        is_warning=True,
+    )
+    cause = "its instance is stopped"
+    return delete_failed_node_claim(claim, verdict, cause=cause, metric_reason="interruption")
+
+
+def _collect_node_claim(node_claim: NodeClaim, moment: Moment) -> Step[Memory]:
+    """Delete a NodeClaim whose instance is gone."""
     verdict = Verdict(
         subject=object_ref(node_claim),
         method=Method.LIFECYCLE,
         reason=Reason.INSTANCE_MISSING,
-        message=f"instance {node_claim.provider_id} of {node_claim.display_name} {fate}",
+        message=f"instance {node_claim.provider_id} of {node_claim.display_name} no longer exists",
         evidence={
             "provider_id": node_claim.provider_id,
             "age_s": round(moment.since_s(node_claim.metadata.creation_timestamp)),
@@ -212,9 +221,8 @@ def _collect_node_claim(
         event="InstanceMissing",
         is_warning=True,
     )
-    cause = "its instance is stopped" if is_stopped else "its instance is gone"
     return delete_failed_node_claim(
-        node_claim, verdict, cause=cause, metric_reason="garbage_collected"
+        node_claim, verdict, cause="its instance is gone", metric_reason="garbage_collected"
     )
 
 
