@@ -8,7 +8,13 @@ import pytest
 
 from tests.support.analysis.plan_validator.inputs import load_catalog, read_json
 from tests.support.analysis.plan_validator.validate import validate_plan
-from tests.support.analysis.random_dumps import SAMPLE, random_dump, run_plan, what_if_options
+from tests.support.analysis.random_dumps import (
+    SAMPLE,
+    random_dump,
+    random_node_pool_dump,
+    run_plan,
+    what_if_options,
+)
 from tests.support.app.node_group_dumps import node, pdb, pod, protected_node, write_dump
 
 
@@ -19,6 +25,14 @@ def test_random_dump_plan_is_valid_with_and_without_what_if(tmp_path: Path, seed
         plan = run_plan(write_dump(tmp_path, *items), *options)
         assert plan["commands"]
         assert validate_plan(items, plan, load_catalog()) == [], options
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_waves_of_random_node_pools_are_valid(tmp_path: Path, seed: int) -> None:
+    items = random_node_pool_dump(seed, has_pending=seed % 3 == 0)
+    plan = run_plan(write_dump(tmp_path, *items))
+    assert plan["commands"]
+    assert validate_plan(items, plan, load_catalog()) == []
 
 
 @pytest.mark.parametrize(

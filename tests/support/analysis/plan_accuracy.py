@@ -9,7 +9,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.support.analysis.plan_vs_run import TOLERANCE, WAIT_S, PlanTrial
-from tests.support.analysis.random_dumps import generate_objects, random_dump
+from tests.support.analysis.random_dumps import generate_objects, random_dump, random_node_pool_dump
 from tests.support.app.node_group_dumps import load_snapshot
 from unmoor.analysis.plan.planner import PlanScope
 from unmoor.sim.clusters.profile import ClusterProfile
@@ -20,6 +20,7 @@ def main() -> None:
     parser.add_argument("seeds", type=int, help="number of seeds")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
     parser.add_argument("--nodes", type=int, help="use `unmoor sim cluster` with this many nodes")
+    parser.add_argument("--v1", action="store_true", help="NodePools instead of Provisioners")
     parser.add_argument("--bound", action="store_true", help="the scheduler binds as planned")
     parser.add_argument("--pending", action="store_true", help="keep the pending pods")
     parser.add_argument("--cold", action="store_true", help="the controller has not run before")
@@ -28,9 +29,10 @@ def main() -> None:
     args, counts = parser.parse_args(), Counter[str]()
     for seed in range(args.first, args.first + args.seeds):
         if args.nodes:
-            items = generate_objects(ClusterProfile(seed=seed, nodes=args.nodes))
+            items = generate_objects(ClusterProfile(seed=seed, nodes=args.nodes), is_v1=args.v1)
         else:
-            items = random_dump(seed, has_pending=args.pending)
+            draw = random_node_pool_dump if args.v1 else random_dump
+            items = draw(seed, has_pending=args.pending)
         with TemporaryDirectory() as directory:
             snapshot = load_snapshot(Path(directory), *items)
         trial = PlanTrial(

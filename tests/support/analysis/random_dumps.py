@@ -18,6 +18,7 @@ from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON
 from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.sim.clusters import v1
 from unmoor.sim.clusters.objects import as_list
 from unmoor.sim.clusters.profile import ClusterProfile, hard_profile
 from unmoor.sim.fixtures import settings_config_map
@@ -31,10 +32,32 @@ ANNOTATION_PROBABILITY = 0.3
 FAMILY = "karpenter.k8s.aws/instance-family"
 
 
-def generate_objects(mix: ClusterProfile) -> list[JSON]:
+def generate_objects(mix: ClusterProfile, *, is_v1: bool = False) -> list[JSON]:
     """The objects of ``unmoor sim cluster``."""
-    items: list[JSON] = json.loads(json.dumps(as_list(generate(mix))))["items"]
+    objects = v1.translate_cluster(generate(mix), mix.cluster) if is_v1 else generate(mix)
+    items: list[JSON] = json.loads(json.dumps(as_list(objects)))["items"]
     return items
+
+
+def _draw_profile(seed: int, rng: Random) -> ClusterProfile:
+    size = rng.randint(6, 16)
+    # Use many small workloads, since a few large ones would each get every constraint.
+    realistic = ClusterProfile(
+        seed=seed, nodes=size, pods=5 * size, replicas=4, batch=0.0, largest=0.4
+    )
+    return hard_profile(seed) if seed % 2 else realistic
+
+
+def random_node_pool_dump(seed: int, *, has_pending: bool = False) -> list[JSON]:
+    """Return the cluster of ``random_dump`` with NodePools, which are consolidated in waves."""
+    rng = Random(f"plans/{seed}")
+    items = generate_objects(_draw_profile(seed, rng), is_v1=True)
+    families = sorted({obj["metadata"]["labels"][FAMILY] for obj in items if obj["kind"] == "Node"})
+    for spec in (obj["spec"] for obj in items if obj["kind"] == "NodePool"):
+        requirement = {"key": FAMILY, "operator": "In", "values": families}
+        spec["template"]["spec"]["requirements"].append(requirement)
+        spec["disruption"]["budgets"] = [{"nodes": rng.choice(("10%", "30%", "100%"))}]
+    return items if has_pending else _scale_down(items, {""})
 
 
 def random_dump(seed: int, *, has_pending: bool = False) -> list[JSON]:
@@ -44,13 +67,7 @@ def random_dump(seed: int, *, has_pending: bool = False) -> list[JSON]:
     Unless ``has_pending``, workloads are scaled down by their pending pods.
     """
     rng = Random(f"plans/{seed}")
-    size = rng.randint(6, 16)
-    # Use many small workloads, since a few large ones would each get every constraint.
-    realistic = ClusterProfile(
-        seed=seed, nodes=size, pods=5 * size, replicas=4, batch=0.0, largest=0.4
-    )
-    mix = hard_profile(seed) if seed % 2 else realistic
-    items = generate_objects(mix)
+    items = generate_objects(_draw_profile(seed, rng))
     nodes = {obj["metadata"]["name"]: obj for obj in items if obj["kind"] == "Node"}
     pools = [obj for obj in items if obj["kind"] == "Provisioner"]
     node_claims = [obj for obj in items if obj.get("status", {}).get("nodeName") in nodes]
