@@ -2,16 +2,18 @@
 
 import pytest
 
-from tests.support.analysis.adoption_cases import CASES
+from tests.support.analysis.adoption_cases import CASES, cluster
 from tests.support.app.kubectl_dumps import load_snapshot
-from unmoor.analysis.check.adoption import HandoverFacts, check_handovers
+from unmoor.analysis.check.adoption import HandoverFacts, check_handovers, list_differences
 from unmoor.analysis.check.finding import CheckContext
+from unmoor.analysis.check.node_pools import check_configuration
+from unmoor.model import names
 
 
 def list_rules(objects, facts):
     snapshot = load_snapshot(*objects)
-    cluster = CheckContext(snapshot.store, snapshot.moment, lambda _: None)
-    findings = check_handovers(cluster, HandoverFacts(pools=snapshot.karpenter_pools, **facts))
+    context = CheckContext(snapshot.store, snapshot.moment, lambda _: None)
+    findings = check_handovers(context, HandoverFacts(pools=snapshot.karpenter_pools, **facts))
     return [finding.rule for finding in findings]
 
 
@@ -19,3 +21,25 @@ def list_rules(objects, facts):
 def test_rule_reports_only_its_own_difference(rule, bad, good):
     assert list_rules(*bad) == [rule]
     assert list_rules(*good) == []
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "blocks"),
+    [
+        (names.MAINTENANCE_WINDOWS, '[{"start":"22:00","end":"04:00","timeZone":"Berln"}]', True),
+        (names.MAINTENANCE_WINDOWS, "saturday", True),
+        (names.OBSERVE, "no", True),
+        (names.PAUSED, "until=tomorrow", True),
+        (names.REPAIR, "[", False),
+        ("unmoor.dev/pausd", "true", False),
+    ],
+)
+def test_an_invalid_annotation_is_unsafe_if_it_blocks_disruption(key, value, blocks):
+    snapshot = load_snapshot(*cluster(annotations={key: value})[0])
+    context = CheckContext(snapshot.store, snapshot.moment, lambda _: None)
+
+    found = list_differences(context, HandoverFacts(pools=snapshot.karpenter_pools), "main")
+    impacts = [f.cost for f in check_configuration(context) if f.rule == "provisioner-annotation"]
+
+    assert any(difference.unsafe and key in difference.cause for difference in found) is blocks
+    assert {impact.startswith("nothing is disrupted") for impact in impacts} == {blocks}

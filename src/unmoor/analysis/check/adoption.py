@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 import msgspec
 
 from unmoor.analysis.check.finding import UNSAFE_RULES, CheckContext, Finding
+from unmoor.analysis.check.node_pools import list_blocking_errors
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.engine.pods import replacement, volumes
 from unmoor.model import gitops, handover, karpenter_v1, names
@@ -27,7 +28,7 @@ from unmoor.model.requirement import IN
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.beside import handover_state, limits, permission
-from unmoor.policy.disruption import budgets, circuit_breakers, do_not_disrupt, unsimulated
+from unmoor.policy.disruption import circuit_breakers, do_not_disrupt, unsimulated
 from unmoor.policy.disruption.savings import NodePricer
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.karpenter_lease import KarpenterStatus
@@ -145,7 +146,7 @@ def _check_provider(facts: HandoverFacts, pool: NodePool) -> Iterator[Difference
 
 
 def _check_fields(written: NodePool, pool: NodePool) -> Iterator[Difference]:
-    for error in (*validate(pool), *budgets.parse_budgets(pool)[1]):
+    for error in (*validate(pool), *list_blocking_errors(pool)):
         yield make_difference("adopt-pool-unsupported", error.cause, error.remedy)
     if written.unknown_fields:
         yield make_difference(

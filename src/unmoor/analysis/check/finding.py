@@ -185,9 +185,17 @@ class CheckContext:
         self._costs = NodePricer(view)
 
     def make_finding(
-        self, rule: str, subject: str, message: str, fix: str, nodes: Iterable[str] = ()
+        self,
+        rule: str,
+        subject: str,
+        message: str,
+        fix: str,
+        nodes: Iterable[str] = (),
+        *,
+        impact: str = "",
     ) -> Finding:
-        severity, cost = RULES[rule]
+        """``impact`` replaces that of the rule."""
+        severity, cost = RULES[rule][0], impact or RULES[rule][1]
         affected = list(filter(None, map(self.view.node, sorted(set(nodes)))))
         price = self._costs.get_total_price(affected) if affected else None
         if rule in _OVERRIDDEN_RULES and (
