@@ -86,3 +86,18 @@ def test_the_plan_waits_for_a_protection_to_end(objects):
 def test_the_plan_does_not_wait_for_a_node_that_stays_anyway():
     pods = [pod(value, "a", {names.DO_NOT_DISRUPT: value}) for value in ("3h", "true")]
     assert plan([POOL, *member("a"), *pods])["end"] == "no further savings"
+
+
+@pytest.mark.parametrize(
+    ("window", "hours"), [(None, 46), ('[{"start": "22:00", "end": "23:00"}]', 60)]
+)
+def test_the_plan_waits_for_a_node_to_expire(window, hours):
+    pool = node_pool(disruption={"consolidateAfter": "Never"})
+    pool["metadata"]["annotations"] = {names.MAINTENANCE_WINDOWS: window or "[]"}
+    items = [pool, *member("a", expireAfter="48h"), pod("web", "a")]
+
+    (command,) = plan(items, "--wait=7d")["commands"]
+
+    assert (command["method"], round(command["startSeconds"] / 3600)) == ("expiration", hours)
+    assert plan(items)["end"] == "no further savings"
+    assert "use a longer --wait" in plan(items, "--method=expiration")["end"]

@@ -26,7 +26,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment, rfc3339
-from unmoor.policy.disruption import budget_accounting, candidates, circuit_breakers
+from unmoor.policy.disruption import budget_accounting, candidates, circuit_breakers, expiry
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.cooldown import find_workload_cooldowns
 from unmoor.policy.disruption.types import Command, Proposal
@@ -191,6 +191,7 @@ class Planner:
             wait_s = _get_next_pass_s(
                 ctx, proposal.verdicts, min(next_ready_s, window_s + ROUNDING_S)
             )
+            wait_s = self._include_expiry(ctx, proposal.verdicts, wait_s, idle_s)
             if (idle_s := idle_s + wait_s) > self.scope.wait_s:
                 break
             self.projection.advance_time(wait_s)
@@ -209,6 +210,25 @@ class Planner:
                 self.end_reason += f" ({change} at {rfc3339(window_end)})"
             self.end_reason += "; use a longer --wait to plan further"
         return None
+
+    def _include_expiry(
+        self, ctx: DisruptionContext, verdicts: tuple[Verdict, ...], wait_s: float, idle_s: float
+    ) -> float:
+        """Shorten a wait to the pass in which the next node is due for expiration.
+
+        Nearly every node expires at some time. If that is beyond the plan's reach, it is therefore
+        a reason to suggest a longer wait only if the user has asked for this method.
+        """
+        waiting_nodes = {v.subject.name for v in verdicts if v.reason is Reason.NOT_EXPIRED}
+        delays = []
+        for name in waiting_nodes - self.projection.launched.keys():
+            candidate = ctx.candidate_cache.candidates[name]
+            due = expiry.get_expiry(ctx.view, candidate.node_claim, candidate.node_pool)
+            if due and due.due_at > ctx.moment.wall:
+                delays.append((due.due_at - ctx.moment.wall).total_seconds())
+        due_s = _get_next_pass_s(ctx, (), min(delays, default=inf) + ROUNDING_S)
+        is_relevant = idle_s + due_s <= self.scope.wait_s or Method.EXPIRATION in self.scope.methods
+        return min(wait_s, due_s) if is_relevant or wait_s < inf else inf
 
     def _must_finish_first(self, proposal: Proposal) -> bool:
         """Return whether the plan finishes a running repair first, since another one is due."""
