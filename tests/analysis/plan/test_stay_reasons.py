@@ -75,3 +75,24 @@ def test_the_cause_follows_the_reason_that_it_belongs_to():
 
     assert "2 nodes stay because an annotation protects the node. The cause on node a" in text
     assert "1 node stays because an annotation protects a pod." in text
+
+
+@pytest.mark.parametrize(
+    ("flag", "expected"),
+    [
+        ("--nodepool=other", "The option --nodepool excludes 1 node."),
+        ("--node=b", "The option --node excludes 1 node."),
+        ("--method=expiration", "because the node has not expired"),
+        ("--method=drift", "because the node has not drifted"),
+        ("--method=emptiness", "because emptiness is off"),
+        ("--method=repair", "because repair is off"),
+    ],
+)
+def test_a_filter_is_not_mistaken_for_another_reason(flag, expected):
+    kept = member("b", pool_name="other", annotations={names.DO_NOT_DISRUPT: "true"})
+    items = [POOL, node_pool("other"), *member("a"), pod("web", "a"), *kept]
+
+    text = read_report(items, "plan", "-v", flag)
+
+    assert expected in text
+    assert not any(wrong in text for wrong in ("too early", "another rule", "consolidation is off"))

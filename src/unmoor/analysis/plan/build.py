@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from math import ceil
 from statistics import mean
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from unmoor.analysis.plan import blockers, schema
@@ -195,13 +195,22 @@ def _build_nodes(
         nominated.setdefault(binding.to, []).append(pending[binding.pod])
     for node in (*initial.sorted(NODES), *planner.projection.launched.values()):
         node_pods = (*initial.pods_on(node.name), *nominated.get(node.name, ()))
+        is_evaluated = node.name in skip_reasons or node.name in removed
         yield replace(
             _build_node(initial, node, node_pods, planner.caches.pod_cache),
             launched_before_command=launched_before.get(node.name),
             added_by=added.get(node.name),
             removed_by=removed.get(node.name),
             skip_reasons=tuple(skip_reasons.get(node.name, ())),
+            excluded_by=UNSET if is_evaluated else _find_filter(planner.scope, node),
         )
+
+
+def _find_filter(scope: PlanScope, node: Node) -> str | UnsetType:
+    """Return the option because of which no method has a verdict for the node."""
+    if scope.includes(node):
+        return "--method" if scope.methods else UNSET
+    return "--node" if scope.nodes and node.name not in scope.nodes else "--nodepool"
 
 
 def _build_node(

@@ -307,7 +307,8 @@ class PlanNode(ReportStruct, kw_only=True):
 
     addedBy and removedBy are the indexes of the commands that launch and remove it. For a node from
     a scale-up, arrivesBefore is the index of the next command. Pending pods are listed on the node
-    that they will be bound to.
+    that they will be bound to. excludedBy names the option that kept the plan from evaluating the
+    node, such as --nodepool.
     """
 
     name: str
@@ -323,6 +324,7 @@ class PlanNode(ReportStruct, kw_only=True):
     removed_by: int | None = None
     skip_reasons: tuple[PlanSkipReason, ...] = msgspec.field(default=(), name="stays")
     launched_before_command: int | None = msgspec.field(default=None, name="arrivesBefore")
+    excluded_by: str | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def is_new(self) -> bool:

@@ -117,5 +117,5 @@ def _node_data(node: PlanNode) -> dict[str, object]:
 
 
 def _describe_stay(node: PlanNode) -> str:
-    skip = plan_wording.pick_stay_reason(node)
-    return f"because {plan_wording.describe_reason(skip.reason)}: {skip.message}"
+    stay = plan_wording.describe_stay(node)
+    return f"because {stay.phrase}: {stay.message}"

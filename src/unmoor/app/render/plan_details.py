@@ -20,6 +20,7 @@ from unmoor.app.render.plan_wording import (
     LabeledText,
     Section,
     describe_reason,
+    describe_stay,
     format_approx_duration,
     format_blocker_saving,
     format_saving,
@@ -27,7 +28,6 @@ from unmoor.app.render.plan_wording import (
     join_names,
     list_warnings,
     name_blocker,
-    pick_stay_reason,
 )
 from unmoor.model.formatting import HOURS_PER_MONTH, format_monthly, pluralize
 
@@ -181,8 +181,8 @@ def _list_remaining_nodes(plan: PlanDocument) -> Section:
     groups: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
     for node in plan.nodes:
         if node.removed_by is None and not node.is_new:
-            skip = pick_stay_reason(node)
-            groups[describe_reason(skip.reason)][skip.message].append(node.name)
+            stay = describe_stay(node)
+            groups[stay.phrase][stay.message].append(node.name)
     sizes = {phrase: sum(map(len, group.values())) for phrase, group in groups.items()}
     entries = [
         Entry(

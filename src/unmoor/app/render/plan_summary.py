@@ -29,13 +29,13 @@ from unmoor.app.render.plan_wording import (
     Entry,
     Section,
     describe_reason,
+    describe_stay,
     format_approx_duration,
     format_blocker_saving,
     format_saving,
     group_rollouts,
     join_names,
     name_blocker,
-    pick_stay_reason,
     subtract_prices,
 )
 from unmoor.model.config.aliases import IGNORED_KEYS
@@ -319,14 +319,17 @@ def _describe_commands(plan: PlanDocument) -> Iterator[str]:
 
 def _describe_stays(plan: PlanDocument) -> Iterator[str]:
     """Give the two most common reasons why nodes stay, and the cause on one of those nodes."""
-    stays = {node.name: pick_stay_reason(node) for node in plan.nodes if not node.is_new}
-    common = Counter(skip.reason for skip in stays.values()).most_common(2)
-    for reason, count in common:
+    nodes = [node for node in plan.nodes if not node.is_new]
+    stays = {node.name: describe_stay(node) for node in nodes if not node.excluded_by}
+    common = Counter(stay.phrase for stay in stays.values()).most_common(2)
+    for phrase, count in common:
         verb = "stays" if count == 1 else "stay"
-        yield f"{pluralize(count, 'node')} {verb} because {describe_reason(reason)}."
-        if reason == common[0][0] and not _format_consolidation_saving(plan):
-            name = next(name for name, skip in stays.items() if skip.reason == reason)
+        yield f"{pluralize(count, 'node')} {verb} because {phrase}."
+        if phrase == common[0][0] and not _format_consolidation_saving(plan):
+            name = next(name for name, stay in stays.items() if stay.phrase == phrase)
             yield f"The cause on node {name} is: {stays[name].message.partition('; ')[0]}."
+    for option, count in Counter(node.excluded_by for node in nodes if node.excluded_by).items():
+        yield f"The option {option} excludes {pluralize(count, 'node')}."
 
 
 def _describe_rollouts(plan: PlanDocument) -> Iterator[str]:

@@ -14,7 +14,6 @@ from unmoor.analysis.plan.schema import (
     PlanCommand,
     PlanDocument,
     PlanNode,
-    PlanSkipReason,
     RiskKind,
 )
 from unmoor.model.formatting import CENTS_BELOW_USD, HOURS_PER_MONTH, format_monthly
@@ -41,7 +40,18 @@ class Section(NamedTuple):
     is_numbered: bool = False
 
 
+class Stay(NamedTuple):
+    """Why a node is kept: a clause that can follow "because", and the details."""
+
+    phrase: str
+    message: str
+
+
 REASON_PHRASES: dict[str, str] = {
+    Reason.NOT_EXPIRED: "the node has not expired",
+    Reason.NOT_DRIFTED: "the node has not drifted",
+    Reason.NOT_EMPTY: "the node is not empty",
+    Reason.HEALTHY: "the node needs no repair",
     Reason.NOT_MANAGED: "the node is not managed by a pool",
     Reason.NO_NODE_CLAIM: "the node has no NodeClaim",
     Reason.NOT_INITIALIZED: "the node is not initialized",
@@ -188,12 +198,17 @@ def format_blocker_saving(plan: PlanDocument, blocker: PlanBlocker) -> str:
     return f"saves {amount}" if plan.is_safe else f"might save {amount}, unverified"
 
 
-def pick_stay_reason(node: PlanNode) -> PlanSkipReason:
+def describe_stay(node: PlanNode) -> Stay:
     """Return the most informative reason why a node is kept."""
-    relevant = [skip for skip in node.skip_reasons if skip.reason not in NOT_APPLICABLE_REASONS]
-    message = "the plan ended before this node was evaluated"
-    not_reached = PlanSkipReason("", Reason.AWAITING_NEXT_COMMAND, message)
-    return (*relevant, *node.skip_reasons[-1:], not_reached)[0]
+    if isinstance(option := node.excluded_by, str):
+        return Stay(f"{option} excludes the node", "the plan does not evaluate it")
+    if not node.skip_reasons:
+        message = "the plan ended before this node was evaluated"
+        return Stay(describe_reason(Reason.AWAITING_NEXT_COMMAND), message)
+    relevant = (skip for skip in node.skip_reasons if skip.reason not in NOT_APPLICABLE_REASONS)
+    skip = next(relevant, node.skip_reasons[-1])
+    is_off = skip.reason == Reason.NOT_CONFIGURED
+    return Stay(f"{skip.method} is off" if is_off else describe_reason(skip.reason), skip.message)
 
 
 def group_rollouts(plan: PlanDocument) -> dict[str, list[PlanCommand]]:
