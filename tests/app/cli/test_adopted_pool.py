@@ -1,6 +1,7 @@
 """Reports on an adopted NodePool ignore the budget that stops Karpenter, and no other."""
 
 import json
+import re
 
 import pytest
 from click.testing import CliRunner
@@ -46,6 +47,9 @@ def test_the_handover_changes_only_a_note_of_a_report(command):
     (added,) = [line for line in after if "handed over" in line]
     assert added.endswith("NodePools handed over to `unmoor run --mode beside`: main")
     notes = (added, "Note: Karpenter manages", "! See ")  # The last one counts the warnings.
+    before = re.sub(r"\nNote: no pool is adopted yet.*(\n {6}.*)*", "", "\n".join(before)).split(
+        "\n"
+    )
     # unmoor replaces a node of an adopted pool a little before Karpenter would expire it.
     after = [line.replace("06:00:00Z (in 29d20h)", "08:00:00Z (in 29d22h)") for line in after]
     assert [line for line in after if not line.startswith(notes)] == [
@@ -123,3 +127,17 @@ def test_a_claim_without_a_node_shows_why_its_launch_failed():
 
     assert text.count("has no node: no instance has been launched") == 1
     assert "no capacity in us-east-1a" in text
+
+
+def test_reports_say_that_nodes_expire_earlier_once_the_pool_is_adopted():
+    own = merge(pool(), {"spec": {"disruption": {"consolidateAfter": "Never"}}})
+    flags = ("plan", "--method=expiration", "--at=+717h")
+
+    before, after = (" ".join(report(dump(p), *flags).split()) for p in (own, adopted(own)))
+
+    assert "removes no nodes" in before
+    assert "1 node would expire earlier than this plan assumes, first a at 2026-04-01T06" in before
+    assert "removes 1 node" in after
+    assert "adopted yet" not in after + report(dump(own), "plan")
+    assert "no pool is adopted yet" in report(dump(own), "explain", "node/a")
+    assert "adopted yet" not in report(dump(adopted(own)), "explain", "node/a")

@@ -41,6 +41,15 @@ def test_the_guides_plan_shows_the_unused_commitment():
     assert "Savings Plans and Reserved Instances cost 8,865" in " ".join(result.stdout.split())
 
 
+@pytest.mark.parametrize("row", ["reserved,m5.xlarg,,4,,37%,", "compute,,,,1,30%,2020-01-01"])
+def test_a_commitment_that_does_not_count_is_a_caution_of_the_plan(report, row):
+    text = " ".join(report("plan", text=f"{HEADER}\n{row}").stdout.split())
+
+    assert "so it does not count" in text.partition("pod moves")[0]
+    assert text.count("so it does not count") == 1
+    assert "Reserved Instances cost 0" not in text
+
+
 def test_a_plan_is_priced_by_the_bill(report):
     plan = json.loads(report("plan", "-o", "json").stdout)
     config = build_settings(ROWS)

@@ -15,11 +15,13 @@ from unmoor.analysis.plan.schema import (
     PlanOutcome,
     PlanReplacement,
     PlanRisk,
+    PlanSkipReason,
     PlanTotals,
     RiskKind,
 )
 from unmoor.app.render import page, plan_text, plan_wording
 from unmoor.app.render.plan_markdown import render_markdown
+from unmoor.policy.verdict import Reason
 
 
 def render_text(plan: PlanDocument, *, is_verbose: bool = False, encoding: str = "utf-8") -> str:
@@ -299,3 +301,27 @@ def test_a_cooldown_is_not_offered_as_a_fix() -> None:
 
     assert "1. PDB shop/b3" in output
     assert "Cooldown" not in output
+
+
+@pytest.mark.parametrize("kinds", range(0, len(RiskKind), 2))
+def test_a_shortened_summary_has_whole_sentences_and_its_cautions(kinds: int) -> None:
+    plan, caution = halving_plan(10), "a reservation does not count; correct it"
+    risks = [PlanRisk(kind, f"shop/{kind}", "", f"Job shop/{kind}") for kind in [*RiskKind][:kinds]]
+    blocked = (PlanSkipReason("drift", Reason.PDB_BLOCKED, "a PDB blocks it"),)
+    remedy = f"relax it (first this; then that); {'or do something else ' * 10}instead"
+    plan = replace(
+        with_risks(plan, *risks),
+        nodes=(*plan.nodes[:-1], replace(plan.nodes[-1], skip_reasons=blocked)),
+        blockers=tuple(replace(blocker, remedy=remedy) for blocker in plan.blockers),
+        warnings=("a long warning " * 20, caution),
+        cautions=(caution,),
+    )
+
+    text, flat = render_text(plan), render_flat(plan, is_verbose=False)
+
+    assert len(text.splitlines()) <= plan_text.SCREEN_LINES
+    assert "..." not in text
+    assert flat.count("(") == flat.count(")")
+    assert flat.count("or do something") == 10 * flat.count("instead.")
+    assert "Drift is blocked on 1 node" in flat
+    assert flat.count(f"! {caution}") == 1

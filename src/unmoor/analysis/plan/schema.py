@@ -349,6 +349,7 @@ class PlanDocument(ReportStruct):
     what manages the cluster now. With substitutePriceRegion, prices are from that region instead of
     the cluster's. digest is a checksum of the other fields, which lets unmoor apply reject an
     edited plan. karpenterEstimate is what Karpenter's own consolidation rules would reach.
+    cautions repeats the warnings that change how the result must be read.
     """
 
     at: datetime
@@ -373,6 +374,7 @@ class PlanDocument(ReportStruct):
     is_safe: bool = True
     unsafe_cause: str = ""
     warnings: tuple[str, ...] = ()
+    cautions: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     left_out: tuple[PlanIgnoredInput, ...] = ()
     api_version: str = API_VERSION
     kind: str = "Plan"

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 import click
 import msgspec
 
+from unmoor.analysis import adoption_preview
 from unmoor.analysis.plan import what_if
 from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.comparisons import add_comparisons
@@ -25,12 +26,13 @@ from unmoor.app.cli.source_options import (
     source_options,
     status_line,
 )
-from unmoor.app.snapshot import overrides
+from unmoor.app.snapshot import cost_notes, overrides
 from unmoor.app.snapshot.loader import consolidation_hint, controller_note, with_rare_gc, without_gc
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds
 from unmoor.model.duration import format_duration
 from unmoor.policy.methods.registry import METHODS
+from unmoor.policy.verdict import Method
 
 
 class _PlanOptions(NamedTuple):
@@ -185,8 +187,10 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
             projection, projection.moment, scope, progress, _baseline_projection(snapshot, options)
         )
         result = add_comparisons(result, projection, scope, progress)
+    cautions = _list_cautions(snapshot, projection, scope, result)
     # The plan has fields of its own for these notes.
-    redundant = {controller_note(snapshot.controller)}
+    redundant = {controller_note(snapshot.controller), adoption_preview.EXPIRY_NOTE}
+    redundant.update(cost_notes.describe_ignored_commitments(snapshot.store, snapshot.moment))
     if result.with_consolidation:
         redundant.update(map(consolidation_hint, result.with_consolidation.node_pools))
     notes = overrides.remaining_notes(snapshot, projection)
@@ -201,12 +205,28 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
         substitute_price_region=snapshot.substitute_price_region or msgspec.UNSET,
         is_safe=snapshot.is_safe,
         unsafe_cause=snapshot.unsafe_cause,
-        warnings=(*input_warnings, *warnings, *result.warnings),
+        warnings=(*input_warnings, *cautions, *warnings, *result.warnings),
+        cautions=cautions or msgspec.UNSET,
         left_out=tuple(
             PlanIgnoredInput(skipped.file, skipped.position, skipped.object, skipped.problem)
             for skipped in snapshot.left_out
         ),
     )
+
+
+def _list_cautions(
+    snapshot: ClusterSnapshot, initial: Projection, scope: PlanScope, result: PlanDocument
+) -> tuple[str, ...]:
+    """Return the warnings that even the shortest summary shows."""
+    cautions = [*cost_notes.describe_ignored_commitments(initial, initial.moment)]
+    has_expiration = not scope.methods or Method.EXPIRATION in scope.methods
+    if has_expiration and snapshot.unconverted is not None:
+        end_s = max((c.start_seconds + c.duration_seconds for c in result.commands), default=0)
+        until = initial.moment.plus(end_s + scope.wait_s)
+        cautions.append(
+            adoption_preview.describe_earlier_expiries(initial, result.at, until, scope.includes)
+        )
+    return tuple(filter(None, cautions))
 
 
 def _list_what_if_flags(options: _PlanOptions) -> tuple[str, ...]:

@@ -20,7 +20,7 @@ LARGE_COMMAND_SHARE = 0.25
 
 
 def list_cautions(plan: PlanDocument, limit: int | None = None) -> list[str]:
-    """List the cautions, worst first. Those about single commands are cut to ``limit``."""
+    """List the cautions, worst first. Each kind that can repeat is cut to ``limit``."""
     messages = [f"Incomplete input: {plan.unsafe_cause}"] if plan.unsafe_cause else []
     if not plan.is_safe:
         messages.append(UNSAFE_WARNING)
@@ -31,6 +31,7 @@ def list_cautions(plan: PlanDocument, limit: int | None = None) -> list[str]:
         )
     if not plan.is_complete:
         messages.append(f"The plan is cut short: {plan.end}.")
+    messages += (plan.cautions or ())[:limit]
     return [*messages, *[*_describe_blocked_drains(plan), *_describe_large_commands(plan)][:limit]]
 
 

@@ -38,7 +38,7 @@ def render_markdown(plan: PlanDocument, *, is_verbose: bool) -> str:
         blocks += (
             b for section in plan_details.list_details(plan) for b in _render_section(section)
         )
-    elif warnings := list_warnings(plan):
+    elif warnings := [w for w in list_warnings(plan) if w not in summary.cautions]:
         blocks += _render_warnings(warnings)
     return "\n\n".join(blocks)
 

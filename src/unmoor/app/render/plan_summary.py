@@ -51,6 +51,8 @@ from unmoor.policy.disruption.savings import sum_usd
 from unmoor.policy.verdict import Reason
 
 MAX_FIXES = 3
+FLAGS_PER_NAME = 3
+"""A shortened summary lists this many what-if options for each name that a list may have."""
 SIMILAR_PRICE_SHARE = 0.02
 """A smaller difference from the estimate for Karpenter, as a share of the price, is noise."""
 COST_HEADERS = ("", "nodes", "USD a month", "pod moves")
@@ -132,23 +134,23 @@ class Summary(NamedTuple):
     footer: str
 
 
-def summarize(plan: PlanDocument, limit: int | None = None) -> Summary:
-    """Summarize a plan. ``limit`` shortens the lists of names and cautions."""
+def summarize(plan: PlanDocument, limit: int | None = None, max_fixes: int = MAX_FIXES) -> Summary:
+    """Summarize a plan. ``limit`` shortens the lists of names and cautions; 0 only counts names."""
     time = f"{plan.at.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
     events = (*_describe_commands(plan), *_describe_rollouts(plan), _describe_end(plan))
     sections = (
-        Section("What if", describe_what_if(plan)),
+        Section("What if", describe_what_if(plan, limit)),
         Section("What happens", " ".join(filter(None, events))),
         Section("Commitments", _describe_commitments(plan)),
         _build_outages(plan, limit),
-        _build_fixes(plan),
+        _build_fixes(plan, max_fixes),
     )
     manager = "No autoscaler" if plan.controller == "none" else plan.controller.capitalize()
     managed = f"{manager} manages this cluster. This plan shows what unmoor would do. "
     return Summary(
         f"Plan for {plan.source or 'the cluster'} at {time}",
         format_headline(plan),
-        plan_cautions.list_cautions(plan, limit),
+        plan_cautions.list_cautions(plan, 1 if limit == 0 else limit),
         list_costs(plan),
         [section for section in sections if section.text or section.entries],
         f"{managed * (plan.controller != 'unmoor')}Prices: {format_price_book(plan.prices)}.",
@@ -238,6 +240,8 @@ def list_costs(plan: PlanDocument) -> list[CostRow]:
 def _describe_commitments(plan: PlanDocument) -> str:
     if not (before := plan.before.commitments):
         return ""
+    if not before.price_per_hour and before.list_price_per_hour == plan.before.price_per_hour:
+        return ""  # No commitment counts, and a caution says why.
 
     def monthly(usd_per_h: float) -> str:
         return format_monthly(usd_per_h * HOURS_PER_MONTH)
@@ -255,7 +259,7 @@ def _describe_commitments(plan: PlanDocument) -> str:
     )
 
 
-def describe_what_if(plan: PlanDocument) -> str:
+def describe_what_if(plan: PlanDocument, limit: int | None = None) -> str:
     """Name a what-if plan's edits, and compare it with the plan without them.
 
     ``--at`` does not count as an edit.
@@ -269,8 +273,12 @@ def describe_what_if(plan: PlanDocument) -> str:
         sentences.append(f"unmoor ignores {format_names(ignored)}, so that has no effect.")
     if len(ignored) < len(keys) and any(not flag.startswith("--at") for flag in plan.what_if):
         sentences.append(_describe_effect(plan))
-    # The flags come last, because they can be long enough to be cut off.
-    return " ".join((*sentences, f"The plan assumes: {' '.join(plan.what_if)}"))
+    flags = " ".join(plan.what_if[: None if limit is None else limit * FLAGS_PER_NAME])
+    if limit is not None and (omitted := plan.what_if[limit * FLAGS_PER_NAME :]):
+        count = pluralize(len(omitted), "more option" if flags else "option")
+        flags = f"{flags} and {count}" if flags else f"the {count} that you gave."
+    # The flags come last, because they can be long enough to be left out.
+    return " ".join((*sentences, f"The plan assumes: {flags}"))
 
 
 def _describe_effect(plan: PlanDocument) -> str:
@@ -320,7 +328,8 @@ def _describe_commands(plan: PlanDocument) -> Iterator[str]:
 def _describe_stays(plan: PlanDocument) -> Iterator[str]:
     """Give the two most common reasons why nodes stay, and the cause on one of those nodes."""
     nodes = [node for node in plan.nodes if not node.is_new]
-    stays = {node.name: describe_stay(node) for node in nodes if not node.excluded_by}
+    excluded = {n.name: n.excluded_by for n in nodes if n.excluded_by in {"--node", "--nodepool"}}
+    stays = {node.name: describe_stay(node) for node in nodes if node.name not in excluded}
     common = Counter(stay.phrase for stay in stays.values()).most_common(2)
     for phrase, count in common:
         verb = "stays" if count == 1 else "stay"
@@ -328,7 +337,7 @@ def _describe_stays(plan: PlanDocument) -> Iterator[str]:
         if phrase == common[0][0] and not _format_consolidation_saving(plan):
             name = next(name for name, stay in stays.items() if stay.phrase == phrase)
             yield f"The cause on node {name} is: {stays[name].message.partition('; ')[0]}."
-    for option, count in Counter(node.excluded_by for node in nodes if node.excluded_by).items():
+    for option, count in Counter(excluded.values()).items():
         yield f"The option {option} excludes {pluralize(count, 'node')}."
 
 
@@ -383,8 +392,12 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
     for kind, (singular, plural) in OUTAGES.items():
         if names := [name for name in _list_workloads(risks, kind) if name not in listed]:
             listed.update(names)
-            several = f"{len(names):,} workloads {plural}: {join_names(names, limit)}."
-            entries.append(Entry(several if names[1:] else f"{names[0]} {singular}."))
+            count = f"{pluralize(len(names), 'workload')} {plural if names[1:] else singular}"
+            if limit == 0:
+                entries.append(Entry(f"{count}."))
+            else:
+                several = f"{count}: {join_names(names, limit)}."
+                entries.append(Entry(several if names[1:] else f"{names[0]} {singular}."))
     if surging := _list_workloads((r for r in risks if r.can_surge), RiskKind.SINGLE_REPLICA):
         option = "with unmoor.surge: all, or the annotation unmoor.dev/surge"
         entries.append(Entry(f"A surge would keep {len(surging):,} of them running, {option}."))
@@ -394,7 +407,7 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
         if kind not in OUTAGES and (count := len({r.pod for r in risks if r.kind == kind}))
     ]
     if others:
-        entries.append(Entry(f"Other risks: {join_names(others, limit)}."))
+        entries.append(Entry(f"Other risks: {join_names(others, 1 if limit == 0 else limit)}."))
     return Section(heading, "" if listed else "No workload loses its last ready pod.", entries)
 
 
@@ -402,7 +415,7 @@ def _list_workloads(risks: Iterable[PlanRisk], kind: str) -> list[str]:
     return sorted({risk.workload or f"Pod {risk.pod}" for risk in risks if risk.kind == kind})
 
 
-def _build_fixes(plan: PlanDocument) -> Section:
+def _build_fixes(plan: PlanDocument, max_fixes: int) -> Section:
     """List the blockers whose removal saves most. A cooldown ends by itself, so it needs no fix."""
     fixes = [
         (blocker.saving_per_hour or 0.0, _describe_fix(plan, blocker))
@@ -420,9 +433,9 @@ def _build_fixes(plan: PlanDocument) -> Section:
         amount = plan.consolidation_saving or 0.0
         position = next((i for i, fix in enumerate(fixes) if fix[0] < amount), len(fixes))
         fixes.insert(position, (amount, text))
-    entries = [Entry(text) for _, text in fixes[:MAX_FIXES]]
+    entries = [Entry(text) for _, text in fixes[:max_fixes]]
     note = "Each saving is on top of this plan, for that fix alone." if entries[1:] else ""
-    if not entries and any(not is_cooldown(blocker) for blocker in plan.blockers):
+    if not fixes and any(not is_cooldown(blocker) for blocker in plan.blockers):
         note = "Removing any one blocker would save nothing more."
     return Section("Fixes worth most", note, entries, is_numbered=True)
 

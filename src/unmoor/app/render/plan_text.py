@@ -17,15 +17,19 @@ from rich.text import Text
 
 from unmoor.analysis.plan.schema import PlanDocument, PlanNode, PlanPod
 from unmoor.app.render import plan_details, plan_summary
-from unmoor.app.render.plan_wording import LabeledText, Section, escape_unprintable, list_warnings
+from unmoor.app.render.plan_wording import (
+    LabeledText,
+    Section,
+    escape_unprintable,
+    list_warnings,
+    shorten,
+)
 from unmoor.model.formatting import HOURS_PER_MONTH, format_dollars, pluralize
 from unmoor.model.names import SPOT
 
 SCREEN_COLUMNS = 80
 SCREEN_LINES = 38
 """The summary fits on a screen of 40 lines, between the command and the next prompt."""
-SUMMARY_LIMITS = ((8, 600), (5, 450), (3, 300), (2, 220), (1, 145), (1, 70))
-"""The names per list and the characters per paragraph. The first pair that fits is used."""
 MAX_COLUMNS = 120
 MIN_TEXT_COLUMNS = 20
 MAX_NAME_COLUMNS = 63
@@ -33,6 +37,30 @@ BAR_CELLS = 10
 BAR_WIDTH = BAR_CELLS + len(" 100%")
 BLOCK_CHARS, ASCII_CHARS = "█▒·", "#+."
 """The characters for a node's own pods, moved-in pods and free capacity."""
+
+
+class _Limits(NamedTuple):
+    """The names per list, the fixes, and the characters per entry and per paragraph."""
+
+    names: int
+    fixes: int
+    entry_chars: int | None
+    paragraph_chars: int | None
+
+
+SUMMARY_LIMITS = (
+    _Limits(8, 3, None, None),
+    _Limits(5, 3, 300, None),
+    _Limits(3, 3, 180, None),
+    _Limits(2, 2, 180, None),
+    _Limits(1, 1, 180, None),
+    _Limits(1, 0, 180, None),
+    _Limits(1, 0, 180, 450),
+    _Limits(0, 0, 180, 300),
+    _Limits(0, 0, 0, 150),
+    _Limits(0, 0, 0, 0),
+)
+"""The first limits that fit are used. Names and fixes give way before what the plan does."""
 
 
 def moved_pods_by_node(plan: PlanDocument) -> dict[str, list[PlanPod]]:
@@ -79,18 +107,14 @@ def print_plan(plan: PlanDocument, *, is_verbose: bool, console: Console | None 
 
 
 class _Layout(NamedTuple):
-    """Turns text into lines. All output goes through it, to be escaped, shortened and wrapped."""
+    """Turns text into lines. All output goes through it, to be escaped and wrapped."""
 
     width: int
     encoding: str
-    max_chars: int | None = None
 
     def sanitize(self, text: str) -> str:
         shown = escape_unprintable(text).encode(self.encoding, "backslashreplace")
-        text = shown.decode(self.encoding)
-        if self.max_chars is None or len(text) <= self.max_chars:
-            return text
-        return f"{text[: self.max_chars].rsplit(' ', 1)[0]} ..."
+        return shown.decode(self.encoding)
 
     def paragraph(self, text: str, prefix: str = "", style: str = "") -> Iterator[Text]:
         """Wrap a paragraph with a hanging ``prefix``, which must not come from the input."""
@@ -136,10 +160,11 @@ def _fit_summary(layout: _Layout, plan: PlanDocument) -> list[Text]:
     A narrow terminal gets the same words as one of 80 columns, on more lines.
     """
     screen = layout._replace(width=max(layout.width, SCREEN_COLUMNS))
-    warnings = list_warnings(plan)
+    all_warnings = list_warnings(plan)
 
     def lay_out(target: _Layout, summary: plan_summary.Summary, shown: int) -> list[Text]:
         lines = [*_lay_out_summary(target, plan, summary)]
+        warnings = [warning for warning in all_warnings if warning not in summary.cautions]
         for warning in warnings[:shown]:
             lines += target.paragraph(warning, "! ", "yellow")
         hidden = len(warnings) - shown
@@ -150,18 +175,29 @@ def _fit_summary(layout: _Layout, plan: PlanDocument) -> list[Text]:
     def fits(summary: plan_summary.Summary, shown: int) -> bool:
         return screen.count_lines(lay_out(screen, summary, shown)) <= SCREEN_LINES
 
-    limits = iter(SUMMARY_LIMITS)
-    summary = plan_summary.summarize(plan, next(limits)[0])
-    screen = screen._replace(max_chars=SUMMARY_LIMITS[0][1])
-    while not fits(summary, 0) and (limit := next(limits, None)):
-        summary, screen = (
-            plan_summary.summarize(plan, limit[0]),
-            screen._replace(max_chars=limit[1]),
-        )
-    count = 0
-    while count < len(warnings) and fits(summary, count + 1):
+    for limits in SUMMARY_LIMITS:
+        if fits(summary := _shorten_summary(plan, limits), 0):
+            break
+    count, total = 0, sum(warning not in summary.cautions for warning in all_warnings)
+    while count < total and fits(summary, count + 1):
         count += 1
-    return lay_out(screen._replace(width=layout.width), summary, count)
+    return lay_out(layout, summary, count)
+
+
+def _shorten_summary(plan: PlanDocument, limits: _Limits) -> plan_summary.Summary:
+    summary = plan_summary.summarize(plan, limits.names, limits.fixes)
+    sections = [
+        section._replace(
+            text=shorten(section.text, limits.paragraph_chars),
+            entries=[e._replace(text=shorten(e.text, limits.entry_chars)) for e in section.entries],
+        )
+        for section in summary.sections
+    ]
+    cautions = [
+        caution if caution in (plan.cautions or ()) else shorten(caution, limits.paragraph_chars)
+        for caution in summary.cautions
+    ]
+    return summary._replace(sections=sections, cautions=cautions)
 
 
 def _lay_out_summary(
@@ -169,8 +205,7 @@ def _lay_out_summary(
 ) -> Iterator[Text]:
     yield from layout.paragraph(summary.title, style="dim")
     yield Text()
-    uncut = layout._replace(max_chars=layout.max_chars and SUMMARY_LIMITS[0][1])
-    yield from uncut.paragraph(summary.headline, style="bold green" if plan.is_safe else "bold")
+    yield from layout.paragraph(summary.headline, style="bold green" if plan.is_safe else "bold")
     for caution in summary.cautions:
         yield from layout.paragraph(caution, "! ", "yellow")
     yield Text()

@@ -6,6 +6,7 @@ renderers must escape them.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -144,6 +145,16 @@ def join_names(names: Sequence[str], limit: int | None) -> str:
     return ", ".join(shown) + (f" and {omitted:,} more" if omitted else "")
 
 
+def shorten(text: str, max_chars: int | None) -> str:
+    """Keep the sentences that fit, and at least the first. A semicolon can end one too."""
+    if max_chars is None or len(text) <= max_chars:
+        return text
+    heads = (text[: match.start()] for match in re.finditer(r"[.;] ", text))
+    whole = [h for h in heads if h.count("(") <= h.count(")") and not h.count('"') % 2]
+    fitting = [head for head in whole if len(head) < max_chars] or whole[:1]
+    return f"{fitting[-1]}." if fitting else text
+
+
 def format_approx_duration(seconds: int) -> str:
     """Format a duration no more precisely than a plan can predict it."""
     hours, minutes = divmod(max(1, round(seconds / 60)), 60)
@@ -200,6 +211,10 @@ def format_blocker_saving(plan: PlanDocument, blocker: PlanBlocker) -> str:
 
 def describe_stay(node: PlanNode) -> Stay:
     """Return the most informative reason why a node is kept."""
+    if node.excluded_by == "--method":
+        return Stay(
+            "no method that --method selects applies", "the other methods were not evaluated"
+        )
     if isinstance(option := node.excluded_by, str):
         return Stay(f"{option} excludes the node", "the plan does not evaluate it")
     if not node.skip_reasons:

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from unmoor.analysis import adoption_preview
 from unmoor.app.snapshot import completeness, cost_notes, revisions
 from unmoor.app.snapshot.conversion import adoption, karpenter_v1, node_classes, node_groups
 from unmoor.app.snapshot.instance_types import PriceSource
@@ -36,7 +37,6 @@ from unmoor.model.moment import Moment, to_utc
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy.beside import permission
-from unmoor.policy.disruption import bill
 from unmoor.policy.managed_by import check_cluster_name, get_scheme
 from unmoor.policy.provisioning import buffers
 from unmoor.runtime.cache.store import Store
@@ -153,6 +153,8 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
             adoption.overwrite(store, node_classes.annotate(found, store, pool, catalog.types))
         adoption.set_conditions(store, moment)
         revisions.update_converted(found, store)
+        if any(adoption_preview.find_earlier_expiries(store)):
+            notes.append(adoption_preview.EXPIRY_NOTE)
     _report_ignored_values(found, is_managed=is_managed)
     notes += _list_notes(found, store, catalog.types, moment)
     skipped = tuple(found.skipped)
@@ -185,8 +187,7 @@ def _list_notes(
     yield from node_classes.describe_unusable_pools(store)
     yield from _check_buffers(inventory, store)
     yield from cost_notes.describe(store, types)
-    for message, remedy in bill.list_ignored(store, moment.wall):
-        yield f"{message}, so it does not count; {remedy}"
+    yield from cost_notes.describe_ignored_commitments(store, moment)
     if counts := sorted(inventory.ignored.items()):
         ignored = join_limited(f"{count:,} {kind}" for kind, count in counts)
         yield f"ignored kinds that planning does not use: {ignored}"
