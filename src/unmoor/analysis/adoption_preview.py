@@ -23,7 +23,12 @@ _RULE = "by unmoor.expirationLeadTime, or in the last maintenance window before 
 EXPIRY_NOTE = f"no pool is adopted yet; once one is, its nodes expire earlier than shown: {_RULE}"
 
 
-def find_earlier_expiries(view: View) -> Iterator[tuple[datetime, Node]]:
+def get_note(view: View) -> str:
+    """Return ``EXPIRY_NOTE`` if it applies to any node, or else ""."""
+    return EXPIRY_NOTE if any(_find_earlier_expiries(view)) else ""
+
+
+def _find_earlier_expiries(view: View) -> Iterator[tuple[datetime, Node]]:
     """Yield each node that adoption would make due earlier, with that time."""
     adopted = view.freeze()
     adopted.identity = replace(view.identity, reports_beside=True)
@@ -41,7 +46,7 @@ def describe_earlier_expiries(
     """Describe what adoption would change for a plan over this period, or return ""."""
     due = [
         (at, node.name)
-        for at, node in find_earlier_expiries(view)
+        for at, node in _find_earlier_expiries(view)
         if at <= until and includes(node) and not _is_due(view, node, since)
     ]
     if not due:

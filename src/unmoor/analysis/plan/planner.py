@@ -217,7 +217,7 @@ class Planner:
         """Shorten a wait to the pass in which the next node is due for expiration.
 
         Nearly every node expires at some time. If that is beyond the plan's reach, it is therefore
-        a reason to suggest a longer wait only if the user has asked for this method.
+        a reason to suggest a longer wait only if the user has selected methods, including this one.
         """
         waiting_nodes = {v.subject.name for v in verdicts if v.reason is Reason.NOT_EXPIRED}
         delays = []
@@ -227,7 +227,7 @@ class Planner:
             if due and due.due_at > ctx.moment.wall:
                 delays.append((due.due_at - ctx.moment.wall).total_seconds())
         due_s = _get_next_pass_s(ctx, (), min(delays, default=inf) + ROUNDING_S)
-        is_relevant = idle_s + due_s <= self.scope.wait_s or Method.EXPIRATION in self.scope.methods
+        is_relevant = idle_s + due_s <= self.scope.wait_s or bool(self.scope.methods)
         return min(wait_s, due_s) if is_relevant or wait_s < inf else inf
 
     def _must_finish_first(self, proposal: Proposal) -> bool:

@@ -31,8 +31,8 @@ from unmoor.app.snapshot.loader import consolidation_hint, controller_note, with
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds
 from unmoor.model.duration import format_duration
-from unmoor.policy.methods.registry import METHODS
-from unmoor.policy.verdict import Method
+from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
+from unmoor.policy.methods.registry import METHODS, select_methods
 
 
 class _PlanOptions(NamedTuple):
@@ -219,7 +219,8 @@ def _list_cautions(
 ) -> tuple[str, ...]:
     """Return the warnings that even the shortest summary shows."""
     cautions = [*cost_notes.describe_ignored_commitments(initial, initial.moment)]
-    has_expiration = not scope.methods or Method.EXPIRATION in scope.methods
+    rolling = filter(None, (spec.rolling_method for spec in select_methods(scope.methods)))
+    has_expiration = any(method.condition == CLAIM_EXPIRED for method in rolling)
     if has_expiration and snapshot.unconverted is not None:
         end_s = max((c.start_seconds + c.duration_seconds for c in result.commands), default=0)
         until = initial.moment.plus(end_s + scope.wait_s)

@@ -392,11 +392,11 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
     for kind, (singular, plural) in OUTAGES.items():
         if names := [name for name in _list_workloads(risks, kind) if name not in listed]:
             listed.update(names)
-            count = f"{pluralize(len(names), 'workload')} {plural if names[1:] else singular}"
+            counted = f"{pluralize(len(names), 'workload')} {plural if names[1:] else singular}"
             if limit == 0:
-                entries.append(Entry(f"{count}."))
+                entries.append(Entry(f"{counted}."))
             else:
-                several = f"{count}: {join_names(names, limit)}."
+                several = f"{counted}: {join_names(names, limit)}."
                 entries.append(Entry(several if names[1:] else f"{names[0]} {singular}."))
     if surging := _list_workloads((r for r in risks if r.can_surge), RiskKind.SINGLE_REPLICA):
         option = "with unmoor.surge: all, or the annotation unmoor.dev/surge"

@@ -175,9 +175,10 @@ def _fit_summary(layout: _Layout, plan: PlanDocument) -> list[Text]:
     def fits(summary: plan_summary.Summary, shown: int) -> bool:
         return screen.count_lines(lay_out(screen, summary, shown)) <= SCREEN_LINES
 
-    for limits in SUMMARY_LIMITS:
-        if fits(summary := _shorten_summary(plan, limits), 0):
-            break
+    summaries = (_shorten_summary(plan, limits) for limits in SUMMARY_LIMITS)
+    summary = next(summaries)
+    while not fits(summary, 0) and (shorter := next(summaries, None)):
+        summary = shorter
     count, total = 0, sum(warning not in summary.cautions for warning in all_warnings)
     while count < total and fits(summary, count + 1):
         count += 1

@@ -153,8 +153,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
             adoption.overwrite(store, node_classes.annotate(found, store, pool, catalog.types))
         adoption.set_conditions(store, moment)
         revisions.update_converted(found, store)
-        if any(adoption_preview.find_earlier_expiries(store)):
-            notes.append(adoption_preview.EXPIRY_NOTE)
+        notes.append(adoption_preview.get_note(store))
     _report_ignored_values(found, is_managed=is_managed)
     notes += _list_notes(found, store, catalog.types, moment)
     skipped = tuple(found.skipped)
