@@ -308,28 +308,28 @@ def _simulate_placement(
         return _simulate_static(ctx, rolling, static[0], planned if len(candidates) == 1 else ())
     if not (planned or ctx.buffers.pods or any(candidate.pods for candidate in candidates)):
         return Placement()
-    assert ctx.simulation is not None, "a cluster snapshot includes instance types"
+    simulation = ctx.required_simulation
     nodes = [candidate.node.name for candidate in candidates]
-    outcome = ctx.simulation.simulate_removal(nodes)
+    outcome = simulation.simulate_removal(nodes)
     if not outcome.is_feasible:
         raise PreconditionError(f"not all pods would schedule: {diagnose(outcome)}")
     for alternative in (
         rolling_replacement.rank_outcomes(ctx, rolling, nodes, outcome) if rolling else ()
     ):
         with suppress(PreconditionError):  # The method also falls back to the next outcome.
-            return _match_planned_replacements(ctx.simulation, alternative, planned)
-    return _match_planned_replacements(ctx.simulation, outcome, planned)
+            return _match_planned_replacements(simulation, alternative, planned)
+    return _match_planned_replacements(simulation, outcome, planned)
 
 
 def _simulate_repack(
     ctx: DisruptionContext, candidates: Sequence[Candidate], planned: Sequence[PlanReplacement]
 ) -> Placement:
     """Keep the planned replacements, since other ones might be as good."""
-    assert ctx.simulation is not None, "a cluster snapshot includes instance types"
+    simulation = ctx.required_simulation
     claims = []
     for number, new in enumerate(planned):
         required = Requirements.from_api(new.requirements)
-        template = ctx.simulation.get_template(new.node_pool)
+        template = simulation.get_template(new.node_pool)
         types = {it.name: it for it in template.types} if template else {}
         offered = filter_available((types[n] for n in new.instance_types if n in types), required)
         if len(offered) < max(len(new.instance_types), 1):
@@ -346,7 +346,7 @@ def _simulate_repack(
             )
         )
     nodes = [candidate.node.name for candidate in candidates]
-    plan = repack_validation.simulate_with_replacements(ctx.simulation, nodes, claims)
+    plan = repack_validation.simulate_with_replacements(simulation, nodes, claims)
     filled = (
         replace(claim, pods=tuple(key for key, to in plan.placements.items() if to == claim.name))
         for claim in claims
@@ -357,13 +357,13 @@ def _simulate_repack(
 def _simulate_static(
     ctx: DisruptionContext, spec: RollingMethod, node: Candidate, planned: Sequence[PlanReplacement]
 ) -> Placement:
-    assert ctx.simulation is not None, "a cluster snapshot includes instance types"
+    simulation = ctx.required_simulation
     if rejection := static_replacement.check_size(ctx, node):
         raise PreconditionError(rejection.message)
     options = rolling_replacement.list_static_outcomes(ctx, spec, node)
     for outcome in (option for option in options if option.is_feasible):
         with suppress(PreconditionError):
-            return _match_planned_replacements(ctx.simulation, outcome, planned)
+            return _match_planned_replacements(simulation, outcome, planned)
     raise PreconditionError(f"static {node.node_pool.display_name} needs another replacement")
 
 

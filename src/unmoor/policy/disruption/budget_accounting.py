@@ -350,9 +350,9 @@ def _count_nodes(ctx: DisruptionContext, running: str = "") -> _NodeCounts:
     """Count nodes, ignoring disruptions by the command named ``running``."""
     view = ctx.view
     totals = _NodeCounts(Counter(), Counter(), Counter(), defaultdict(list), defaultdict(list))
-    # A node that is not initialized counts only while a command removes it.
-    counted = (node for node in view.all(NODES).values() if node.is_initialized or node.disruption)
-    for node in (node for node in counted if is_managed_node(view, node)):
+    for node in view.all(NODES).values():
+        if not (node.is_initialized or node.disruption) or not is_managed_node(view, node):
+            continue  # A node that is not initialized counts only while a command removes it.
         node_pool = node.node_pool_name
         totals.nodes[node_pool] += node.is_initialized
         node_claim = view.node_claim_for_node(node)

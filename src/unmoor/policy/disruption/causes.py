@@ -66,7 +66,7 @@ def add_cause(ctx: DisruptionContext, node: str, rejection: RemovalRejection) ->
     """If the node's pods do not all fit on other nodes, add the reason to the rejection."""
     simulation = ctx.required_simulation
     outcome = simulation.simulate_removal([node])
-    if simulation.virtual_pods and (outcome.node_claims or not outcome.is_feasible):
+    if simulation.virtual_pods and not outcome.fits_existing_nodes:
         stranded = list_stranded_buffers(outcome)
         bare = simulation.without_buffers().simulate_removal([node])
         if bare.is_feasible and not (bare.node_claims and outcome.is_feasible):
