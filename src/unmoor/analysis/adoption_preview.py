@@ -1,4 +1,4 @@
-"""Says how expiration would differ from a report, for a cluster of which no pool is adopted yet.
+"""Describes how adoption would change expiration, for reports on a cluster with no adopted pool.
 
 Such a report applies the rules of standalone mode. Beside Karpenter a node is due earlier, because
 Karpenter deletes it at ``expireAfter``.

@@ -85,7 +85,7 @@ def test_the_cause_follows_the_reason_that_it_belongs_to():
         ("--method=expiration", "because the node has not expired"),
         ("--method=drift", "because the node has not drifted"),
         ("--method=emptiness", "because emptiness is off"),
-        ("--method=repair", "because no method that --method selects applies"),
+        ("--method=repair", "because none of the methods in --method applies"),
     ],
 )
 def test_a_filter_is_not_mistaken_for_another_reason(flag, expected):

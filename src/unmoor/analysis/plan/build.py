@@ -207,7 +207,7 @@ def _build_nodes(
 
 
 def _find_filter(scope: PlanScope, node: Node) -> str | UnsetType:
-    """Return the option because of which no method has a verdict for the node."""
+    """Return the option that kept the plan from evaluating the node, if any."""
     if scope.includes(node):
         return "--method" if scope.methods else UNSET
     return "--node" if scope.nodes and node.name not in scope.nodes else "--nodepool"

@@ -216,8 +216,8 @@ class Planner:
     ) -> float:
         """Shorten a wait to the pass in which the next node is due for expiration.
 
-        Nearly every node expires at some time. If that is beyond the plan's reach, it is therefore
-        a reason to suggest a longer wait only if the user has selected methods, including this one.
+        Nearly every node expires at some time, so an expiry after ``--wait`` makes the plan suggest
+        a longer wait only if ``--method`` selects expiration.
         """
         waiting_nodes = {v.subject.name for v in verdicts if v.reason is Reason.NOT_EXPIRED}
         delays = []

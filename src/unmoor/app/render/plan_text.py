@@ -60,7 +60,7 @@ SUMMARY_LIMITS = (
     _Limits(0, 0, 0, 150),
     _Limits(0, 0, 0, 0),
 )
-"""The first limits that fit are used. Names and fixes give way before what the plan does."""
+"""The first limits that fit are used. Names and fixes are cut before the paragraphs are."""
 
 
 def moved_pods_by_node(plan: PlanDocument) -> dict[str, list[PlanPod]]:

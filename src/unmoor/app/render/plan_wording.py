@@ -213,7 +213,7 @@ def describe_stay(node: PlanNode) -> Stay:
     """Return the most informative reason why a node is kept."""
     if node.excluded_by == "--method":
         return Stay(
-            "no method that --method selects applies", "the other methods were not evaluated"
+            "none of the methods in --method applies", "the other methods were not evaluated"
         )
     if isinstance(option := node.excluded_by, str):
         return Stay(f"{option} excludes the node", "the plan does not evaluate it")

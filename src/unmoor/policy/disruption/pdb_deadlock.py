@@ -123,8 +123,8 @@ def find_too_strict_pdbs(pods: Iterable[Pod], get_pdbs: PdbLookup) -> dict[Key, 
 
 
 def filter_drainable(ordered: Sequence[Candidate], get_pdbs: PdbLookup) -> list[Candidate]:
-    """Like ``filter_deadlock_free``, even if all the pods that tolerate the cordon return to one of
-    the nodes.
+    """Select, in order, the nodes that can be drained together without a deadlock, even if all
+    their pods that tolerate the cordon return to one of them.
     """
     selected, tolerating = [], list[Pod]()
     for candidate in ordered:

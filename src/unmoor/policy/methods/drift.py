@@ -51,7 +51,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
 def screen(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
     """Reject the candidates for which drift is off or on hold."""
     if ctx.view.settings.drift_enabled is False:
-        # Drift may have been disabled after their condition was set.
+        # The Drifted condition may have been set before drift was disabled.
         message = "featureGates.driftEnabled is false"
         return _reject_without_event(scan, scan.candidates, Reason.NOT_CONFIGURED, message)
     scan = _apply_drift_ratio_limit(ctx, scan)

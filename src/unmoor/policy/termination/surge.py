@@ -75,14 +75,14 @@ def _is_serving(view: View, replica: Pod) -> bool:
     node = view.node(replica.node_name)
     if node is None or not replica.is_ready or last_replica.was_evicted(view, replica):
         return False
-    if node.is_deleting and not (is_managed_node(view, node) or _is_closed(node)):
-        # Its owner has not begun to drain it, and may never do so. New pods still land on it.
+    if node.is_deleting and not (is_managed_node(view, node) or _refuses_new_pods(node)):
+        # The controller that manages this node has not begun to drain it, and may never do so.
         return True
     # A replica on the node of a command surges in its turn.
     return not is_leaving(view, node) or last_replica.get_draining_command(view, node) is not None
 
 
-def _is_closed(node: Node) -> bool:
+def _refuses_new_pods(node: Node) -> bool:
     return node.is_cordoned or node.has_taint(names.KARPENTER_DISRUPTED)
 
 
