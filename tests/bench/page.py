@@ -109,6 +109,9 @@ _REPACK_BOUND = (
 )
 _SURGE_COST = "not traced; a profile at 400 nodes shows little added work"
 _REPACK_MOVES = "later commands remove nodes that the first repack left out and filled"
+_EVICTION_COST = (
+    "the remaining commands are not worth their evictions at the default `unmoor.evictionCost`"
+)
 MISS_REASONS = {
     ("watch", "event rate"): "one core is saturated",
     ("watch", "longest event loop pause"): "one core is saturated",
@@ -158,9 +161,8 @@ MISS_REASONS = {
         "small-plans",
         "whole `unmoor plan` on the recorded cluster",
     ): "the same, and each wave and the estimate of Karpenter need their own searches",
-    ("recorded-budget", "price after"): (
-        "the remaining commands are not worth their evictions at the default `unmoor.evictionCost`"
-    ),
+    ("recorded", "price after 20 minutes"): _EVICTION_COST,
+    ("recorded-budget", "price after"): _EVICTION_COST,
     ("head-to-head-trace", "spend / Karpenter's"): (
         "the first waves pay for old and new nodes, and new pods take the planned room"
     ),
