@@ -66,7 +66,7 @@ class ObjectInterner:
 
 def _iter_sections(type_: type[Any]) -> Iterator[tuple[str, list[InternTable]]]:
     """Yield metadata, spec and status, each with the tables for its fields."""
-    if not issubclass(type_, msgspec.Struct):
+    if not _is_struct(type_):
         return
     for section in msgspec.structs.fields(type_):
         if _is_struct(section.type):
