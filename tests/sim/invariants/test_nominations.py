@@ -117,18 +117,7 @@ def cordoned_by_unvalidated_command(harness: NominationHarness) -> None:
     harness.nominate(p="node/a")
 
 
-def affinity_to_pod_of_command(harness: NominationHarness, destination: str = "node/b") -> None:
-    """The leader has not been evicted yet, but its destination is planned in the same pass."""
-    for name in "abc":
-        harness.node(name)
-    harness.pod("leader", on="a")
-    cordon_for_command(harness, "Launching")
-    harness.pod("follower", **AFFINITY_TO_LEADER)
-    harness.nominate(follower="node/b", leader=destination)
-
-
 PASSING_CASES = [
-    affinity_to_pod_of_command,
     cordoned_by_unvalidated_command,
     node_got_pods_before_launch_was_recorded,
     daemon_set_added_during_launch,
@@ -256,10 +245,6 @@ def affinity_to_failed_node_claim_elsewhere(harness: NominationHarness) -> None:
     harness.nominate(failed=("n",), follower="node/a", leader="machine/n")
 
 
-def affinity_to_pod_of_command_elsewhere(harness: NominationHarness) -> None:
-    affinity_to_pod_of_command(harness, destination="node/c")
-
-
 def launched_node_claim_too_small(harness: NominationHarness) -> None:
     harness.node_claim("m")
     harness.pod("p", cpu="3")
@@ -319,10 +304,6 @@ VIOLATIONS: dict[Case, tuple[str, str]] = {
     affinity_to_failed_node_claim_elsewhere: (
         NOMINATION_IS_FEASIBLE,
         "unmoor-a: pod follower was nominated to node/a: pod affinity: ",
-    ),
-    affinity_to_pod_of_command_elsewhere: (
-        NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod follower was nominated to node/b: pod affinity: ",
     ),
     insufficient_cpu_with_daemon_set: (
         NODE_CLAIM_FITS_ITS_PODS,

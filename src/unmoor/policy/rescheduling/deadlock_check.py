@@ -168,7 +168,8 @@ def find_deadlock(
         get_batch, by_key = make_group_lookup(request.evict_first), ctx.view.all(PODS)
         first = min(map(get_batch, pods))
         placements = {pod: to for pod, to in placements.items() if get_batch(by_key[pod]) <= first}
-    existing = [node for node in nodes.values() if node.is_node]
+    # The Pending pods that wait for a starting NodeClaim will count for spread and affinity there.
+    existing = [node for node in nodes.values() if node.is_node or node.pods]
     drained = frozenset(request.node_names)
     return DeadlockCheck(ctx.view, ctx.usage, existing, drained, placements).find(pods, get_pdbs)
 

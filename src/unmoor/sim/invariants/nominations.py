@@ -218,11 +218,7 @@ class NominationChecker:
         cache_key = (batch.targets, batch.failed)
         if cache_key != self._cache_key:
             infeasible = find_infeasible(self._truth, *cache_key)
-            self._cached_result = [
-                n
-                for n in infeasible
-                if not (self._fits_launched(batch, n) or self._fits_after_drains(batch, n))
-            ]
+            self._cached_result = [n for n in infeasible if not self._fits_launched(batch, n)]
             self._cache_key = cache_key
         return self._cached_result
 
@@ -239,17 +235,6 @@ class NominationChecker:
         unlaunched = [name_of(c) for c in claims if not get_status(c).get("providerID")]
         remaining = find_infeasible(truth, batch.targets, without=unlaunched)
         return all(other.pod_info.pod.key != nomination.pod_info.pod.key for other in remaining)
-
-    def _fits_after_drains(self, batch: NominationBatch, nomination: InfeasibleNomination) -> bool:
-        """Return whether the pod's topology constraints hold once running commands have drained.
-
-        A batch also nominates the pods that those commands are about to evict. All of its pods must
-        then fit their targets together.
-        """
-        constraints = {failure.constraint for failure in nomination.failures}
-        if not constraints or constraints - TOPOLOGY_CONSTRAINTS:
-            return False
-        return not any(find_infeasible(self._truth, batch.targets, batch.failed, is_drained=True))
 
     def _check_second_node_claim(
         self, batch: NominationBatch, pod: JSON, target: str, cutoff: float
@@ -435,23 +420,19 @@ def find_infeasible(
     failed: Mapping[str, JSON] = MappingProxyType({}),
     devices: DeviceCounts | None = None,
     without: Collection[str] = (),
-    *,
-    is_drained: bool = False,
 ) -> Iterator[InfeasibleNomination]:
     """Yield the nominations whose pods do not fit their targets.
 
     Placement is retried until no more pods fit, because one pod can depend on another. The
     NodeClaims in ``failed`` are treated as existing, and those in ``without`` as absent.
-    ``devices`` are those of new nodes. With ``is_drained``, nominated pods that are still on the
-    node of a command are placed too.
+    ``devices`` are those of new nodes.
     """
     target_by_pod = {key: target for target, keys in targets.items() for key in keys}
     bodies = (truth.get("Pod", name, namespace) for namespace, name in target_by_pod)
     pods = [
         device_counts.with_requests(truth, truth.typed(body))
         for body in bodies
-        if body is not None
-        and (_still_needs_node(truth, body) or (is_drained and _awaits_eviction(truth, body)))
+        if body is not None and _still_needs_node(truth, body)
     ]
     if not pods:
         return
@@ -509,11 +490,6 @@ def _try_place(
         return result
     node.add_pod(pod_info, result.requirements, result.types)
     return None
-
-
-def _awaits_eviction(truth: GroundTruth, pod: JSON) -> bool:
-    node = truth.get("Node", pod["spec"].get("nodeName", ""))
-    return node is not None and names.DISRUPTION in get_annotations(node) and not is_deleting(pod)
 
 
 def _still_needs_node(truth: GroundTruth, pod: JSON) -> bool:
