@@ -8,6 +8,7 @@ from click.testing import CliRunner
 from hack import sample_cluster
 from tests.support.app import node_group_dumps as dumps
 from tests.support.app import v1_dumps
+from tests.support.app.kubectl_dumps import load_snapshot, propose
 from unmoor.analysis.check.runner import run_checks
 from unmoor.app.cli import main
 from unmoor.app.replay.run import ReplayScenario, replay
@@ -16,6 +17,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.termination import surge, surge_eligibility
 from unmoor.sim import virtual_time
+from unmoor.sim.apiserver.json_patch import merge
 
 SURGE = {names.SURGE: "true"}
 LABELS = {"app": "web", names.POD_TEMPLATE_HASH: "1"}
@@ -292,6 +294,34 @@ def test_plan_forces_the_drain_of_a_node_whose_surge_has_no_room():
 
     assert document["commands"][0]["nodes"] == ["b"]
     assert "the surge has no room" in json.dumps(document["commands"][0]["risks"])
+
+
+def test_a_replacement_leaves_its_zone_to_a_pod_that_waits_for_a_starting_node():
+    spread = {"topologyKey": names.ZONE, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
+    pod_spec = {"topologySpreadConstraints": [spread | {"labelSelector": BY_HASH}]}
+    *owners, running = cluster(pod_spec=pod_spec, replicas=2)[2:]
+    unschedulable = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
+    pending = merge(
+        running, {"metadata": {"name": "web-1", "uid": "1"}, "spec": {"nodeName": None}}
+    )
+    pending["status"] = {"phase": "Pending", "conditions": [unschedulable]}
+    in_b = {names.ZONE: "eu-west-1b"}
+    tainted, _ = v1_dumps.member("c", labels=in_b)
+    _, starting = v1_dumps.member("d", labels=in_b)
+    tainted["spec"]["taints"] = [{"key": "dedicated", "effect": "NoSchedule"}]
+    starting["status"] = {
+        "providerID": "aws:///z/d",
+        "allocatable": tainted["status"]["allocatable"],
+        "conditions": starting["status"]["conditions"][:1],
+    }
+    zones = v1_dumps.requirement(names.ZONE, "eu-west-1a", "eu-west-1b")
+    pool = v1_dumps.node_pool(requirements=[v1_dumps.ON_DEMAND, v1_dumps.SIZES, zones])
+    nodes = [*v1_dumps.member("b", "Drifted"), tainted, starting]
+
+    command = propose(load_snapshot(pool, *nodes, *owners, running, pending)).command
+
+    (replacement,) = command.replacements
+    assert replacement.requirements.get(names.ZONE).values == {"eu-west-1a"}
 
 
 def test_explain_says_why_a_node_passes_a_pdb_that_allows_nothing():
