@@ -166,7 +166,9 @@ MISS_REASONS = {
     ("head-to-head-trace", "spend / Karpenter's"): (
         "the first waves pay for old and new nodes, and new pods take the planned room"
     ),
-    ("head-to-head-trace", "unmoor: unplanned nodes"): "the cause was not investigated",
+    ("head-to-head-trace", "unmoor: unplanned nodes"): (
+        "some evicted pods find no room, and it is not known what took it"
+    ),
     ("head-to-head", "unmoor: moves per moved pod"): "the cause was not investigated",
     ("head-to-head", "unmoor: unplanned nodes"): "the cause was not investigated",
     ("interruption", "warning to launch, first after startup"): _GIL,
