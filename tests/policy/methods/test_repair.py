@@ -263,6 +263,29 @@ def test_anonymized_rules_name_no_custom_condition():
     assert validate_annotations(pool(_anonymize_repair_rules("acme")))
 
 
+def list_missing_conditions(*objects):
+    ctx = make_context(*objects)
+    return [f for f in run_checks(ctx.view, ctx.moment) if f.rule == "repair-condition-missing"]
+
+
+def test_check_reports_a_misspelt_condition():
+    [finding] = list_missing_conditions(pool(rule(type="KernalReady")), sick("a", status="True"))
+
+    assert finding.object == "provisioner/default"
+    assert "KernalReady" in finding.why
+    assert finding.fix.endswith("its nodes have KernelReady")
+
+
+def test_check_accepts_a_condition_that_one_node_has():
+    assert list_missing_conditions(pool(), *healthy(2))
+    assert not list_missing_conditions(pool(), *healthy(2), sick("a", status="True"))
+
+
+def test_check_expects_no_condition_before_a_node_has_initialized():
+    assert not list_missing_conditions(pool())
+    assert not list_missing_conditions(pool(), starting(60))
+
+
 def test_check_reports_a_malformed_request():
     ctx = make_context(pool(), node("a", annotations={names.REPLACE: "yes"}))
 

@@ -1,13 +1,16 @@
-"""Checks for nodes that are due for repair, but stay."""
+"""Checks for repairs that do not happen: blocked nodes, and rules that match no node."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from difflib import get_close_matches
 from itertools import chain
 
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.kept_nodes import NOT_BLOCKERS
+from unmoor.model.kinds import NODE_POOLS
+from unmoor.policy.disruption import node_health
 from unmoor.policy.methods import repair
 from unmoor.policy.verdict import Reason
 
@@ -33,3 +36,18 @@ def check_blocked(cluster: CheckContext) -> Iterator[Finding]:
             message = f"it is due for repair, but {verdict.cause or verdict.message}"
             fix = f"run unmoor explain node/{name} to see every blocker and its remedy"
             yield cluster.make_finding("repair-blocked", f"node/{name}", message, fix, [name])
+
+
+def check_conditions(cluster: CheckContext) -> Iterator[Finding]:
+    """Find rules for a condition that no node of their pool reports, such as a misspelt one."""
+    for pool in cluster.view.sorted(NODE_POOLS):
+        # The detector of a node that is starting may not run yet.
+        nodes = [c.node for c in cluster.managed.get(pool.name, ()) if c.node.is_initialized]
+        reported = {condition.type for node in nodes for condition in node.status.conditions}
+        wanted = {rule.type for rule in node_health.parse_rules(pool)[0]} if nodes else set()
+        for missing in sorted(wanted - reported):
+            message = f"{node_health.FIELD} has a rule for {missing}, which none of its nodes has"
+            fix = "correct the rule's type, or check that the agent that sets this condition runs"
+            if similar := get_close_matches(missing, sorted(reported), n=1, cutoff=0.8):
+                fix += f"; its nodes have {similar[0]}"
+            yield cluster.make_finding("repair-condition-missing", pool.display_ref, message, fix)

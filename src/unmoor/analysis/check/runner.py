@@ -44,6 +44,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     node_pools.check_expiry,
     node_pools.check_rollouts,
     repairs.check_blocked,
+    repairs.check_conditions,
     maintenance.check_backlog,
     maintenance.check_alert_query,
     commitments.check_commitments,
