@@ -49,6 +49,17 @@ def test_commands_in_cooldown_are_kept_despite_history_limit(
     assert env.names("Disruption") == []
 
 
+def test_command_is_kept_for_a_workload_that_arrived_after_its_creation():
+    old = disruption("old", phase=DisruptionPhase.SUCCEEDED, nodes=("n",), finished_at=builders.NOW)
+    settings = Settings(disruption_history_limit=0)
+    env = FakeEnvironment(builders.replace_fields(old, status__moved=MOVED), settings=settings)
+    env.run(DISRUPTION, for_s=30 * 60 - 10, tick_s=10)
+    assert env.names("Disruption") == ["old"]
+
+    env.run(DISRUPTION, for_s=20, tick_s=10)
+    assert env.names("Disruption") == []
+
+
 def replacement(name, phase, ended_s=0):
     excluded = FAILED if phase is DisruptionPhase.CANCELLED else {}
     command = disruption(
