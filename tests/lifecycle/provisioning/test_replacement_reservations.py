@@ -117,6 +117,27 @@ def test_pod_without_its_reservation_counts_where_it_runs(cpu: str) -> None:
     assert {target: seen.result for target, seen in nominations} == {"node/c": (("shop", "web-2"),)}
 
 
+@pytest.mark.parametrize(("when", "kept"), [("DoNotSchedule", ()), ("ScheduleAnyway", ("web-1",))])
+def test_pods_that_must_spread_lose_their_reservations_together(when, kept):
+    spread = {
+        "maxSkew": 5,
+        "topologyKey": names.ZONE,
+        "whenUnsatisfiable": when,
+        "labelSelector": {"matchLabels": {"app": "web"}},
+    }
+    constraints = pending_pod("any", spec={"topologySpreadConstraints": [spread]}).spec
+    env = launching()
+    [name] = created_names(env)
+    env.change(last_command(env), spec__moves={f"machine/{name}": ("shop/web-1", "shop/web-2")})
+    for moved in (pod("web-1", "a", "100m"), pod("web-2", "a", "30")):
+        spreads = constraints.topology_spread_constraints
+        env.put(builders.replace_fields(moved, spec__topology_spread_constraints=spreads))
+    env.put(pending_pod("other-1", cpu="100m"))
+    env.run(PROVISIONING, for_s=5)
+
+    assert sorted(nominated_pods(env, name)) == ["other-1", *kept]
+
+
 def test_no_node_claim_is_created_when_candidates_are_deleted() -> None:
     env = launching()
     register_replacement_node(env)

@@ -25,6 +25,7 @@ from unmoor.engine.solver import Solver
 from unmoor.model import names, resources
 from unmoor.model.core.meta import Key, parse_key, with_meta
 from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import DO_NOT_SCHEDULE
 from unmoor.model.disruption import Disruption, DisruptionPhase, ReplacementSpec
 from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
 from unmoor.model.moment import Moment
@@ -152,16 +153,21 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
         """Plan ``pods`` together with the pods that commands move to replacements.
 
         A moved pod that does not land on its planned replacement is left on its current node, and
-        the plan is computed again.
+        the plan is computed again. If it must spread, so are the other pods of its workload: with
+        only some of them moved, the skew would be neither the current nor the final one.
         """
-        targets = self._find_targets(state)
+        targets, by_key = self._find_targets(state), self.view.all(PODS)
         while True:
             reserved = replace(self, pods={key: self.pods[key] for key in targets}).apply(state)
-            plan = solver.solve(reserved, (*pods, *(self.view.all(PODS)[key] for key in targets)))
+            plan = solver.solve(reserved, (*pods, *(by_key[key] for key in targets)))
             kept = {key: to for key, to in targets.items() if plan.placements.get(key) == to}
             if len(kept) == len(targets):
                 return reserved, plan
-            targets = kept
+            left = (by_key[key] for key in targets if key not in kept)
+            owners = {pod.metadata.controller for pod in left if _must_spread(pod)} - {None}
+            targets = {
+                k: to for k, to in kept.items() if by_key[k].metadata.controller not in owners
+            }
 
     def _place_evicted(
         self, solver: Solver, state: ClusterState, plan: SchedulingResult
@@ -233,6 +239,11 @@ class PendingMoves(msgspec.Struct, frozen=True):
 
     def get_nominations(self, state: ClusterState) -> dict[Key, str]:
         return _resolve_targets(state.view, state, self.targets)
+
+
+def _must_spread(pod: Pod) -> bool:
+    constraints = pod.spec.topology_spread_constraints
+    return any(constraint.when_unsatisfiable == DO_NOT_SCHEDULE for constraint in constraints)
 
 
 def _resolve_targets(view: View, state: ClusterState, targets: Mapping[Key, str]) -> dict[Key, str]:
