@@ -153,8 +153,8 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
         """Plan ``pods`` together with the pods that commands move to replacements.
 
         A moved pod that does not land on its planned replacement is left on its current node, and
-        the plan is computed again. If it must spread, so are the other pods of its workload: with
-        only some of them moved, the skew would be neither the current nor the final one.
+        the plan is computed again. If it has a hard topology spread constraint, the other pods of
+        its workload stay too. Otherwise the skew would be neither the current nor the final one.
         """
         targets, by_key = self._find_targets(state), self.view.all(PODS)
         while True:
@@ -164,7 +164,7 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
             if len(kept) == len(targets):
                 return reserved, plan
             left = (by_key[key] for key in targets if key not in kept)
-            owners = {pod.metadata.controller for pod in left if _must_spread(pod)} - {None}
+            owners = {pod.metadata.controller for pod in left if _has_hard_spread(pod)} - {None}
             targets = {
                 k: to for k, to in kept.items() if by_key[k].metadata.controller not in owners
             }
@@ -241,7 +241,7 @@ class PendingMoves(msgspec.Struct, frozen=True):
         return _resolve_targets(state.view, state, self.targets)
 
 
-def _must_spread(pod: Pod) -> bool:
+def _has_hard_spread(pod: Pod) -> bool:
     constraints = pod.spec.topology_spread_constraints
     return any(constraint.when_unsatisfiable == DO_NOT_SCHEDULE for constraint in constraints)
 
