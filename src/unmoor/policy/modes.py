@@ -25,6 +25,8 @@ class Mode:
     method returns the reason why unmoor must not act, or "".
     """
 
+    name = "standalone"
+    """The value of ``--mode`` that selects these rules."""
     launches_instances = True
     """Whether unmoor reads node classes, launches instances and enforces a pool's limits itself."""
     writes_conditions = True
@@ -91,6 +93,7 @@ class BesideMode(Mode):
     Every claim of a NodePool is managed, except those of a standalone unmoor.
     """
 
+    name = "beside"
     launches_instances = False
     writes_conditions = False
     # Karpenter takes a PreferNoSchedule taint for a hard one, and would launch nodes to avoid it.
@@ -141,11 +144,13 @@ class BesideMode(Mode):
 
 
 class BesideReportMode(Mode):
-    """A report on a cluster with an adopted pool.
+    """A report on a cluster that Karpenter manages, before or after an adoption.
 
     It covers every pool, as if unmoor ran alone, but its commands would run beside Karpenter.
     """
 
+    name = BesideMode.name
+    allows_soft_taints = BesideMode.allows_soft_taints
     limits_count_old_nodes = BesideMode.limits_count_old_nodes
     has_own_deadlines = BesideMode.has_own_deadlines
     expires_before_karpenter = BesideMode.expires_before_karpenter
@@ -166,3 +171,7 @@ def get_mode(identity: OperatorIdentity) -> Mode:
     if identity.is_beside:
         return BESIDE
     return BESIDE_REPORT if identity.reports_beside else STANDALONE
+
+
+def uses_soft_taints(view: View) -> bool:
+    return view.settings.soft_taints and get_mode(view.identity).allows_soft_taints

@@ -34,6 +34,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Command, RemovalRejection
 from unmoor.policy.methods.registry import select_methods
+from unmoor.policy.modes import uses_soft_taints
 from unmoor.policy.orchestration import soft_taint
 from unmoor.policy.rescheduling.prediction import MAX_ORDER_SEARCH_NODES, Drain, predict_drain
 from unmoor.policy.termination.forced_drain import are_all_forced
@@ -133,7 +134,7 @@ class PlacementPredictor:
     def _apply_soft_taints(self, view: Projection, command: Command) -> None:
         """Compute the soft-tainted nodes for this command, preferring those already tainted."""
         is_manual_deletion = not select_methods({command.method})
-        if is_manual_deletion or not view.settings.soft_taints:
+        if is_manual_deletion or not uses_soft_taints(view):
             return
         for node in view.sorted(kinds.NODES):
             if node.has_soft_taint != (node.name in self._tainted):

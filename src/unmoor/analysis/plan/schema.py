@@ -351,7 +351,8 @@ class PlanDocument(ReportStruct):
     what manages the cluster now. With substitutePriceRegion, prices are from that region instead of
     the cluster's. digest is a checksum of the other fields, which lets unmoor apply reject an
     edited plan. karpenterEstimate is what Karpenter's own consolidation rules would reach.
-    cautions repeats the warnings that change how the result must be read.
+    cautions repeats the warnings that change how the result must be read. mode names the rules
+    that the plan follows, beside or standalone.
     """
 
     at: datetime
@@ -371,6 +372,7 @@ class PlanDocument(ReportStruct):
     with_consolidation: PlanWithConsolidation | msgspec.UnsetType = msgspec.UNSET
     source: str = ""
     controller: str = "unmoor"
+    mode: str | msgspec.UnsetType = msgspec.UNSET
     prices: str = "unknown"
     substitute_price_region: str | msgspec.UnsetType = msgspec.UNSET
     is_safe: bool = True

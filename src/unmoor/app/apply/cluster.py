@@ -11,7 +11,7 @@ import msgspec
 from unmoor.analysis.apply.next_action import ApplyMode
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.app.errors import Failure
-from unmoor.app.snapshot.loader import SnapshotOptions, assemble
+from unmoor.app.snapshot.loader import SnapshotOptions, assemble, has_adopted_pool
 from unmoor.app.snapshot.sources import live
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model.cluster import Lease
@@ -54,7 +54,9 @@ class TargetCluster:
         """Read the whole cluster. Raises if missing data could hide a reason to block a command."""
         inventory = self._options.inventory()
         await live.read_cluster(self.api, self.clock, inventory)
-        snapshot = assemble(inventory, self._prices, self._options.cluster_name)
+        # Once a pool is adopted, the controller's rules decide, whichever the plan has followed.
+        mode = "" if has_adopted_pool(inventory) else self._options.mode
+        snapshot = assemble(inventory, self._prices, self._options.cluster_name, mode)
         if not snapshot.is_safe or inventory.list_errors:
             raise PreconditionError(
                 *snapshot.warnings() or [f"cannot list {', '.join(inventory.list_errors)}"]

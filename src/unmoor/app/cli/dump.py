@@ -16,9 +16,9 @@ from unmoor.app import terminal
 from unmoor.app.cli.options import CliCommand, output_option
 from unmoor.app.cli.source_options import (
     SourceOptions,
+    input_options,
     read_inventory,
     read_prices,
-    source_options,
     status_line,
 )
 from unmoor.app.errors import Failure
@@ -53,7 +53,7 @@ STDOUT = "-"
     metavar="N",
     help="With --anonymise: compare only the first N commands of the plans; 0 skips the check.",
 )
-@source_options
+@input_options
 @output_option
 def dump(
     *, file: str, anonymise: bool, verify_steps: int | None, source: SourceOptions, output: str

@@ -10,7 +10,6 @@ from typing import Any, NamedTuple
 import click
 import msgspec
 
-from unmoor.analysis import adoption_preview
 from unmoor.analysis.plan import what_if
 from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.comparisons import add_comparisons
@@ -31,9 +30,9 @@ from unmoor.app.snapshot.loader import consolidation_hint, controller_note, with
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds
 from unmoor.model.duration import format_duration
-from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.policy.disruption import bill
-from unmoor.policy.methods.registry import METHODS, select_methods
+from unmoor.policy.methods.registry import METHODS
+from unmoor.policy.modes import get_mode
 
 
 class _PlanOptions(NamedTuple):
@@ -188,9 +187,9 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
             projection, projection.moment, scope, progress, _baseline_projection(snapshot, options)
         )
         result = add_comparisons(result, projection, scope, progress)
-    cautions = _list_cautions(snapshot, projection, scope, result)
+    cautions = tuple(bill.describe_ignored(projection, projection.moment.wall))
     # The plan has fields of its own for these notes.
-    redundant = {controller_note(snapshot.controller), adoption_preview.EXPIRY_NOTE}
+    redundant = {controller_note(snapshot.controller)}
     redundant.update(bill.describe_ignored(snapshot.store, snapshot.moment.wall))
     if result.with_consolidation:
         redundant.update(map(consolidation_hint, result.with_consolidation.node_pools))
@@ -202,6 +201,7 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
         what_if=_list_what_if_flags(options),
         source=snapshot.source,
         controller=str(snapshot.controller),
+        mode=get_mode(projection.identity).name,
         prices=snapshot.prices,
         substitute_price_region=snapshot.substitute_price_region or msgspec.UNSET,
         is_safe=snapshot.is_safe,
@@ -213,22 +213,6 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
             for skipped in snapshot.left_out
         ),
     )
-
-
-def _list_cautions(
-    snapshot: ClusterSnapshot, initial: Projection, scope: PlanScope, result: PlanDocument
-) -> tuple[str, ...]:
-    """Return the warnings that even the shortest summary shows."""
-    cautions = [*bill.describe_ignored(initial, initial.moment.wall)]
-    rolling = filter(None, (spec.rolling_method for spec in select_methods(scope.methods)))
-    has_expiration = any(method.condition == CLAIM_EXPIRED for method in rolling)
-    if has_expiration and snapshot.unconverted is not None:
-        end_s = max((c.start_seconds + c.duration_seconds for c in result.commands), default=0)
-        until = initial.moment.plus(end_s + scope.wait_s)
-        cautions.append(
-            adoption_preview.describe_earlier_expiries(initial, result.at, until, scope.includes)
-        )
-    return tuple(filter(None, cautions))
 
 
 def _list_what_if_flags(options: _PlanOptions) -> tuple[str, ...]:

@@ -43,6 +43,7 @@ class SourceOptions(NamedTuple):
     sample: bool = False
     karpenter_metrics: str = ""
     commitments: str = ""
+    mode: str = ""
 
 
 def settings_options(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -121,6 +122,14 @@ _commitments_option = click.option(
     ),
 )
 
+_mode_option = click.option(
+    "--mode",
+    type=click.Choice(["beside", "standalone"]),
+    help=(
+        "Use the rules of this mode of `unmoor run`. The default is beside wherever Karpenter v1 "
+        "manages the cluster, also before any pool is adopted."
+    ),
+)
 
 set_option = click.option(
     "--set",
@@ -136,9 +145,15 @@ set_option = click.option(
 
 def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the shared options; the command receives them as one parameter, ``source``."""
+    return input_options(_mode_option(function))
+
+
+def input_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options of ``source_options`` except ``--mode``, which only affects decisions."""
 
     @functools.wraps(function)
     def command(*args: Any, **kwargs: Any) -> Any:
+        kwargs["mode"] = kwargs.get("mode") or ""
         source = SourceOptions(*(kwargs.pop(name) for name in SourceOptions._fields))
         if source.sample and (source.paths or source.kubeconfig or source.context):
             raise click.UsageError(
@@ -154,7 +169,7 @@ def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def live_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options of ``source_options``, except those for dumps.
+    """Add the options of ``input_options``, except those for dumps.
 
     The command receives each one as a separate parameter.
     """
@@ -192,7 +207,7 @@ def read_snapshot(
 
     prices = read_prices(source)
     with read_inventory(source, keeps_raw=keeps_raw) as objects:
-        snapshot = snapshot_loader.assemble(objects, prices, source.cluster_name)
+        snapshot = snapshot_loader.assemble(objects, prices, source.cluster_name, source.mode)
     if objects.replaced:
         from unmoor.app.snapshot.overrides import apply_replacements  # noqa: PLC0415
 

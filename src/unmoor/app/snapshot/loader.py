@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from unmoor.analysis import adoption_preview
+from unmoor.app.errors import Failure
 from unmoor.app.snapshot import completeness, cost_notes, revisions
 from unmoor.app.snapshot.conversion import adoption, karpenter_v1, node_classes, node_groups
 from unmoor.app.snapshot.instance_types import PriceSource
@@ -36,6 +36,7 @@ from unmoor.model.karpenter.ignored_fields import (
 from unmoor.model.moment import Moment, to_utc
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
+from unmoor.policy import modes
 from unmoor.policy.beside import permission
 from unmoor.policy.disruption import bill
 from unmoor.policy.managed_by import check_cluster_name, get_scheme
@@ -68,6 +69,7 @@ class SnapshotOptions(msgspec.Struct, frozen=True, kw_only=True):
     settings_name: str = settings.CONFIG_MAP_NAME
     keeps_raw: bool = False
     karpenter_book: PriceBook | None = None
+    mode: str = ""
 
     def inventory(self, progress: Callable[[str], None] = lambda _: None) -> Inventory:
         """Return an empty inventory to read into."""
@@ -114,19 +116,20 @@ def from_files(
     prices, inventory = options.read_prices(), options.inventory()
     with without_gc():
         files.read_paths(paths, inventory)
-        return assemble(inventory, prices, options.cluster_name)
+        return assemble(inventory, prices, options.cluster_name, options.mode)
 
 
-def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> ClusterSnapshot:
-    """Build the snapshot without changing ``found``. ``cluster_name`` is ``--cluster-name``."""
+def assemble(
+    found: Inventory, prices: PriceSource, cluster_name: str = "", mode: str = ""
+) -> ClusterSnapshot:
+    """Build the snapshot without changing ``found``. Raises Failure if ``mode`` does not fit."""
     found.progress(f"indexing {len(found):,} objects")
     skipped_before = len(found.skipped)
     moment = Moment(to_utc(found.taken_at or found.newest or FALLBACK_TIME), MONOTONIC_S)
     completeness.report_inconsistencies(found)
-    controller, store = (
-        _detect_autoscaler(found),
-        _build_store(found, cluster_name, prices.commitments),
-    )
+    controller = _detect_autoscaler(found)
+    store = _build_store(found, cluster_name, prices.commitments)
+    store.identity = msgspec.structs.replace(store.identity, reports_beside=_is_beside(found, mode))
     is_managed = controller is NodeAutoscaler.UNMOOR
     has_pools = bool(found.objects["NodePool"] or found.objects["Provisioner"])
     if not is_managed and not has_pools:
@@ -154,7 +157,6 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
             adoption.overwrite(store, node_classes.annotate(found, store, pool, catalog.types))
         adoption.set_conditions(store, moment)
         revisions.update_converted(found, store)
-        notes.append(adoption_preview.get_note(store))
     _report_ignored_values(found, is_managed=is_managed)
     notes += _list_notes(found, store, catalog.types, moment)
     skipped = tuple(found.skipped)
@@ -177,6 +179,27 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         is_one_namespace=bool(namespace_warning),
         is_manifests=completeness.has_only_manifests(found),
     )
+
+
+def has_adopted_pool(inventory: Inventory) -> bool:
+    return any(map(permission.is_handed_over, inventory.sorted(kinds.NODE_POOLS)))
+
+
+def _is_beside(inventory: Inventory, mode: str) -> bool:
+    """Return whether beside mode applies. Without ``--mode``, it does wherever it could run."""
+    if _find_managed_api(inventory):
+        obstacle = "a standalone unmoor manages this cluster"
+    elif not inventory.objects["NodePool"]:
+        obstacle = "the input has no NodePools"
+    elif inventory.objects["Provisioner"] and not (mode or has_adopted_pool(inventory)):
+        return False  # Provisioners belong to a Karpenter that is too old for beside mode.
+    else:
+        return mode != modes.STANDALONE.name
+    if mode == modes.BESIDE.name:
+        raise Failure(
+            f"--mode beside needs a cluster that Karpenter v1 manages, but {obstacle}: omit --mode"
+        )
+    return False
 
 
 def _list_notes(
@@ -247,10 +270,6 @@ def _convert(
     if not inventory.objects["Provisioner"]:
         store.identity = msgspec.structs.replace(store.identity, api=KarpenterApi.V1)
     karpenter_v1.convert(inventory, store, types)
-    if any(map(permission.is_handed_over, store.sorted(kinds.NODE_POOLS))):
-        # The controller beside Karpenter sets none, and would reject a plan that relies on them.
-        store.configure(msgspec.structs.replace(store.settings, soft_taints=False))
-        store.identity = msgspec.structs.replace(store.identity, reports_beside=True)
     return [
         consolidation_hint(p.name)
         for p in store.sorted(kinds.NODE_POOLS)

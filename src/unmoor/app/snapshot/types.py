@@ -119,6 +119,11 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
         return all(gap.is_safe for gap in self.unread) and all(gap.is_safe for gap in self.left_out)
 
     @property
+    def is_beside(self) -> bool:
+        """Whether the rules of beside mode apply."""
+        return self.store.identity.reports_beside
+
+    @property
     def karpenter_pools(self) -> dict[str, NodePool]:
         """Karpenter's NodePools as they were read, by name. Standalone mode has none."""
         pools = self.unconverted.sorted(kinds.NODE_POOLS) if self.unconverted else ()

@@ -82,7 +82,7 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     class_kind: str = ""
     """If set, a pool whose node class is of another kind belongs to another controller."""
     reports_beside: bool = False
-    """Set in reports on a cluster with a pool that was handed over, whose commands would run beside
+    """Set in reports on a cluster that Karpenter v1 manages, whose commands would run beside
     Karpenter. Unlike ``is_beside``, it leaves every pool in the report.
     """
     awaits_surge_kinds: bool = False

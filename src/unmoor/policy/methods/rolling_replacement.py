@@ -53,7 +53,7 @@ from unmoor.policy.disruption.types import (
     build_proposal,
 )
 from unmoor.policy.methods import gangs, static_replacement
-from unmoor.policy.modes import get_mode
+from unmoor.policy.modes import uses_soft_taints
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -99,7 +99,7 @@ def find_due_nodes(ctx: DisruptionContext, spec: RollingMethod) -> list[Node]:
 
 
 def _find_avoided_nodes(ctx: DisruptionContext, spec: RollingMethod) -> set[str]:
-    is_enabled = ctx.view.settings.soft_taints and get_mode(ctx.view.identity).allows_soft_taints
+    is_enabled = uses_soft_taints(ctx.view)
     return {n.name for n in find_due_nodes(ctx, spec)} if is_enabled else set()
 
 

@@ -42,7 +42,6 @@ from unmoor.model.quantity import is_quantity
 from unmoor.model.requirement import NodeSelectorRequirement, Requirement, RequirementError
 from unmoor.model.resources import CPU
 from unmoor.model.validation import truncate_text
-from unmoor.policy.beside import permission
 from unmoor.runtime.cache.store import Store
 
 CLASS_SUFFIX = ".ec2nodeclass"
@@ -150,14 +149,13 @@ def convert_node_pool(
         pool.spec.replicas,
     )
     status = replace(pool.status, resources={})  # A plan computes the usage itself.
-    # A plan must compute the same rollout revision as the controller beside Karpenter.
-    written = WrittenTemplate(template) if permission.is_handed_over(pool) else None
     return NodePool(
         metadata=replace(pool.metadata, name=name),
         spec=spec,
         status=status,
         unknown_fields=pool.unknown_fields,
-        written=written,
+        # A plan must compute the same rollout revision as the controller beside Karpenter.
+        written=WrittenTemplate(template),
     )
 
 
