@@ -2,7 +2,7 @@
 
 | configuration | scope |
 |---|---|
-| ``unmoor run --observe`` | every decision of this process |
+| ``unmoor run --observe`` | every decision of this process, which skips adopted pools |
 | the setting ``unmoor.observe`` | the listed methods |
 | the annotation ``unmoor.dev/observe: "true"`` on a NodePool | its nodes |
 
@@ -74,6 +74,12 @@ def with_observed_conditions(view: View, node_claim: NodeClaim) -> NodeClaim:
     kept = tuple(c for c in node_claim.status.conditions if c.type not in METHOD_CONDITIONS)
     status = msgspec.structs.replace(node_claim.status, conditions=(*kept, *computed.values()))
     return msgspec.structs.replace(node_claim, status=status)
+
+
+def is_left_to_observer(view: View, command: Disruption) -> bool:
+    """Return whether this process acts, and a separate one with ``--observe`` made the command."""
+    is_labelled = command.is_observed and names.OBSERVER in command.metadata.labels
+    return is_labelled and not view.identity.is_observing
 
 
 def is_at_observed_limit(view: View) -> bool:

@@ -17,13 +17,14 @@ from datetime import datetime
 
 import msgspec
 
+from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import LEASES
 from unmoor.model.moment import rfc3339_micro
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
 
 LEASE_NAME = "unmoor"
-OBSERVER_LEASE_NAME = "unmoor-observe"
+OBSERVER_LEASE_NAME = names.OBSERVER_LEASE
 """Observe mode uses its own Lease, so it can run beside an active controller."""
 MAX_TRANSITIONS = 2**31 - 1
 """leaseTransitions is an int32; the server rejects larger values."""

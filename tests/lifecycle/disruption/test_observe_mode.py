@@ -77,7 +77,8 @@ def test_command_is_recorded_once_without_writes(scope: dict[str, Any]) -> None:
     [command] = commands(env)
     assert command.spec.is_observed
     assert command.phase is DisruptionPhase.OBSERVED
-    assert command.metadata.labels == {names.OBSERVED: "true"}
+    assert command.metadata.labels[names.OBSERVED] == "true"
+    assert (names.OBSERVER in command.metadata.labels) is env.view.identity.is_observing
     assert command.spec.action == "replace"
     assert float(command.spec.saving_per_hour) > 0
     assert command.spec.moved == ()

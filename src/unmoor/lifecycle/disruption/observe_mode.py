@@ -5,6 +5,9 @@ still be proposed, assuming that the earlier ones had run, and is then Cancelled
 each decision is recorded only once. If something else removes its nodes, that is agreement and no
 failure: the command ends, but keeps its phase.
 
+An observer may run next to a controller that acts. The controller ends one of the observer's
+commands only if it removes one of those nodes itself, or if the observer has stopped for good.
+
 No node, pod or NodeClaim is written; :func:`drop_writes` enforces that for a whole process.
 """
 
@@ -33,12 +36,14 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.lifecycle.step import Step
+from unmoor.model import names
 from unmoor.model.core.meta import Condition, Ref
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, ObservedOutcome
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter import v1alpha5
-from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, stored_kind
-from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment
+from unmoor.model.kinds import DISRUPTIONS, LEASES, NODE_CLAIMS, NODES, stored_kind
+from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment, add_seconds, rfc3339
+from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption.context import DisruptionContext
@@ -53,6 +58,9 @@ _USD_DIGITS = 6
 """Hides floating-point noise in sums of prices."""
 MAX_REVALIDATIONS_PER_PASS = 20
 MAX_NODE_EVENTS = 20
+OBSERVER_TIMEOUT_S = 600.0
+"""An observer whose Lease has not been renewed for this long is not merely restarting."""
+LEASE_READ_INTERVAL_S = 60.0
 
 
 def reconcile(
@@ -60,11 +68,19 @@ def reconcile(
 ) -> tuple[Step[Any], int]:
     """Revalidate the commands from ``offset`` on. Also return the offset for the next pass."""
     active = sorted(observe_mode.list_active_observed(view), key=_sort_key)
-    new = [command for command in active if command.phase is not DisruptionPhase.OBSERVED]
-    effects = [_patch_phase(command, DisruptionPhase.OBSERVED, moment) for command in new]
     own_uids = _list_uids_of_real_commands(view) if active else set()
-    start = offset if offset < len(active) else 0
-    for i, command in enumerate(active[start : start + MAX_REVALIDATIONS_PER_PASS], start=start):
+    own = [
+        (i, command)
+        for i, command in enumerate(active)
+        if _is_responsible(view, command)
+        or (not view.identity.is_observing and any(n.uid in own_uids for n in command.nodes))
+    ]
+    new = [command for _, command in own if command.phase is not DisruptionPhase.OBSERVED]
+    effects: list[AnyEffect] = [_patch_phase(c, DisruptionPhase.OBSERVED, moment) for c in new]
+    own_names = {command.name for _, command in own}
+    effects += _withdraw_abandoned(view, [c for c in active if c.name not in own_names], moment)
+    start = offset if offset < len(own) else 0
+    for i, command in own[start : start + MAX_REVALIDATIONS_PER_PASS]:
         if command in new:
             continue
         earlier_nodes = [node.name for earlier in active[:i] for node in earlier.nodes]
@@ -73,9 +89,48 @@ def reconcile(
         ]:
             effects.append(_patch_matched(view, command, removed, moment))
         elif cause := _revalidate(view, command, earlier_nodes, simulator, moment):
-            ending = {"outcome": ObservedOutcome.WITHDRAWN}
-            effects.append(_patch_phase(command, DisruptionPhase.CANCELLED, moment, cause, ending))
+            effects.append(_patch_withdrawn(command, cause, moment))
     return Step(effects=tuple(effects)), start + MAX_REVALIDATIONS_PER_PASS
+
+
+def _is_responsible(view: View, command: Disruption) -> bool:
+    """Return whether this process keeps the command up to date.
+
+    An observer takes over a controller's commands, unless they are in a pool that it skips.
+    """
+    if not view.identity.is_observing or names.OBSERVER in command.metadata.labels:
+        return not observe_mode.is_left_to_observer(view, command)
+    pools = filter(None, map(view.node_pool, command.spec.node_pools))
+    return not any(get_mode(view.identity).check_disruption(view, pool) for pool in pools)
+
+
+def _withdraw_abandoned(
+    view: View, commands: Collection[Disruption], moment: Moment
+) -> list[AnyEffect]:
+    """End the commands of an observer that has stopped, whose savings would add up forever.
+
+    No informer watches its Lease. A Lease that is missing, or older than a command, proves nothing:
+    the observer may run in another namespace or without leader election.
+    """
+    if view.identity.is_observing or not commands:
+        return []
+    ref = LEASES.ref(names.OBSERVER_LEASE, view.identity.namespace)
+    read = view.observation(QueryKind.OBJECT, str(ref))
+    if read is None or moment.mono > read.at.after(LEASE_READ_INTERVAL_S):
+        cause = "checking that the observer is running"
+        return [Observe(kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause=cause)]
+    lease = None if read.problem else view.get(LEASES, ref.name, ref.namespace)
+    if lease is None or (renewed_at := lease.spec.renew_time) is None:
+        return []
+    stopped_at = add_seconds(renewed_at, OBSERVER_TIMEOUT_S)
+    abandoned = [command for command in commands if command.created_at < stopped_at < read.at.wall]
+    cause = f"the observer has not renewed its Lease since {rfc3339(renewed_at)}"
+    return [_patch_withdrawn(c, cause, moment) for c in abandoned[:MAX_REVALIDATIONS_PER_PASS]]
+
+
+def _patch_withdrawn(command: Disruption, cause: str, moment: Moment) -> Patch:
+    ending = {"outcome": ObservedOutcome.WITHDRAWN}
+    return _patch_phase(command, DisruptionPhase.CANCELLED, moment, cause, ending)
 
 
 def _list_uids_of_real_commands(view: View) -> set[str]:
@@ -113,7 +168,7 @@ def _patch_matched(view: View, command: Disruption, removed: list[str], moment: 
 
 
 def observed_gauges(view: View) -> tuple[MetricSample, ...]:
-    active = observe_mode.list_active_observed(view)
+    active = [c for c in observe_mode.list_active_observed(view) if _is_responsible(view, c)]
     samples: list[MetricSample] = []
     for method_spec in methods_registry.METHODS:
         commands = [command for command in active if command.spec.method == method_spec.method]

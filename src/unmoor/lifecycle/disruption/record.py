@@ -86,6 +86,8 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
     }
     if is_observed:
         body["metadata"]["labels"] = {names.OBSERVED: names.TRUE}
+        if view.identity.is_observing:
+            body["metadata"]["labels"][names.OBSERVER] = names.TRUE
         return Create(
             ref=Ref("Disruption", name),
             body=body,

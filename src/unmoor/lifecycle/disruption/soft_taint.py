@@ -4,7 +4,8 @@ This keeps evicted pods off those nodes. The taint is set while a command runs a
 while after it, since the next command may pick the same nodes. Its value identifies it as ours
 after a restart. If a user removes it, it is not set again until a cooldown ends.
 
-When a command succeeds, a metric counts where its pods were scheduled.
+When a command succeeds, a metric counts where its pods were scheduled. Beside Karpenter, that is
+all that this reconciler does.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import concurrency
+from unmoor.policy.modes import get_mode
 from unmoor.policy.orchestration import placement_accuracy, soft_taint
 from unmoor.policy.orchestration.placement_accuracy import ExpectedPlacements
 
@@ -55,10 +57,12 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         return Step(memory=memory)
     state = memory or Memory()
     running = concurrency.list_running(view)
+    state, metrics = _track_placements(view, state, running)
+    if not get_mode(view.identity).allows_soft_taints:
+        return Step(memory=state, metrics=metrics)
     latest = next((command for command in reversed(running) if not command.stall), None)
     tainted = soft_taint.list_tainted_nodes(view)
     state = _update_cooldowns(view, state, tainted, moment)
-    state, metrics = _track_placements(view, state, running)
     state = _select_nodes(view, state, latest, moment)
     desired = _desired_nodes(view, state, moment)
     tainted_uids = {node.uid for node in tainted}

@@ -40,25 +40,47 @@ def check_karpenter(view: View, moment: Moment) -> str:
     return "" if status.state == "alive" else f"{status.message}: check that Karpenter is running"
 
 
+def is_left_to_controller(view: View, pool: NodePool) -> bool:
+    """Return whether this process only observes, and the pool is adopted for another to act on."""
+    is_acted_on = view.identity.is_observing and is_handed_over(pool)
+    return is_acted_on and not observe_mode.has_observe_annotation(pool)
+
+
+def describe_missing_hash(pool: NodePool) -> tuple[str, str] | None:
+    """Return the cause and the remedy if Karpenter has not written its hashes on the pool.
+
+    A replacement copies them, and Karpenter could not detect its drift otherwise.
+    """
+    missing = [key for key in names.KARPENTER_POOL_HASHES if key not in pool.metadata.annotations]
+    if not missing:
+        return None
+    kind = pool.node_class_ref.kind if pool.node_class_ref else "that it names"
+    return (
+        f"{pool.display_name} lacks the annotation {missing[0]}, so unmoor leaves its nodes alone",
+        f"check that Karpenter, which writes it, runs and supports the node class kind {kind}",
+    )
+
+
 def check_disruption(view: View, pool: NodePool) -> str:
-    """Return why the pool's nodes are left to Karpenter. Observing needs no handover."""
+    """Return why the pool's nodes are left to another controller."""
+    if is_left_to_controller(view, pool):
+        return f"{pool.display_name} is adopted, so it is left to the unmoor controller that acts"
+    return _check_pool(view, pool)
+
+
+def _check_pool(view: View, pool: NodePool) -> str:
+    """Return why the pool is left to Karpenter. Observing needs no handover."""
     if pool.spec.replicas is not None:
         return f"{pool.display_name} has spec.replicas, so Karpenter keeps it at its size"
     is_observed = view.identity.is_observing or observe_mode.has_observe_annotation(pool)
     if not (is_observed or is_handed_over(pool)):
         return f"{pool.display_name} is not handed over: run unmoor adopt {pool.display_ref}"
-    if not all(key in pool.metadata.annotations for key in names.KARPENTER_POOL_HASHES):
-        ref = pool.node_class_ref
-        return (
-            f"{pool.display_name} lacks the annotation {names.KARPENTER_POOL_HASH}: check "
-            f"that Karpenter supports the node class kind {ref.kind if ref else 'that it names'}"
-        )
-    return ""
+    return ": ".join(describe_missing_hash(pool) or ())
 
 
 def check_launch(view: View, pool: NodePool) -> str:
     """Return why unmoor creates no NodeClaim in the pool. Karpenter would not refuse one."""
-    if problem := check_disruption(view, pool):
+    if problem := _check_pool(view, pool):
         return problem
     if not (view.identity.is_observing or is_handed_over(pool)):
         return f"{pool.display_name} is only observed: run unmoor adopt {pool.display_ref}"

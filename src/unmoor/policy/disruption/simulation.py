@@ -39,6 +39,7 @@ from unmoor.policy import modes
 from unmoor.policy.disruption import buffer_placement, node_health, pending_claims, unsimulated
 from unmoor.policy.disruption.buffer_placement import BufferDemand
 from unmoor.policy.disruption.candidate_cache import CandidateCache
+from unmoor.policy.observe_mode import is_left_to_observer
 from unmoor.policy.provisioning import nomination, pool_rules
 from unmoor.policy.provisioning.buffers import is_virtual
 from unmoor.policy.provisioning.pending_pods import PendingPods
@@ -85,7 +86,7 @@ def _get_fingerprint(view: View) -> tuple[object, ...]:
         [(p.definition, p.metadata.annotations) for p in view.sorted(NODE_POOLS)],
         [overlay.spec for overlay in view.sorted(NODE_OVERLAYS)],
         [buffer.spec for buffer in view.sorted(CAPACITY_BUFFERS)],
-        [(command.uid, command.phase) for command in view.sorted(DISRUPTIONS)],
+        [(c.uid, c.phase) for c in view.sorted(DISRUPTIONS) if not is_left_to_observer(view, c)],
     )
 
 

@@ -57,6 +57,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.names import NODE_LEASES
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity, View
+from unmoor.policy.observe_mode import is_left_to_observer
 from unmoor.policy.rescheduling import eviction_order
 from unmoor.runtime.reconcile.reconciler import (
     SINGLETON_KEY,
@@ -286,8 +287,7 @@ def _is_reclaimed(obj: NodeClaim | None) -> bool:
 
 
 def map_disruption(view: View, old: Disruption | None, new: Disruption | None) -> Iterable[str]:
-    del view, old, new
-    return (SINGLETON_KEY,)
+    return () if is_left_to_observer(view, new_or_old(old, new)) else (SINGLETON_KEY,)
 
 
 def map_disrupted_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
@@ -634,7 +634,7 @@ BESIDE_RECONCILERS: tuple[Reconciler, ...] = (
         entry
         for entry in RECONCILERS
         if entry.name in {"deprovisioning", "alert-query", "alert-status", "unreadable", "settings"}
-        or entry.name in {"status-checks", "status-check-results", "waiting-daemons"}
+        or entry.name in {"status-checks", "status-check-results", "waiting-daemons", "steering"}
     ),
 )
 """The reconcilers that run beside Karpenter, which does everything else."""
