@@ -21,7 +21,10 @@ if TYPE_CHECKING:
 class Solver:
     """Solves scheduling problems and caches the last result. It is not thread-safe."""
 
-    def __init__(self, usage_cache: PodUsageCache | None = None) -> None:
+    def __init__(
+        self, usage_cache: PodUsageCache | None = None, *, optimizes_cost: bool = True
+    ) -> None:
+        self._optimizes_cost = optimizes_cost
         self._usage_cache = usage_cache or PodUsageCache()
         self._owns_cache = usage_cache is None
         self._type_cache: InstanceTypeCache | None = None
@@ -54,7 +57,7 @@ class Solver:
             result = scheduler.solve(
                 state,
                 pending,
-                optimize=True,
+                optimize=self._optimizes_cost,
                 type_cache=self._type_cache,
                 usage_cache=self._usage_cache,
             )

@@ -122,6 +122,7 @@ class OperatorOptions(msgspec.Struct, frozen=True, kw_only=True):
     cluster: str = ""
     lease: LeaseTimes | None = LeaseTimes()
     """None disables leader election, for one-shot commands and single-process simulations."""
+    lease_name: str = LEASE_NAME
     watched: tuple[Resource[Any], ...] = WATCHED_KINDS
     settings: Settings = Settings()
     is_observing: bool = False
@@ -165,7 +166,7 @@ class Operator:
                 ports.clock,
                 identity=options.identity,
                 namespace=options.namespace,
-                name=OBSERVER_LEASE_NAME if options.is_observing else LEASE_NAME,
+                name=OBSERVER_LEASE_NAME if options.is_observing else options.lease_name,
                 times=options.lease,
             )
         self._surge_requested, self._surge_kinds_listed = asyncio.Event(), asyncio.Event()

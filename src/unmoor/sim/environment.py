@@ -23,7 +23,7 @@ from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.ports import Api, Cloud, Fencing, Interruptions, Prometheus, StatusChecks
 from unmoor.runtime.reconcile.loop import InlineExecutor
 from unmoor.runtime.reconcile.reconciler import Reconciler
-from unmoor.runtime.reconcile.registry import RECONCILERS
+from unmoor.runtime.reconcile.registry import select_reconcilers
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.runtime.trace import Observer
 from unmoor.sim.apiserver import LENIENT, ApiServer, ServerFeatures
@@ -136,9 +136,12 @@ class ControllerProcess:
         api: Api | None = None,
         cloud: Cloud | None = None,
         observers: Sequence[Observer] = (),
-        reconcilers: Sequence[Reconciler] = RECONCILERS,
+        reconcilers: Sequence[Reconciler] = (),
     ) -> None:
-        """``api`` and ``cloud`` default to the environment's own, without faults."""
+        """``api`` and ``cloud`` default to the environment's own, without faults.
+
+        ``reconcilers`` default to those of the mode in ``options``.
+        """
         self._env = env
         self._options = msgspec.structs.replace(options, api=env.ctx.store.identity.api)
         self._api = api or env.api
@@ -190,7 +193,13 @@ class ControllerProcess:
             self._options,
             observers=self._observers,
         )
+        self._prepare(self.controller)
         self._task = asyncio.create_task(self._run(self.controller, recorder), name="unmoor")
+
+    def _prepare(self, controller: Operator) -> None:
+        """Beside Karpenter, the cloud port is a catalog that reads the process's own store."""
+        if attach := getattr(self._cloud, "attach", None):
+            attach(controller.store, controller.ports.executor)
 
     async def stop(self) -> None:
         """Stop gracefully, as on SIGTERM."""
@@ -217,7 +226,7 @@ class ControllerProcess:
     async def _run(self, controller: Operator, recorder: EventRecorder) -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(recorder.run())
-            await controller.run(self._reconcilers)
+            await controller.run(self._reconcilers or select_reconcilers(controller.store.identity))
 
     async def _simulate_pass_latency(self) -> None:
         await self.clock.sleep(self._env.rng.uniform(*PASS_DELAY_S))

@@ -1,7 +1,8 @@
 """The controller in beside mode, in virtual time, next to a stand-in for Karpenter.
 
-The stand-in renews its Lease, launches NodeClaims and removes deleted ones. It neither provisions
-nor detects drift. The tests in ``tests/e2e/karpenter`` use the real one.
+The stand-in renews its Lease, launches NodeClaims and removes deleted ones, and a test can make
+each of these fail. Unlike ``SimKarpenter``, it decides nothing, so the nodes and their conditions are
+exactly those that the test sets. The tests in ``tests/e2e/karpenter`` use the real one.
 """
 
 import asyncio
@@ -18,11 +19,9 @@ from unmoor.app.snapshot.instance_types import PriceSource, read_type_file
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import handover, kinds, names, resources
 from unmoor.model.moment import rfc3339
-from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy.karpenter_lease import LEASE_NAME
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import DeleteOptions
-from unmoor.runtime.reconcile.registry import select_reconcilers
 from unmoor.sim.apiserver.options import ServerFeatures
 from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.virtual_time import run
@@ -82,17 +81,14 @@ class BesideCluster:
             self.server.create(*objects.settings("karpenter", **settings))
         env, prices = self.env, PriceSource(str(self._types_file))
         catalog = KarpenterCatalog(env.api, env.clock, BesideOptions(prices))
-        identity = OperatorIdentity(is_beside=True, is_observing=is_observing)
         self.process = ControllerProcess(
             env,
             OperatorOptions(is_beside=True, is_observing=is_observing, lease=None),
             cloud=catalog,
             observers=(self._record,),
-            reconcilers=select_reconcilers(identity),
         )
         self.process.prometheus, self.process.status_checks = self.prometheus, self.status_checks
         await self.process.start()
-        catalog.attach(self.process.controller.store, self.process.controller.ports.executor)
 
     def _record(self, record) -> None:
         self.crashes += [record.crash] if record.crash else []

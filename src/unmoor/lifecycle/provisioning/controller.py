@@ -80,7 +80,13 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     del key
     if not view.identity.cluster or not view.identity.scheme:
         return Step()  # Nothing can be launched without a cluster name and a cloud.
-    demand = pending_pods.get_pending_pods(view, moment)
+    return provision(view, pending_pods.get_pending_pods(view, moment), memory, moment)
+
+
+def provision(
+    view: View, demand: PendingPods, memory: Memory | None, moment: Moment
+) -> Step[Memory]:
+    """Add the pods to the batch, and plan for them once it ends."""
     batch = _update_batch(view, demand, memory or Memory(), moment)
     if not demand.pods:
         return Step(memory=_idle_memory(memory), verdicts=demand.verdicts)
@@ -134,7 +140,7 @@ def _run_pass(view: View, demand: PendingPods, batch: Memory, moment: Moment) ->
     queries += live_reads.discoveries_due(view, moment)
     if live_reads.is_discovery_pending(view):
         return Step(effects=queries, memory=batch, verdicts=demand.verdicts)
-    step = _provision(view, demand, types.result, batch, moment)
+    step = _create_node_claims(view, demand, types.result, batch, moment)
     return msgspec.structs.replace(step, effects=(*queries, *step.effects))
 
 
@@ -146,7 +152,7 @@ def _report_types_unknown(
     return report_step(verdict, wake_at=offerings.get_refresh_time(view, instance_types))
 
 
-def _provision(
+def _create_node_claims(
     view: View, demand: PendingPods, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
 ) -> Step[Memory]:
     backoffs, errors = create_backoff.update_backoffs(view, batch.backoffs, moment)

@@ -77,6 +77,8 @@ class DisruptionContext:
         self._exclusions = exclusions
         self.is_observing = is_observing
         self.assumed_removed = frozenset(assumed_removed)
+        self.replaces_mixed_capacity = False
+        """Whether spot nodes may be replaced together with others, as Karpenter allows."""
         self.is_simulated = False
         """Whether a method has used the simulation."""
         self._diagnosed_nodes = 0

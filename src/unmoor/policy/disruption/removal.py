@@ -233,7 +233,7 @@ def _filter_cheaper_types(
 ) -> NewNodeClaim | RemovalRejection:
     """Restrict the planned NodeClaim to instance types that are cheaper than the nodes."""
     requirements, types = planned.requirements, simulation.get_instance_types(planned.node_pool)
-    is_spot = any(map(cooldown.is_spot, nodes))
+    is_spot = (all if ctx.replaces_mixed_capacity else any)(map(cooldown.is_spot, nodes))
     # Types without a cheaper spot offering may fill the launch request, so all types are counted.
     is_spot_to_spot = is_spot and ctx.view.settings.spot_to_spot
     options = planned.compatible_types if is_spot_to_spot else planned.instance_types

@@ -60,6 +60,8 @@ class Store(View):
         super().__init__(settings, identity)
         self.prepare_pool: Callable[[NodePool], NodePool] | None = None
         """If set, it converts each NodePool before it is stored, and must accept its own result."""
+        self.prepare_object: Callable[[Any], Any] | None = None
+        """If set, it converts each object of any kind as it arrives."""
         self._device_tracker = DeviceTracker(self)
         self._listeners: list[Listener] = []
         self._observation_listeners: list[Callable[[QueryKind, str], None]] = []
@@ -169,6 +171,8 @@ class Store(View):
             old = None
         if self._undecodable_at[kind].get(key, math.inf) <= version:
             self._clear_undecodable(kind, key)
+        if self.prepare_object is not None:
+            obj = self.prepare_object(obj)
         if self.prepare_pool is not None and kind == NODE_POOLS.kind:
             obj = self.prepare_pool(obj)
         obj = self._device_tracker.prepare(kind, obj)

@@ -1,0 +1,103 @@
+"""Karpenter's consolidation rules, for the estimate in a plan and for the simulated Karpenter.
+
+Karpenter deletes empty nodes first. Then it searches for the longest prefix of its ordered
+candidates that needs at most one replacement, and last it tries one node at a time. It takes any
+saving at list prices, however many pods have to move.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from unmoor.model.config.settings import DEFAULTS, EVICT, Settings
+from unmoor.policy.consolidation.method import METHOD
+from unmoor.policy.disruption import budget_accounting, budgets, buffer_room, cost
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.objective import Objective
+from unmoor.policy.disruption.removal import Removal, get_total_price, try_removal
+from unmoor.policy.disruption.types import Candidate, CandidateScan
+
+MAX_PREFIX_NODES = 100
+"""Karpenter's multi-node search considers no more candidates than this."""
+
+
+class _AnySaving:
+    """Takes the place of unmoor's objective, and rejects no removal."""
+
+    def check(self, *_: object) -> None:
+        return None
+
+
+def without_own_settings(settings: Settings) -> Settings:
+    """Turn off the settings that Karpenter does not have.
+
+    The spot-to-spot setting stays, as it stands for Karpenter's feature gate of the same purpose.
+    """
+    return replace(
+        settings,
+        min_savings_ratio=0.0,
+        workload_move_cooldown_s=0.0,
+        instance_type_cooldown_s=0.0,
+        balanced_factor=None,
+        max_disrupted_nodes=None,
+        max_disrupted_nodes_per_provisioner=None,
+        running_jobs=EVICT,
+        paused="",
+        observe=(),
+        alert_query=DEFAULTS.alert_query,
+        surge=DEFAULTS.surge,
+    )
+
+
+def apply_to(ctx: DisruptionContext) -> None:
+    """Make this pass evaluate removals as Karpenter does."""
+    ctx.bill = None
+    ctx.replaces_mixed_capacity = True
+    ctx.cached[Objective] = _AnySaving()
+
+
+def sort_candidates(ctx: DisruptionContext, candidates: Iterable[Candidate]) -> list[Candidate]:
+    """Sort nodes with the highest price per disruption cost first, as Karpenter does since 1.14."""
+
+    def rank(candidate: Candidate) -> tuple[float, object]:
+        disruption_cost = 1 + sum(max(cost.get_eviction_cost(pod), 0.0) for pod in candidate.pods)
+        price = get_total_price([candidate], ctx.required_simulation) or 0.0
+        return -price / disruption_cost, candidate.tie_breaker
+
+    return sorted(candidates, key=rank)
+
+
+def select_within_budgets(
+    ctx: DisruptionContext, ordered: Sequence[Candidate], reason: str
+) -> tuple[Candidate, ...]:
+    scan = CandidateScan(METHOD, ())
+    return budget_accounting.select_within_budgets(ctx, scan, ordered, reason)[1]
+
+
+def find_empty(ctx: DisruptionContext, ordered: Sequence[Candidate]) -> Removal | None:
+    empty = [candidate for candidate in ordered if not candidate.pods]
+    needed = buffer_room.find_needed(ctx, empty)
+    spare = [candidate for candidate in empty if candidate.node.uid not in needed]
+    selected = select_within_budgets(ctx, spare, budgets.EMPTY)
+    return try_removal(ctx, selected[:MAX_PREFIX_NODES]) if selected else None
+
+
+def find_prefix(ctx: DisruptionContext, ordered: Sequence[Candidate]) -> Removal | None:
+    """Find a long removable prefix by binary search, without the checks that unmoor adds."""
+    in_use = [candidate for candidate in ordered if candidate.pods]
+    selected = select_within_budgets(ctx, in_use, budgets.UNDERUTILIZED)
+    best, low, high = None, 2, min(len(selected), MAX_PREFIX_NODES)
+    while low <= high:
+        size = (low + high) // 2
+        if removal := try_removal(ctx, selected[:size]):
+            best, low = removal, size + 1
+        else:
+            high = size - 1
+    return best
+
+
+def find_single(ctx: DisruptionContext, ordered: Sequence[Candidate]) -> Removal | None:
+    """Return the removal of the first node that can go alone. The budgets must allow each one."""
+    return next(filter(None, (try_removal(ctx, [candidate]) for candidate in ordered)), None)

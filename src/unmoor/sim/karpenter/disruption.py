@@ -1,0 +1,148 @@
+"""Karpenter's disruption loop, and its queue of commands.
+
+A pass tries the methods in order. A consolidation waits 15 seconds, during which nothing else is
+searched, and is then validated. If it no longer holds, the pass goes on with the next method. A
+command taints its nodes, launches their replacements, and deletes the NodeClaims once those are
+initialized. Commands exist only in memory, so a restart removes their taints.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.effects import AnyEffect, Delete, Patch, patch_if_unchanged
+from unmoor.lifecycle.provisioning import node_claim_template
+from unmoor.lifecycle.step import Step, join
+from unmoor.model import kinds
+from unmoor.model.core import taint
+from unmoor.model.core.meta import Ref
+from unmoor.model.core.node import Node
+from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import budgets
+from unmoor.policy.disruption.removal import Removal
+from unmoor.policy.disruption.simulation import SimulationCache
+from unmoor.sim.karpenter.methods import METHODS, KarpenterPass, validate
+from unmoor.sim.karpenter.provisioning import SYNC_RETRY_S, is_synced
+
+POLL_S = 10.0
+QUEUE_POLL_S = 1.0
+VALIDATION_DELAY_S = 15.0
+NOMINATION_S = 20.0
+COMMAND_TIMEOUT_S = 10 * MINUTE
+
+
+class QueuedCommand(NamedTuple):
+    """NodeClaims that are deleted once the ``replacements`` are initialized."""
+
+    reason: str
+    claims: tuple[Ref, ...]
+    replacements: tuple[str, ...]
+    ends_at: float
+
+
+class Memory(msgspec.Struct, frozen=True):
+    """The state of the loop. Times are monotonic."""
+
+    simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
+    search_at: float = 0.0
+    proposed: tuple[int, Removal] | None = None
+    """The index of a method, and its removal, which is validated at ``search_at``."""
+    queue: tuple[QueuedCommand, ...] = ()
+    nominated_until: Mapping[str, float] = {}
+
+
+def reconcile(view: View, _key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    memory = memory or Memory()
+    queue = tuple(command for command in memory.queue if _is_running(view, command, moment))
+    nominated = {name: end for name, end in memory.nominated_until.items() if moment.mono < end}
+    memory = replace(memory, queue=queue, nominated_until=nominated)
+    effects = (*_run_queue(view, queue), *live_reads.types_due(view, moment))
+    step = Step(effects, memory, wake_at=moment.after(QUEUE_POLL_S) if queue else None)
+    if moment.mono < memory.search_at:
+        return join(step, Step(wake_at=memory.search_at))
+    if effects or not is_synced(view):
+        return join(step, Step(wake_at=moment.after(SYNC_RETRY_S)))
+    return join(step, _search(view, memory, moment))
+
+
+def _is_running(view: View, command: QueuedCommand, moment: Moment) -> bool:
+    replacements = map(view.node_claim, command.replacements)
+    if moment.mono >= command.ends_at or any(c is None or c.is_deleting for c in replacements):
+        return False
+    return any(claim and not claim.is_deleting for claim in map(view.get_by_ref, command.claims))
+
+
+def _run_queue(view: View, queue: tuple[QueuedCommand, ...]) -> Iterator[AnyEffect]:
+    """Keep the taint on exactly the nodes of the commands, and delete those that are replaced."""
+    commands = {ref.uid: command for command in queue for ref in command.claims}
+    for node in view.sorted(kinds.NODES):
+        claim = view.node_claim_for_node(node) if commands or node.disruption else None
+        if claim is None or claim.is_deleting or node.is_deleting:
+            continue
+        command = commands.get(claim.uid)
+        if bool(command) != bool(node.disruption):
+            yield _patch_taint(node, is_tainted=bool(command))
+        elif command and all(
+            new and new.is_initialized for new in map(view.node_claim, command.replacements)
+        ):
+            yield Delete(ref=kinds.object_ref(claim), cause=command.reason)
+
+
+def _patch_taint(node: Node, *, is_tainted: bool) -> Patch:
+    """The node's taints in the model's view lack Karpenter's own; see ``translation``."""
+    taints = (*node.spec.taints, taint.KARPENTER_DISRUPTED) if is_tainted else node.spec.taints
+    return patch_if_unchanged(node, {"spec": {"taints": msgspec.to_builtins(taints)}})
+
+
+def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
+    memory.simulator.drop_stale_views(view)
+    passes = {
+        reason: KarpenterPass(view, moment, memory.simulator, reason, memory.nominated_until)
+        for reason, _ in METHODS
+    }
+    last, proposed = memory.proposed or (-1, None)
+    memory = replace(memory, proposed=None)
+    if proposed and (valid := validate(ctx := passes[METHODS[last].reason], proposed)):
+        return _start(ctx, valid, memory)
+    for index, method in list(enumerate(METHODS))[last + 1 :]:
+        ctx = passes[method.reason]
+        if ctx.candidates and (removal := method.find(ctx, ctx.candidates)):
+            if method.reason == budgets.DRIFTED:
+                return _start(ctx, removal, memory)
+            memory = replace(memory, proposed=(index, removal))
+            break
+    search_at = moment.after(VALIDATION_DELAY_S if memory.proposed else POLL_S)
+    return Step(memory=replace(memory, search_at=search_at), wake_at=search_at)
+
+
+def _start(ctx: KarpenterPass, removal: Removal, memory: Memory) -> Step[Memory]:
+    view, moment = ctx.view, ctx.moment
+    creates: dict[str, AnyEffect] = {}
+    for planned in removal.plan.node_claims:
+        if (pool := view.node_pool(planned.node_pool)) is None:
+            return Step(memory=memory, wake_at=moment.after(POLL_S))
+        seed = f"{removal.nodes[0].node.uid}/{moment.wall}"
+        name = node_claim_template.generate_name(view, pool.name, seed, creates)
+        types = ctx.required_simulation.get_instance_types(pool.name)
+        creates[name] = node_claim_template.create(view, pool, planned, name, types)
+    claims = tuple(kinds.object_ref(candidate.node_claim) for candidate in removal.nodes)
+    command = QueuedCommand(ctx.reason, claims, tuple(creates), moment.after(COMMAND_TIMEOUT_S))
+    nominated = dict.fromkeys(removal.plan.placements.values(), moment.after(NOMINATION_S))
+    return Step(
+        effects=(
+            *(_patch_taint(c.node, is_tainted=True) for c in removal.nodes),
+            *creates.values(),
+        ),
+        memory=replace(
+            memory,
+            queue=(*memory.queue, command),
+            nominated_until={**memory.nominated_until, **nominated},
+        ),
+        wake_at=moment.after(QUEUE_POLL_S),
+    )

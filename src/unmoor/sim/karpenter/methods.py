@@ -1,0 +1,153 @@
+"""Karpenter's candidates and disruption methods, without the protections that unmoor adds."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from functools import cached_property
+from typing import NamedTuple
+
+from unmoor.lifecycle.provisioning.exclusions import find_exclusions
+from unmoor.model import kinds
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter.node_claim import CLAIM_CONSOLIDATABLE, CLAIM_DRIFTED
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.consolidation import karpenter_rules as rules
+from unmoor.policy.disruption import budget_accounting, budgets
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.do_not_disrupt import check_do_not_disrupt, get_node_protection
+from unmoor.policy.disruption.removal import Removal
+from unmoor.policy.disruption.simulation import SchedulingSimulation, SimulationCache
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.methods import static_replacement
+from unmoor.policy.provisioning import nomination, offerings
+from unmoor.policy.provisioning.reservations import PendingMoves
+from unmoor.policy.termination import drain
+from unmoor.sim.karpenter.provisioning import get_demand
+
+
+class KarpenterPass(DisruptionContext):
+    """The context of the methods that use the budgets of one reason."""
+
+    def __init__(
+        self,
+        view: View,
+        moment: Moment,
+        simulator: SimulationCache,
+        reason: str,
+        nominated: Collection[str],
+    ) -> None:
+        """``nominated`` are the nodes on which a recent command expects its pods."""
+        super().__init__(view, moment, simulator)
+        self.reason, self._nominated = reason, nominated
+        self.rollouts = {}
+        rules.apply_to(self)
+
+    @cached_property
+    def simulation(self) -> SchedulingSimulation | None:
+        view, moment = self.view, self.moment
+        if (listed := offerings.get_observed_types(view)) is None or listed.result is None:
+            return None
+        excluded = find_exclusions(view, {}, moment)
+        types = offerings.mark_unavailable(listed.result, excluded.unavailable)
+        # Consolidation moves no pod to a node that is still within its consolidateAfter.
+        nodes = () if self.reason == budgets.DRIFTED else view.all(kinds.NODES).values()
+        closed = frozenset(node.name for node in nodes if self._has_recent_pod_event(node))
+        return self._simulator.get_simulation(
+            view, types, get_demand(view, moment), excluded, PendingMoves(replacements=closed)
+        )
+
+    def _has_recent_pod_event(self, node: Node) -> bool:
+        claim, pool = self.view.node_claim_for_node(node), self.view.node_pool(node.node_pool_name)
+        has_delay = pool is not None and bool(pool.consolidate_after_s)
+        return has_delay and claim is not None and not claim.has(CLAIM_CONSOLIDATABLE)
+
+    @cached_property
+    def candidates(self) -> list[Candidate]:
+        """The nodes that may go for this reason, each alone within its pool's budgets."""
+        view, found = self.view, list[Candidate]()
+        condition = CLAIM_DRIFTED if self.reason == budgets.DRIFTED else CLAIM_CONSOLIDATABLE
+        for pool in view.sorted(kinds.NODE_POOLS):
+            # One node stands for any size here: only a budget of zero allows none of it.
+            if budgets.get_allowed(pool, self.reason, 1, self.moment.wall).max_nodes == 0:
+                continue
+            found += (
+                Candidate(node, claim, pool, self.candidate_cache.get_counted_pods(node.name))
+                for claim in view.node_claims_launched_by(pool.name)
+                if claim.has(condition) and not claim.is_deleting
+                for node in view.nodes_by_provider_id(claim.provider_id)
+            )
+        found = [c for c in found if self._applies_to(c)]
+        left = budget_accounting.get_allowed_disruptions(self, found, lambda _: self.reason)
+        found = [c for c in found if left.get(c.node_pool.name, 1) > 0 and not self._is_blocked(c)]
+        return rules.sort_candidates(self, found) if found and self.simulation else []
+
+    def _applies_to(self, candidate: Candidate) -> bool:
+        if self.reason == budgets.EMPTY:
+            return not (candidate.pods or candidate.node_pool.is_static)
+        is_underutilized = bool(candidate.pods) and candidate.node_pool.is_consolidation_enabled
+        return self.reason == budgets.DRIFTED or is_underutilized
+
+    def _is_blocked(self, candidate: Candidate) -> bool:
+        node, claim = candidate.node, candidate.node_claim
+        if not node.is_initialized or node.is_deleting or node.disruption:
+            return True
+        if get_node_protection(node, claim) or node.name in self._nominated:
+            return True
+        if nomination.find_nominated_pod(self.view, node, self.moment):
+            return True
+        if self.reason == budgets.DRIFTED and claim.spec.termination_grace_period:
+            return False
+        return any(
+            check_do_not_disrupt(pod, self.moment)
+            or drain.is_blocked_by_pdbs(pod, self.candidate_cache.get_pdbs(pod))
+            for pod in self.view.pods_on(node.name)
+            if not (pod.is_terminal or pod.is_deleting)
+        )
+
+
+def _find_drifted(ctx: DisruptionContext, candidates: Sequence[Candidate]) -> Removal | None:
+    """Replace one node at any price: empty ones first, then in the order in which they drifted."""
+
+    def rank(candidate: Candidate) -> tuple[object, ...]:
+        since = candidate.node_claim.since(CLAIM_DRIFTED) or ctx.moment.wall
+        return bool(candidate.pods), since, candidate.node.name
+
+    for candidate in sorted(candidates, key=rank):
+        if candidate.node_pool.is_static and static_replacement.check_size(ctx, candidate):
+            continue
+        if (plan := static_replacement.simulate_removal(ctx, candidate)).is_feasible:
+            return Removal((candidate,), plan, None, None)
+    return None
+
+
+class KarpenterMethod(NamedTuple):
+    """A search, and the reason under which budgets limit it."""
+
+    reason: str
+    find: Callable[[DisruptionContext, Sequence[Candidate]], Removal | None]
+
+
+METHODS = (
+    KarpenterMethod(budgets.EMPTY, rules.find_empty),
+    KarpenterMethod(budgets.DRIFTED, _find_drifted),
+    KarpenterMethod(budgets.UNDERUTILIZED, rules.find_prefix),
+    KarpenterMethod(budgets.UNDERUTILIZED, rules.find_single),
+)
+
+
+def validate(ctx: KarpenterPass, removal: Removal) -> Removal | None:
+    """Return the removal on the current objects if it still holds. Prices are not compared."""
+    uids = {candidate.node.uid for candidate in removal.nodes}
+    current = [candidate for candidate in ctx.candidates if candidate.node.uid in uids]
+    if ctx.reason == budgets.EMPTY:
+        return rules.find_empty(ctx, current)
+    if len(nodes := rules.select_within_budgets(ctx, current, ctx.reason)) < len(uids):
+        return None
+    plan = ctx.required_simulation.simulate_removal([candidate.node.name for candidate in nodes])
+    planned, needed = removal.plan.node_claims, plan.node_claims
+    if not plan.is_feasible or len(planned) != len(needed):
+        return None
+    if planned and not set(planned[0].instance_types) <= set(needed[0].compatible_types):
+        return None
+    return Removal(nodes, removal.plan, removal.price_usd_per_h, removal.saving_usd_per_h)

@@ -1,0 +1,39 @@
+"""Launches nodes for pending pods, and for the pods of nodes that Karpenter is removing."""
+
+from __future__ import annotations
+
+from unmoor.engine.solver import Solver
+from unmoor.lifecycle.provisioning.controller import Memory, provision
+from unmoor.lifecycle.step import Step
+from unmoor.model import kinds
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.do_not_disrupt import check_do_not_disrupt
+from unmoor.policy.disruption.simulation import is_reschedulable
+from unmoor.policy.provisioning.pending_pods import PendingPods, get_pending_pods
+
+SYNC_RETRY_S = 1.0
+
+
+def is_synced(view: View) -> bool:
+    """Karpenter neither provisions nor disrupts while any NodeClaim has no instance."""
+    return not view.node_claims_without_instance()
+
+
+def get_demand(view: View, moment: Moment) -> PendingPods:
+    """Return the pods that need capacity. A node in a command counts as deleted already."""
+    pending = get_pending_pods(view, moment)
+    marked = (node for node in view.all(kinds.NODES).values() if node.disruption)
+    leaving = (pod for node in marked for pod in view.pods_on(node.name) if is_reschedulable(pod))
+    by_key = {pod.key: pod for pod in (*pending.displaced, *leaving)}
+    displaced = (by_key[key] for key in sorted(by_key))
+    return PendingPods(
+        pending.unschedulable, tuple(p for p in displaced if not check_do_not_disrupt(p, moment))
+    )
+
+
+def reconcile(view: View, _key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    memory = memory or Memory(solver=Solver(optimizes_cost=False))
+    if not is_synced(view):
+        return Step(memory=memory, wake_at=moment.after(SYNC_RETRY_S))
+    return provision(view, get_demand(view, moment), memory, moment)
