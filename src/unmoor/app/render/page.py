@@ -35,12 +35,12 @@ def render_page(plan: PlanDocument) -> str:
         style=style,
         script=script,
         data=data,
-        style_hash=_csp_hash(style),
-        script_hash=_csp_hash(script),
+        style_hash=hash_for_csp(style),
+        script_hash=hash_for_csp(script),
     )
 
 
-def _csp_hash(text: str) -> str:
+def hash_for_csp(text: str) -> str:
     return "sha256-" + base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()
 
 

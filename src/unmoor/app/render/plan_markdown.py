@@ -27,12 +27,12 @@ def render_markdown(plan: PlanDocument, *, is_verbose: bool) -> str:
     header, *rows = plan_summary.COST_HEADERS, *(row.cells for row in summary.costs)
     table = (header, ("---", "--:", "--:", "--:"), *rows)
     blocks = [
-        f"## {_quote(summary.title)}",
-        f"**{_quote(summary.headline)}**",
-        *(f"> **Caution:** {_quote(caution)}" for caution in summary.cautions),
+        f"## {quote(summary.title)}",
+        f"**{quote(summary.headline)}**",
+        *(f"> **Caution:** {quote(caution)}" for caution in summary.cautions),
         "\n".join(f"| {' | '.join(cells)} |" for cells in table),
         *(block for section in summary.sections for block in _render_section(section)),
-        _quote(summary.footer),
+        quote(summary.footer),
     ]
     if is_verbose:
         blocks += (
@@ -45,29 +45,29 @@ def render_markdown(plan: PlanDocument, *, is_verbose: bool) -> str:
 
 def _render_warnings(warnings: Sequence[str]) -> Iterator[str]:
     yield "### Warnings"
-    yield "\n".join(f"- {_quote(warning)}" for warning in warnings[:MAX_LISTED])
+    yield "\n".join(f"- {quote(warning)}" for warning in warnings[:MAX_LISTED])
     if omitted := warnings[MAX_LISTED:]:
-        yield _quote(f"Add -v for {pluralize(len(omitted), 'more warning')}.")
+        yield quote(f"Add -v for {pluralize(len(omitted), 'more warning')}.")
 
 
 def _render_section(section: Section) -> Iterator[str]:
-    yield f"### {_quote(section.heading)}"
+    yield f"### {quote(section.heading)}"
     if section.text:
-        yield _quote(section.text)
+        yield quote(section.text)
     lines = []
     for number, entry in enumerate(section.entries, 1):
         marker = f"{number}. " if section.is_numbered else "- "
-        lines.append(marker + _quote(entry.text))
+        lines.append(marker + quote(entry.text))
         last_label = ""
         for label, text in entry.rows:
             last_label = label or last_label
             prefix = f"{last_label}: " if last_label else ""
-            lines.append(f"{' ' * len(marker)}- {prefix}{_quote(text)}")
+            lines.append(f"{' ' * len(marker)}- {prefix}{quote(text)}")
     if lines:
         yield "\n".join(lines)
 
 
-def _quote(text: str) -> str:
+def quote(text: str) -> str:
     """Return Markdown for one line that displays ``text`` literally."""
     quoted = " ".join(map(_quote_word, escape_unprintable(text).split()))
     return _LIST_MARKER.sub(r"\1\\\2", quoted)
