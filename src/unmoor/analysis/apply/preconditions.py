@@ -30,6 +30,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
+from unmoor.policy.consolidation import repack_validation
 from unmoor.policy.disruption import backoff, circuit_breakers, do_not_disrupt, unready_pods
 from unmoor.policy.disruption.candidates import OVERRIDES
 from unmoor.policy.disruption.context import DisruptionContext
@@ -45,7 +46,6 @@ from unmoor.policy.methods.registry import (
 )
 from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.orchestration import validation
-from unmoor.policy.repack import validation as repack_validation
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Method, Reason, Verdict

@@ -19,6 +19,7 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from unmoor.policy.consolidation.multi_node import MIN_NODES
+from unmoor.policy.consolidation.repack import Draft, Packer
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.disruption import budget_accounting, budgets, cooldown, pdb_deadlock
 from unmoor.policy.disruption.context import DisruptionContext
@@ -26,7 +27,6 @@ from unmoor.policy.disruption.objective import MIN_WORTH_USD, Objective, allows_
 from unmoor.policy.disruption.removal import Removal, get_billed_price, try_removal
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate, CandidateScan
-from unmoor.policy.repack.packing import Draft, Packer
 
 Restrict: TypeAlias = Callable[[Removal], Collection[str] | None]
 """Returns None if a removal may run. Otherwise it returns the nodes to try it without, if any."""

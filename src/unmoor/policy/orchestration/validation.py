@@ -22,6 +22,7 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.consolidation import repack_validation
 from unmoor.policy.disruption import buffer_room, cooldown, pdb_deadlock, unready_pods, zonal_shift
 from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.context import DisruptionContext
@@ -30,7 +31,6 @@ from unmoor.policy.disruption.types import Candidate, reject_candidate
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.provisioning import buffers, reservations
-from unmoor.policy.repack import validation as repack_validation
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import drain, forced_drain
 from unmoor.policy.verdict import Reason, Verdict

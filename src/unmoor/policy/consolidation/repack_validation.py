@@ -10,14 +10,14 @@ from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_na
 from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.requirement import RequirementError, Requirements
+from unmoor.policy.consolidation import repack_types
+from unmoor.policy.consolidation.repack import EVICTION_ORDERS
 from unmoor.policy.disruption import buffer_room, cooldown, objective, pool_limits
 from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import get_billed_price
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.repack import replacements
-from unmoor.policy.repack.packing import EVICTION_ORDERS
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.rescheduling.prediction import build_expected_node, get_expected_name
 
@@ -63,13 +63,13 @@ def check_before_launch(
         return f"a replacement has invalid requirements: {error}"
     if message := _check_rules(ctx, nodes, node_claims):
         return message
-    selector = replacements.TypeSelector(ctx, nodes)
+    selector = repack_types.TypeSelector(ctx, nodes)
     for spec, node_claim in zip(command.replacements, node_claims, strict=True):
         suitable = selector.list_substitutes(node_claim)
         for name in (name for name in spec.instance_types or ("",) if name not in suitable):
             return f'replacement {spec.name} can no longer use instance type "{name}"'
     price = get_billed_price(ctx, nodes)
-    worst = replacements.get_worst_price(simulation, node_claims)
+    worst = repack_types.get_worst_price(simulation, node_claims)
     if price is None or worst >= price * (1 - objective.get_min_savings_ratio(ctx.view, nodes)):
         return (
             f"its replacements may now cost {format_usd_per_h(worst)}, which saves too little of "

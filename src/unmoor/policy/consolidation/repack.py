@@ -20,6 +20,7 @@ from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.model import names, resources
 from unmoor.model.core.meta import Key
 from unmoor.model.kinds import PODS
+from unmoor.policy.consolidation import repack_types
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.objective import Objective
 from unmoor.policy.disruption.removal import (
@@ -29,7 +30,6 @@ from unmoor.policy.disruption.removal import (
 )
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.repack import replacements
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.rescheduling.prediction import build_expected_node, get_expected_name
 
@@ -75,7 +75,7 @@ class Packer:
         return self._ctx.get_cached(Objective).get_max_repack_price(nodes, price)
 
     def _is_affordable(self, nodes: Sequence[Candidate], claims: Sequence[NewNodeClaim]) -> bool:
-        return replacements.get_worst_price(self._simulation, claims) <= self._get_max_price(nodes)
+        return repack_types.get_worst_price(self._simulation, claims) <= self._get_max_price(nodes)
 
     def draft(self, nodes: Sequence[Candidate]) -> Draft | None:
         """Return the nodes whose pods can all move, and the NodeClaims that they need at least."""
@@ -86,11 +86,11 @@ class Packer:
             stuck = set(plan.unschedulable)
             nodes = [c for c in nodes if stuck.isdisjoint(pod.key for pod in c.pods)]
             plan = self._simulate(self._simulation, nodes)
-        node_claims = replacements.add_pinned(self._simulation, (), plan.node_claims)
+        node_claims = repack_types.add_pinned(self._simulation, (), plan.node_claims)
         if plan.unschedulable or not node_claims or not self._is_affordable(nodes, node_claims):
             return None
         return Draft(
-            nodes, node_claims, replacements.get_worst_price(self._simulation, node_claims)
+            nodes, node_claims, repack_types.get_worst_price(self._simulation, node_claims)
         )
 
     def _simulate(
@@ -135,7 +135,7 @@ class Packer:
             # Spreading puts other pods on an added NodeClaim too, so more is added than is missing.
             copies = 1 + attempt // 2 if len(node_claims) >= MIN_NODE_CLAIMS_FOR_COPIES else 1
             added = [_enlarge(base, node_claim) for node_claim in plan.node_claims] * copies
-            more = replacements.add_pinned(base, node_claims, added)
+            more = repack_types.add_pinned(base, node_claims, added)
             if plan.unschedulable or more is None or not self._is_affordable(nodes, more):
                 break
             node_claims = more
@@ -191,7 +191,7 @@ class Packer:
                 used.append(replace(node_claim, pods=tuple(keys), requests=total))
         if not used:
             return None
-        selector = replacements.TypeSelector(self._ctx, nodes)
+        selector = repack_types.TypeSelector(self._ctx, nodes)
         if (listed := selector.select(used, self._get_max_price(nodes))) is None:
             return None
         renamed = {node.name: m.name for m, node in zip(node_claims, expected, strict=True)}

@@ -1,1 +1,0 @@
-"""Repacking: consolidation that replaces a set of nodes with several cheaper NodeClaims."""
