@@ -6,15 +6,18 @@ make bench BENCH="trace --trace-minutes 1440 --trace-seeds 101"
 
 from __future__ import annotations
 
+import gzip
 import json
 import subprocess
 from collections.abc import Iterator
 from statistics import mean
+from tempfile import NamedTemporaryFile
 from typing import Any
 
 from tests.bench.harness import Benchmark, BenchSize, Figure
 from tests.support import karpenter_dump
 from tests.support.e2e.deployment import UNMOOR
+from unmoor.model.moment import HOUR, rfc3339
 from unmoor.sim.traces.generator import PROFILES
 from unmoor.sim.traces.objects import CONSOLIDATION
 
@@ -30,6 +33,7 @@ TRACE_FIGURES = {
 }
 """The name, unit and goal of each figure of a replay."""
 RECORDED_GOALS = {"pricePerHourAfter": 21.6, "evictions": 620}
+QUIET_FOR_S, QUIET_GOAL_USD_PER_H = 30 * 24 * HOUR, 21.0
 
 
 def replay(*args: str) -> dict[str, Any]:
@@ -59,9 +63,9 @@ def read_traces(raw: dict[str, Any]) -> Iterator[Figure]:
             yield Figure(f"{trace}: {name}", value, unit, goal)
 
 
-def run_recorded(_: BenchSize, *args: str) -> dict[str, Any]:
+def run_recorded(_: BenchSize, *args: str, dump: str = "") -> dict[str, Any]:
     """Replay the recorded cluster for 30 minutes, with Karpenter's defaults and no churn."""
-    source = (f"--from={karpenter_dump.DUMP}", f"--prices={karpenter_dump.TYPES}")
+    source = (f"--from={dump or karpenter_dump.DUMP}", f"--prices={karpenter_dump.TYPES}")
     disruption = CONSOLIDATION | {"consolidateAfter": "0s"}
     edit = f"nodepool/default.spec.disruption={json.dumps(disruption)}"
     return replay(*source, f"--set={edit}", "--hours=0.5", "--churn=0", *args)
@@ -71,6 +75,23 @@ def read_recorded(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield the same figures as for a trace, with goals for the price and the evictions."""
     for key, (name, unit, goal) in TRACE_FIGURES.items():
         yield Figure(name, raw[key], unit, RECORDED_GOALS.get(key, goal))
+
+
+def run_quiet(size: BenchSize) -> dict[str, Any]:
+    """Replay the recorded cluster for an hour, as if it had not changed for 30 days."""
+    document = json.loads(gzip.decompress(karpenter_dump.DUMP.read_bytes()))
+    taken_at = karpenter_dump.load_with_consolidation().moment.plus(QUIET_FOR_S)
+    with NamedTemporaryFile("w", suffix=".json") as file:
+        json.dump(document | {"unmoor": {"takenAt": rfc3339(taken_at)}}, file)
+        file.flush()
+        return run_recorded(size, "--hours=1", dump=file.name)
+
+
+def read_quiet(raw: dict[str, Any]) -> Iterator[Figure]:
+    """Yield the same figures as for a trace, with a goal for the price."""
+    for key, (name, unit, goal) in TRACE_FIGURES.items():
+        is_price = key == "pricePerHourAfter"
+        yield Figure(name, raw[key], unit, QUIET_GOAL_USD_PER_H if is_price else goal)
 
 
 def run_surge(size: BenchSize) -> dict[str, Any]:
@@ -103,6 +124,13 @@ BENCHMARKS = (
         "That replay with `unmoor.surge: all`, and without.",
         run_surge,
         read_surge,
+    ),
+    Benchmark(
+        "recorded-quiet",
+        "Consolidation of a quiet cluster",
+        "`unmoor sim replay` of the dump of 103 nodes for an hour, with all objects 30 days older.",
+        run_quiet,
+        read_quiet,
     ),
     Benchmark(
         "trace",

@@ -13,9 +13,10 @@ from msgspec.structs import replace
 
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.model.disruption import Disruption, DisruptionPhase, Stall
+from unmoor.model.formatting import parse_usd
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.savings import parse_usd, sum_usd
+from unmoor.policy.disruption.savings import sum_usd
 
 USD_DIGITS = 6
 

@@ -16,13 +16,13 @@ from unmoor.analysis.kept_nodes import KeptNodes, group_kept_nodes
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.formatting import parse_usd
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
 from unmoor.policy.beside.permission import is_handed_over
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.savings import parse_usd
 from unmoor.policy.methods import registry as methods_registry
 
 UNKNOWN_POOL = ""

@@ -92,6 +92,11 @@ def format_duration(seconds: float) -> str:
     return sign + text
 
 
+def format_hours(hours: float) -> str:
+    """Format hours to the minute: 1h30m."""
+    return format_duration(round(hours * 60) * 60)
+
+
 def format_go(seconds: float) -> str:
     """Format seconds as Go does, to match the kubelet's messages: 1h0m0s, 1m0s, 1ms, 0s."""
     remaining_ns = abs(round(seconds * 10**9))

@@ -6,7 +6,7 @@ Lists are truncated, since an API object may hold a megabyte of names.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from math import floor, log10
+from math import floor, isfinite, log10
 
 MIN_DIGITS = 4
 """Prices keep this many decimals, or significant digits if small, so none prints as zero."""
@@ -21,6 +21,15 @@ def format_usd(amount: float) -> str:
     if amount > 0:
         decimals = max(decimals, MIN_DIGITS - 1 - floor(log10(amount)))
     return f"{amount:.{decimals}f}".rstrip("0").rstrip(".")
+
+
+def parse_usd(text: str) -> float | None:
+    """Parse an amount stored in an object. Return None unless it is a finite number."""
+    try:
+        amount = float(text)
+    except ValueError:
+        return None
+    return amount if isfinite(amount) else None
 
 
 def round_usd(amount: float) -> float:

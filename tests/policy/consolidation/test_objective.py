@@ -34,7 +34,7 @@ MOVE = replace_fields(
 )
 
 
-def shrink(*others, created_s=-600, **settings):
+def shrink(*others, created_s=-3600, **settings):
     """A smaller node would save 0.1 USD/h, and the only pod costs 0.2 USD/h."""
     web = replace_fields(pod("web-1", "a"), metadata__creation_timestamp=at(created_s))
     return consolidate(POOL, node("a", MEDIUM), web, *others, settings=Settings(**settings))
@@ -56,18 +56,18 @@ def test_the_verdict_names_the_setting_and_the_saving_that_is_needed():
 @pytest.mark.parametrize(
     ("created_s", "settings", "removed"),
     [
-        (-600, {}, ["a"]),
+        (-3600, {}, ["a"]),
         (-30, {}, []),
         (-30, {"eviction_cost_s": 300}, ["a"]),
-        (-600, {"workload_move_cooldown_s": 1800}, []),
+        (-3600, {"workload_move_cooldown_s": 1800}, []),
     ],
 )
 def test_a_moved_pod_costs_more_and_a_cooldown_holds_only_if_set(created_s, settings, removed):
     assert disrupted_nodes(shrink(MOVE, created_s=created_s, **settings)) == removed
 
 
-@pytest.mark.parametrize(("other_created_s", "removed"), [(-600, ["a"]), (-30, [])])
-def test_a_moved_pod_costs_even_more_while_workloads_scale(other_created_s, removed):
+@pytest.mark.parametrize(("other_created_s", "removed"), [(-3600, ["a"]), (-30, [])])
+def test_a_moved_pod_needs_a_larger_saving_while_workloads_scale(other_created_s, removed):
     protected = {names.DO_NOT_DISRUPT: "true"}
     other = pod("api-1", "b", "4", owners=(), annotations=protected)
     other = replace_fields(other, metadata__creation_timestamp=at(other_created_s))

@@ -115,7 +115,7 @@ def test_is_on_for_node_pools_unless_overridden(origin, setting, expected):
     ("settings", "removed"),
     [
         (Settings(), 0),
-        (replace(ON, repack_min_saving_per_pod=0.19), 1),
+        (replace(ON, repack_min_saving_per_pod=0.19), 3),
         (replace(ON, repack_min_saving_per_pod=0.21), 0),
         (replace(ON, min_savings_ratio=0.39), 3),
         (replace(ON, min_savings_ratio=0.41), 0),

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.explain import eviction, gates, outage, placement, remedies
 from unmoor.analysis.explain.focus import FocusedContext, has_details
+from unmoor.analysis.explain.horizon import describe_horizon
 from unmoor.analysis.explain.schema import (
     Explanation,
     GateCheck,
@@ -54,6 +55,7 @@ MAX_DETAILED_PODS = 3
 fitting.
 """
 WAITING_GATE = "waiting"
+HORIZON_GATE = "horizon"
 _SIMULATED_GATES = frozenset({gates.PLACEMENT, gates.SAVING})
 
 
@@ -115,7 +117,7 @@ def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
         answer=answer,
         because=cluster.failures
         or (
-            *(gate for gate in passed if gate.name in {gates.TRIGGER, gates.PLACEMENT}),
+            *(g for g in passed if g.name in {gates.TRIGGER, gates.PLACEMENT, HORIZON_GATE}),
             *(gate for gate in common.gates if gate.result is GateResult.INFO),
             *_list_placement_notes(ctx, node, command),
         ),
@@ -299,6 +301,9 @@ def _method_gates(
     ):
         is_simulated = gate.name in _SIMULATED_GATES and gate.result is GateResult.REFUSE
         yield _add_details(ctx, candidate, spec, gate) if is_simulated else gate
+        is_valued = gate.name == gates.SAVING and gate.result is not GateResult.SKIP
+        if is_valued and (horizon := describe_horizon(ctx, candidate)):
+            yield GateCheck(HORIZON_GATE, GateResult.INFO, horizon)
 
 
 def _add_details(
@@ -356,7 +361,9 @@ def _explain_blocked(
     failed_gates = {gate.name for section in triggered for gate in section.failures}
     blockers = join_limited(sorted(failed_gates | {gate.name for gate in report.because}))
     answer = f"Node {node.name} stays: {triggered[0].method} is blocked ({blockers})."
-    notes = (g for section in report.sections for g in section.gates if g.name == WAITING_GATE)
+    is_low = any(gate.reason == Reason.LOW_SAVINGS_OR_COOLDOWN for gate in method_failures)
+    noted = {WAITING_GATE, HORIZON_GATE} if is_low else {WAITING_GATE}
+    notes = (g for section in report.sections for g in section.gates if g.name in noted)
     report = replace(report, answer=answer, because=(*report.because, *method_failures, *notes))
     simulation = ctx.simulation
     blocking = simulation.find_unremovable([node.name]).get(node.name) if simulation else None

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from unmoor.model import names, resources
 from unmoor.policy.disruption import cooldown
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.objective import HORIZON_H, OVERLAP_H, Objective, allows_repack
+from unmoor.policy.disruption.objective import OVERLAP_H, Objective, allows_repack
 from unmoor.policy.disruption.removal import get_billed_price
 from unmoor.policy.disruption.types import Candidate
 
@@ -55,12 +55,15 @@ class NodeValue(NamedTuple):
     restricted: Load
     flexible: Load
     room: float
+    hours: float
 
     @property
     def gain_usd(self) -> float:
         """What replacing the node by well-filled new nodes would be worth."""
         new_usd_per_h = (self.restricted.usd_per_h + self.flexible.usd_per_h) / FILL
-        return self.usd_per_h * HORIZON_H - new_usd_per_h * (HORIZON_H + OVERLAP_H) - self.move_usd
+        return (
+            self.usd_per_h * self.hours - new_usd_per_h * (self.hours + OVERLAP_H) - self.move_usd
+        )
 
 
 class Target(NamedTuple):
@@ -123,8 +126,9 @@ class _PoolEstimate:
         price = get_billed_price(self._ctx, [candidate]) or 0.0
         is_repack = allows_repack(self._ctx.view, candidate.node_pool)
         move_usd = self._ctx.get_cached(Objective).get_move_cost([candidate], is_repack=is_repack)
+        hours = self._ctx.get_cached(Objective).get_horizon_h([candidate])
         return NodeValue(
-            candidate, price, move_usd, loads[True], loads[False], self._get_room(name)
+            candidate, price, move_usd, loads[True], loads[False], self._get_room(name), hours
         )
 
     def _get_room(self, name: str) -> float:
@@ -141,7 +145,7 @@ class _PoolEstimate:
         is_cheap = cooldown.is_spot(value.candidate) or not self._restricted.size
         room_usd_per_h = (self._flexible if is_cheap else self._restricted).get_price(value.room)
         held_usd_per_h = (value.restricted.usd_per_h + value.flexible.usd_per_h) / FILL
-        net_usd_per_h = value.usd_per_h - value.move_usd / HORIZON_H
+        net_usd_per_h = value.usd_per_h - value.move_usd / value.hours
         return net_usd_per_h / max(held_usd_per_h + room_usd_per_h, 1e-9)
 
     def select_leaving(self, ranked: Sequence[NodeValue]) -> list[NodeValue]:
@@ -166,11 +170,11 @@ class _PoolEstimate:
                 continue
             room, (restricted, flexible), launched_usd_per_h = left, loads, needed_usd_per_h
             taken.append(value)
-            new_usd = added_usd_per_h * (HORIZON_H + OVERLAP_H)
+            new_usd = added_usd_per_h * (value.hours + OVERLAP_H)
             usd_per_h = value.usd_per_h
             if bill and coverage:  # Nodes save money only until commitments cover the rest.
                 usd_per_h = coverage.remove(bill.get_charge(value.candidate.node))
-            gains.append(usd_per_h * HORIZON_H - new_usd - value.move_usd)
+            gains.append(usd_per_h * value.hours - new_usd - value.move_usd)
         totals = list(accumulate(gains))
         return taken[: totals.index(max(totals))]
 

@@ -16,7 +16,7 @@ from unmoor.engine.node_prices import NodePrices
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import ActualCosts, BillChange, Disruption, PricedNode
-from unmoor.model.formatting import format_usd
+from unmoor.model.formatting import format_usd, parse_usd
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import concurrency
@@ -27,15 +27,6 @@ from unmoor.policy.disruption.types import Command
 from unmoor.policy.provisioning import offerings
 
 _get_list_price = attrgetter("usd_per_h")
-
-
-def parse_usd(text: str) -> float | None:
-    """Parse an amount stored in an object. Return None unless it is a finite number."""
-    try:
-        amount = float(text)
-    except ValueError:
-        return None
-    return amount if isfinite(amount) else None
 
 
 def sum_usd(amounts: Iterable[float | None]) -> float | None:
