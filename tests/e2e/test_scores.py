@@ -62,7 +62,9 @@ class SimulatedScorer:
         """Return the nodes' weighted scores, as kube-scheduler logs them."""
         by_plugin = score_nodes(pod_info, [self._cache.nodes[name] for name in names], self._cache)
         return {
-            score: {name: WEIGHTS[score] * value for name, value in zip(names, values, strict=True)}
+            score: {
+                name: WEIGHTS[score] * int(value) for name, value in zip(names, values, strict=True)
+            }
             for score, values in by_plugin.items()
         }
 

@@ -5,10 +5,16 @@ from __future__ import annotations
 import math
 
 import msgspec
+import numpy as np
 import pytest
 
+from tests.support.engine import states
 from unmoor.engine.kube_scheduler import score as kube_scheduler_score
-from unmoor.engine.kube_scheduler.score import ScorePlugin
+from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
+from unmoor.engine.kube_scheduler.schedule_one import score_nodes
+from unmoor.engine.kube_scheduler.score import ScorePlugin, to_sizes
+from unmoor.engine.pods import scoring_requests
+from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
 from unmoor.model.resources import CPU, MEMORY
@@ -28,14 +34,12 @@ def test_container_without_requests_gets_default_requests() -> None:
     pod = msgspec.convert({"spec": {"containers": containers}}, Pod)
 
     # 100m + 1 + 500m + 0; 200Mi + 200Mi + 1Gi + 0
-    assert kube_scheduler_score.incoming_pod_requests(pod) == {
+    assert scoring_requests.incoming_pod_requests(pod) == {
         CPU: 1600,
         MEMORY: 1424 * MI,
         "pods": 1,
     }
-    assert kube_scheduler_score.bound_pod_requests(
-        pod
-    ) == kube_scheduler_score.incoming_pod_requests(pod)
+    assert scoring_requests.bound_pod_requests(pod) == scoring_requests.incoming_pod_requests(pod)
 
 
 @pytest.mark.parametrize(
@@ -78,8 +82,8 @@ def test_pod_level_requests_in_scoring(
     pod = msgspec.convert({"spec": spec}, Pod)
 
     for counted, (cpu, memory) in (
-        (kube_scheduler_score.incoming_pod_requests(pod), incoming),
-        (kube_scheduler_score.bound_pod_requests(pod), existing),
+        (scoring_requests.incoming_pod_requests(pod), incoming),
+        (scoring_requests.bound_pod_requests(pod), existing),
     ):
         assert counted == {CPU: cpu, MEMORY: memory * MI, "pods": 1}
 
@@ -99,7 +103,7 @@ def test_pod_level_requests_in_scoring(
     ],
 )
 def test_least_allocated(counted: dict[str, int], allocatable: dict[str, int], score: int) -> None:
-    assert kube_scheduler_score.least_allocated(counted, allocatable) == score
+    assert kube_scheduler_score.least_allocated(*to_sizes(counted, allocatable)).item() == score
 
 
 HALF = {CPU: 2000, MEMORY: 4 * GI}
@@ -128,21 +132,16 @@ HALF = {CPU: 2000, MEMORY: 4 * GI}
 def test_balanced(
     requested: dict[str, int], incoming: dict[str, int], allocatable: dict[str, int], score: int
 ) -> None:
-    assert kube_scheduler_score.balanced_allocation(requested, incoming, allocatable) == score
+    assert (
+        kube_scheduler_score.balanced_allocation(*to_sizes(requested, incoming, allocatable)).item()
+        == score
+    )
 
 
 def test_spread_score_weights_pods_by_domain_count() -> None:
-    three_domains, two_domains = (
-        kube_scheduler_score.spread_weight(3),
-        kube_scheduler_score.spread_weight(2),
-    )
+    raw = kube_scheduler_score.raw_spread_score(np.array([3, 0]), max_skew=3, domains=3)
 
-    assert (three_domains, two_domains) == (math.log(5), math.log(4))
-    # 3 * 1.609 + (3 - 1) + 4 * 1.386 + (5 - 1) = 4.828 + 2 + 5.545 + 4 = 16.37
-    assert kube_scheduler_score.raw_spread_score([(3, 3, three_domains), (4, 5, two_domains)]) == 16
-    # 1.609 + 0 = 1.609
-    assert kube_scheduler_score.raw_spread_score([(1, 1, three_domains)]) == 2
-    assert kube_scheduler_score.raw_spread_score([]) == 0
+    assert raw.tolist() == [3 * math.log(5) + 2, 2]
 
 
 @pytest.mark.parametrize(
@@ -153,13 +152,11 @@ def test_spread_score_weights_pods_by_domain_count() -> None:
         pytest.param([0, 4], [100, 0], id="an empty domain scores highest"),
         pytest.param([5, 5], [100, 100], id="equal"),
         pytest.param([0, 0], [100, 100], id="no matching pods"),
-        pytest.param([None, 2, 4], [0, 100, 50], id="without the label"),
-        pytest.param([None, 0], [0, 100], id="without the label or matching pods"),
-        pytest.param([None, None], [0, 0], id="none has the label"),
+        pytest.param([1.609, 4.37], [100, 50], id="raw scores are rounded"),
     ],
 )
-def test_spread_score_normalization(raw_scores: list[int | None], scores: list[int]) -> None:
-    assert kube_scheduler_score.normalize_spread(raw_scores) == scores
+def test_spread_score_normalization(raw_scores: list[float], scores: list[int]) -> None:
+    assert kube_scheduler_score.normalize_spread(np.array(raw_scores)).tolist() == scores
 
 
 @pytest.mark.parametrize(
@@ -172,7 +169,7 @@ def test_spread_score_normalization(raw_scores: list[int | None], scores: list[i
     ],
 )
 def test_min_max_normalization(values: list[int], scores: list[int]) -> None:
-    assert kube_scheduler_score.normalize_min_max(values) == scores
+    assert kube_scheduler_score.normalize_min_max(np.array(values)).tolist() == scores
 
 
 @pytest.mark.parametrize(
@@ -186,19 +183,31 @@ def test_min_max_normalization(values: list[int], scores: list[int]) -> None:
 def test_normalization_by_maximum(
     values: list[int], shares: list[int], reversed_shares: list[int]
 ) -> None:
-    assert kube_scheduler_score.normalize(values) == shares
-    assert kube_scheduler_score.normalize_reverse(values) == reversed_shares
+    assert kube_scheduler_score.normalize(np.array(values)).tolist() == shares
+    assert kube_scheduler_score.normalize_reverse(np.array(values)).tolist() == reversed_shares
 
 
 def test_the_weighted_sum_decides_and_names_break_ties() -> None:
     # a: 100 + 2*50 = 200, b: 0 + 2*100 = 200, c: 100 + 2*49 = 198
-    scores = {ScorePlugin.FIT: [0, 100, 100], ScorePlugin.SPREAD: [100, 50, 49]}
+    scores = {ScorePlugin.FIT: np.array([0, 100, 100]), ScorePlugin.SPREAD: np.array([100, 50, 49])}
     assert kube_scheduler_score.select_best(["b", "a", "c"], scores) == "a"
 
     # Taints have weight 3: 3*10 beats 1*29.
     assert (
         kube_scheduler_score.select_best(
-            ["a", "b"], {ScorePlugin.FIT: [29, 0], ScorePlugin.TAINTS: [0, 10]}
+            ["a", "b"], {ScorePlugin.FIT: np.array([29, 0]), ScorePlugin.TAINTS: np.array([0, 10])}
         )
         == "b"
+    )
+
+
+@pytest.mark.parametrize(("zone", "expected"), [("z1", [0, 100]), ("", [0, 0])])
+def test_node_without_the_spread_label_scores_zero(zone: str, expected: list[int]) -> None:
+    soft = states.spread(names.ZONE) | {"whenUnsatisfiable": "ScheduleAnyway"}
+    state = states.make_state(states.make_state_node("a", ""), states.make_state_node("b", zone))
+    cache = Cache.from_nodes(state.view, state.nodes, SchedulerPodCache())
+    info = cache.get_pod_info(states.pod("web", topologySpreadConstraints=[soft]))
+
+    assert (
+        score_nodes(info, [*cache.nodes.values()], cache)[ScorePlugin.SPREAD].tolist() == expected
     )

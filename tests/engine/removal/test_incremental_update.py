@@ -25,16 +25,16 @@ def snapshot_arrays(packer: BinPacker, columns: tuple[str, ...]) -> list[Any]:
                 signature.sample.metadata.labels,
                 signature.anti_affinity_keys,
             )
-        ): dict(zip(nodes.tolist(), counts.tolist(), strict=True))
-        for signature, nodes, counts in existing.signatures.values()
-        if len(nodes)
+        ): sorted(existing.locate_pods([signature.number]).tolist())
+        for signature in existing.signatures
     }
     return [
         existing.free[:, index].tolist(),
-        existing._initial_free[:, index].tolist(),
+        existing.initial_free[:, index].tolist(),
         existing._is_overcommitted.tolist(),
         existing.is_usable.tolist(),
         [vars(existing.get_node(index)) for index in range(existing.count)],
+        existing.get_sizes().tolist(),
         signatures,
     ]
 
@@ -52,11 +52,11 @@ def test_updated_arrays_equal_rebuilt_arrays(seed: int) -> None:
     for _ in range(4 if state.nodes else 0):
         simulator.simulate_removal((state.nodes[0].name,))
         if simulator._compiled is not None:
-            claims_in_use(simulator._compiled[0])
+            claims_in_use(simulator._compiled.packer)
         state = with_other_pods(state, rng)
         simulator.update(state)
         if simulator._compiled is not None:
-            updated, new = simulator._compiled[0], BinPacker(state, [])
+            updated, new = simulator._compiled.packer, BinPacker(state, [])
 
             assert snapshot_arrays(updated, new.columns) == snapshot_arrays(new, new.columns)
             assert claims_in_use(updated) == claims_in_use(new)

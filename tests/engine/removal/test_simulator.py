@@ -96,6 +96,10 @@ def assert_matches_reference(
     result = simulator.simulate_removal(removed)
 
     assert {blocking.pod for blocking in unremovable.values()} <= expected.unschedulable.keys()
+    if len(removed) == 1 and (stranded := simulator.find_stranded(removed).get(removed[0])):
+        assert not expected.fits_existing_nodes
+        if expected.is_feasible and expected.price_usd_per_h is not None:
+            assert stranded.usd_per_h <= expected.price_usd_per_h + 1e-9
     assert list(result.placements.items()) == list(expected.placements.items())
     assert result.node_claims == expected.node_claims
     assert result.relaxed == expected.relaxed
@@ -133,7 +137,7 @@ def test_simulation_is_fully_undone(seed: int) -> None:
 def with_other_nodes(state: ClusterState, rng: ByteChooser) -> ClusterState:
     """Return the state after a change that is not about pods."""
     state_nodes, index = list(state.nodes), rng.number(len(state.nodes) - 1)
-    match rng.number(4):
+    match rng.number(6):
         case 0:
             del state_nodes[index]
         case 1:
@@ -145,6 +149,13 @@ def with_other_nodes(state: ClusterState, rng: ByteChooser) -> ClusterState:
             )
         case 3:
             return msgspec.structs.replace(state, templates=state.templates[1:])
+        case 4:
+            name = f"{state_nodes[index].name}-{len(state_nodes)}"
+            labels = {**state_nodes[index].labels, names.HOSTNAME: name}
+            added = msgspec.structs.replace(state_nodes[index], name=name, labels=labels, pods=())
+            state_nodes.insert(index, added)
+        case 5:
+            return state.without([state_nodes[index].name])  # Changes the remaining limits too.
         case _:
             return msgspec.structs.replace(state, in_flight=state.in_flight[1:])
     return msgspec.structs.replace(state, nodes=tuple(state_nodes))
@@ -159,7 +170,7 @@ def test_updated_simulator_matches_fresh_one(seed: int) -> None:
     simulator = RemovalSimulator(state, move_all)
     for _ in range(4):
         assert_matches_reference(simulator, state, (state.nodes[0].name,))
-        is_pod_change = rng.number(4) > 0 or len(state.nodes) < 2
+        is_pod_change = rng.number(1) > 0 or len(state.nodes) < 2
         state = with_other_pods(state, rng) if is_pod_change else with_other_nodes(state, rng)
         simulator.update(state)
 
@@ -169,6 +180,26 @@ def test_updated_simulator_matches_fresh_one(seed: int) -> None:
         assert simulator.find_unremovable(node_names) == RemovalSimulator(
             state, move_all
         ).find_unremovable(node_names)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_variants_that_share_a_packer_do_not_affect_each_other(seed: int) -> None:
+    rng = ByteChooser(Random(seed).randbytes(3000))
+    state = msgspec.structs.replace(random_full_state(rng), in_flight=())
+    base = RemovalSimulator(state, move_all)
+    variants = [base]
+    for node in state.nodes[:3]:
+        base.simulate_removal_with_scoring([node.name])
+        variants.append(base.with_state(with_other_nodes(state, rng)))
+        for variant in variants:
+            assert_matches_reference(variant, variant.state, (node.name,))
+            fresh = RemovalSimulator(variant.state, move_all)
+            scored = fresh.simulate_removal_with_scoring([node.name])
+            assert (
+                variant.simulate_removal_with_scoring([node.name]).placements == scored.placements
+            )
+            deletion = variant.simulate_removal_with_scoring([node.name], may_launch=False)
+            assert deletion.is_feasible or not scored.fits_existing_nodes
 
 
 @pytest.mark.parametrize("seed", range(25))
@@ -193,13 +224,13 @@ def test_update_rebuilds_only_changed_nodes() -> None:
     simulator.simulate_removal(["a"])
     cached = simulator._compiled
     assert cached is not None
-    before = [*map(cached[0].existing.get_node, range(3))]
+    before = [*map(cached.packer.existing.get_node, range(3))]
     fuller = msgspec.structs.replace(state.nodes[1], pods=(*state.nodes[1].pods, pod("b", cpu="7")))
 
     simulator.update(msgspec.structs.replace(state, nodes=(state.nodes[0], fuller, state.nodes[2])))
 
     assert simulator._compiled is cached
-    after = [*map(cached[0].existing.get_node, range(3))]
+    after = [*map(cached.packer.existing.get_node, range(3))]
     assert [node is other for node, other in zip(before, after, strict=True)] == [True, False, True]
 
 
@@ -245,7 +276,7 @@ def test_new_resource_name_gets_a_column() -> None:
     assert list(simulator.simulate_removal(["a"]).unschedulable) == [gpu.key]
 
 
-def test_result_is_correct_after_exception_in_update() -> None:
+def test_result_is_correct_after_exception_in_query() -> None:
     failing = {"on-b"}
 
     def is_reschedulable(candidate: Pod) -> bool:
@@ -261,8 +292,9 @@ def test_result_is_correct_after_exception_in_update() -> None:
     other = msgspec.structs.replace(state.nodes[1], pods=(pod("on-b", node="c", cpu="8"),))
     later = msgspec.structs.replace(state, nodes=(state.nodes[0], other))
 
+    simulator.update(later)
     with pytest.raises(RuntimeError, match="on-b"):
-        simulator.update(later)
+        simulator.simulate_removal_with_scoring(["c"])
     failing.clear()
 
     assert_matches_reference(simulator, later, ("a",))
@@ -366,7 +398,7 @@ def test_exception_discards_only_the_arrays() -> None:
     with pytest.raises(TypeError):
         simulator.simulate_removal(["b"])
 
-    assert simulator._compiled is None
+    assert not simulator.is_ready
     clear_caches(simulator)
     assert simulator.simulate_removal(["a"]) == before
 

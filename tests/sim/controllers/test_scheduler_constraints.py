@@ -139,7 +139,7 @@ def test_missing_zone_counts_as_a_domain_for_default_spreading() -> None:
     pod_info = build_required_pod_info(decoding.read_pod(web_pod("new")), view)
     scores = schedule_one.score_nodes(pod_info, list(cache.nodes.values()), cache)
 
-    assert scores[ScorePlugin.SPREAD] == [12, 56, 100]
+    assert scores[ScorePlugin.SPREAD].tolist() == [12, 56, 100]
 
 
 @in_virtual_time

@@ -22,9 +22,16 @@ from unmoor.engine.cluster_state import (
     StateNode,
 )
 from unmoor.engine.pods.affinity_terms import content_key
-from unmoor.engine.pods.pod_info import SIZE_FIELDS, PodInfo, build_base_info, with_size
+from unmoor.engine.pods.pod_info import (
+    SIZE_FIELDS,
+    PodInfo,
+    build_base_info,
+    max_relaxation,
+    with_size,
+)
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.pods.requests import RequestsCache
+from unmoor.engine.reasons import FilterFailures
 from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.engine.scheduling.pod_signatures import PodSignature
@@ -57,6 +64,7 @@ class PodProfile(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     base_info: PodInfo
     signature: PodSignature
     node_filter_id: int
+    max_relaxation: int
 
 
 class EquivalenceClass(msgspec.Struct, frozen=True, gc=False, kw_only=True):
@@ -71,10 +79,13 @@ class EquivalenceClass(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     nonzero_requests: tuple[tuple[int, int], ...]
     """``requests`` as (column, amount) pairs, without zeros."""
     is_too_large: bool
+    max_relaxation: int
+    failures: FilterFailures
+    """Why the pods can run on no node at all, if they are invalid."""
 
 
 class EquivalenceClasses:
-    """The equivalence classes and pod signatures of one simulation."""
+    """The equivalence classes and pod signatures. They do not depend on nodes or NodePools."""
 
     def __init__(
         self,
@@ -88,13 +99,15 @@ class EquivalenceClasses:
         self._requests = usage_cache.requests
         self.signatures = usage_cache.get_signatures(view)
         self.view = view
-        self._columns = columns
-        self._has_soft_taints = has_soft_taints
+        self.columns = columns
+        self.has_soft_taints = has_soft_taints
         self._class_ids: Interner[Hashable] = Interner()
         self._profile_ids: Interner[Hashable] = Interner()
         self._profile_by_class: list[int] = []
         self._by_identity: dict[Hashable, int] = {}
         self._id_by_pod: dict[int, int] = {}
+        self.pods: list[Pod] = []
+        """The classified pods are kept alive so that their ids are not reused."""
         self._replacements: dict[int, Pod] = {}
         """The predicted replacements that differ from their pods, by the id of the pod."""
         self._classes: dict[tuple[int, int], EquivalenceClass] = {}
@@ -112,6 +125,7 @@ class EquivalenceClasses:
         """
         class_id = self._id_by_pod.get(id(pod))
         if class_id is None:
+            self.pods.append(pod)
             if (replacement := predict_replacement(self.view, pod)) is not pod:
                 self._replacements[id(pod)] = replacement
             class_id = self._id_by_pod[id(pod)] = self._intern(replacement)
@@ -151,7 +165,7 @@ class EquivalenceClasses:
         profile = self._get_profile(pod, relaxation)
         info = with_size(profile.base_info, self._replacements.get(id(pod), pod), self._requests)
         limit = resources.MAX_AMOUNT
-        requests = to_array([info.requests], self._columns)[0]
+        requests = to_array([info.requests], self.columns)[0]
         return EquivalenceClass(
             number=len(self._classes),
             profile_id=profile.number,
@@ -163,6 +177,8 @@ class EquivalenceClasses:
                 (column, amount) for column, amount in enumerate(requests.tolist()) if amount > 0
             ),
             is_too_large=any(amount >= limit for amount in info.requests.values()),
+            max_relaxation=profile.max_relaxation,
+            failures=filters.prefilter_pod(info),
         )
 
     def _get_profile(self, pod: Pod, relaxation: int) -> PodProfile:
@@ -173,11 +189,12 @@ class EquivalenceClasses:
                 self._replacements.get(id(pod), pod),
                 self.view,
                 relaxation,
-                has_soft_taints=self._has_soft_taints,
+                has_soft_taints=self.has_soft_taints,
             )
             profile = self._profiles[key] = PodProfile(
                 number=len(self._profiles),
                 base_info=base_info,
+                max_relaxation=max_relaxation(pod, has_soft_taints=self.has_soft_taints),
                 signature=self.get_signature(pod),
                 node_filter_id=self._node_filter_ids.intern(
                     content_key(filters.pod_filter_inputs(base_info))

@@ -3,29 +3,28 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from typing import TypeAlias
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from itertools import chain
 
 import numpy as np
+from msgspec.structs import replace
 
 from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass, EquivalenceClasses
 from unmoor.engine.binpacking.instance_types import Amounts, Counts, Flags, to_array
 from unmoor.engine.binpacking.interning import Interner, TopologyDomains
+from unmoor.engine.binpacking.node_arrays import NEW, NodeArrays
 from unmoor.engine.cluster_state import StateNode
+from unmoor.engine.kube_scheduler.score import Sizes, to_sizes
 from unmoor.engine.pods.exclusive_resources import find_conflicts
 from unmoor.engine.pods.pod_info import PodInfo
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.engine.scheduling import filters
-from unmoor.engine.scheduling.nodes import ExistingNode, NodeUsage, PodUsageCache
+from unmoor.engine.scheduling.nodes import ExistingNode, PodUsageCache, has_same_usage
 from unmoor.engine.scheduling.nominated import filter_nominated
 from unmoor.engine.scheduling.pod_signatures import PodSignature
-from unmoor.model.core import taint
 from unmoor.model.core.node_selector import FIELD_NAME
-from unmoor.model.core.taint import Taint
+from unmoor.model.core.pod import Pod
 from unmoor.model.resources import Resources
-
-SignatureCounts: TypeAlias = tuple[PodSignature, Counts, Counts]
-"""A signature, the indices of the nodes that have such pods, and the count on each."""
 
 
 class ExistingNodes:
@@ -33,13 +32,14 @@ class ExistingNodes:
 
     def __init__(
         self,
-        usages: Sequence[NodeUsage],
-        columns: Sequence[str],
+        nodes: Sequence[StateNode],
         classes: EquivalenceClasses,
         usage_cache: PodUsageCache,
+        previous: ExistingNodes | None = None,
     ) -> None:
-        self.state_nodes = [usage.state_node for usage in usages]
-        self.count = len(usages)
+        """Compute only what differs from ``previous``, which must belong to the same packer."""
+        self.state_nodes = nodes
+        self.count = len(nodes)
         self.nodes: dict[int, ExistingNode] = {}
         """Node objects by index, built only for the few nodes whose ports or volumes are
         checked.
@@ -47,106 +47,123 @@ class ExistingNodes:
         self._usage_cache = usage_cache
         self.removed: dict[int, tuple[tuple[PodSignature, int], ...]] = {}
         """The nodes removed in this simulation, with their signatures and pod counts."""
-        self._saved_free: dict[int, Amounts] = {}
-        """The original free resources of nodes that received pods."""
+        self._filled: set[int] = set()
+        """The nodes that received pods."""
         self._saved_nodes: dict[int, ExistingNode] = {}
-        self._deferred_pods: dict[int, list[PodInfo]] = {}
+        self._deferred_pods: dict[int, list[tuple[PodInfo, Pod]]] = {}
         """Placed pods that are not yet applied to ``nodes``."""
         self._claims: dict[tuple[str, str], set[int]] | None = None
         self._classes = classes
-        self._columns = columns
-        self.free = np.asfortranarray(to_array([usage.free for usage in usages], columns))
+        self._static, self._usage = NodeArrays(self.count), NodeArrays(self.count)
+        """The arrays that do not depend on a node's pods, and those that do."""
+        if previous is not None:
+            self._inherit(previous)
+        self.initial_free: Amounts = np.asfortranarray(self._usage.get("free", self._compute_free))
         """Column-major, since one resource is compared across all nodes at a time."""
-        self._initial_free = self.free.copy(order="F")
-        overcommitted = [_is_overcommitted(usage.free) for usage in usages]
-        self._is_overcommitted: Flags = np.array(overcommitted, dtype=bool).reshape(self.count)
+        self.free = self.initial_free.copy(order="F")
+        self._is_overcommitted: Flags = self._usage.get("overcommitted", self._find_overcommitted)
         self.is_usable: Flags = ~self._is_overcommitted
         self._signatures_by_node: dict[int, tuple[tuple[PodSignature, int], ...]] = {}
-        self._domain_ids: dict[str, Counts] = {}
-        self._label_ids: dict[str, Counts] = {}
-        self._filter_results: dict[int, Flags] = {}
-        self._affinity_results: dict[bytes, Flags] = {}
-        self._groups: dict[tuple[frozenset[str], bool], tuple[Counts, Counts]] = {}
-        self.signatures = _index_signatures(self.state_nodes, classes)
-        self._node_key_ids = _intern_all([*map(filters.node_filter_inputs, self.state_nodes)])
+        self._groups: dict[Hashable, tuple[list[StateNode], Counts]] = {}
+        self._index_signatures()
 
-    def update_nodes(self, nodes: Mapping[int, ExistingNode], *, volumes_changed: bool) -> None:
-        """Replace nodes with versions that differ only in their pods.
+    def _inherit(self, previous: ExistingNodes) -> None:
+        by_name = {node.name: index for index, node in enumerate(previous.state_nodes)}
+        static, usage = [NEW] * self.count, [NEW] * self.count
+        for index, node in enumerate(self.state_nodes):
+            if (source := by_name.get(node.name)) is None:
+                continue
+            old = previous.state_nodes[source]
+            if old is node or _get_filter_inputs(old) == _get_filter_inputs(node):
+                static[index] = source
+            if old is node or has_same_usage(old, node):
+                usage[index] = source
+            if old is node and source in previous.nodes:
+                self.nodes[index] = previous.nodes[source]
+        self._static.inherit(previous._static, static)
+        self._usage.inherit(previous._usage, usage)
 
-        Set ``volumes_changed`` if an added or removed pod has volumes.
-        """
-        indices = np.array(list(nodes), dtype=np.int64)
-        for index, node in nodes.items():
-            self.nodes[index], self.state_nodes[index] = node, node.state_node
-            self._signatures_by_node.pop(index, None)
-        free = to_array([node.free for node in nodes.values()], self._columns)
-        self.free[indices] = self._initial_free[indices] = free
-        self._is_overcommitted[indices] = [_is_overcommitted(node.free) for node in nodes.values()]
-        self.is_usable[indices] = ~self._is_overcommitted[indices]
-        if volumes_changed:
-            self._claims = None
+    def _list_free(self, indices: Sequence[int]) -> list[Resources]:
+        return [self._usage_cache.for_node(self.state_nodes[index]).free for index in indices]
 
-    def update_signature(self, signature: PodSignature, deltas: Mapping[int, int]) -> None:
-        """Adjust a signature's pod counts by ``deltas``, keyed by node index."""
-        by_node: dict[int, int] = {}
-        if signature.number in self.signatures:
-            _, indices, counts = self.signatures[signature.number]
-            by_node = dict(zip(indices.tolist(), counts.tolist(), strict=True))
-        for index, delta in deltas.items():
-            by_node[index] = by_node.get(index, 0) + delta
-        nonzero = {index: count for index, count in by_node.items() if count}
-        self.signatures[signature.number] = _to_signature_counts(signature, nonzero)
+    def _compute_free(self, indices: Sequence[int]) -> Amounts:
+        return to_array(self._list_free(indices), self._classes.columns)
+
+    def _find_overcommitted(self, indices: Sequence[int]) -> Flags:
+        return np.array([min(free.values(), default=0) for free in self._list_free(indices)]) < 0
+
+    def _index_signatures(self) -> None:
+        by_node = [*map(self._classes.get_signature_ids, self.state_nodes)]
+        numbers = np.fromiter(chain.from_iterable(by_node), dtype=np.int64)
+        self._pod_nodes = np.repeat(np.arange(self.count), [*map(len, by_node)])[numbers.argsort()]
+        """The node of each pod, ordered by signature."""
+        counts, known = np.bincount(numbers), self._classes.signatures.all
+        self._starts: list[int] = [0, *counts.cumsum().tolist()]
+        self.signatures: list[PodSignature] = [known[n] for n in counts.nonzero()[0].tolist()]
+
+    def locate_pods(self, signature_ids: Iterable[int]) -> Counts:
+        """Return the node index of each bound pod that has one of these signatures."""
+        nodes, starts = self._pod_nodes, self._starts
+        parts = [nodes[starts[n] : starts[n + 1]] for n in signature_ids if n + 1 < len(starts)]
+        return np.concatenate(parts) if parts else nodes[:0]
+
+    def get_sizes(self) -> Sizes:
+        """Return a copy of the nodes' input to ``score_resources``, before any pod is placed."""
+
+        def compute(indices: Sequence[int]) -> Sizes:
+            inputs = (self._usage_cache.get_scoring_inputs(self.state_nodes[i]) for i in indices)
+            return to_sizes(*chain.from_iterable(inputs)).reshape(-1, 3, 2)
+
+        return self._usage.get("sizes", compute).transpose(1, 2, 0).copy()
 
     def domain_ids(self, domains: TopologyDomains) -> Counts:
         """Return each node's domain id, -1 if it lacks the label."""
-        cached = self._domain_ids.get(domains.key)
-        if cached is None:
-            values = [state_node.labels.get(domains.key) for state_node in self.state_nodes]
-            ids = [-1 if value is None else domains.intern(value) for value in values]
-            cached = self._domain_ids[domains.key] = np.array(ids, dtype=np.int64)
-        return cached
+        if (cached := self._static.arrays.get(domains)) is not None:
+            return cached
+
+        def compute(indices: Sequence[int]) -> Counts:
+            values = (self.state_nodes[index].labels.get(domains.key) for index in indices)
+            return np.array([-1 if v is None else domains.intern(v) for v in values], np.int64)
+
+        return self._static.get(domains, compute)
 
     def filter_nodes(self, pod_class: EquivalenceClass) -> Flags:
         """Return which nodes pass the filters that do not depend on other pods."""
-        mask = self._filter_results.get(pod_class.node_filter_id)
-        if mask is None:
-            samples, group = self._group_equivalent(pod_class.pod_info, with_taints=True)
-            results = [not filters.filter_node(pod_class.pod_info, node) for node in samples]
-            mask = self._filter_results[pod_class.node_filter_id] = np.array(results, dtype=bool)[
-                group
-            ]
-        return mask
+        if (cached := self._static.arrays.get(pod_class.node_filter_id)) is not None:
+            return cached
+        info = pod_class.pod_info
+        return self.match(
+            pod_class.node_filter_id, info, lambda n: not filters.filter_node(info, n)
+        )
 
-    def match_node_affinity(self, info: PodInfo, cache_key: bytes) -> Flags:
-        """Return which nodes match the pod's node selector and required node affinity."""
-        mask = self._affinity_results.get(cache_key)
-        if mask is None:
-            samples, group = self._group_equivalent(info, with_taints=False)
-            results = [filters.matches_node_affinity(info, node) for node in samples]
-            mask = self._affinity_results[cache_key] = np.array(results, dtype=bool)[group]
-        return mask
+    def match(self, key: Hashable, info: PodInfo, predicate: Callable[[StateNode], bool]) -> Flags:
+        """Return which nodes pass a predicate that reads no more than the pod's node filters do.
+
+        The result is cached under ``key``.
+        """
+
+        def compute(indices: Sequence[int]) -> Flags:
+            samples, groups = self._group_equivalent(info, indices)
+            return np.array([*map(predicate, samples)], dtype=bool)[groups]
+
+        return self._static.get(key, compute)
 
     def _group_equivalent(
-        self, info: PodInfo, *, with_taints: bool
+        self, info: PodInfo, indices: Sequence[int]
     ) -> tuple[list[StateNode], Counts]:
         """Group nodes by what the filters read; return one node per group and each node's group."""
-        keys = frozenset(filters.filter_label_keys(info))
-        if FIELD_NAME in keys:
-            return self.state_nodes, np.arange(self.count)
-        if (keys, with_taints) not in self._groups:
-            code = self._node_key_ids if with_taints else np.zeros(self.count, dtype=np.int64)
-            for values in map(self._get_label_ids, sorted(keys)):
-                _, code = np.unique(code * self.count + values, return_inverse=True)
-            self._groups[keys, with_taints] = (np.unique(code, return_index=True)[1], code)
-        representatives, group = self._groups[keys, with_taints]
-        return [self.state_nodes[index] for index in representatives.tolist()], group
-
-    def _get_label_ids(self, key: str) -> Counts:
-        ids = self._label_ids.get(key)
-        if ids is None:
-            ids = _intern_all([state_node.labels.get(key) for state_node in self.state_nodes])
-            self._label_ids[key] = ids
-        return ids
+        keys = tuple(sorted(filters.filter_label_keys(info)))
+        cache_key = (keys, len(indices))  # The indices are those of all nodes, or of the new ones.
+        if cache_key not in self._groups:
+            nodes, interner = [self.state_nodes[index] for index in indices], Interner[Hashable]()
+            columns = [
+                [n.name if k == FIELD_NAME else n.labels.get(k) for n in nodes] for k in keys
+            ]
+            inputs = zip(map(filters.node_filter_inputs, nodes), *columns, strict=True)
+            groups = [*map(interner.intern, inputs)]
+            samples = [*dict(zip(groups, nodes, strict=True)).values()]
+            self._groups[cache_key] = samples, np.array(groups, dtype=np.int64)
+        return self._groups[cache_key]
 
     def find_candidates(self, pod_class: EquivalenceClass, start: int) -> Counts:
         """Return the indices from ``start`` on that pass the node filters and have capacity."""
@@ -161,17 +178,8 @@ class ExistingNodes:
         """
         mask: Flags = self.filter_nodes(pod_class) & ~self._is_overcommitted
         for column, amount in pod_class.nonzero_requests:
-            mask &= self._initial_free[:, column] >= amount
+            mask &= self.initial_free[:, column] >= amount
         return mask
-
-    def fit_initially_at(self, indices: Sequence[int], requests: Amounts) -> Flags:
-        """Return whether each node had capacity for its row of ``requests`` before the simulation.
-
-        Node filters are not checked.
-        """
-        index = np.array(indices, dtype=np.int64)
-        fits = (self._initial_free[index] >= requests) | (requests <= 0)
-        return np.asarray(fits.all(axis=1) & ~self._is_overcommitted[index])
 
     def fits(self, index: int, pod_class: EquivalenceClass) -> bool:
         if not self.is_usable[index]:
@@ -214,12 +222,12 @@ class ExistingNodes:
         return cached
 
     def undo(self) -> None:
-        for index, free in self._saved_free.items():
-            self.free[index] = free
+        filled = list(self._filled)
+        self.free[filled] = self.initial_free[filled]
         self.nodes |= self._saved_nodes
         for index in self.removed:
             self.is_usable[index] = not self._is_overcommitted[index]
-        self._saved_free, self._saved_nodes, self._deferred_pods, self.removed = {}, {}, {}, {}
+        self._filled, self._saved_nodes, self._deferred_pods, self.removed = set(), {}, {}, {}
 
     def is_claimed(self, namespace: str, claim: str) -> bool:
         if self._claims is None:
@@ -234,14 +242,13 @@ class ExistingNodes:
             return True
         return any(
             pod.namespace == namespace and claim in get_claim_names(pod)
-            for index in self._saved_free
+            for index in self._filled
             for pod in self.get_node(index).pods
         )
 
-    def add_pod(self, index: int, pod_class: EquivalenceClass) -> None:
-        if index not in self._saved_free:
-            self._saved_free[index] = self.free[index].copy()
-        self._deferred_pods.setdefault(index, []).append(pod_class.pod_info)
+    def add_pod(self, index: int, pod_class: EquivalenceClass, pod: Pod) -> None:
+        self._filled.add(index)
+        self._deferred_pods.setdefault(index, []).append((pod_class.pod_info, pod))
         self.free[index] -= pod_class.requests
 
     def get_node(self, index: int) -> ExistingNode:
@@ -254,55 +261,10 @@ class ExistingNodes:
         if deferred and index not in self._saved_nodes:
             self._saved_nodes[index] = self.nodes[index]
             self.nodes[index] = self.nodes[index].copy()
-        for info in deferred:
-            self.nodes[index].add_pod(info)
+        for info, pod in deferred:  # Messages must not name the class's sample, which may be gone.
+            self.nodes[index].add_pod(replace(info, pod=replace(info.pod, metadata=pod.metadata)))
         return self.nodes[index]
 
 
-def _is_overcommitted(free: Resources) -> bool:
-    return min(free.values(), default=0) < 0
-
-
-def match_tolerations(existing: ExistingNodes, info: PodInfo) -> Flags:
-    """Return which nodes have only tolerated taints, for ``nodeTaintsPolicy: Honor``."""
-    tolerated: dict[tuple[Taint, ...], bool] = {}
-    mask = np.ones(existing.count, dtype=bool)
-    for index, state_node in enumerate(existing.state_nodes):
-        taints = state_node.taints
-        if taints:
-            if taints not in tolerated:
-                tolerated[taints] = taint.tolerates_all(info.tolerations, taints)
-            mask[index] = tolerated[taints]
-    return mask
-
-
-def _intern_all(values: Sequence[object]) -> Counts:
-    interner: Interner[object] = Interner()
-    return np.array([interner.intern(value) for value in values], dtype=np.int64)
-
-
-def _index_signatures(
-    nodes: Sequence[StateNode], classes: EquivalenceClasses
-) -> dict[int, SignatureCounts]:
-    """Return the pod counts of every signature, by signature id."""
-    signatures = classes.signatures.all
-    numbers = [number for node in nodes for number in classes.get_signature_ids(node)]
-    if not numbers:
-        return {}
-    count = len(nodes)
-    indices = np.repeat(np.arange(count), [len(node.pods) for node in nodes])
-    pairs, counts = np.unique(np.array(numbers) * count + indices, return_counts=True)
-    signature_ids, indices = np.divmod(pairs, count)
-    starts = np.flatnonzero(np.diff(signature_ids, prepend=-1))
-    ends = [*starts[1:].tolist(), len(signature_ids)]
-    return {
-        number: (signatures[number], indices[start:end], counts[start:end])
-        for number, start, end in zip(
-            signature_ids[starts].tolist(), starts.tolist(), ends, strict=True
-        )
-    }
-
-
-def _to_signature_counts(signature: PodSignature, by_node: Mapping[int, int]) -> SignatureCounts:
-    indices, counts = list(by_node), list(by_node.values())
-    return signature, np.array(indices, dtype=np.int64), np.array(counts, dtype=np.int64)
+def _get_filter_inputs(node: StateNode) -> object:
+    return node.labels, filters.node_filter_inputs(node)

@@ -31,10 +31,6 @@ class FirstFit:
         self._heads: dict[_SizeKey, list[int]] = {}
         self._current_heads: dict[_SizeKey, list[int]] = {}
 
-    def invalidate(self) -> None:
-        """Drop the cached nodes after their pods have changed."""
-        self._heads.clear()
-
     def undo(self) -> None:
         self._current_heads.clear()
 
@@ -43,7 +39,7 @@ class FirstFit:
         size = (pod_class.node_filter_id, pod_class.nonzero_requests)
         head = self._current_heads.get(size)
         if head is None:
-            head = self.get_head(pod_class)
+            head = self._get_head(pod_class)
         for index in head:
             if self._passes_pod_filters(index, pod_class, topology):
                 return index
@@ -68,7 +64,7 @@ class FirstFit:
             index, pod_class
         )
 
-    def get_head(self, pod_class: EquivalenceClass) -> list[int]:
+    def _get_head(self, pod_class: EquivalenceClass) -> list[int]:
         """Return the first nodes that fit the class before any pod is placed."""
         size = (pod_class.node_filter_id, pod_class.nonzero_requests)
         if size not in self._heads:
@@ -103,8 +99,6 @@ class FirstFit:
             for domains in topology.domains if len(nodes) else ():
                 nodes = nodes[topology.filter_domains(domains, existing.domain_ids(domains)[nodes])]
             for index in nodes.tolist():
-                if existing.has_no_conflicts(index, pod_class) and existing.can_attach(
-                    index, pod_class
-                ):
+                if self.can_reserve(index, pod_class):
                     return int(index)
         return NO_NODE

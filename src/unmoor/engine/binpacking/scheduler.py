@@ -13,11 +13,12 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from math import inf
+from typing import Protocol
 
 import numpy as np
+from msgspec.structs import replace
 
 from unmoor.engine.binpacking import cost_optimizer
-from unmoor.engine.binpacking.approximate_scoring import ApproximateScorer
 from unmoor.engine.binpacking.equivalence_classes import (
     EquivalenceClass,
     EquivalenceClasses,
@@ -43,12 +44,12 @@ from unmoor.engine.binpacking.topology_filter import TopologyFilter
 from unmoor.engine.cluster_state import ClusterState, InFlightNodeClaim, NodeClaimTemplate
 from unmoor.engine.limits import get_usage
 from unmoor.engine.pods.affinity_terms import AffinityTerm
-from unmoor.engine.pods.pod_info import PodInfo, max_relaxation
+from unmoor.engine.pods.pod_info import PodInfo
 from unmoor.engine.pods.replacement import get_template_resource_names
 from unmoor.engine.pods.volumes import count_by_driver, get_claim_names
 from unmoor.engine.reasons import FilterFailure, FilterFailures
 from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_name
-from unmoor.engine.scheduling import diagnosis, filters, reference
+from unmoor.engine.scheduling import diagnosis, reference
 from unmoor.engine.scheduling.diagnosis import without_type_defaults
 from unmoor.engine.scheduling.instance_selection import cheapest_offering
 from unmoor.engine.scheduling.nodes import PodUsageCache
@@ -296,6 +297,25 @@ def solve(
     return build_result(packer, prices)
 
 
+class Scorer(Protocol):
+    """Takes the place of the reference scheduler's queue order and first fit."""
+
+    def queue_key(self, pod: Pod, pod_info: PodInfo) -> tuple[object, ...]: ...
+    def choose(self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter) -> int: ...
+
+
+def _list_columns(
+    state: ClusterState, pods: Iterable[Pod], usage: PodUsageCache
+) -> tuple[str, ...]:
+    for node in state.nodes:
+        usage.for_node(node)  # Records the resources that its pods request.
+    return collect_resource_names(state, pods, usage.requests)
+
+
+def _get_launch_inputs(state: ClusterState) -> object:
+    return state.in_flight, [replace(template, remaining={}) for template in state.templates]
+
+
 class BinPacker:
     """Runs one simulation at a time on a cluster state."""
 
@@ -305,25 +325,25 @@ class BinPacker:
         pods: list[Pod],
         type_cache: InstanceTypeCache | None = None,
         usage_cache: PodUsageCache | None = None,
+        classes: EquivalenceClasses | None = None,
     ) -> None:
-        """Convert the state to arrays. ``pods`` are the unbound pods that may be scheduled."""
-        self.state = state
+        """Convert the state to arrays. ``pods`` are the unbound pods that may be scheduled.
+
+        ``classes`` are reused if possible. Their view must be equivalent (``is_view_unchanged``).
+        """
         usage = self.usage_cache = usage_cache or PodUsageCache()
-        node_usages = [*map(usage.for_node, state.nodes)]
         usage.requests.names |= get_template_resource_names(state.view)
-        self.columns = collect_resource_names(state, pods, usage.requests)
-        self.has_soft_taints = state.has_soft_taints
-        self.classes = EquivalenceClasses(
-            state.view, self.columns, usage, has_soft_taints=self.has_soft_taints
-        )
-        self.existing = ExistingNodes(node_usages, self.columns, self.classes, usage)
+        self.columns, is_soft = _list_columns(state, pods, usage), state.has_soft_taints
+        if classes is None or (classes.columns, classes.has_soft_taints) != (self.columns, is_soft):
+            classes = EquivalenceClasses(state.view, self.columns, usage, has_soft_taints=is_soft)
+        self.classes = classes
         bases: list[NodeClaimTemplate | InFlightNodeClaim] = [*state.templates, *state.in_flight]
         self.types = (type_cache or InstanceTypeCache()).get_table(bases, self.columns)
         self.req_groups = RequirementGroups(self.types)
         self.node_claims = NewNodeClaims(self.types, len(self.columns))
-        self.tracker = TopologyTracker(self.existing, self.req_groups, self.node_claims)
+        self.tracker = TopologyTracker(self.req_groups, self.node_claims)
         self.fitter = NodeClaimFitter(self.req_groups, self.tracker)
-        self.first_fit = FirstFit(self.existing)
+        self.set_state(state, ExistingNodes(state.nodes, classes, usage))
         self.templates = [template for template in state.templates if template.max_node_claims != 0]
         self.flags = {id(base): self.types.flags(base.types) for base in bases}
         self.daemon_overhead = {
@@ -333,16 +353,33 @@ class BinPacker:
         self._potential_domains: dict[int, PotentialDomainIds] = {}
         self._compatibility: dict[int, MemoizedPredicate] = {}
         self._capacity: dict[str, Amounts] = {}
-        self._pod_failures: dict[int, tuple[FilterFailure, ...]] = {}
         self._spread_terms: dict[int, tuple[tuple[Hashable, AffinityTerm], ...]] = {}
         for node_claim in state.in_flight:
             self.node_claims.add(self._new_node_claim(node_claim, node_claim.name))
+
+    def supports(self, state: ClusterState, pods: Iterable[Pod] = ()) -> bool:
+        """Check that the packer can switch to a state with an equivalent view, and place ``pods``.
+
+        Nodes, pods, nominations and the remaining limits may differ.
+        """
+        if state.view is not self.state.view:
+            self.usage_cache.requests.names |= get_template_resource_names(state.view)
+        return (
+            _get_launch_inputs(state) == _get_launch_inputs(self.state)
+            and state.has_soft_taints == self.classes.has_soft_taints
+            and _list_columns(state, pods, self.usage_cache) == self.columns
+        )
+
+    def set_state(self, state: ClusterState, existing: ExistingNodes) -> None:
+        """Switch to a supported state and its nodes, between simulations."""
+        self.state, self.existing, self.first_fit = state, existing, FirstFit(existing)
+        self.tracker.set_nodes(existing)
 
     def begin(
         self,
         pods: Iterable[Pod],
         removed: Collection[str] = (),
-        scorer: ApproximateScorer | None = None,
+        scorer: Scorer | None = None,
         sizer: NodeClaimSizer | None = None,
     ) -> None:
         """Start a simulation without the ``removed`` in-flight NodeClaims.
@@ -356,10 +393,9 @@ class BinPacker:
         self.queue = deque((pod, 0) for pod, _ in ordered)
         self.watched = self._collect_watched(pod_class for _, pod_class in ordered)
         self.tracker.begin(self.watched)
-        self.remaining = {t.node_pool: dict(t.remaining) for t in self.templates}
+        self.remaining = {t.node_pool: dict(t.remaining) for t in self.state.templates}
         self._node_claim_counts: Counter[str] = Counter()
         self._label_additions = 0
-        self.attempts: list[tuple[EquivalenceClass, int]] = []
         self.placements: dict[Key, str] = {}
         self.relaxed: dict[Key, tuple[str, ...]] = {}
         self._active_filters: dict[int, tuple[int, TopologyFilter]] = {}
@@ -371,8 +407,11 @@ class BinPacker:
         self.node_claims.undo()
         self.existing.undo()
 
-    def run(self) -> None:
-        """Process the queue; the pods left in it are unschedulable."""
+    def run(self, *, may_launch: bool = True) -> None:
+        """Process the queue; the pods left in it are unschedulable.
+
+        Without ``may_launch``, so are the pods that would get a new NodeClaim.
+        """
         if self.state.nominations:
             self._place_nominated()
         queue, failed = self.queue, 0
@@ -382,11 +421,14 @@ class BinPacker:
             pod_class = self.classes.get(pod, relaxation)
             last_key = failed_at.get(pod_class.number)
             is_unchanged = last_key is not None and last_key == self._retry_key(pod_class)
-            if not is_unchanged and self._place(pod_class, pod):
+            if not is_unchanged and self._place(pod_class, pod, may_launch=may_launch):
                 failed = 0
                 continue
             failed_at[pod_class.number] = self._retry_key(pod_class)
-            if relaxation < max_relaxation(pod, has_soft_taints=self.has_soft_taints):
+            # A pod takes a new NodeClaim rather than drop a preference.
+            if relaxation < pod_class.max_relaxation and (
+                may_launch or not self._find_new(pod_class, self.get_topology(pod_class))
+            ):
                 queue.append((pod, relaxation + 1))
                 failed = 0
             else:
@@ -422,7 +464,7 @@ class BinPacker:
         """
         if node_index is None and node_claim_index is None:
             return False
-        for relaxation in range(max_relaxation(pod, has_soft_taints=self.has_soft_taints) + 1):
+        for relaxation in range(self.classes.get(pod, 0).max_relaxation + 1):
             pod_class = self.classes.get(pod, relaxation)
             if pod_class.is_too_large or self._is_claim_in_use(pod_class):
                 continue
@@ -442,12 +484,8 @@ class BinPacker:
         sort_key = self.scorer.queue_key if self.scorer else reference.queue_key
         for pod in pods:
             pod_class = self.classes.get(pod, 0)
-            if (failures := self._pod_failures.get(pod_class.number)) is None:
-                failures = self._pod_failures[pod_class.number] = filters.prefilter_pod(
-                    pod_class.pod_info
-                )
-            if failures:
-                self.invalid[pod.key] = failures
+            if pod_class.failures:
+                self.invalid[pod.key] = pod_class.failures
             else:
                 entries.append((sort_key(pod, pod_class.pod_info), pod, pod_class))
         return [(pod, pod_class) for _, pod, pod_class in sorted(entries, key=lambda e: e[0])]
@@ -479,11 +517,7 @@ class BinPacker:
         if active is None or active[0] != self.tracker.anti_affinity_count:
             self.tracker.register(pod_class.signature)
             term_count = self.tracker.anti_affinity_count
-            potential = self._potential_domains.get(pod_class.number)
-            if potential is None:
-                potential = self._potential_domains[pod_class.number] = (
-                    self._find_potential_domains(pod_class)
-                )
+            potential = self.get_potential_domains(pod_class)
             cache_key = (pod_class.profile_id, potential)
             cached = self._filters_by_profile.get(cache_key)
             if cached is None or cached[0] != term_count:
@@ -509,8 +543,10 @@ class BinPacker:
             cached = self._node_claim_filters[id(topology)] = (topology, extended)
         return cached[1]
 
-    def _find_potential_domains(self, pod_class: EquivalenceClass) -> PotentialDomainIds:
+    def get_potential_domains(self, pod_class: EquivalenceClass) -> PotentialDomainIds:
         """Return the domains where a NodeClaim for this class could be launched, by spread key."""
+        if (cached := self._potential_domains.get(pod_class.number)) is not None:
+            return cached
         keys = sorted({spread.key for spread in pod_class.pod_info.spreads})
         by_key: dict[str, set[int]] = {}
         for req_group, flags in self.launch_options(pod_class) if keys else ():
@@ -518,7 +554,9 @@ class BinPacker:
                 by_key.setdefault(key, set()).update(
                     self.fitter.possible_domains(key, req_group, flags)
                 )
-        return tuple((key, tuple(sorted(numbers))) for key, numbers in sorted(by_key.items()))
+        potential = tuple((key, tuple(sorted(numbers))) for key, numbers in sorted(by_key.items()))
+        self._potential_domains[pod_class.number] = potential
+        return potential
 
     def launch_options(
         self, pod_class: EquivalenceClass
@@ -540,16 +578,15 @@ class BinPacker:
                     if flags.any():
                         yield req_group, flags
 
-    def _place(self, pod_class: EquivalenceClass, pod: Pod) -> bool:
+    def _place(self, pod_class: EquivalenceClass, pod: Pod, *, may_launch: bool) -> bool:
         if pod_class.is_too_large or self._is_claim_in_use(pod_class):
-            self.attempts.append((pod_class, NO_NODE))
             return False
         topology = self.get_topology(pod_class)
         if self._place_on_existing(pod_class, pod, topology):
             return True
         topology = self._with_watched(pod_class, topology)
-        return self._place_on_pending(pod_class, pod, topology) or self._place_on_new(
-            pod_class, pod, topology
+        return self._place_on_pending(pod_class, pod, topology) or (
+            may_launch and self._place_on_new(pod_class, pod, topology)
         )
 
     def _is_claim_in_use(self, pod_class: EquivalenceClass) -> bool:
@@ -577,11 +614,10 @@ class BinPacker:
             index = (
                 self.first_fit.find_first(pod_class, topology) if self.existing.count else NO_NODE
             )
-        self.attempts.append((pod_class, index))
         return index != NO_NODE and self._add_to_node(index, pod_class, pod)
 
     def _add_to_node(self, index: int, pod_class: EquivalenceClass, pod: Pod) -> bool:
-        self.existing.add_pod(index, pod_class)
+        self.existing.add_pod(index, pod_class, pod)
         self.tracker.record_on_node(index, pod_class.signature)
         return self._record_placement(pod_class, pod, self.existing.state_nodes[index].name)
 
@@ -593,7 +629,7 @@ class BinPacker:
             return False
         mask = self.node_claims.may_fit(pod_class)
         if not self.fitter.is_unconstrained(pod_class):
-            mask &= self.compatible_node_claims(pod_class)
+            mask &= self._compatible_node_claims(pod_class)
         for domains in topology.domains:
             allowed = topology.allowed(domains)
             if domains.key == names.HOSTNAME:
@@ -616,7 +652,7 @@ class BinPacker:
         self._add_to_node_claim(index, node_claim, pod_class, pod, fit)
         return self._record_placement(pod_class, pod, node_claim.name)
 
-    def compatible_node_claims(self, pod_class: EquivalenceClass) -> Flags:
+    def _compatible_node_claims(self, pod_class: EquivalenceClass) -> Flags:
         predicate = self._compatibility.get(pod_class.node_filter_id)
         if predicate is None:
 
@@ -633,9 +669,10 @@ class BinPacker:
             )
         return predicate.test_all(self.node_claims.req_group_ids[: len(self.node_claims)])
 
-    def _place_on_new(
-        self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
-    ) -> bool:
+    def _find_new(
+        self, pod_class: EquivalenceClass, topology: TopologyFilter
+    ) -> tuple[PackedNodeClaim, tuple[RequirementGroup, Flags]] | None:
+        """Return an empty NodeClaim of the first pool that fits, and what the pod leaves of it."""
         for template in self.templates:
             is_at_max = self._node_claim_counts[template.node_pool] == template.max_node_claims
             if is_at_max or not self.fitter.tolerates(pod_class, template):
@@ -645,15 +682,22 @@ class BinPacker:
             )
             fit = self.fitter.fit(pod_class, topology, node_claim)
             if fit is not None:
-                if self._sizer is not None:
-                    waiting = (other for other, _ in self.queue)
-                    fit = fit[0], self._sizer.restrict(node_claim, fit, pod, waiting)
-                index = self.node_claims.add(node_claim)
-                self._add_to_node_claim(index, node_claim, pod_class, pod, fit)
-                self._subtract_limits(template, node_claim.flags)
-                self._node_claim_counts[template.node_pool] += 1
-                return self._record_placement(pod_class, pod, node_claim.name)
-        return False
+                return node_claim, fit
+        return None
+
+    def _place_on_new(
+        self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
+    ) -> bool:
+        if (found := self._find_new(pod_class, topology)) is None:
+            return False
+        node_claim, fit = found
+        if self._sizer is not None:
+            waiting = (other for other, _ in self.queue)
+            fit = fit[0], self._sizer.restrict(node_claim, fit, pod, waiting)
+        self._add_to_node_claim(self.node_claims.add(node_claim), node_claim, pod_class, pod, fit)
+        self._subtract_limits(node_claim.base.node_pool, node_claim.flags)
+        self._node_claim_counts[node_claim.base.node_pool] += 1
+        return self._record_placement(pod_class, pod, node_claim.name)
 
     def _new_node_claim(
         self, base: NodeClaimTemplate | InFlightNodeClaim, name: str
@@ -673,8 +717,8 @@ class BinPacker:
             cached = self._capacity[resource] = np.array(capacities, dtype=np.int64)
         return cached
 
-    def _subtract_limits(self, template: NodeClaimTemplate, flags: Flags) -> None:
-        limits = self.remaining[template.node_pool]
+    def _subtract_limits(self, node_pool: str, flags: Flags) -> None:
+        limits = self.remaining[node_pool]
         for name in limits:
             largest = int(self._get_capacities(name)[flags].max())
             limits[name] = resources.subtract({name: limits[name]}, {name: largest})[name]

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 
 import msgspec
 import numpy as np
 
 from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
-from unmoor.engine.binpacking.existing_nodes import ExistingNodes, match_tolerations
-from unmoor.engine.binpacking.instance_types import Counts, Flags, RequirementGroups
+from unmoor.engine.binpacking.existing_nodes import ExistingNodes
+from unmoor.engine.binpacking.instance_types import Counts, RequirementGroups
 from unmoor.engine.binpacking.interning import TopologyDomains
 from unmoor.engine.binpacking.new_node_claims import Contribution, NewNodeClaims, PackedNodeClaim
 from unmoor.engine.binpacking.selector_index import (
@@ -28,8 +28,10 @@ from unmoor.engine.binpacking.topology_counts import (
     WeightFunc,
 )
 from unmoor.engine.binpacking.topology_filter import AffinityState, SpreadState, TopologyFilter
+from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.pods.affinity_terms import AffinityTerm, content_key
 from unmoor.engine.pods.pod_info import PodInfo, SpreadConstraint
+from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.pod_signatures import PodSignature
 from unmoor.engine.scheduling.topology import is_domain_eligible
 from unmoor.model import names
@@ -37,19 +39,14 @@ from unmoor.model.core import taint
 
 
 class TopologyTracker:
-    """The topology groups of one simulation."""
+    """The topology groups of a bin packer."""
 
-    def __init__(
-        self, existing: ExistingNodes, req_groups: RequirementGroups, node_claims: NewNodeClaims
-    ) -> None:
-        """Register the signatures on the existing nodes, with their anti-affinity terms."""
-        self._existing = existing
+    def __init__(self, req_groups: RequirementGroups, node_claims: NewNodeClaims) -> None:
         self._req_groups = req_groups
         self._node_claims = node_claims
         self._groups = TopologyGroups()
         self._domains: dict[str, TopologyDomains] = {}
-        self._all_nodes: Flags = np.ones(existing.count, dtype=bool)
-        self._eligible_nodes: dict[int, Flags] = {}
+        self._specs: dict[int, _GroupSpec] = {}
         self._seen_terms: set[Hashable] = set()
         self._anti_affinity_terms: SelectorIndex[tuple[AffinityTerm, _GroupSpec]] = SelectorIndex()
         """Anti-affinity terms by selector. A term gets a group only once it selects a pod class."""
@@ -62,7 +59,14 @@ class TopologyTracker:
         self._removed_pods: dict[int, dict[int, int]] = {}
         """Pod counts on removed nodes, by signature id and node index."""
         self.active: list[TopologyGroup] = []
-        for signature, _, _ in existing.signatures.values():
+
+    def set_nodes(self, existing: ExistingNodes) -> None:
+        """Switch to these nodes between simulations. Each group is recounted on its next use."""
+        self._existing = existing
+        self._node_domains: dict[int, Counts] = {}
+        """By the id of a recounted group: each node's domain, or -1 if the node does not count."""
+        self._eligible_domains: dict[Hashable, Counts] = {}
+        for signature in existing.signatures:
             self.register(signature)
 
     def begin(self, watched: Iterable[AffinityTerm]) -> None:
@@ -88,17 +92,6 @@ class TopologyTracker:
             self._count_removed(group, 1)
             group.is_active = False
         self.active = []
-
-    def update_signature(self, signature: PodSignature, deltas: Mapping[int, int]) -> Iterator[int]:
-        """Adjust a signature's counts by ``deltas``, keyed by node index; yield the groups' ids."""
-        for group in self._groups_by_signature[signature.number]:
-            weight = group.weight(signature)
-            domain_ids = self._existing.domain_ids(group.domains)
-            eligible = self._eligible_nodes[group.number]
-            for index, delta in deltas.items():
-                if eligible[index] and domain_ids[index] >= 0:
-                    group.add(int(domain_ids[index]), weight * delta)
-            yield group.number
 
     def domains(self, key: str) -> TopologyDomains:
         domains = self._domains.get(key)
@@ -192,18 +185,10 @@ class TopologyTracker:
             self._watched_by_profile[pod_class.profile_id] = terms
         return terms
 
-    def eligible_nodes(self, group: TopologyGroup) -> Flags:
-        """Return which existing nodes count for the group."""
-        return self._eligible_nodes[group.number]
-
-    def count_by_node(self, group: TopologyGroup) -> Counts:
-        """Return the group's pod count on each node, eligible or not."""
-        counts = np.zeros(self._existing.count, dtype=np.int64)
-        for number, (_, weight) in group.signatures.items():
-            if number in self._existing.signatures:
-                _, nodes, pods = self._existing.signatures[number]
-                counts[nodes] += weight * pods
-        return counts
+    def locate_pods(self, spread: SpreadConstraint) -> Counts:
+        """Return the node index of each bound pod that the constraint counts."""
+        candidates = self._signatures.lookup(selector_index_key(spread.pod_selector))
+        return self._existing.locate_pods(s.number for s in candidates if spread.counts(s.sample))
 
     def activate(self, topology: TopologyFilter) -> None:
         """Keep the pod counts of the filter's groups up to date from now on."""
@@ -215,10 +200,8 @@ class TopologyTracker:
         keys = tuple(sorted({spread.key, *(other.key for other in info.spreads if other.is_hard)}))
         spec = info.pod.spec
         affinity_key = content_key((spec.node_selector, info.required_terms))
-        content = (
-            "spread",
+        eligibility = (
             spread.key,
-            spread.pod_selector.content,
             keys,
             affinity_key if spread.honors_affinity else b"",
             content_key(info.tolerations) if spread.honors_taints else b"",
@@ -229,28 +212,31 @@ class TopologyTracker:
 
         return self._get_group(
             _GroupSpec(
-                content,
+                ("spread", spread.pod_selector.content, eligibility),
                 spread.key,
                 weight,
                 selector_index_key(spread.pod_selector),
-                eligible_nodes=lambda: self._find_eligible_nodes(info, spread, keys, affinity_key),
+                node_domains=lambda: self._find_eligible_domains(info, spread, keys, eligibility),
                 presence=lambda: self._build_presence(info, spread, keys),
                 keys=frozenset(keys),
             )
         )
 
-    def _find_eligible_nodes(
-        self, info: PodInfo, spread: SpreadConstraint, keys: Iterable[str], affinity_key: bytes
-    ) -> Flags:
-        existing = self._existing
-        eligible = self._all_nodes.copy()
-        for key in keys:
-            eligible &= existing.domain_ids(self.domains(key)) >= 0
-        if spread.honors_affinity:
-            eligible &= existing.match_node_affinity(info, affinity_key)
-        if spread.honors_taints:
-            eligible &= match_tolerations(existing, info)
-        return eligible
+    def _find_eligible_domains(
+        self, info: PodInfo, spread: SpreadConstraint, keys: Iterable[str], cache_key: Hashable
+    ) -> Counts:
+        def is_eligible(node: StateNode) -> bool:
+            if spread.honors_affinity and not filters.matches_node_affinity(info, node):
+                return False
+            return not spread.honors_taints or taint.tolerates_all(info.tolerations, node.taints)
+
+        if cache_key not in self._eligible_domains:
+            eligible = self._existing.match(cache_key, info, is_eligible)
+            for key in keys:
+                eligible = eligible & (self._existing.domain_ids(self.domains(key)) >= 0)
+            domain_ids = self._existing.domain_ids(self.domains(spread.key))
+            self._eligible_domains[cache_key] = np.where(eligible, domain_ids, -1)
+        return self._eligible_domains[cache_key]
 
     def _build_presence(
         self, info: PodInfo, spread: SpreadConstraint, keys: Iterable[str]
@@ -296,22 +282,24 @@ class TopologyTracker:
         if is_new:
             group.keys = spec.keys or group.keys
             self._group_index.add(spec.index_key, group)
-            self._eligible_nodes[group.number] = (
-                spec.eligible_nodes() if spec.eligible_nodes else self._all_nodes
-            )
+            self._specs[group.number] = spec
             for signature in self._signatures.lookup(spec.index_key):
                 self._add_if_selected(group, signature)
-            initial = self._existing.signatures
-            signatures = [initial[number] for number in group.signatures if number in initial]
-            domain_ids = self._existing.domain_ids(domains)
-            eligible = self._eligible_nodes[group.number]
-            group.count_existing(domain_ids, eligible, signatures)
             for key in sorted(group.keys - {names.HOSTNAME}):
                 self._node_claims.domain_table(self.domains(key))
         return group
 
+    def _recount(self, group: TopologyGroup) -> None:
+        find_domains, existing = self._specs[group.number].node_domains, self._existing
+        domain_ids = find_domains() if find_domains else existing.domain_ids(group.domains)
+        numbers = [n for n, (_, weight) in group.signatures.items() for _ in range(weight)]
+        group.count_existing(domain_ids, existing.locate_pods(numbers))
+        self._node_domains[group.number] = domain_ids
+
     def _activate_group(self, group: TopologyGroup) -> None:
         """Catch the group up with the changes since the simulation began."""
+        if group.number not in self._node_domains:
+            self._recount(group)
         group.is_active = True
         self.active.append(group)
         if group.presence is not None:
@@ -337,10 +325,8 @@ class TopologyTracker:
         self._apply_counts(self._placed_on_nodes, group, sign)
 
     def _count_removed(self, group: TopologyGroup, sign: int) -> None:
-        domain_ids = self._existing.domain_ids(group.domains)
-        eligible = self._eligible_nodes[group.number]
         if group.presence is not None and len(self._removed_nodes):
-            removed_domains = domain_ids[self._removed_nodes[eligible[self._removed_nodes]]]
+            removed_domains = self._node_domains[group.number][self._removed_nodes]
             group.add_nodes(removed_domains[removed_domains >= 0], sign)
         self._apply_counts(self._removed_pods, group, sign)
 
@@ -348,12 +334,11 @@ class TopologyTracker:
         self, counts: Mapping[int, dict[int, int]], group: TopologyGroup, sign: int
     ) -> None:
         """Apply pod counts, keyed by signature id and node index, to the group."""
-        domain_ids = self._existing.domain_ids(group.domains)
-        eligible = self._eligible_nodes[group.number]
+        domain_ids = self._node_domains[group.number]
         for number in self._filter_counted(counts, group):
             weight = sign * group.signatures[number][1]
             for index, count in counts[number].items():
-                if eligible[index] and (domain := domain_ids.item(index)) >= 0:
+                if (domain := domain_ids.item(index)) >= 0:
                     group.add(domain, weight * count)
 
     def _node_claim_domains(self, node_claim: PackedNodeClaim, key: str) -> tuple[int, ...]:
@@ -386,8 +371,7 @@ class TopologyTracker:
         nodes = self._placed_on_nodes.setdefault(signature.number, {})
         nodes[index] = nodes.get(index, 0) + 1
         for group in self._active_groups(signature):
-            domain = self._existing.domain_ids(group.domains).item(index)
-            if domain >= 0 and self._eligible_nodes[group.number][index]:
+            if (domain := self._node_domains[group.number].item(index)) >= 0:
                 group.add(domain, group.weight(signature))
 
     def record_on_node_claim(
@@ -428,7 +412,7 @@ class _GroupSpec(msgspec.Struct, frozen=True):
     key: str
     weight: WeightFunc
     index_key: IndexKey
-    eligible_nodes: Callable[[], Flags] | None = None
+    node_domains: Callable[[], Counts] | None = None
     presence: Callable[[], NodeClaimPresence | None] = lambda: None
     keys: frozenset[str] = frozenset()
 

@@ -95,22 +95,16 @@ class NodeClaimPresence:
             self._cached = (version, self._find_occupied())
         return self._cached[1]
 
-    def count_by_domain(self) -> Counts:
-        """Return the number of eligible NodeClaims that can be in each domain."""
+    def _find_occupied(self) -> Flags:
         node_claims, eligible = self._node_claims, self._eligible_node_claims()
         if self._domains.key == names.HOSTNAME:
-            return np.bincount(
-                node_claims.host_ids[: len(node_claims)][eligible], minlength=self._domains.capacity
-            )
-        table = node_claims.domain_table(self._domains)
-        counts = np.zeros(self._domains.capacity, dtype=np.int64)
-        counts[: table.shape[1]] = np.count_nonzero(table[eligible], axis=0)
-        occupied = np.flatnonzero(counts)
-        counts[occupied[~self._in_domain.test_all(occupied)]] = 0
-        return counts
-
-    def _find_occupied(self) -> Flags:
-        return np.asarray(self.count_by_domain() > 0)
+            occupied = node_claims.host_ids[: len(node_claims)][eligible]
+        else:
+            occupied = np.flatnonzero(node_claims.domain_table(self._domains)[eligible].any(axis=0))
+            occupied = occupied[self._in_domain.test_all(occupied)]
+        mask = np.zeros(self._domains.capacity, dtype=bool)
+        mask[occupied] = True
+        return mask
 
     def _eligible_node_claims(self) -> Flags:
         node_claims, count = self._node_claims, len(self._node_claims)
@@ -154,8 +148,6 @@ class TopologyGroup:
         """Pods that may be in one of several domains; allocated only once there is such a pod."""
         self.node_counts: Counts = _readonly_zeros(domains.capacity)
         """The eligible nodes by domain; maintained only for groups that have a ``presence``."""
-        if presence is not None:
-            self.node_counts = np.zeros(domains.capacity, dtype=np.int64)
         self.total = 0
         self.version = 0
         self.keys: frozenset[str] = frozenset((domains.key,))
@@ -197,27 +189,18 @@ class TopologyGroup:
         """Return certain plus possible pods for one domain."""
         return self.certain.item(domain) + self.possible.item(domain)
 
-    def count_existing(
-        self,
-        domain_ids: Counts,
-        eligible: Flags,
-        signatures: Iterable[tuple[PodSignature, Counts, Counts]],
-    ) -> None:
-        """Initialize the counts from the existing nodes.
+    def count_existing(self, node_domains: Counts, pod_nodes: Counts) -> None:
+        """Reset the counts to those of the existing nodes.
 
-        ``domain_ids`` has each node's domain, -1 for none. ``signatures`` pairs each signature with
-        its nodes and pod counts.
+        ``node_domains`` has each node's domain, -1 if it does not count. ``pod_nodes`` has the node
+        index of each counted pod.
         """
         self.grow()
-        counted = eligible & (domain_ids >= 0)
+        size = self.domains.capacity + 1
         if self.presence is not None:
-            np.add.at(self.node_counts, domain_ids[counted], 1)
-        for signature, nodes, pods in signatures:
-            weight = self.weight(signature)
-            if weight:
-                mask = counted[nodes]
-                np.add.at(self.certain, domain_ids[nodes[mask]], pods[mask] * weight)
-        self.total = int(self.certain.sum())
+            self.node_counts = np.bincount(node_domains + 1, minlength=size)[1:]
+        counts = np.bincount(node_domains[pod_nodes] + 1, minlength=size)
+        self.certain, self.total = counts[1:], len(pod_nodes) - counts.item(0)
         self.version += 1
 
     def add(self, domain: int, pods: int) -> None:

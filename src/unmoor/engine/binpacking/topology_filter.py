@@ -202,8 +202,11 @@ class TopologyFilter:
 
 def _compute_min_count(spread: SpreadState) -> int:
     certain = spread.group.certain
-    if not all(map(certain.item, spread.potential)):
+    potential = [*map(certain.item, spread.potential)]
+    if not all(potential):
         return 0  # A potential domain is empty.
+    if len(potential) == len(spread.group.domains) >= max(spread.spread.min_domains, 1):
+        return min(potential)  # No node or NodeClaim can add a domain.
     present = spread.group.present_domains()
     for domain in spread.potential:
         present[domain] = True

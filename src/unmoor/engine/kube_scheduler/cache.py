@@ -14,7 +14,7 @@ from itertools import compress
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.node_sets import NodeSet, NodeSets
 from unmoor.engine.kube_scheduler.pod_counts import PodCounts
-from unmoor.engine.kube_scheduler.score import bound_pod_requests, incoming_pod_requests
+from unmoor.engine.kube_scheduler.score import to_sizes
 from unmoor.engine.pods.affinity_terms import content_key
 from unmoor.engine.pods.pod_info import (
     PodInfo,
@@ -48,7 +48,6 @@ class SchedulerPodCache(PodUsageCache):
 
     def __init__(self) -> None:
         super().__init__()
-        self._scored: dict[int, Resources] = {}
         self._view: View | None = None
         self._pod_infos: dict[tuple[int, int | None], tuple[Pod, PodInfo]] = {}
         self._node_infos: dict[str, list[tuple[NodeInfo, View | None]]] = {}
@@ -71,21 +70,6 @@ class SchedulerPodCache(PodUsageCache):
             self._counts = signatures, PodCounts()
         self._counts[1].set_nodes(nodes, signatures, view)
         return self._counts[1].copy()
-
-    def scoring_requests(self, pod: Pod) -> Resources:
-        """Return a bound pod's requests as LeastAllocated counts them."""
-        try:
-            key = id(self.requests.get(pod))  # Cached, and shared only by pods of one size.
-        except QuantityError:
-            return _safe_scoring_requests(pod)
-        if key not in self._scored:
-            self._scored[key] = _safe_scoring_requests(pod)
-        return self._scored[key]
-
-    def incoming_requests(self, pod: Pod) -> Resources:
-        """Return an incoming pod's requests as LeastAllocated counts them."""
-        is_same = pod.spec.resources is None  # They differ only in pod-level resources.
-        return self.scoring_requests(pod) if is_same else incoming_pod_requests(pod)
 
     def get_pod_info(self, pod: Pod, view: View, relaxation: int | None = None) -> PodInfo:
         """Return the PodInfo with ``relaxation`` preferences dropped, or all of them for None.
@@ -113,21 +97,12 @@ class NodeInfo(ExistingNode):
         super().__init__(node, view, usage)
         self.labels = node.labels
         self.filter_key = content_key(filters.node_filter_inputs(node))
-        self.non_zero_requested: Resources = resources.add(
-            node.daemon_reserved, *map(usage.scoring_requests, node.pods)
-        )
-        self.requested = resources.subtract(node.allocatable, self.free)
+        self.sizes = to_sizes(*usage.get_scoring_inputs(node))
         self.is_overcommitted = not resources.fits({}, self.free)
-        self.resource_scores: dict[Hashable, tuple[int, int]] = {}
-        """The cached resource scores by pod size. Copies share them until they take a pod."""
 
     def assume(self, info: PodInfo, usage: SchedulerPodCache) -> None:
         self.add_pod(info)
-        self.resource_scores = {}
-        self.non_zero_requested = resources.add(
-            self.non_zero_requested, usage.scoring_requests(info.pod)
-        )
-        self.requested = resources.subtract(self.state_node.allocatable, self.free)
+        self.sizes = self.sizes + to_sizes(info.requests, usage.scoring_requests(info.pod), {})
         self.is_overcommitted = not resources.fits({}, self.free)
 
 
@@ -364,10 +339,3 @@ class Cache:
             nominated=get_nominated_pods(self.view, node.name),
             volume_limits=get_volume_limits(self.view.get(CSI_NODES, node.name)),
         )
-
-
-def _safe_scoring_requests(pod: Pod) -> Resources:
-    try:
-        return bound_pod_requests(pod)
-    except QuantityError:
-        return {resources.PODS: 1}

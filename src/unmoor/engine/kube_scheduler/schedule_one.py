@@ -6,18 +6,20 @@ Only required constraints filter; preferences count in the score.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import compress
 
 import msgspec
+import numpy as np
 
-from unmoor.engine.kube_scheduler import score as kube_scheduler_score
+from unmoor.engine.kube_scheduler import score
 from unmoor.engine.kube_scheduler.cache import Cache, NodeInfo
 from unmoor.engine.kube_scheduler.filter import (
     count_pods_by_domain,
     feasible_nodes,
     filter_all_nodes,
 )
-from unmoor.engine.kube_scheduler.score import ScorePlugin
+from unmoor.engine.kube_scheduler.score import ScorePlugin, Scores
 from unmoor.engine.pods.affinity_terms import build_term
 from unmoor.engine.pods.pod_info import PodInfo, build_spread
 from unmoor.engine.reasons import Constraint, FilterFailure
@@ -34,7 +36,7 @@ from unmoor.model.core.pod_spec import (
 )
 from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.kinds import REPLICA_SETS, STATEFUL_SETS
-from unmoor.model.resources import CPU, MEMORY, PODS, Resources
+from unmoor.model.resources import PODS
 from unmoor.model.state.snapshot import View
 
 MAX_FULLY_SCORED_NODES = 100
@@ -92,46 +94,20 @@ def select_node(info: PodInfo, cache: Cache) -> str | None:
         feasible = [node for node in feasible if node.name == nominee] or feasible
     if len(feasible) <= 1:
         return feasible[0].name if feasible else None
-    return kube_scheduler_score.select_best(
-        [node.name for node in feasible], score_nodes(info, feasible, cache)
-    )
+    return score.select_best([node.name for node in feasible], score_nodes(info, feasible, cache))
 
 
 def score_nodes(
     info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache
-) -> dict[ScorePlugin, kube_scheduler_score.Scores]:
+) -> dict[ScorePlugin, Scores]:
     """Return each plugin's unweighted scores for the nodes."""
-    requests = cache.usage.incoming_requests(info.pod)
-    size = tuple(part.get(name, 0) for part in (requests, info.requests) for name in (CPU, MEMORY))
-    pairs = [
-        node.resource_scores.get(size) or _score_resources(node, size, requests, info)
-        for node in nodes
-    ]
-    scores: dict[ScorePlugin, kube_scheduler_score.Scores] = {
-        ScorePlugin.FIT: [fit for fit, _ in pairs],
-        ScorePlugin.BALANCED: [balanced for _, balanced in pairs],
+    size = score.to_sizes(info.requests, cache.usage.incoming_requests(info.pod))
+    return score.score_resources(np.concatenate([node.sizes for node in nodes], axis=2), size) | {
+        ScorePlugin.SPREAD: _score_topology_spread(info, nodes, cache),
+        ScorePlugin.POD_AFFINITY: _score_pod_affinity(info, nodes, cache),
+        ScorePlugin.NODE_AFFINITY: _score_node_affinity(info, nodes),
+        ScorePlugin.TAINTS: _score_taints(info, nodes),
     }
-    plugins: tuple[
-        tuple[ScorePlugin, Callable[[PodInfo, Sequence[NodeInfo], Cache], list[int]]], ...
-    ] = (
-        (ScorePlugin.SPREAD, _score_topology_spread),
-        (ScorePlugin.POD_AFFINITY, _score_pod_affinity),
-        (ScorePlugin.NODE_AFFINITY, _score_node_affinity),
-        (ScorePlugin.TAINTS, _score_taints),
-    )
-    return scores | {plugin: score(info, nodes, cache) for plugin, score in plugins}
-
-
-def _score_resources(
-    node: NodeInfo, size: Hashable, requests: Resources, info: PodInfo
-) -> tuple[int, int]:
-    """Return the two resource scores, and cache them on the node under the pod's ``size``."""
-    allocatable = node.state_node.allocatable
-    scores = node.resource_scores[size] = (
-        kube_scheduler_score.least_allocated(node.non_zero_requested, allocatable, requests),
-        kube_scheduler_score.balanced_allocation(node.requested, info.requests, allocatable),
-    )
-    return scores
 
 
 def _count_reasons(failures: Iterable[tuple[FilterFailure, ...]]) -> dict[str, int]:
@@ -161,53 +137,33 @@ def _format_pod_failure(failure: FilterFailure) -> str:
     return str(failure)
 
 
-def _score_topology_spread(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+def _score_topology_spread(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> Scores:
     pod = info.pod
     explicit = pod.spec.topology_spread_constraints
     spreads = [
         build_spread(pod, spread, is_hard=False)
-        for spread in explicit or _default_constraints(pod, cache.view)
+        for spread in explicit or get_default_constraints(pod, cache.view)
         if spread.when_unsatisfiable == SCHEDULE_ANYWAY and spread.topology_key
     ]
     # kube-scheduler ignores a node that lacks a topology key only for the pod's own constraints.
     # With the default constraints, such a node is still scored on the other keys.
     keys = {spread.key for spread in spreads if explicit}
-    labeled = [node for node in nodes if keys <= node.labels.keys()] if keys else nodes
-    if not spreads or not labeled:
-        return [0] * len(nodes)
-    weights = [
-        kube_scheduler_score.spread_weight(
-            len(labeled if spread.key == names.HOSTNAME else _distinct_values(spread.key, labeled))
-        )
-        for spread in spreads
-    ]
-
-    def raw_score(counts: tuple[int | None, ...]) -> int | None:
-        """Score a node from its domain's pod count per constraint (None if it lacks the label)."""
-        if keys and None in counts:
-            return None
-        parts = zip(counts, spreads, weights, strict=True)
-        return kube_scheduler_score.raw_spread_score(
-            [(pods, spread.max_skew, weight) for pods, spread, weight in parts if pods is not None]
-        )
-
-    columns = []
+    is_scored = [keys <= node.labels.keys() for node in nodes] if spreads else []
+    scored, scores = [*compress(nodes, is_scored)], np.zeros(len(nodes))
+    if not scored:
+        return scores
+    raw = np.zeros(len(scored))
     for spread in spreads:
-        pods = count_pods_by_domain(info, spread, cache, keys)
-        domains = [node.labels.get(spread.key) for node in nodes]
-        columns.append([None if domain is None else pods.get(domain, 0) for domain in domains])
-    rows = list(zip(*columns, strict=True))
-    # Many nodes have the same counts, so each distinct row is scored once.
-    raw_scores = {counts: raw_score(counts) for counts in dict.fromkeys(rows)}
-    return kube_scheduler_score.normalize_spread([raw_scores[counts] for counts in rows])
+        by_domain = count_pods_by_domain(info, spread, cache, keys)
+        domains = [node.labels.get(spread.key) for node in scored]
+        pods = np.array([-1 if d is None else by_domain.get(d, 0) for d in domains], dtype=float)
+        count = len(domains if spread.key == names.HOSTNAME else set(domains))
+        raw += score.raw_spread_score(pods, spread.max_skew, count) * (pods >= 0)
+    scores[is_scored] = score.normalize_spread(raw)
+    return scores
 
 
-def _distinct_values(key: str, nodes: Iterable[NodeInfo]) -> dict[str | None, None]:
-    """Return the distinct values of a label; a missing label counts as one."""
-    return {node.labels.get(key): None for node in nodes}
-
-
-def _default_constraints(pod: Pod, view: View) -> tuple[TopologySpreadConstraint, ...]:
+def get_default_constraints(pod: Pod, view: View) -> tuple[TopologySpreadConstraint, ...]:
     """Return kube-scheduler's default constraints for an owner's pods, ignoring Services."""
     selector = _get_owner_selector(pod, view)
     if selector is None or selector.is_empty:
@@ -233,7 +189,7 @@ def _get_owner_selector(pod: Pod, view: View) -> LabelSelector | None:
     return None if owner is None else owner.spec.selector
 
 
-def _score_pod_affinity(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+def _score_pod_affinity(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> Scores:
     """Score the pod's preferred terms and the terms of bound pods that select it."""
     pod, affinity = info.pod, info.pod.spec.affinity
     pod_affinity = (affinity and affinity.pod_affinity) or PodAffinity()
@@ -254,25 +210,24 @@ def _score_pod_affinity(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) 
         for name, weight in weights.items():
             add_score(cache.nodes[name], term.key, weight)
     if not domain_scores:
-        return [0] * len(nodes)
+        return np.zeros(len(nodes))
     sums = [
         sum(scores[node.labels[key]] for key, scores in domain_scores.items() if key in node.labels)
         for node in nodes
     ]
-    return kube_scheduler_score.normalize_min_max(sums)
+    return score.normalize_min_max(np.array(sums, dtype=float))
 
 
-def _score_node_affinity(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
-    del cache
+def _score_node_affinity(info: PodInfo, nodes: Sequence[NodeInfo]) -> Scores:
     affinity = info.pod.spec.affinity
     node_affinity = affinity.node_affinity if affinity is not None else None
     preferred = node_affinity.preferred if node_affinity is not None else ()
     if not preferred:
-        return [0] * len(nodes)
+        return np.zeros(len(nodes))
     sums = [
         sum(term.weight for term in preferred if _matches_preference(term, node)) for node in nodes
     ]
-    return kube_scheduler_score.normalize(sums)
+    return score.normalize(np.array(sums, dtype=float))
 
 
 def _matches_preference(term: PreferredSchedulingTerm, node: NodeInfo) -> bool:
@@ -282,8 +237,7 @@ def _matches_preference(term: PreferredSchedulingTerm, node: NodeInfo) -> bool:
         return False
 
 
-def _score_taints(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
-    del cache
+def _score_taints(info: PodInfo, nodes: Sequence[NodeInfo]) -> Scores:
     tolerations = info.pod.spec.tolerations
     by_key: dict[bytes, int] = {}
     for node in nodes:
@@ -291,7 +245,7 @@ def _score_taints(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> lis
             taints, effects = node.state_node.taints, (taint.PREFER_NO_SCHEDULE,)
             by_key[node.filter_key] = len(filters.filter_taints(tolerations, taints, effects))
     counts = [by_key[node.filter_key] for node in nodes]
-    return kube_scheduler_score.normalize_reverse(counts)
+    return score.normalize_reverse(np.array(counts, dtype=float))
 
 
 def bind_until_stable(pods: list[Pod], bind: Callable[[Pod], bool]) -> list[Pod]:

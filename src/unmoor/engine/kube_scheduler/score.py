@@ -2,29 +2,30 @@
 
 Each score is an integer from 0 to 100, and their sum by ``WEIGHTS`` decides. An e2e test compares
 them with a real kube-scheduler. ImageLocality is omitted, since simulated nodes have no images.
+
+The functions score many nodes at once. The bin packer, the drain prediction and the simulated
+scheduler all use them.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from enum import StrEnum
+from functools import reduce
+from operator import add
 from typing import TypeAlias
 
-import msgspec
+import numpy as np
+from numpy.typing import NDArray
 
-from unmoor.engine.pods.requests import pod_requests
-from unmoor.model.core.pod import Pod
-from unmoor.model.core.pod_spec import Container, ResourceRequirements
 from unmoor.model.resources import CPU, MEMORY, Resources
 
-Scores: TypeAlias = Sequence[int]
-"""One score per node, in node order."""
-MAX_NODE_SCORE = 100
-_NO_REQUESTS: Resources = {}
-SCORED_RESOURCES: tuple[str, ...] = (CPU, MEMORY)
-DEFAULT_REQUESTS: dict[str, str] = {CPU: "100m", MEMORY: "200Mi"}
-"""Substituted for a container's missing requests, in LeastAllocated only."""
+Scores: TypeAlias = NDArray[np.float64]
+"""One whole number per node. Floats cannot overflow, and are exact up to 64 TiB of memory."""
+Sizes: TypeAlias = NDArray[np.float64]
+"""A row of cpu and a row of memory, with one column per node or a single column for a pod."""
+MAX_NODE_SCORE = 100.0
 HARD_AFFINITY_WEIGHT = 1
 """The score weight of a bound pod's required affinity term that selects the incoming pod."""
 
@@ -50,145 +51,96 @@ WEIGHTS: dict[ScorePlugin, int] = {
 }
 
 
-def incoming_pod_requests(pod: Pod) -> dict[str, int]:
-    """Return an incoming pod's requests for LeastAllocated. Raises QuantityError.
+def to_sizes(*parts: Resources) -> Sizes:
+    """Return the ``Sizes`` of one node or pod, stacked for each of these amounts."""
+    amounts = [part.get(name, 0) for part in parts for name in (CPU, MEMORY)]
+    return np.array(amounts, dtype=np.float64).reshape(-1, 2, 1)
 
-    As in kube-scheduler, pod-level resources are ignored.
+
+def score_resources(nodes: Sizes, pod: Sizes) -> dict[ScorePlugin, Scores]:
+    """Score by cpu and memory.
+
+    Both arguments stack the requests and the requests with defaults. ``nodes`` then has the
+    allocatable.
     """
-    spec = msgspec.structs.replace(pod.spec, resources=None)
-    return _requests_with_defaults(msgspec.structs.replace(pod, spec=spec), SCORED_RESOURCES)
-
-
-def bound_pod_requests(pod: Pod) -> dict[str, int]:
-    """Return a bound pod's requests for LeastAllocated. Raises QuantityError.
-
-    With pod-level resources, defaults apply only to resources that the pod does not request at all.
-    """
-    pod_level = pod.spec.resources
-    if pod_level is None or not (pod_level.requests or pod_level.limits):
-        return _requests_with_defaults(pod, SCORED_RESOURCES)
-    requests = pod_requests(pod)
-    return _requests_with_defaults(
-        pod, [name for name in SCORED_RESOURCES if not requests.get(name)]
-    )
-
-
-def _requests_with_defaults(pod: Pod, defaulted: Iterable[str]) -> dict[str, int]:
-    spec = msgspec.structs.replace(
-        pod.spec,
-        containers=tuple(_apply_defaults(c, defaulted) for c in pod.spec.containers),
-        init_containers=tuple(_apply_defaults(c, defaulted) for c in pod.spec.init_containers),
-    )
-    return pod_requests(msgspec.structs.replace(pod, spec=spec))
-
-
-def _apply_defaults(container: Container, defaulted: Iterable[str]) -> Container:
-    declared = container.resources
-    added = {
-        name: DEFAULT_REQUESTS[name]
-        for name in defaulted
-        if name not in declared.requests and name not in declared.limits
+    return {
+        ScorePlugin.FIT: least_allocated(nodes[1] + pod[1], nodes[2]),
+        ScorePlugin.BALANCED: balanced_allocation(nodes[0], pod[0], nodes[2]),
     }
-    if not added:
-        return container
-    merged = ResourceRequirements(requests={**declared.requests, **added}, limits=declared.limits)
-    return msgspec.structs.replace(container, resources=merged)
 
 
-def least_allocated(
-    requested: Resources, allocatable: Resources, pod_requests: Resources = _NO_REQUESTS
-) -> int:
-    """Score the average free share of cpu and memory after adding ``pod_requests``."""
-    shares = count = 0
-    for name in SCORED_RESOURCES:
-        total = allocatable.get(name, 0)
-        if total > 0:
-            free = total - requested.get(name, 0) - pod_requests.get(name, 0)
-            shares += free * MAX_NODE_SCORE // total if free > 0 else 0
-            count += 1
-    return shares // count if count else 0
+def least_allocated(requested: Sizes, allocatable: Sizes) -> Scores:
+    """Score the average free share of the resources that a node has."""
+    free = np.maximum(allocatable - requested, 0.0)
+    shares = np.floor(free * MAX_NODE_SCORE / np.maximum(allocatable, 1.0))
+    scores: Scores = np.floor((shares[0] + shares[1]) / (1.0 + _has_both(allocatable)))
+    return scores
 
 
-def balanced_allocation(
-    requested: Resources, pod_requests: Resources, allocatable: Resources
-) -> int:
+def balanced_allocation(requested: Sizes, pod: Sizes, allocatable: Sizes) -> Scores:
     """Score how much the pod evens out cpu and memory usage; 75 means no change.
 
     ``requested`` excludes the pod. A pod that requests neither resource scores 0.
     """
-    pod_cpu, pod_memory = pod_requests.get(CPU, 0), pod_requests.get(MEMORY, 0)
-    if not (pod_cpu or pod_memory):
-        return 0
-    cpu, memory = allocatable.get(CPU, 0), allocatable.get(MEMORY, 0)
-    gain = 0
-    if cpu > 0 and memory > 0:
-        used_cpu, used_memory = requested.get(CPU, 0), requested.get(MEMORY, 0)
-        after = _evenness((used_cpu + pod_cpu) / cpu, (used_memory + pod_memory) / memory)
-        gain = after - _evenness(used_cpu / cpu, used_memory / memory)
-    return MAX_NODE_SCORE // 2 + (MAX_NODE_SCORE // 2 + gain) // 2
+    if not (pod.item(0) or pod.item(1)):
+        return np.zeros(requested.shape[1])
+    total = np.maximum(allocatable, 1.0)
+    gain = _evenness((requested + pod) / total) - _evenness(requested / total)
+    return np.floor(gain * (0.5 * _has_both(allocatable))) + 0.75 * MAX_NODE_SCORE
 
 
-def _evenness(cpu: float, memory: float) -> int:
+def _has_both(allocatable: Sizes) -> NDArray[np.bool_] | bool:
+    """Return which nodes have both cpu and memory, or just True if all do, which is faster."""
+    return allocatable.item(allocatable.argmin()) > 0 or np.asarray((allocatable > 0).all(axis=0))
+
+
+def _evenness(shares: Sizes) -> Scores:
     """Score how close the used shares of cpu and memory are, from their standard deviation."""
-    if cpu > 1.0 or memory > 1.0:
-        cpu, memory = min(cpu, 1.0), min(memory, 1.0)
-    return int((1.0 - abs(cpu - memory) / 2) * MAX_NODE_SCORE)
+    used = np.minimum(shares, 1.0)
+    scores: Scores = np.floor((1.0 - np.abs(used[0] - used[1]) * 0.5) * MAX_NODE_SCORE)
+    return scores
 
 
-def spread_weight(domains: int) -> float:
-    """Return the weight of one pod in the spread score; it grows with the number of domains."""
-    return math.log(domains + 2)
+def raw_spread_score(pods: Scores, max_skew: int, domains: int) -> Scores:
+    """Return one constraint's part of the raw score, from the ``pods`` in each node's domain."""
+    return pods * math.log(domains + 2) + (max_skew - 1.0)
 
 
-def raw_spread_score(counts: Sequence[tuple[int, int, float]]) -> int:
-    """Return a node's raw score from each constraint's (pods in domain, maxSkew, weight)."""
-    return round(sum(pods * weight + (max_skew - 1) for pods, max_skew, weight in counts))
+def normalize_spread(raw_scores: Scores) -> Scores:
+    """Round the sums of ``raw_spread_score`` and normalize them; the lowest is best."""
+    raw = np.rint(raw_scores)
+    lowest, highest = raw.item(raw.argmin()), raw.item(raw.argmax())
+    if not highest:
+        return raw + MAX_NODE_SCORE
+    return np.floor(MAX_NODE_SCORE * (highest + lowest - raw) / highest)
 
 
-def normalize_spread(raw_scores: Sequence[int | None]) -> list[int]:
-    """Normalize raw spread scores, lowest best; None (a node without the label) scores 0."""
-    present = [value for value in raw_scores if value is not None]
-    if not present:
-        return [0] * len(raw_scores)
-    lowest, highest = min(present), max(present)
-    if highest == 0:
-        return [0 if value is None else MAX_NODE_SCORE for value in raw_scores]
-    return [
-        0 if value is None else MAX_NODE_SCORE * (highest + lowest - value) // highest
-        for value in raw_scores
-    ]
-
-
-def normalize_min_max(values: Scores) -> list[int]:
+def normalize_min_max(values: Scores) -> Scores:
     """Scale the minimum to 0 and the maximum to 100; all 0 if they are equal."""
-    lowest, highest = min(values), max(values)
-    if highest == lowest:
-        return [0] * len(values)
-    return [int(MAX_NODE_SCORE * ((value - lowest) / (highest - lowest))) for value in values]
+    lowest, highest = float(values.min()), float(values.max())
+    return np.floor(MAX_NODE_SCORE * ((values - lowest) / (highest - lowest or 1.0)))
 
 
-def normalize(values: Scores) -> list[int]:
+def normalize(values: Scores) -> Scores:
     """Scale to percent of the maximum; all 0 if it is 0."""
-    highest = max(values)
-    return [value * MAX_NODE_SCORE // highest for value in values] if highest else [0] * len(values)
+    return np.floor(values * MAX_NODE_SCORE / (values.item(values.argmax()) or math.inf))
 
 
-def normalize_reverse(values: Scores) -> list[int]:
+def normalize_reverse(values: Scores) -> Scores:
     """Scale zero to 100 and the maximum to 0."""
-    return [MAX_NODE_SCORE - value for value in normalize(values)]
+    return MAX_NODE_SCORE - normalize(values)
 
 
-def weighted_totals(nodes: int, scores: Mapping[ScorePlugin, Scores]) -> list[int]:
-    totals = [0] * nodes
-    for plugin, values in scores.items():
-        if any(values):
-            weight = WEIGHTS[plugin]
-            totals = [total + weight * value for total, value in zip(totals, values, strict=True)]
-    return totals
+def weighted_totals(scores: Mapping[ScorePlugin, Scores]) -> Scores:
+    return reduce(add, [WEIGHTS[plugin] * values for plugin, values in scores.items()])
+
+
+def list_best(names: Sequence[str], scores: Mapping[ScorePlugin, Scores]) -> list[str]:
+    """Return the names with the highest weighted sum, in order."""
+    totals = weighted_totals(scores)
+    return [names[index] for index in (totals == totals.max()).nonzero()[0].tolist()]
 
 
 def select_best(names: Sequence[str], scores: Mapping[ScorePlugin, Scores]) -> str:
     """Return the name with the highest weighted sum; ties go to the first by name."""
-    totals = weighted_totals(len(names), scores)
-    highest = max(totals)
-    return min(name for name, total in zip(names, totals, strict=True) if total == highest)
+    return min(list_best(names, scores))

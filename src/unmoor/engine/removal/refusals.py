@@ -13,7 +13,6 @@ import numpy as np
 
 from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
 from unmoor.engine.binpacking.scheduler import BinPacker
-from unmoor.engine.pods.pod_info import max_relaxation
 from unmoor.engine.reasons import Constraint, FilterFailure, FilterFailures, with_destination
 from unmoor.engine.scheduling import reference, topology
 from unmoor.engine.scheduling.nominated import filter_nominated
@@ -44,7 +43,7 @@ def find_refusals(packer: BinPacker, pod: Pod, relaxed: tuple[str, ...] | None) 
 
     The pod keeps its preferences, except the ``relaxed`` ones; with None, it keeps none.
     """
-    last = max_relaxation(pod, has_soft_taints=packer.has_soft_taints)
+    last = packer.classes.get(pod, 0).max_relaxation
     classes = [packer.classes.get(pod, level) for level in range(last + 1)]
     pod_class = next((c for c in classes if c.pod_info.relaxed == relaxed), classes[-1])
     existing = packer.existing

@@ -3,46 +3,43 @@
 Each query removes the nodes and their pods from the arrays, reschedules the pods with the bin
 packer, and undoes the changes. The result equals the reference scheduler's on
 ``ClusterState.without``. The arrays are discarded after an exception.
+
+One packer, with its pod classes, prices and topology groups, serves successive states and their
+variants. Each state has only its own node arrays, which reuse the rows of unchanged nodes.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from copy import copy
 from functools import partial
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from unmoor.engine.binpacking import scheduler
-from unmoor.engine.binpacking.approximate_scoring import (
-    ApproximateScorer,
-    BatchScorer,
-    OwnerPodCounts,
-    count_pods_by_owner,
-)
+from unmoor.engine.binpacking.best_score import BestScore
 from unmoor.engine.binpacking.efficiency import PodPricer
+from unmoor.engine.binpacking.equivalence_classes import EquivalenceClasses
+from unmoor.engine.binpacking.existing_nodes import ExistingNodes
 from unmoor.engine.binpacking.instance_types import InstanceTypeCache, PriceIndex
 from unmoor.engine.binpacking.scheduler import (
     BinPacker,
     Diagnoser,
-    LazyFailures,
     build_result,
     reuse_result,
 )
 from unmoor.engine.binpacking.sizing import NodeClaimSizer, PricedPod
-from unmoor.engine.cluster_state import ClusterState, InFlightNodeClaim, StateNode
+from unmoor.engine.cluster_state import (
+    ClusterState,
+    InFlightNodeClaim,
+    StateNode,
+    is_view_unchanged,
+)
 from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.engine.reasons import FilterFailures
-from unmoor.engine.removal import result_cache
 from unmoor.engine.removal.refusals import Refusals, find_refusals
-from unmoor.engine.removal.result_cache import (
-    ResultCache,
-    StateDelta,
-    build_cache_entry,
-    get_free_resources,
-)
-from unmoor.engine.removal.unremovable import BlockingPod, UnremovableNodes
+from unmoor.engine.removal.single_nodes import BlockingPod, SingleNodeRemovals, Stranded
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.engine.scheduling.reference import ReferenceScheduler
@@ -50,22 +47,25 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 
 MAX_RETAINED_PODS_PER_NODE = 20
-"""The caches keep deleted and pending pods in memory, and are rebuilt above this many per node."""
+"""The caches keep old pods in memory, and are dropped at twice the bound pods plus this margin."""
 MAX_CACHED_RESULTS = 20_000
 """The most results that are cached, at about 3 kB each; enough for several per node."""
 MAX_CACHED_SCORED_RESULTS = 200
 """Simulations with scoring remove many nodes at once, so fewer of their results are cached."""
 
 
-class _Compiled(NamedTuple):
+class _Compiled:
     """The packer and the caches that depend on its ids."""
 
-    packer: BinPacker
-    prices: PriceIndex
-    unremovable: UnremovableNodes
-    results: ResultCache
-    pricer: PodPricer
-    launch_failures: dict[int, FilterFailures]
+    def __init__(self, packer: BinPacker) -> None:
+        self.packer = packer
+        self.prices = PriceIndex(packer.types)
+        self.pricer = PodPricer(packer, self.prices)
+        self.scorer = BestScore(packer)
+        self.single_nodes = SingleNodeRemovals(packer, self.prices)
+        self.launch_failures: dict[int, FilterFailures] = {}
+        self.is_idle = True
+        """False during a query, and for good if that raises."""
 
 
 def needs_rescheduling(pod: Pod) -> bool:
@@ -88,28 +88,22 @@ class RemovalSimulator:
         self._type_cache = InstanceTypeCache()
         self._max_results = max_results
         self._compiled: _Compiled | None = None
+        self._classes: EquivalenceClasses | None = None
+        self._existing: ExistingNodes | None = None
+        self._pods_by_node: dict[str, tuple[tuple[Pod, ...], list[Pod]]] = {}
         self.simulation_count = 0
         """The number of ``simulate_removal`` calls that missed the caches."""
-        self._reset(state)
+        self._set_state(state)
 
     def _set_state(self, state: ClusterState) -> None:
-        """Switch states; earlier results survive only in the result cache."""
         self.state = state
         self._results: dict[frozenset[str], SchedulingResult] = {}
-        self._scored_results: dict[frozenset[str], SchedulingResult] = {}
+        self._scored_results: dict[tuple[frozenset[str], bool], SchedulingResult] = {}
+        self._stranded: dict[str, Stranded | None] = {}
         self._blocking: dict[str, BlockingPod | None] = {}
         self._refusals: dict[tuple[frozenset[str], Key], Refusals | None] = {}
-        self._owner_counts: OwnerPodCounts | None = None
-        self._pods_by_index: dict[int, list[Pod]] = {}
         # Dropped because it references the old view.
         self._diagnoser: tuple[list[Pod], Diagnoser] | None = None
-
-    def _reset(self, state: ClusterState) -> None:
-        self._set_state(state)
-        if self.usage_cache.count > 2 * sum(len(node.pods) for node in state.nodes):
-            self.usage_cache = PodUsageCache()  # Most cached pods no longer exist.
-        self._removed_pods: list[Pod] = []
-        self._pending_pods: dict[int, Pod] = {}
         # A starting NodeClaim may have the same name as another NodeClaim's node.
         self._indices: dict[str, list[int]] = {}
         for index, node in enumerate(state.nodes):
@@ -119,49 +113,54 @@ class RemovalSimulator:
         self._soft_tainted = {getattr(target, "name", "") for target in state.iter_soft_tainted()}
 
     def update(self, state: ClusterState) -> None:
-        """Switch to a new state.
+        """Switch to a later state, and keep what is still valid for it."""
+        retained = max(self.usage_cache.count, len(self._classes.pods) if self._classes else 0)
+        if retained > sum(2 * len(node.pods) + MAX_RETAINED_PODS_PER_NODE for node in state.nodes):
+            self.usage_cache, self._classes = PodUsageCache(), None
+        self._switch_to(state)
+        self._pods_by_node = {n: e for n, e in self._pods_by_node.items() if n in self._indices}
 
-        If only pods changed, their nodes are updated now. Otherwise the next query rebuilds
-        everything.
-        """
-        before, compiled, self._compiled = self.state, self._compiled, None
-        indices = result_cache.find_changed_nodes(before, state) if compiled is not None else None
-        if compiled is None or indices is None:
-            self._reset(state)
+    def with_state(self, state: ClusterState) -> RemovalSimulator:
+        """Return a simulator for a variant of the state, which shares this one's caches."""
+        variant = copy(self)
+        variant._switch_to(state)  # noqa: SLF001 - a copy of this object
+        return variant
+
+    def _switch_to(self, state: ClusterState) -> None:
+        before, compiled, classes, existing = (
+            self.state,
+            self._compiled,
+            self._classes,
+            self._existing,
+        )
+        self._compiled = self._classes = self._existing = None
+        self._set_state(state)
+        if classes is None or not is_view_unchanged(state.view, before.view):
             return
-        # The caches are keyed by identity, so equal templates and NodeClaims keep their old
-        # objects, and removed pods must stay alive.
-        self._set_state(replace(state, in_flight=before.in_flight, templates=before.templates))
-        deltas = result_cache.diff_pods(before, state, indices)
-        self._removed_pods += [pod for delta in deltas for pod in delta.removed]
-        added = [pod for delta in deltas for pod in delta.added if self._is_reschedulable(pod)]
-        retained = len(self._removed_pods) + len(self._pending_pods)
-        is_small = retained <= MAX_RETAINED_PODS_PER_NODE * len(state.nodes)
-        if is_small and result_cache.has_columns_for(compiled.packer, added):
-            relevant = result_cache.filter_relevant_changes(
-                compiled.packer, state, indices, self._is_reschedulable
-            )
-            free = get_free_resources(compiled.packer.existing, relevant)
-            changed_groups = result_cache.apply_deltas(compiled.packer, self.state, deltas)
-            compiled.results.advance(StateDelta(compiled.packer, relevant, free, changed_groups))
-            compiled.unremovable.update(compiled.packer, indices, changed_groups)
+        classes.set_view(state.view)
+        self._classes = classes
+        if compiled is not None and compiled.is_idle and compiled.packer.supports(state):
+            self._existing = ExistingNodes(state.nodes, classes, self.usage_cache, existing)
+            compiled.packer.set_state(state, self._existing)
+            if state.templates != before.templates:  # The messages state the remaining limits.
+                compiled.launch_failures.clear()
             self._compiled = compiled
-        else:
-            self._removed_pods, self._pending_pods, self.usage_cache = [], {}, PodUsageCache()
 
     @property
     def is_ready(self) -> bool:
         """Whether the next query can run without a rebuild."""
-        return self._compiled is not None
+        return self._compiled is not None and self._compiled.is_idle
 
     def pods_to_reschedule(self, removed: Collection[str]) -> list[Pod]:
-        indices = self._get_indices(removed)
-        for index in indices:
-            if index not in self._pods_by_index:
-                self._pods_by_index[index] = [
-                    *filter(self._is_reschedulable, self.state.nodes[index].pods)
-                ]
-        return [pod for index in indices for pod in self._pods_by_index[index]]
+        return [pod for index in self._get_indices(removed) for pod in self._get_pods(index)]
+
+    def _get_pods(self, index: int) -> list[Pod]:
+        node = self.state.nodes[index]
+        cached = self._pods_by_node.get(node.name)
+        if cached is None or cached[0] is not node.pods:
+            pods = [*filter(self._is_reschedulable, node.pods)]
+            cached = self._pods_by_node[node.name] = node.pods, pods
+        return cached[1]
 
     def simulate_removal(self, removed: Collection[str]) -> SchedulingResult:
         """Remove these nodes and in-flight NodeClaims, and reschedule their pods.
@@ -183,33 +182,33 @@ class RemovalSimulator:
 
         On existing nodes they equal those of ``solve``; the cost optimizer does not run.
         """
-        with self._checkout(pods) as (packer, *_):
-            self._pending_pods |= {id(pod): pod for pod in pods}  # Cached by identity.
+        with self._checkout(pods) as compiled:
+            packer = compiled.packer
             packer.begin(pods)
             packer.run()
             placements = packer.placements
             packer.undo()
         return placements
 
-    def simulate_removal_with_scoring(self, removed: Collection[str]) -> SchedulingResult:
-        """Like ``simulate_removal``, but choose nodes by default scoring, largest pods first."""
+    def simulate_removal_with_scoring(
+        self, removed: Collection[str], *, may_launch: bool = True
+    ) -> SchedulingResult:
+        """Like ``simulate_removal``, but choose nodes by default scoring, largest pods first.
+
+        Without ``may_launch``, pods that need a NodeClaim are unschedulable, and have no failures.
+        """
         key = self._filter_known(removed)
-        if self._removes_all_soft_taints(key):
-            return self.simulate_removal(removed)
-        if key in self._scored_results:
-            return reuse_result(self._scored_results[key])
-        if len(self._scored_results) >= MAX_CACHED_SCORED_RESULTS:
-            self._scored_results.clear()
-        if self._owner_counts is None:
-            self._owner_counts = count_pods_by_owner(self.state.nodes)
-        with self._checkout() as (packer, prices, *_):
-            existing, first_fit = packer.existing, packer.first_fit
-            scorer = ApproximateScorer(existing, first_fit, packer.columns, self._owner_counts)
-            self._scored_results[key] = self._run(
-                packer, prices, key, self.pods_to_reschedule(key), (scorer, None)
-            )
-            packer.undo()
-        return self._scored_results[key]
+        if (key, may_launch) not in self._scored_results:
+            if len(self._scored_results) >= MAX_CACHED_SCORED_RESULTS:
+                self._scored_results.clear()
+            with self._checkout() as compiled:
+                pods, scorer = self.pods_to_reschedule(key), compiled.scorer.begin({}, None)
+                self._begin(compiled.packer, key, pods, scorer).run(may_launch=may_launch)
+                result = self._finish(compiled, key, pods)
+            if not may_launch:
+                result = replace(result, unschedulable=dict.fromkeys(result.unschedulable, ()))
+            self._scored_results[key, may_launch] = result
+        return reuse_result(self._scored_results[key, may_launch])
 
     def simulate_ordered_removal(
         self, removed: Collection[str], batches: Mapping[str, int], seed: int
@@ -221,21 +220,15 @@ class RemovalSimulator:
         """
         key = self._filter_known(removed)
         pods = self.pods_to_reschedule(key)
-        if self._owner_counts is None:
-            self._owner_counts = count_pods_by_owner(self.state.nodes)
-        pricer = self.pricer
-        with self._checkout() as (packer, prices, *_):
-            existing, first_fit = packer.existing, packer.first_fit
-            scorer = BatchScorer(existing, first_fit, packer.columns, self._owner_counts)
-            scorer.set_order(batches, seed)
+        with self._checkout() as compiled:
+            packer, pricer = compiled.packer, compiled.pricer
             priced = {
                 pod.key: PricedPod(packer.classes.get(pod, 0).requests, pricer.get_core_price(pod))
                 for pod in pods
             }
-            sizer = NodeClaimSizer(packer.types, prices, priced)
-            result = self._run(packer, prices, key, pods, (scorer, sizer))
-            packer.undo()
-        return result
+            sizer = NodeClaimSizer(packer.types, compiled.prices, priced)
+            self._begin(packer, key, pods, compiled.scorer.begin(batches, seed), sizer).run()
+            return self._finish(compiled, key, pods)
 
     @property
     def pricer(self) -> PodPricer:
@@ -246,27 +239,34 @@ class RemovalSimulator:
     def _filter_known(self, names: Collection[str]) -> frozenset[str]:
         return frozenset(name for name in names if name in self._indices or name in self._in_flight)
 
-    def find_unremovable(self, names: Iterable[str]) -> dict[str, BlockingPod]:
-        """Return the nodes that certainly cannot be removed on their own, with a blocking pod.
+    def find_stranded(self, names: Collection[str]) -> dict[str, Stranded]:
+        """Return the nodes that certainly cannot be deleted on their own; there may be others."""
+        if nodes := self._select_single(name for name in names if name not in self._stranded):
+            with self._checkout() as compiled:
+                found = compiled.single_nodes.find_stranded(nodes)
+            self._stranded |= {self.state.nodes[index].name: found.get(index) for index in nodes}
+        return {name: stranded for name in names if (stranded := self._stranded.get(name))}
 
-        The check runs on all nodes at once and is cached. It finds only failures that are
-        independent of placement order, so it may miss some nodes.
-        """
-        requested = list(names)
-        new = {
-            name: self._indices[name][0]
-            for name in requested
-            if name not in self._blocking and self._is_single_node(name)
+    def find_unremovable(self, names: Collection[str]) -> dict[str, BlockingPod]:
+        """Return the nodes that certainly cannot even be replaced on their own, with the cause."""
+        self._blocking |= {
+            n: s.blocking for n, s in self.find_stranded(names).items() if s.blocking
         }
-        if new:
-            with self._checkout() as (packer, _, unremovable, *_):
-                for name, index in new.items():
-                    if not unremovable.is_tracked(index):
-                        unremovable.add(packer, index, self.pods_to_reschedule((name,)))
-                blocking = unremovable.evaluate(packer, new.values())
-            self._blocking |= {name: blocking.get(index) for name, index in new.items()}
-        cached = ((name, self._blocking.get(name)) for name in requested)
-        return {name: blocking for name, blocking in cached if blocking is not None}
+        if nodes := self._select_single(name for name in names if name not in self._blocking):
+            with self._checkout() as compiled:
+                skewed = compiled.single_nodes.find_skewed(nodes)
+            found: dict[int, BlockingPod] = {}
+            for index, suspect in skewed:
+                result = self.simulate_removal([self.state.nodes[index].name])
+                if suspect.pod not in result.placements:
+                    found.setdefault(index, suspect)
+            self._blocking |= {self.state.nodes[index].name: found.get(index) for index in nodes}
+        return {name: blocking for name in names if (blocking := self._blocking.get(name))}
+
+    def _select_single(self, names: Iterable[str]) -> dict[int, list[Pod]]:
+        """Return the pods to move by node index. The matrix does not cover in-flight NodeClaims."""
+        matches = () if self._in_flight else (self._indices.get(name, ()) for name in names)
+        return {found[0]: self._get_pods(found[0]) for found in matches if len(found) == 1}
 
     def find_refusals(self, removed: Collection[str], pod: Pod) -> Refusals | None:
         """Return why no other node takes this pod of a removed node, or None if that is unknown.
@@ -288,8 +288,8 @@ class RemovalSimulator:
 
     def explain_launch(self, pod: Pod) -> FilterFailures:
         """Return why the closest NodePool has no node for the pod, whatever else is running."""
-        with self._checkout() as (packer, *_, cache):
-            number = packer.classes.get_id(pod)
+        with self._checkout() as compiled:
+            number, cache = compiled.packer.classes.get_id(pod), compiled.launch_failures
             if number not in cache and self.state.templates:
                 empty = ReferenceScheduler(replace(self.state, nodes=(), in_flight=()))
                 failures = empty.explain(build_required_pod_info(pod, self.state.view))
@@ -301,38 +301,23 @@ class RemovalSimulator:
     def _find_refusals_after(
         self, removed: frozenset[str], pod: Pod, relaxed: tuple[str, ...] | None, moved: list[Pod]
     ) -> Refusals | None:
-        with self._checkout() as (packer, prices, *_):
-            self._run(packer, prices, removed, moved)
-            refusals = find_refusals(packer, pod, relaxed)
-            packer.undo()
+        with self._checkout() as compiled:
+            self._begin(compiled.packer, removed, moved).run()
+            refusals = find_refusals(compiled.packer, pod, relaxed)
+            compiled.packer.undo()
         return refusals
 
     def _get_indices(self, removed: Iterable[str]) -> list[int]:
         return sorted(index for name in set(removed) for index in self._indices.get(name, ()))
 
-    def _is_single_node(self, name: str) -> bool:
-        return len(self._indices.get(name, ())) == 1 and name not in self._in_flight
-
     def _compute_result(self, removed: frozenset[str]) -> SchedulingResult:
         pods = self.pods_to_reschedule(removed)
         if self._removes_all_soft_taints(removed):
             return scheduler.solve(self.state.without(removed), pods)
-        with self._checkout() as (packer, prices, _, results, *_):
-            entry = None if self.state.nominations else results.lookup(removed)
-            if entry is None:
-                self.simulation_count += 1
-                entry = build_cache_entry(packer, self._run(packer, prices, removed, pods))
-                packer.undo()
-            else:  # Failure messages contain amounts, so they are recomputed on the current state.
-                get_diagnoser = partial(self._get_diagnoser, self.state, removed, pods)
-                result = replace(
-                    entry.result,
-                    unschedulable=LazyFailures(entry.result.unschedulable, get_diagnoser),
-                )
-                entry = entry._replace(result=result)
-            if not self.state.nominations and len(results.current) < self._max_results:
-                results.current[removed] = entry
-        return entry.result
+        self.simulation_count += 1
+        with self._checkout() as compiled:
+            self._begin(compiled.packer, removed, pods).run()
+            return self._finish(compiled, removed, pods)
 
     @contextmanager
     def _checkout(self, pods: Sequence[Pod] = ()) -> Iterator[_Compiled]:
@@ -340,15 +325,18 @@ class RemovalSimulator:
 
         ``pods`` are unbound pods that will be scheduled.
         """
-        compiled, self._compiled = self._compiled, None
-        if compiled is None or (pods and not result_cache.has_columns_for(compiled.packer, pods)):
-            packer = BinPacker(self.state, list(pods), self._type_cache, self.usage_cache)
-            prices = PriceIndex(packer.types)
-            compiled = _Compiled(
-                packer, prices, UnremovableNodes(), ResultCache(), PodPricer(packer, prices), {}
-            )
+        compiled, state = self._compiled if self.is_ready else None, self.state
+        if self._classes is not None:
+            self._classes.set_view(state.view)
+        if compiled is None or (pods and not compiled.packer.supports(state, pods)):
+            packer = BinPacker(state, list(pods), self._type_cache, self.usage_cache, self._classes)
+            compiled = self._compiled = _Compiled(packer)
+            self._classes, self._existing = packer.classes, packer.existing
+        compiled.is_idle = False
+        if self._existing is not None and compiled.packer.existing is not self._existing:
+            compiled.packer.set_state(state, self._existing)
         yield compiled
-        self._compiled = compiled
+        compiled.is_idle = True
 
     def _removes_all_soft_taints(self, removed: frozenset[str]) -> bool:
         """Check whether no PreferNoSchedule taint would remain.
@@ -357,25 +345,32 @@ class RemovalSimulator:
         """
         return bool(self._soft_tainted) and removed.issuperset(self._soft_tainted)
 
-    def _run(
+    def _begin(
         self,
         packer: BinPacker,
-        prices: PriceIndex,
         removed: frozenset[str],
         pods: list[Pod],
-        strategy: tuple[ApproximateScorer | None, NodeClaimSizer | None] = (None, None),
-    ) -> SchedulingResult:
-        """Run one simulation, which the caller has to undo."""
+        scorer: BestScore | None = None,
+        sizer: NodeClaimSizer | None = None,
+    ) -> BinPacker:
+        """Set up one simulation, which the caller has to run and undo."""
         indices = self._get_indices(removed)
         packer.existing.remove(indices)
-        packer.begin(pods, removed, *strategy)
+        packer.begin(pods, removed, scorer, sizer)
         gone: list[StateNode | InFlightNodeClaim] = [self.state.nodes[index] for index in indices]
         gone += [self._in_flight[name] for name in sorted(removed & self._in_flight.keys())]
-        for template in (template for template in packer.templates if template.remaining):
+        for template in (template for template in self.state.templates if template.remaining):
             freed = (node.capacity for node in gone if node.node_pool == template.node_pool)
             packer.remaining[template.node_pool] = template.release(freed)
-        packer.run()
-        return build_result(packer, prices, partial(self._get_diagnoser, self.state, removed, pods))
+        return packer
+
+    def _finish(
+        self, compiled: _Compiled, removed: frozenset[str], pods: list[Pod]
+    ) -> SchedulingResult:
+        get_diagnoser = partial(self._get_diagnoser, self.state, removed, pods)
+        result = build_result(compiled.packer, compiled.prices, get_diagnoser)
+        compiled.packer.undo()
+        return result
 
     def _get_diagnoser(
         self, state: ClusterState, removed: frozenset[str], pods: list[Pod]

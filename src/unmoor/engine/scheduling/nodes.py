@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import cached_property
+from operator import attrgetter
 from typing import Self
 
 import msgspec
@@ -18,6 +19,7 @@ from unmoor.engine.pods import volumes
 from unmoor.engine.pods.exclusive_resources import ExclusiveResource, get_exclusive_resources
 from unmoor.engine.pods.pod_info import PodInfo, build_required_pod_info
 from unmoor.engine.pods.requests import RequestsCache
+from unmoor.engine.pods.scoring_requests import bound_pod_requests, incoming_pod_requests
 from unmoor.engine.scheduling.pod_signatures import PodSignatures
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType, Offering
@@ -36,6 +38,7 @@ OFFERING_KEYS = (*ZONE_AND_CAPACITY_TYPE, names.ZONE_ID)
 """Every label that follows from the offering, in the order of :func:`offering_values`."""
 NON_TYPE_LABELS = frozenset((names.PROVISIONER_NAME, names.NODE_POOL, names.HOSTNAME))
 """Labels that do not depend on the instance type, so they never exclude one."""
+_USAGE_INPUTS = attrgetter("pods", "allocatable", "daemon_reserved", "exclusive_resources")
 
 
 class PodUsage(msgspec.Struct, frozen=True, gc=False):
@@ -56,6 +59,7 @@ class NodeUsage:
         self.free: Resources = resources.subtract(
             state_node.allocatable, resources.clamp(self.used)
         )
+        self.used_with_defaults: Resources | None = None
 
     @cached_property
     def exclusive_resources(self) -> tuple[ExclusiveResource, ...]:
@@ -66,6 +70,10 @@ class NodeUsage:
         )
 
 
+def has_same_usage(old: StateNode, new: StateNode) -> bool:
+    return old is new or _USAGE_INPUTS(old) == _USAGE_INPUTS(new)
+
+
 class PodUsageCache:
     """Caches the usage of pods and nodes. It keeps every queried pod alive."""
 
@@ -73,6 +81,7 @@ class PodUsageCache:
         self.requests = RequestsCache()
         self._by_pod: dict[int, PodUsage] = {}
         self._by_node: dict[str, NodeUsage] = {}
+        self._scored: dict[int, Resources] = {}
         self._node_pod_count = 0
         self._signatures = PodSignatures()
         self._signature_inputs: tuple[tuple[Object, ...], LabelAliases] = ((), {})
@@ -110,12 +119,42 @@ class PodUsageCache:
             return {resources.PODS: 1}
 
     def for_node(self, node: StateNode) -> NodeUsage:
-        """Return a node's usage, cached until another node object of that name is passed."""
+        """Return a node's usage, cached until the node of that name has other pods or resources."""
         cached = self._by_node.get(node.name)
-        if cached is None or cached.state_node is not node:
+        if cached is None or not has_same_usage(cached.state_node, node):
             self._node_pod_count += len(node.pods) - (len(cached.state_node.pods) if cached else 0)
             cached = self._by_node[node.name] = NodeUsage(node, map(self._safe_usage, node.pods))
         return cached
+
+    def scoring_requests(self, pod: Pod) -> Resources:
+        """Return a bound pod's requests as LeastAllocated counts them."""
+        try:
+            key = id(self.requests.get(pod))  # Cached, and shared only by pods of one size.
+        except QuantityError:
+            return _safe_scoring_requests(pod)
+        if key not in self._scored:
+            self._scored[key] = _safe_scoring_requests(pod)
+        return self._scored[key]
+
+    def incoming_requests(self, pod: Pod) -> Resources:
+        """Return an incoming pod's requests as LeastAllocated counts them."""
+        is_same = pod.spec.resources is None  # They differ only in pod-level resources.
+        return self.scoring_requests(pod) if is_same else incoming_pod_requests(pod)
+
+    def get_scoring_inputs(self, node: StateNode) -> tuple[Resources, Resources, Resources]:
+        """Return what is requested on a node, the same with defaults, and its allocatable."""
+        usage = self.for_node(node)
+        if usage.used_with_defaults is None:
+            requests = map(self.scoring_requests, node.pods)
+            usage.used_with_defaults = resources.add(node.daemon_reserved, *requests)
+        return usage.used, usage.used_with_defaults, node.allocatable
+
+
+def _safe_scoring_requests(pod: Pod) -> Resources:
+    try:
+        return bound_pod_requests(pod)
+    except QuantityError:
+        return {resources.PODS: 1}
 
 
 class ExistingNode:
@@ -133,10 +172,6 @@ class ExistingNode:
         self.state_node = state_node
         self.name = state_node.name
         self.pods: list[Pod] = list(state_node.pods)
-        self.used = usage.used
-        """The usage of the initial pods, not clamped, so that a pod's share can be subtracted
-        again.
-        """
         self.free = usage.free
         self.exclusive_resources = list(usage.exclusive_resources)
         self.attached = (
@@ -145,39 +180,6 @@ class ExistingNode:
             else attached or {}
         )
         self.nominated = [build_required_pod_info(pod, view) for pod in state_node.nominated]
-
-    def with_pod_changes(
-        self,
-        state_node: StateNode,
-        added: Iterable[Pod],
-        removed: Iterable[Pod],
-        usage_cache: PodUsageCache,
-    ) -> ExistingNode | None:
-        """Return a copy updated for changed pods, or None if the node must be rebuilt.
-
-        No pods may have been placed on it, and ``added`` and ``removed`` must have no volumes. The
-        cost is proportional to the change.
-        """
-        if state_node.exclusive_resources != self.state_node.exclusive_resources:
-            return None
-        used = dict(self.used)
-        if state_node.daemon_reserved != self.state_node.daemon_reserved:
-            _accumulate(used, state_node.daemon_reserved, 1)
-            _accumulate(used, self.state_node.daemon_reserved, -1)
-        for pods, sign in ((added, 1), (removed, -1)):
-            for pod in pods:
-                usage = usage_cache.for_pod(pod)
-                if usage.exclusive_resources:
-                    return None
-                _accumulate(used, usage.used, sign)
-        if not all(used.values()):  # A rebuild might not have this resource key.
-            return None
-        clone = self.copy()
-        clone.state_node, clone.pods = state_node, list(state_node.pods)
-        if used != self.used or state_node.allocatable != self.state_node.allocatable:
-            clone.used = used
-            clone.free = resources.subtract(state_node.allocatable, resources.clamp(used))
-        return clone
 
     def domains(self, key: str) -> frozenset[str]:
         """Return the node's value of the label ``key`` as a set, empty if it has none."""
@@ -201,11 +203,6 @@ class ExistingNode:
                 handles = self.attached.setdefault(volume.driver, set())
                 handles.add(volume.handle)
                 handles.discard(volumes.orphaned_handle(volume.handle))
-
-
-def _accumulate(used: dict[str, int], part: Resources, sign: int) -> None:
-    for name, amount in part.items():
-        used[name] = used.get(name, 0) + sign * amount
 
 
 class PendingNodeClaim:

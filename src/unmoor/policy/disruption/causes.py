@@ -27,7 +27,7 @@ from unmoor.policy.verdict import Reason
 
 if TYPE_CHECKING:
     from unmoor.engine.removal.refusals import Refusals
-    from unmoor.engine.removal.unremovable import BlockingPod
+    from unmoor.engine.removal.single_nodes import BlockingPod
 
 _KEPT_REASONS = frozenset({Reason.LOW_SAVINGS_OR_COOLDOWN, Reason.NODE_POOL_CONSTRAINT})
 """These reasons have their own remedy, so a CapacityBuffer is only added to their message."""
@@ -50,7 +50,7 @@ def reject_blocking_pod(
     ctx: DisruptionContext, node: str, blocking: BlockingPod
 ) -> RemovalRejection:
     """Explain why a pod that ``find_unremovable`` reported fits on no new or existing node."""
-    from unmoor.engine.removal.unremovable import NO_DESTINATION  # noqa: PLC0415 - imports numpy
+    from unmoor.engine.removal.single_nodes import NO_DESTINATION  # noqa: PLC0415 - imports numpy
 
     simulation = ctx.required_simulation
     [pod] = find_pods(simulation, node, [blocking.pod])

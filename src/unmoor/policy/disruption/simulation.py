@@ -48,7 +48,7 @@ from unmoor.policy.provisioning.reservations import PendingMoves
 if TYPE_CHECKING:
     from unmoor.engine.removal.refusals import Refusals
     from unmoor.engine.removal.simulator import RemovalSimulator
-    from unmoor.engine.removal.unremovable import BlockingPod
+    from unmoor.engine.removal.single_nodes import BlockingPod
 
 UNTHROTTLED_PLACEMENTS = 2_000
 """A multi-node search with at most this many pod placements is not throttled."""
@@ -178,26 +178,28 @@ class SchedulingSimulation:
         )
 
     def with_cordoned(self, nodes: Collection[str]) -> SchedulingSimulation:
-        """Return a simulation with these nodes cordoned. Expensive: it is rebuilt."""
+        """Return a simulation with these nodes cordoned, which changes only the filter masks."""
         return self.with_nodes(
             msgspec.structs.replace(n, is_cordoned=True) if n.name in nodes else n
             for n in self.state.nodes
         )
 
     def with_nodes(self, state_nodes: Iterable[StateNode]) -> SchedulingSimulation:
-        """Return a simulation with these nodes instead. Expensive: it is rebuilt."""
+        """Return a simulation with these nodes instead."""
         state = msgspec.structs.replace(self.state, nodes=tuple(state_nodes))
-        return self._rebuild(state, self.virtual_pods)
+        return self._derive(state, self.virtual_pods)
 
-    def _rebuild(
+    def _derive(
         self, state: ClusterState, virtual_pods: Mapping[str, Collection[Pod]]
     ) -> SchedulingSimulation:
-        what_if = _create_or_update(None, _with_pods(state, virtual_pods), self._usage_cache)
-        return SchedulingSimulation(what_if, self.types, self._removed, virtual_pods=virtual_pods)
+        what_if = self._what_if.with_state(_with_pods(state, virtual_pods))
+        return SchedulingSimulation(
+            what_if, self.types, self._removed, self.cached_loads, virtual_pods
+        )
 
     @cached_property
     def _bare(self) -> SchedulingSimulation:
-        return self._rebuild(self.state, {})
+        return self._derive(self.state, {})
 
     def without_buffers(self) -> SchedulingSimulation:
         """Return a simulation in which real pods may take the room of CapacityBuffers."""
@@ -207,20 +209,20 @@ class SchedulingSimulation:
         """Return the virtual pods that have room now, but would have none on just these nodes."""
         pods = [pod for held in self.virtual_pods.values() for pod in held]
         state = BufferDemand().prepare(msgspec.structs.replace(self.state, nodes=tuple(nodes)))
-        placed = _create_or_update(None, state, self._usage_cache).place_pending(pods)
+        placed = self._what_if.with_state(state).place_pending(pods)
         return [pod.key for pod in pods if pod.key not in placed]
 
     def with_template(self, template: NodeClaimTemplate) -> SchedulingSimulation:
-        """Return a simulation in which a pool has this template. Expensive: it is rebuilt."""
+        """Return a simulation in which a pool has this template."""
         others = (t for t in self.state.templates if t.node_pool != template.node_pool)
         return self.with_templates(sorted((template, *others), key=lambda t: t.sort_key))
 
     def with_templates(self, templates: Iterable[NodeClaimTemplate]) -> SchedulingSimulation:
-        """Return a simulation with these templates instead. Expensive, unless they are the same."""
+        """Return a simulation with these templates instead."""
         state = msgspec.structs.replace(self.state, templates=tuple(templates))
         if state.templates == self.state.templates:
             return self
-        return self._rebuild(state, self.virtual_pods)
+        return self._derive(state, self.virtual_pods)
 
     @cached_property
     def without_pool_rules(self) -> SchedulingSimulation | None:
@@ -229,9 +231,9 @@ class SchedulingSimulation:
         return None if other is self else other
 
     def with_nominations(self, nominations: Mapping[Key, str]) -> SchedulingSimulation:
-        """Return a simulation in which pods try these nodes first. Expensive: it is rebuilt."""
+        """Return a simulation in which pods try these nodes first."""
         state = msgspec.structs.replace(self.state, nominations=nominations)
-        return self._rebuild(state, self.virtual_pods)
+        return self._derive(state, self.virtual_pods)
 
     def simulate_removal(self, nodes: Collection[str]) -> SchedulingResult:
         """Simulate removing these nodes and rescheduling their pods by bin packing."""
@@ -260,10 +262,16 @@ class SchedulingSimulation:
     def _separate(self, plan: SchedulingResult) -> SchedulingResult:
         return buffer_placement.separate_placements(plan) if self.virtual_pods else plan
 
-    def simulate_spread_removal(self, nodes: Collection[str]) -> SchedulingResult:
-        """Simulate the removal with each pod, largest first, placed on the emptiest node."""
+    def simulate_spread_removal(
+        self, nodes: Collection[str], *, may_launch: bool = True
+    ) -> SchedulingResult:
+        """Simulate the removal with each pod, largest first, on the node with the best score.
+
+        Without ``may_launch``, pods that need a NodeClaim are unschedulable, which is faster.
+        """
+        removed = self._removed.union(nodes)
         return self._separate(
-            self._what_if.simulate_removal_with_scoring([*nodes, *self._removed.difference(nodes)])
+            self._what_if.simulate_removal_with_scoring(removed, may_launch=may_launch)
         )
 
     def simulate_ordered_removal(
@@ -370,12 +378,20 @@ class SchedulingSimulation:
             used, self._usage_cache.for_node(node).free, is_schedulable=node.is_schedulable
         )
 
+    def find_stranded(self, nodes: Iterable[str]) -> dict[str, float]:
+        """Return the nodes that certainly cannot be deleted, even alone, each with a lower bound on
+        the list price of its replacements: 0 if prices are unknown, infinite if there are none.
+        """
+        if self._removed:  # The pods may fit on the replacements of the removed nodes.
+            return {}
+        return {name: s.usd_per_h for name, s in self._what_if.find_stranded([*nodes]).items()}
+
     def find_unremovable(self, nodes: Iterable[str]) -> dict[str, BlockingPod]:
         """Return the nodes that certainly cannot be removed, even alone, each with a blocking pod.
 
         This is a quick check: other nodes may be unremovable too.
         """
-        found = self._what_if.find_unremovable(nodes)
+        found = self._what_if.find_unremovable([*nodes])
         return {node: blocking for node, blocking in found.items() if not is_virtual(blocking.pod)}
 
     def explain_launch(self, pod: Pod) -> FilterFailures:

@@ -23,7 +23,7 @@ from unmoor.engine.kube_scheduler.schedule_one import (
     bind_until_stable,
     score_nodes,
 )
-from unmoor.engine.kube_scheduler.score import weighted_totals
+from unmoor.engine.kube_scheduler.score import list_best, weighted_totals
 from unmoor.engine.pods.pod_info import PodInfo
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.reasons import Constraint
@@ -142,9 +142,8 @@ class PodBinder:
         info = self._during.get_pod_info(pod)
         if not (feasible := feasible_nodes(info, self._during)):
             return False
-        totals = weighted_totals(len(feasible), score_nodes(info, feasible, self._during))
-        top_score, after = max(totals), self._after.nodes
-        best = [n.name for n, total in zip(feasible, totals, strict=True) if total == top_score]
+        best = list_best([n.name for n in feasible], score_nodes(info, feasible, self._during))
+        after = self._after.nodes
         if down := [n for n in best if n in after and after[n].state_node.is_marked_for_deletion]:
             self.on_down_node[pod.key] = down[0]
         return best[0] not in after
@@ -183,8 +182,8 @@ class PodBinder:
     def _select_node(self, info: PodInfo, allowed: Iterable[str]) -> str | None:
         feasible = [self._during.nodes[name] for name in allowed]
         while feasible:
-            totals = weighted_totals(len(feasible), score_nodes(info, feasible, self._during))
-            best = feasible.pop(totals.index(max(totals)))
+            totals = weighted_totals(score_nodes(info, feasible, self._during))
+            best = feasible.pop(totals.argmax())
             if not any(
                 filters.filter_resources(info.requests, variant.free)
                 or filters.filter_node(info, variant.state_node)

@@ -1,4 +1,4 @@
-"""The unremovable-node prefilter and its blocking pods."""
+"""The matrix of single-node removals: stranded pods, their price, and blocking pods."""
 
 from __future__ import annotations
 
@@ -113,3 +113,16 @@ def test_partial_results_are_discarded_after_exception() -> None:
     failing.clear()
 
     assert list(simulator.find_unremovable(["b", "a"])) == ["a"]
+
+
+@pytest.mark.parametrize(("free_cpu", "expected"), [("6", []), ("5", ["a"])])
+def test_replicas_without_room_need_the_cheapest_node(free_cpu: str, expected: list[str]) -> None:
+    replicas = [pod(f"web-{index}", node="a", cpu="3") for index in range(2)]
+    nodes = make_state_node("a", "", *replicas), make_state_node("b", cpu=free_cpu)
+    simulator = RemovalSimulator(make_state(*nodes, template()), move_all)
+
+    stranded = simulator.find_stranded(["a", "b"])
+
+    assert list(stranded) == expected
+    price = simulator.simulate_removal(["a"]).price_usd_per_h
+    assert sum(entry.usd_per_h for entry in stranded.values()) == price

@@ -1,22 +1,35 @@
-"""Node choice with approximate default scoring."""
+"""Node choice with kube-scheduler's default scores."""
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 import msgspec
+import pytest
 
 from tests.support import builders
 from tests.support.engine.states import ZONES, make_state, make_state_node, pod, template
 from unmoor.engine.cluster_state import StateNode
+from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
+from unmoor.engine.kube_scheduler.schedule_one import select_node
 from unmoor.engine.removal.simulator import RemovalSimulator
 from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import ReplicaSet
+
+WEB_OWNER = msgspec.convert(
+    {
+        "metadata": {"name": "web", "namespace": "default"},
+        "spec": {"selector": {"matchLabels": {"app": "web"}}},
+    },
+    ReplicaSet,
+)
 
 
 def owned(name: str, kind: str = "ReplicaSet", **overrides: Any) -> Pod:
     """A pod whose owner is named after the prefix before the first dash."""
-    result = pod(name, **overrides)
+    result = pod(name, labels={"app": name.partition("-")[0]}, **overrides)
     owner = builders.owner(kind, name.partition("-")[0])
     return builders.replace_fields(result, metadata__owner_references=(owner,))
 
@@ -24,9 +37,9 @@ def owned(name: str, kind: str = "ReplicaSet", **overrides: Any) -> Pod:
 def scored_placements(*state_nodes: StateNode, removed: str = "gone") -> dict[str, str]:
     """Return the new node of each pod of the removed node."""
     return _by_name(
-        RemovalSimulator(make_state(*state_nodes, template())).simulate_removal_with_scoring(
-            [removed]
-        )
+        RemovalSimulator(
+            make_state(*state_nodes, template(), objects=[WEB_OWNER])
+        ).simulate_removal_with_scoring([removed])
     )
 
 
@@ -113,6 +126,44 @@ def test_scoring_sees_pods_added_by_update() -> None:
     )
     assert _by_name(simulator.simulate_removal_with_scoring(["gone"])) == {"web-1": "a"}
 
-    fuller = msgspec.structs.replace(a, pods=(owned("web-2", cpu="1", node="a"),))
+    fuller = msgspec.structs.replace(a, pods=(owned("web-2", cpu="8", node="a"),))
     simulator.update(make_state(fuller, b, removed_node(owned("web-1", cpu="1")), template()))
     assert _by_name(simulator.simulate_removal_with_scoring(["gone"])) == {"web-1": "b"}
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_packer_and_prediction_choose_the_same_nodes(seed: int) -> None:
+    rng = Random(seed)
+
+    def make_pods(node: str, count: int) -> list[Pod]:
+        sizes = [{}, {"cpu": "300m"}, {"memory": "3Gi"}, {"cpu": "1", "memory": "1Gi"}]
+        return [
+            owned(f"{rng.choice(['web', 'api'])}-{node}{i}", node=node, requests=rng.choice(sizes))
+            for i in range(count)
+        ]
+
+    nodes = [
+        make_state_node(name, rng.choice([*ZONES, ""]), *make_pods(name, rng.randrange(5)), cpu="8")
+        for name in "abcde"
+    ]
+    moved = {moving.name: moving for moving in make_pods("gone", 12)}
+    cache = Cache.from_nodes(make_state(objects=[WEB_OWNER]).view, nodes, SchedulerPodCache())
+
+    placements = scored_placements(*nodes, removed_node(*moved.values()))
+
+    assert placements.keys() == moved.keys()
+    for name, target in placements.items():
+        info = cache.get_pod_info(moved[name])
+        assert select_node(info, cache) == target
+        cache.assume(target, info)
+
+
+def test_pod_that_needs_a_new_node_is_left_over_without_launches() -> None:
+    source = removed_node(owned("web-1", cpu="1"), owned("api-1", cpu="3"))
+    simulator = RemovalSimulator(make_state(make_state_node("a", cpu="2"), source, template()))
+
+    result = simulator.simulate_removal_with_scoring(["gone"], may_launch=False)
+
+    assert result.placements == {("default", "web-1"): "a"}
+    assert list(result.unschedulable) == [("default", "api-1")]
+    assert simulator.simulate_removal_with_scoring(["gone"]).is_feasible
