@@ -10,6 +10,7 @@ import pytest
 
 from tests.support import builders
 from tests.support.engine.states import ZONES, make_state, make_state_node, pod, template
+from unmoor.engine.binpacking import best_score
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
 from unmoor.engine.kube_scheduler.schedule_one import select_node
@@ -132,7 +133,11 @@ def test_scoring_sees_pods_added_by_update() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_packer_and_prediction_choose_the_same_nodes(seed: int) -> None:
+def test_packer_and_prediction_choose_the_same_nodes(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if seed % 2:  # As in a large cluster.
+        monkeypatch.setattr(best_score, "MIN_NODES_TO_CACHE", 0)
     rng = Random(seed)
 
     def make_pods(node: str, count: int) -> list[Pod]:

@@ -32,6 +32,10 @@ from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import STATEFUL_SETS
 
+MIN_NODES_TO_CACHE = 200
+"""Scoring fewer nodes than this is faster than updating cached scores."""
+MAX_CACHED_SIZES = 200
+
 
 class BestScore:
     """Orders the pods of a simulation as a drain evicts them, and chooses their nodes."""
@@ -54,6 +58,9 @@ class BestScore:
             """Each default constraint with the domain of each node, 0 if it lacks the label."""
         self._batches, self._seed, self._nodes = batches, seed, existing.get_sizes()
         self._siblings: dict[str, list[int]] = {}
+        self._chosen: list[int] = []
+        self._by_size: dict[bytes, tuple[int, Scores]] = {}
+        """The resource scores of all nodes, and how many ``_chosen`` entries they reflect."""
         return self
 
     def queue_key(self, pod: Pod, pod_info: PodInfo) -> tuple[object, ...]:
@@ -75,6 +82,7 @@ class BestScore:
             index = indices.item(best := totals.argmax())
             if first_fit.can_reserve(index, pod_class):
                 self._nodes[:2, :, index : index + 1] += bound
+                self._chosen.append(index)
                 if siblings is not None:
                     siblings.append(index)
                 return index
@@ -82,7 +90,10 @@ class BestScore:
         return NO_NODE
 
     def _score(self, size: Sizes, siblings: list[int] | None, indices: Counts) -> Scores:
-        scores = score.score_resources(self._nodes.take(indices, axis=2), size)
+        if len(indices) < MIN_NODES_TO_CACHE:
+            totals = _score_resources(self._nodes.take(indices, axis=2), size)
+        else:
+            totals = self._get_resource_scores(size)[indices]
         if siblings is not None:
             raw, occupied = np.zeros(len(indices)), np.array(siblings, dtype=np.int64)
             for label, max_skew, by_node in self._spreads:
@@ -92,8 +103,19 @@ class BestScore:
                 by_domain = score.raw_spread_score(pods, max_skew, count)
                 by_domain[0] = 0
                 raw += by_domain[domains]
-            scores[ScorePlugin.SPREAD] = score.normalize_spread(raw)
-        return score.weighted_totals(scores)
+            totals += score.WEIGHTS[ScorePlugin.SPREAD] * score.normalize_spread(raw)
+        return totals
+
+    def _get_resource_scores(self, size: Sizes) -> Scores:
+        if (key := size.tobytes()) not in self._by_size:
+            if len(self._by_size) >= MAX_CACHED_SIZES:
+                self._by_size.clear()
+            self._by_size[key] = len(self._chosen), _score_resources(self._nodes, size)
+        seen, totals = self._by_size[key]
+        if changed := self._chosen[seen:]:
+            totals[changed] = _score_resources(self._nodes.take(changed, axis=2), size)
+            self._by_size[key] = len(self._chosen), totals
+        return totals
 
     def _get_sizes(self, pod_class: EquivalenceClass) -> tuple[Sizes, Sizes]:
         """Return the class's sizes while it is scored, and once it is bound."""
@@ -118,3 +140,7 @@ class BestScore:
         if owner.uid not in self._siblings and (bound := self._bound[owner.uid]) is not None:
             self._siblings[owner.uid] = [i for i in bound if i not in packer.existing.removed]
         return self._siblings.get(owner.uid)
+
+
+def _score_resources(nodes: Sizes, pod: Sizes) -> Scores:
+    return score.weighted_totals(score.score_resources(nodes, pod))

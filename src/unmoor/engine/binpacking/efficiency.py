@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable
 from math import inf
 
 import numpy as np
@@ -12,6 +12,7 @@ from unmoor.engine.binpacking.instance_types import (
     Amounts,
     Costs,
     PriceIndex,
+    RequirementGroup,
     to_array,
 )
 from unmoor.engine.binpacking.scheduler import BinPacker
@@ -34,11 +35,12 @@ class PodPricer:
         self._packer, self._prices = packer, prices
         overhead = [packer.daemon_overhead[id(template)] for template in packer.templates]
         usable = packer.types.allocatable - (np.min(overhead, axis=0) if overhead else 0)
-        self._share_per_unit = 1.0 / np.maximum(usable, 1e-9)
+        self._share_per_unit = np.ascontiguousarray(1.0 / np.maximum(usable.T, 1e-9))
         self._core = to_array([REFERENCE_CORE], packer.columns)[0]
         self._ids: dict[bytes, int] = {}
         self._price_lists: list[Costs] = []
         self._id_by_class: dict[int, int] = {}
+        self._id_by_options: dict[Hashable, int] = {}
         self._core_prices: dict[int, float] = {}
 
     def estimate_cost(self, pods: Iterable[Pod]) -> float:
@@ -58,7 +60,7 @@ class PodPricer:
         return self._core_prices[number]
 
     def _get_cost(self, number: int, demand: Amounts) -> float:
-        shares = np.maximum((self._share_per_unit * demand).max(axis=1), 1e-12)
+        shares = np.maximum((self._share_per_unit * demand[:, None]).max(axis=0), 1e-12)
         return float((shares * self._price_lists[number]).min(initial=inf))
 
     def _get_price_list_id(self, pod_class: EquivalenceClass) -> int:
@@ -69,14 +71,21 @@ class PodPricer:
                 for column, _ in pod_class.nonzero_requests
                 if types.columns[column] not in SIZE_RESOURCES
             ]
-            has_devices = (types.allocatable[:, devices] > 0).all(axis=1)
-            costs: Costs = np.full(len(types.all), inf)
-            for req_group, _ in self._packer.launch_options(pod_class):
-                allowed = req_group.types & has_devices
-                costs = np.minimum(costs, np.where(allowed, self._prices.rank(req_group)[1], inf))
-            costs[costs <= 0] = inf  # A price of zero means that it is unknown.
-            number = self._ids.setdefault(costs.tobytes(), len(self._ids))
-            if number == len(self._price_lists):
-                self._price_lists.append(costs)
-            self._id_by_class[pod_class.number] = number
+            req_groups = [req_group for req_group, _ in self._packer.launch_options(pod_class)]
+            if (key := (*req_groups, *devices)) not in self._id_by_options:
+                self._id_by_options[key] = self._intern_price_list(req_groups, devices)
+            self._id_by_class[pod_class.number] = self._id_by_options[key]
         return self._id_by_class[pod_class.number]
+
+    def _intern_price_list(self, req_groups: list[RequirementGroup], devices: list[int]) -> int:
+        types = self._packer.types
+        has_devices = (types.allocatable[:, devices] > 0).all(axis=1)
+        costs: Costs = np.full(len(types.all), inf)
+        for req_group in req_groups:
+            allowed = req_group.types & has_devices
+            costs = np.minimum(costs, np.where(allowed, self._prices.rank(req_group)[1], inf))
+        costs[costs <= 0] = inf  # A price of zero means that it is unknown.
+        number = self._ids.setdefault(costs.tobytes(), len(self._ids))
+        if number == len(self._price_lists):
+            self._price_lists.append(costs)
+        return number

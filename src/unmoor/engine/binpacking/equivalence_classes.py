@@ -29,7 +29,7 @@ from unmoor.engine.pods.pod_info import (
     max_relaxation,
     with_size,
 )
-from unmoor.engine.pods.replacement import predict_replacement
+from unmoor.engine.pods.replacement import is_same_for_replicas, predict_replacement
 from unmoor.engine.pods.requests import RequestsCache
 from unmoor.engine.reasons import FilterFailures
 from unmoor.engine.scheduling import filters
@@ -51,6 +51,11 @@ _GET_OTHER_FIELDS: Callable[[PodSpec], tuple[object, ...]] = attrgetter(
         for name in PodSpec.__struct_fields__
         if name not in _IGNORED_FIELDS and name not in SIZE_FIELDS
     )
+)
+_GET_CONTENT: Callable[[Pod], tuple[object, ...]] = attrgetter(
+    "__class__",
+    *(f"metadata.{name}" for name in ("namespace", "labels", "deletion_timestamp")),
+    *(f"spec.{name}" for name in PodSpec.__struct_fields__ if name not in _IGNORED_FIELDS),
 )
 
 
@@ -108,15 +113,20 @@ class EquivalenceClasses:
         self._id_by_pod: dict[int, int] = {}
         self.pods: list[Pod] = []
         """The classified pods are kept alive so that their ids are not reused."""
-        self._replacements: dict[int, Pod] = {}
-        """The predicted replacements that differ from their pods, by the id of the pod."""
+        self._replacements: list[Pod] = []
+        """So are their predicted replacements."""
+        self._replicas: dict[str, tuple[Pod, int]] = {}
+        """One bound pod of each ReplicaSet of the current view with its class id, by owner UID."""
+        self._samples: dict[int, Pod] = {}
+        """The predicted replacement of one pod of each class."""
         self._classes: dict[tuple[int, int], EquivalenceClass] = {}
         self._profiles: dict[tuple[int, int], PodProfile] = {}
         self._node_filter_ids: Interner[Hashable] = Interner()
 
     def set_view(self, view: View) -> None:
         """Switch to a view that has the same namespaces, storage and pod templates."""
-        self.view = view
+        if view is not self.view:
+            self.view, self._replicas = view, {}
 
     def get_id(self, pod: Pod) -> int:
         """Return the id of the pod's class, independent of relaxation.
@@ -126,9 +136,21 @@ class EquivalenceClasses:
         class_id = self._id_by_pod.get(id(pod))
         if class_id is None:
             self.pods.append(pod)
-            if (replacement := predict_replacement(self.view, pod)) is not pod:
-                self._replacements[id(pod)] = replacement
-            class_id = self._id_by_pod[id(pod)] = self._intern(replacement)
+            class_id = self._id_by_pod[id(pod)] = self._classify(pod)
+        return class_id
+
+    def _classify(self, pod: Pod) -> int:
+        """Predict the pod's replacement, unless that is known from an equal replica."""
+        owner = pod.metadata.controller
+        known = self._replicas.get(owner.uid) if owner else None
+        if known and pod.spec.node_name and _GET_CONTENT(known[0]) == _GET_CONTENT(pod):
+            return known[1]
+        replacement = predict_replacement(self.view, pod)
+        self._samples.setdefault(class_id := self._intern(replacement), replacement)
+        if replacement is not pod:
+            self._replacements.append(replacement)
+        if owner and is_same_for_replicas(self.view, pod) and not _unique_identity(replacement):
+            self._replicas[owner.uid] = pod, class_id
         return class_id
 
     def _intern(self, pod: Pod) -> int:
@@ -163,7 +185,7 @@ class EquivalenceClasses:
 
     def _build_class(self, pod: Pod, relaxation: int) -> EquivalenceClass:
         profile = self._get_profile(pod, relaxation)
-        info = with_size(profile.base_info, self._replacements.get(id(pod), pod), self._requests)
+        info = with_size(profile.base_info, self._samples[self.get_id(pod)], self._requests)
         limit = resources.MAX_AMOUNT
         requests = to_array([info.requests], self.columns)[0]
         return EquivalenceClass(
@@ -186,7 +208,7 @@ class EquivalenceClasses:
         profile = self._profiles.get(key)
         if profile is None:
             base_info = build_base_info(
-                self._replacements.get(id(pod), pod),
+                self._samples[self.get_id(pod)],
                 self.view,
                 relaxation,
                 has_soft_taints=self.has_soft_taints,

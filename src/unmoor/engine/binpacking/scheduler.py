@@ -351,6 +351,7 @@ class BinPacker:
         }
         self._filters_by_profile: dict[Hashable, tuple[int, TopologyFilter]] = {}
         self._potential_domains: dict[int, PotentialDomainIds] = {}
+        self._launch_options: dict[Hashable, list[tuple[RequirementGroup, Flags]]] = {}
         self._compatibility: dict[int, MemoizedPredicate] = {}
         self._capacity: dict[str, Amounts] = {}
         self._spread_terms: dict[int, tuple[tuple[Hashable, AffinityTerm], ...]] = {}
@@ -558,10 +559,16 @@ class BinPacker:
         self._potential_domains[pod_class.number] = potential
         return potential
 
-    def launch_options(
+    def launch_options(self, pod_class: EquivalenceClass) -> list[tuple[RequirementGroup, Flags]]:
+        """Return the requirements and types of each possible new NodeClaim, ignoring limits."""
+        size = (pod_class.nonzero_requests, pod_class.pod_info.exclusive_resources)
+        if (key := (pod_class.node_filter_id, size)) not in self._launch_options:
+            self._launch_options[key] = [*self._find_launch_options(pod_class)]
+        return self._launch_options[key]
+
+    def _find_launch_options(
         self, pod_class: EquivalenceClass
     ) -> Iterator[tuple[RequirementGroup, Flags]]:
-        """Yield the requirements and types of each possible new NodeClaim, ignoring limits."""
         for template in () if pod_class.is_too_large else self.templates:
             base = self.req_groups.intern(template.requirements)
             requests = self.daemon_overhead[id(template)] + pod_class.requests
@@ -584,6 +591,8 @@ class BinPacker:
         topology = self.get_topology(pod_class)
         if self._place_on_existing(pod_class, pod, topology):
             return True
+        if not may_launch and not len(self.node_claims):
+            return False
         topology = self._with_watched(pod_class, topology)
         return self._place_on_pending(pod_class, pod, topology) or (
             may_launch and self._place_on_new(pod_class, pod, topology)

@@ -271,7 +271,9 @@ def build_base_info(
         strict_alternatives=alternatives
         if preference is None
         else build_alternatives(selector, terms, None, needs, aliases)[0],
-        spread_alternatives=build_alternatives(selector, terms, None, (), aliases)[0],
+        spread_alternatives=alternatives
+        if preference is None and not needs
+        else build_alternatives(selector, terms, None, (), aliases)[0],
         required_terms=terms,
         preferred_term=preference,
         spreads=spreads,

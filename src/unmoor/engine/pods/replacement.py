@@ -118,6 +118,12 @@ def predict_replacement(view: View, pod: Pod) -> Pod:
     return pod if merged == spec else replace(pod, spec=merged)
 
 
+def is_same_for_replicas(view: View, pod: Pod) -> bool:
+    """Check that the prediction for a pod depends neither on its name nor on which node it has."""
+    is_replica = isinstance(get_owner(view, pod), ReplicaSet)
+    return is_replica and bool(pod.node_name) and not view.all(kinds.DEVICE_CLASSES)
+
+
 def merge_sizes(spec: PodSpec, template: PodSpec) -> PodSpec:
     """Return a running pod's spec with the containers of both, and the larger of each request."""
     merged = replace(

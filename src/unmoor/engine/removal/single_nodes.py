@@ -48,7 +48,9 @@ class SingleNodeRemovals:
 
     def __init__(self, packer: BinPacker, prices: PriceIndex) -> None:
         self._packer, self._prices = packer, prices
+        self._samples: dict[int, Pod] = {}
         self._classes: dict[int, EquivalenceClass] = {}
+        """A class keeps its preferences until it matters, since relaxing one is slow."""
         self._by_node: dict[str, tuple[Sequence[Pod], dict[int, list[Key]]]] = {}
         self._launch_prices: dict[int, tuple[float, Costs]] = {}
 
@@ -58,18 +60,24 @@ class SingleNodeRemovals:
             groups: dict[int, list[Key]] = {}
             for pod in pods:
                 if (number := classes.get_id(pod)) not in self._classes:
-                    first = classes.get(pod, 0)
-                    relaxation = 0 if first.failures else first.max_relaxation
-                    self._classes[number] = classes.get(pod, relaxation)
+                    self._samples[number], self._classes[number] = pod, classes.get(pod, 0)
                 groups.setdefault(number, []).append(pod.key)
             self._by_node[name] = pods, groups
         return self._by_node[name][1]
+
+    def _relax(self, numbers: list[int]) -> list[int]:
+        for number in numbers:
+            if not (old := self._classes[number]).failures:
+                sample = self._samples[number]
+                self._classes[number] = self._packer.classes.get(sample, old.max_relaxation)
+        return numbers
 
     def find_stranded(self, nodes: Mapping[int, Sequence[Pod]]) -> dict[int, Stranded]:
         """Return the nodes whose pods cannot all move to the other nodes."""
         groups = {index: self._group_by_class(index, pods) for index, pods in nodes.items()}
         most = max(map(len, nodes.values()), default=0)
         scarce = dict(self._find_scarce(sorted(set().union(*groups.values())), most))
+        scarce = dict(self._find_scarce(self._relax([*scarce]), most))
         found = {}
         for index, by_class in groups.items():
             prices, shares, blocking = [], [], []
@@ -128,7 +136,8 @@ class SingleNodeRemovals:
         """
         packer, found = self._packer, []
         groups = {index: self._group_by_class(index, pods) for index, pods in nodes.items()}
-        confined = set(filter(self._is_confined, sorted(set().union(*groups.values()))))
+        suspects = [*filter(self._is_confined, sorted(set().union(*groups.values())))]
+        confined = set(filter(self._is_confined, self._relax(suspects)))
         for index, by_class in groups.items():
             if numbers := by_class.keys() & confined:
                 packer.existing.remove([index])
@@ -144,7 +153,7 @@ class SingleNodeRemovals:
     def _is_confined(self, number: int) -> bool:
         """Check whether the class is spread over a domain in which it cannot get a new node."""
         packer, pod_class = self._packer, self._classes[number]
-        for spread in pod_class.pod_info.spreads:
+        for spread in (spread for spread in pod_class.pod_info.spreads if spread.is_hard):
             potential = dict(packer.get_potential_domains(pod_class)).get(spread.key, ())
             packer.existing.domain_ids(domains := packer.tracker.domains(spread.key))
             if not potential or (spread.key != names.HOSTNAME and len(potential) < len(domains)):

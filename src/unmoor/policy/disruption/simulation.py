@@ -372,7 +372,7 @@ class SchedulingSimulation:
 
     def _compute_load(self, node: StateNode) -> NodeLoad:
         used = resources.total(
-            self._usage_cache.for_pod(pod).used for pod in node.pods if is_reschedulable(pod)
+            map(self.get_requests, self._what_if.pods_to_reschedule([node.name]))
         )
         return NodeLoad(
             used, self._usage_cache.for_node(node).free, is_schedulable=node.is_schedulable
