@@ -18,12 +18,12 @@ from tests.bench.projected_cluster import ProjectedCluster
 from unmoor.analysis.plan.lower_bound import BoundMethod, compute_lower_bound
 from unmoor.model import kinds
 from unmoor.model.config.settings import Settings
+from unmoor.policy.consolidation import karpenter_rules
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.consolidation import multi_node
 from unmoor.policy.disruption import candidates, cost
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal, evaluate_removal
-from unmoor.policy.disruption.types import Candidate, Command, build_proposal
+from unmoor.policy.disruption.removal import Removal, try_removal
+from unmoor.policy.disruption.types import Command, build_proposal
 from unmoor.policy.verdict import Method
 from unmoor.sim.clusters.profile import REALISTIC, ClusterFeature, ClusterProfile
 
@@ -69,18 +69,14 @@ def baseline_strategy(ctx: DisruptionContext) -> Command | None:
     order = ctx.view.settings.consolidation_order or "fewest-pods"
     ordered = cost.sort_candidates(scan.candidates, order, ctx.moment)
     empty = [candidate for candidate in ordered if not candidate.pods]
-    removal = evaluate_removal(ctx, empty) if empty else _binary_search(ctx, ordered)
+    removal = try_removal(ctx, empty) if empty else karpenter_rules.find_prefix(ctx, ordered)
     if not isinstance(removal, Removal):
-        attempts = (evaluate_removal(ctx, [candidate]) for candidate in ordered)
+        attempts = (try_removal(ctx, [candidate]) for candidate in ordered)
         removal = next((attempt for attempt in attempts if isinstance(attempt, Removal)), None)
     if removal is None:
         return None
     proposed = build_proposal(scan, removal.nodes, "", removal.plan, removal.saving_usd_per_h)
     return proposed.command
-
-
-def _binary_search(ctx: DisruptionContext, ordered: list[Candidate]) -> Removal | None:
-    return multi_node.find_best_removal(ctx, ordered)
 
 
 def compute_bounds(ctx: DisruptionContext) -> dict[str, float]:

@@ -21,14 +21,11 @@ from tests.bench.projected_cluster import ProjectedCluster
 from unmoor.engine.results import SchedulingResult
 from unmoor.model import kinds
 from unmoor.model.moment import Moment
-from unmoor.policy.consolidation import multi_node
-from unmoor.policy.consolidation.method import should_disrupt
-from unmoor.policy.disruption import candidates, cost
+from unmoor.policy.consolidation.method import propose, should_disrupt
+from unmoor.policy.consolidation.settled import MAX_SETTLED_S
+from unmoor.policy.disruption import candidates
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import (
-    MAX_THROTTLE_S,
-    SchedulingSimulation,
-)
+from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Method, Reason
 from unmoor.runtime.gc_tuning import GcTuner
@@ -64,7 +61,7 @@ def measure(nodes: int, pods: int) -> dict[str, Any]:
     figures["changed_pods"] = change_pods(cluster.store, names, 0)
     figures |= {f"changed_{key}": value for key, value in measure_pass(cluster).items()}
     change_pods(cluster.store, names, 2)
-    cluster.moment = Moment(cluster.moment.wall, cluster.moment.after(MAX_THROTTLE_S))
+    cluster.moment = Moment(cluster.moment.wall, cluster.moment.after(MAX_SETTLED_S))
     figures |= {f"rested_{key}": value for key, value in measure_pass(cluster).items()}
     figures |= {"peak_mb": memory_mb()}
     return figures | asyncio.run(_measure_loop_latency(cluster, names))
@@ -108,15 +105,11 @@ class _GcTimer:
 
 
 def _measure_search(ctx: DisruptionContext) -> dict[str, Any]:
-    scan = candidates.scan_nodes(ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment)
-    order = ctx.view.settings.consolidation_order or "fewest-pods"
-    ordered = cost.sort_candidates(scan.candidates, order, ctx.moment)
     assert ctx.simulation is not None
     ctx.simulation.simulate_removal(())  # build the arrays
+    ctx.candidate_cache.restrict(lambda n: bool(ctx.candidate_cache.get_counted_pods(n.name)))
     watch = Stopwatch()
-    removal = multi_node.find_best_removal(
-        ctx, [candidate for candidate in ordered if candidate.pods]
-    )
+    removal = propose(ctx).command
     return {
         "search_s": watch.cpu_s,
         "search_gone": len(removal.nodes) if removal is not None else 0,

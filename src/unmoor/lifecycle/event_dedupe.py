@@ -12,7 +12,7 @@ from unmoor.lifecycle.effects import AnyEffect, Publish
 from unmoor.model.config.timing import Timing
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.consolidation.method import UNCONSOLIDATABLE
+from unmoor.policy.consolidation.verdicts import UNCONSOLIDATABLE
 
 MAX_TRACKED_EVENTS = 200
 """The limit per reconcile key. Beyond it, the oldest events are forgotten and may be published

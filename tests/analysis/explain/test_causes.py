@@ -27,7 +27,7 @@ from unmoor.model import kinds, names, resources
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.taint import Taint
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.context import MAX_EXPLAINED_NODES_PER_PASS
+from unmoor.policy.disruption.work import EXPLANATION_BUDGET, EXPLANATION_COST
 from unmoor.policy.termination import pdb_advice
 
 A, B = node("a", SMALL), node("b", SMALL)
@@ -215,14 +215,12 @@ def test_plan_waits_for_the_end_of_a_budget_window():
 
 
 def test_pass_diagnoses_a_limited_number_of_nodes():
-    count = MAX_EXPLAINED_NODES_PER_PASS + 2
+    count = int(EXPLANATION_BUDGET / EXPLANATION_COST) + 2
     cluster = [(*node(f"n{i}", SMALL), pod(f"web-{i}", f"n{i}", "1500m")) for i in range(count)]
 
     messages = [verdict.message for verdict in consolidate(*cluster, types=(SMALL,)).verdicts]
 
-    assert (
-        sum("insufficient cpu" in message for message in messages) == MAX_EXPLAINED_NODES_PER_PASS
-    )
+    assert sum("insufficient cpu" in message for message in messages) == count - 2
     assert sum("unmoor explain node/" in message for message in messages) == 2
 
 

@@ -185,7 +185,7 @@ def test_separated_peers_are_detected_in_large_cluster(tmp_path: Path) -> None:
 
 
 def test_command_that_is_too_large_to_simulate_gets_smaller(tmp_path: Path) -> None:
-    drained = [f"old-{number}" for number in range(12)]
+    drained = [f"old-{number}" for number in range(26)]
     pods = [pod(f"web-{name}-{n}", name, "10m") for name in drained for n in range(25)]
     pods += [pod("db-0", "n-0"), pod("api-0", "old-3", affinity=pod_affinity("db"))]
     ctx = build_context(tmp_path, *padding(), *map(node, drained), *pods)

@@ -95,7 +95,7 @@ def test_near_deadline_prevents_ordering_and_blocks_node(tmp_path: Path) -> None
 def test_exhausted_scoring_budget_falls_back_to_bin_packing(tmp_path: Path) -> None:
     snapshot = load_snapshot(tmp_path, *with_deadline("5m"))
     ctx = DisruptionContext(snapshot.store, snapshot.moment)
-    ctx.scores_left = 0
+    ctx.work.prediction = 0
     assert consolidation_method.propose(ctx).command is not None
 
 

@@ -25,7 +25,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.disruption import candidates
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal, evaluate_removal
+from unmoor.policy.disruption.removal import Removal, try_removal
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason
 from unmoor.sim.fixtures import settings_config_map
@@ -57,7 +57,7 @@ def test_affinity_peer_moves_to_node_too_small_for_both(
     scan = candidates.scan_nodes(
         ctx.view, Method.CONSOLIDATION, consolidation_method.should_disrupt, ctx.moment
     )
-    removal = evaluate_removal(
+    removal = try_removal(
         ctx, [candidate for candidate in scan.candidates if candidate.node.name == "old"]
     )
     assert isinstance(removal, Removal)

@@ -29,6 +29,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import LEAST_COST, Settings
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.policy.consolidation import method as consolidation_method
+from unmoor.policy.consolidation import validation, verdicts
 from unmoor.policy.disruption import candidates
 from unmoor.policy.verdict import Method, Reason
 
@@ -184,7 +185,7 @@ def test_pods_do_not_move_to_uninitialized_node() -> None:
         "can't replace with a cheaper node; pod shop/api-3 fits on no other node (node1: "
         "unschedulable: the node is not initialized or not Ready"
     )
-    assert verdict.message == f"{cause}); {consolidation_method.UNINITIALIZED_HINT}"
+    assert verdict.message == f"{cause}); {verdicts.UNINITIALIZED_HINT}"
     full = consolidate_two_nodes(pod("web-9", "node1", cpu="1800m"), first=uninitialized)
     assert get_verdict(full, "node2").message == f"{cause}, insufficient cpu)"
 
@@ -449,11 +450,11 @@ def test_validation_fails_after_new_pods_arrive() -> None:
     )
     selected = [candidate for candidate in scan.candidates if candidate.node.name == "a"]
 
-    verdict = consolidation_method.validate(after, builders.disruption(), selected)
+    verdict = validation.validate(after, builders.disruption(), selected)
 
     assert verdict is not None
     assert verdict.reason is Reason.NOT_CHEAPER
-    assert consolidation_method.validate(before, builders.disruption(), selected) is None
+    assert validation.validate(before, builders.disruption(), selected) is None
 
 
 # Preferences and replacement count.

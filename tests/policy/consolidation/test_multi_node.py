@@ -26,9 +26,9 @@ from unmoor.engine.scheduling.reference import solve
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.model import names
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.consolidation import multi_node
+from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal, evaluate_removal
+from unmoor.policy.disruption.removal import Removal
 from unmoor.policy.disruption.types import Candidate
 
 SEEDS = range(12)
@@ -58,7 +58,7 @@ def naive_binary_search(ctx: DisruptionContext, eligible: list[Candidate]) -> Re
     best, low, high = None, 1, len(eligible) - 1
     while low <= high:
         middle = (low + high) // 2
-        removal = evaluate_removal(ctx, eligible[: middle + 1])
+        removal = evaluate(ctx, NodeSet(eligible[: middle + 1]))
         if isinstance(removal, Removal):
             best, low = removal, middle + 1
         else:
@@ -71,7 +71,7 @@ def test_saving_is_at_least_that_of_schedulable_binary_search_result(seed: int) 
     ctx = random_cluster(seed)
     eligible = sorted_candidates(ctx)
 
-    prefix = multi_node.find_best_removal(ctx, eligible)
+    prefix = naive_binary_search(ctx, eligible)
     command = consolidation_method.propose(ctx).command
 
     if prefix is not None and command.reason != "empty":
@@ -81,12 +81,10 @@ def test_saving_is_at_least_that_of_schedulable_binary_search_result(seed: int) 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_reference_scheduler_places_every_moved_pod(seed: int) -> None:
     ctx = random_cluster(seed)
-    removal = multi_node.find_best_removal(ctx, sorted_candidates(ctx))
-    if removal is None:
-        return
+    removal = consolidation_method.propose(ctx).command
     types = ctx.simulation.types.values() if ctx.simulation is not None else ()
     state = ClusterStateBuilder().build(ctx.view, tuple(types))
-    removed = [candidate.node.name for candidate in removal.nodes]
+    removed = [ref.name for ref in removal.nodes]
     pods = [moved for name in removed for moved in ctx.view.pods_on(name)]
 
     plan = solve(state.without(removed), pods)
@@ -112,15 +110,12 @@ def test_ranking_by_price_beats_binary_search_on_some_clusters() -> None:
 
 def test_search_is_deterministic() -> None:
     first, second = (
-        multi_node.find_best_removal(ctx, sorted_candidates(ctx))
-        for ctx in (random_cluster(3), random_cluster(3))
+        consolidation_method.propose(ctx).command for ctx in (random_cluster(3), random_cluster(3))
     )
 
     assert first is not None
     assert second is not None
-    assert [candidate.node.name for candidate in first.nodes] == [
-        candidate.node.name for candidate in second.nodes
-    ]
+    assert [ref.name for ref in first.nodes] == [ref.name for ref in second.nodes]
 
 
 def test_expensive_nodes_are_removed_before_equally_empty_cheap_ones() -> None:
@@ -205,10 +200,10 @@ def test_set_must_fit_with_default_scoring() -> None:
     assert ctx.simulation is not None
     assert ctx.simulation.simulate_removal("abe").node_claims == ()
 
-    result = multi_node.find_best_removal(ctx, sorted_candidates(ctx))
+    result = consolidation_method.propose(ctx).command
 
     assert result is not None
     assert len(result.nodes) == 2
     assert not ctx.simulation.simulate_spread_removal(
-        [c.node.name for c in result.nodes]
+        [ref.name for ref in result.nodes]
     ).node_claims

@@ -24,11 +24,12 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import KINDS
-from unmoor.policy.consolidation import method, waves
-from unmoor.policy.consolidation.target import find_target
+from unmoor.policy.consolidation import method, search
 from unmoor.policy.disruption import candidates, objective
+from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.orchestration.validation import validate_command
 from unmoor.policy.rescheduling.eviction_order import order_workloads
+from unmoor.policy.verdict import Reason
 
 ON = Settings(repack=True)
 ON_DEMAND = {names.CAPACITY_TYPE: names.ON_DEMAND}
@@ -79,19 +80,17 @@ def test_a_repack_keeps_the_room_of_a_capacity_buffer():
 
 
 @pytest.mark.parametrize(("omitted", "node_claims"), [("a", 8), ("abc", 4)])
-def test_nodes_that_the_drain_prediction_rejects_are_left_out(omitted, node_claims):
-    ctx = make_context(*full_nodes("abcde"), types=TYPES, settings=ON)
-    scan = candidates.scan_pass(ctx, method.METHOD, method.should_disrupt)
+def test_nodes_that_the_drain_prediction_rejects_are_left_out(omitted, node_claims, monkeypatch):
+    def check_drain(_, removal):
+        held = frozenset(c.node.name for c in removal.nodes if c.node.name in omitted)
+        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, "held", nodes=held) if held else None
 
-    def restrict(removal):
-        return [c.node.name for c in removal.nodes if c.node.name in omitted] or None
+    monkeypatch.setattr(search, "check_drain", check_drain)
 
-    removal = waves.find_wave(
-        ctx, scan, find_target(ctx, scan.candidates), restrict, only_leaving=True
-    )
+    proposal = propose(*full_nodes("abcde"))
 
-    assert {candidate.node.name for candidate in removal.nodes} == set("abcde") - set(omitted)
-    assert len(removal.plan.node_claims) == node_claims
+    assert set(disrupted_nodes(proposal)) == set("abcde") - set(omitted)
+    assert len(proposal.command.replacements) == node_claims
 
 
 @pytest.mark.parametrize(

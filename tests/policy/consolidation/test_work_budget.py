@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.policy.multi_node import sorted_candidates
 from tests.support.policy.priced_cluster import (
     LARGE,
     SMALL,
@@ -14,7 +13,7 @@ from tests.support.policy.priced_cluster import (
     node,
     pod,
 )
-from unmoor.policy.consolidation import multi_node
+from unmoor.policy.consolidation.method import propose
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.verdict import Reason
 
@@ -26,17 +25,13 @@ def twenty_nodes() -> DisruptionContext:
     return make_context(*(node(name, SMALL) for name in names), *pods)
 
 
-@pytest.mark.parametrize(
-    ("placements", "removed"), [(1, 0), (10, 6), (11, 11), (27, 16), (1000, 19)]
-)
-def test_binary_search_returns_best_result_within_budget(placements: int, removed: int) -> None:
+@pytest.mark.parametrize(("work", "removed"), [(0, 1), (30, 19), (1000, 19)])
+def test_search_returns_best_result_within_budget(work: int, removed: int) -> None:
     """Covers T033."""
     ctx = twenty_nodes()
-    candidates = sorted_candidates(ctx)
+    ctx.work.search = work
 
-    result = multi_node.find_best_removal(ctx, candidates, placements)
-
-    assert (0 if result is None else len(result.nodes)) == removed
+    assert len(disrupted_nodes(propose(ctx))) == removed
 
 
 def test_every_node_gets_verdict_when_none_is_removable() -> None:

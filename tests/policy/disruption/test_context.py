@@ -9,8 +9,9 @@ from tests.support.policy.priced_cluster import make_context
 from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.meta import Key
-from unmoor.policy.disruption.context import MAX_DIAGNOSED_NODES_PER_PASS
+from unmoor.policy.disruption.work import DIAGNOSIS_COST, EXPLANATION_BUDGET
 
+DIAGNOSED_NODES = int(EXPLANATION_BUDGET / DIAGNOSIS_COST)
 FAILURE = FilterFailure(Constraint.RESOURCES, "", "no room")
 
 
@@ -49,7 +50,7 @@ def test_small_cluster_diagnoses_every_outcome() -> None:
 
 def test_large_cluster_diagnoses_only_first_outcomes() -> None:
     """Diagnosing 400 unremovable nodes once took 90 seconds per pass."""
-    messages, lookups = diagnose(nodes=MAX_DIAGNOSED_NODES_PER_PASS // 2, queries=4)
+    messages, lookups = diagnose(nodes=DIAGNOSED_NODES // 2, queries=4)
 
     assert messages[:2] == [f"pod shop/web-1: {FAILURE}; pod shop/web-2: {FAILURE}"] * 2
     assert set(messages[2:]) == {
@@ -59,6 +60,6 @@ def test_large_cluster_diagnoses_only_first_outcomes() -> None:
 
 
 def test_first_outcome_is_always_diagnosed() -> None:
-    messages, lookups = diagnose(nodes=MAX_DIAGNOSED_NODES_PER_PASS + 1, queries=2)
+    messages, lookups = diagnose(nodes=DIAGNOSED_NODES + 1, queries=2)
 
     assert (lookups, len(set(messages))) == (2, 2)

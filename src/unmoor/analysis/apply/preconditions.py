@@ -30,7 +30,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.consolidation import repack_validation
+from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.disruption import backoff, circuit_breakers, do_not_disrupt, unready_pods
 from unmoor.policy.disruption.candidates import OVERRIDES
 from unmoor.policy.disruption.context import DisruptionContext
@@ -213,10 +213,7 @@ def validate_command(
         saving_usd_per_h=planned.saving_per_hour if has_all_nodes else None,
     )
     disruption = msgspec.convert(record.build_create_effect(view, command, moment).body, Disruption)
-    if is_repack:
-        if message := repack_validation.check_before_launch(ctx, disruption, candidates):
-            raise PreconditionError(message)
-    elif spec.validate is not None and (failure := spec.validate(ctx, disruption, candidates)):
+    if not is_repack and spec.validate and (failure := spec.validate(ctx, disruption, candidates)):
         _raise_if_blocked([failure])
     removal = Removal(candidates, command.plan, None, None)
     rejection = backoff.check_validation_backoff(ctx, removal, spec.method)
@@ -359,13 +356,10 @@ def _simulate_repack(
                 price_usd_per_h=new.price_per_hour,
             )
         )
-    nodes = [candidate.node.name for candidate in candidates]
-    plan = repack_validation.simulate_with_replacements(simulation, nodes, claims)
-    filled = (
-        replace(claim, pods=tuple(key for key, to in plan.placements.items() if to == claim.name))
-        for claim in claims
-    )
-    return replace(plan, node_claims=tuple(filled))
+    result = evaluate(ctx, NodeSet(candidates, may_launch=False), claims)
+    if isinstance(result, RemovalRejection):
+        raise PreconditionError(result.message)
+    return result.plan
 
 
 def _simulate_static(

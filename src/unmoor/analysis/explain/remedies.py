@@ -20,6 +20,7 @@ from unmoor.model import names, resources
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
+from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.disruption import causes, cooldown, objective, removal
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
@@ -101,7 +102,7 @@ def list_remedies(
         yield "; ".join(fixes) + f"; likewise for {pluralize(more, 'more pod')}" * bool(more)
     if not (is_cost_driven and outcome.is_feasible and len(outcome.node_claims) == 1):
         return
-    if isinstance(removal.evaluate_removal(ctx, [candidate]), removal.Removal):
+    if isinstance(evaluate(ctx, NodeSet([candidate])), removal.Removal):
         return
     for remedy, changes in _SETTINGS:
         view = Projection(ctx.view, ctx.moment)

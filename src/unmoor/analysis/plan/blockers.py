@@ -34,7 +34,7 @@ from unmoor.model.karpenter import node_pool
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy import observe_mode, pause, pods
-from unmoor.policy.consolidation.method import STRANDED_POD_REASONS
+from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
 from unmoor.policy.disruption import (
     budget_accounting,
     budgets,

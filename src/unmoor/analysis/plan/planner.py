@@ -103,6 +103,7 @@ class Planner:
         self.verdicts: tuple[Verdict, ...] = ()
         """The methods' verdicts for the remaining nodes."""
         self.caches = caches or PlanCaches()
+        self.caches.simulator.settled.clear()
         self._predictor = PlacementPredictor(
             projection, self.caches.pod_cache, is_enabled=is_scored
         )
@@ -147,7 +148,6 @@ class Planner:
 
     def new_context(self) -> DisruptionContext:
         view, moment = self.projection.freeze(), self.projection.moment
-        self.caches.simulator.throttles.clear()
         ctx = DisruptionContext(
             view, moment, self.caches.simulator, exclusions.find_exclusions(view, {}, moment)
         )

@@ -12,12 +12,12 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from unmoor.model.config.settings import DEFAULTS, EVICT, Settings
-from unmoor.policy.consolidation.method import METHOD
-from unmoor.policy.disruption import budget_accounting, budgets, buffer_room, cost
+from unmoor.policy.consolidation.node_sets import select_within_budgets
+from unmoor.policy.disruption import budgets, buffer_room, cost
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.objective import Objective
 from unmoor.policy.disruption.removal import Removal, get_total_price, try_removal
-from unmoor.policy.disruption.types import Candidate, CandidateScan
+from unmoor.policy.disruption.types import Candidate
 
 MAX_PREFIX_NODES = 100
 """Karpenter's multi-node search considers no more candidates than this."""
@@ -67,13 +67,6 @@ def sort_candidates(ctx: DisruptionContext, candidates: Iterable[Candidate]) -> 
         return -price / disruption_cost, candidate.tie_breaker
 
     return sorted(candidates, key=rank)
-
-
-def select_within_budgets(
-    ctx: DisruptionContext, ordered: Sequence[Candidate], reason: str
-) -> tuple[Candidate, ...]:
-    scan = CandidateScan(METHOD, ())
-    return budget_accounting.select_within_budgets(ctx, scan, ordered, reason)[1]
 
 
 def find_empty(ctx: DisruptionContext, ordered: Sequence[Candidate]) -> Removal | None:

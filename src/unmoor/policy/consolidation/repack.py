@@ -1,46 +1,37 @@
-"""Finds the NodeClaims that replace a set of nodes in a repack.
+"""Plans a repack: any number of replacements, sized for pods that are evicted in a set order.
 
 A draft fills the other nodes first, and then NodeClaims of the most efficient types. It is verified
 with its NodeClaims as ready nodes, over which kube-scheduler's scoring spreads the pods. NodeClaims
-are added until every pod fits in each of several eviction orders.
-
-Work is limited by the number of moved pods, not by time, so results are deterministic.
+are added until every pod fits in each of several eviction orders, and surplus ones are dropped.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from math import ceil, inf
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
-from unmoor.model import names, resources
+from unmoor.model import resources
 from unmoor.model.core.meta import Key
+from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.kinds import PODS
 from unmoor.policy.consolidation import repack_types
+from unmoor.policy.disruption import buffer_room, cooldown, objective, pool_limits
+from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
+from unmoor.policy.disruption.causes import list_stranded_pods
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.objective import Objective
-from unmoor.policy.disruption.removal import (
-    Removal,
-    check_limits_and_balance,
-    get_billed_price,
-)
+from unmoor.policy.disruption.removal import Removal, check_limits_and_balance, get_billed_price
 from unmoor.policy.disruption.simulation import SchedulingSimulation
-from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.disruption.work import SEARCH_BUDGET
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.rescheduling.prediction import build_expected_node, get_expected_name
+from unmoor.policy.verdict import Reason
 
-MAX_ROUNDS = 8
-"""How often the pods are spread over the NodeClaims before a draft is given up."""
-MAX_WORK = 150_000_000
-"""No further draft is verified, and no further round begun, after this many (pod, node) scores."""
-MIN_SCORED_NODES = 1_000
-"""In a smaller cluster, placing a pod takes about as long as in one of this size."""
-REBUILD_WORK_PER_NODE = 4_000
-"""Adding NodeClaims rebuilds the simulation, which costs as much as this many scores per node."""
 MIN_NODE_CLAIMS_FOR_COPIES = 50
 TRIM_SHARE = 0.03
 EVICTION_ORDERS = 3
@@ -48,103 +39,81 @@ HEADROOM = 0.01
 """The share of a replacement's CPU and memory that the plan leaves free."""
 
 
-class Draft(NamedTuple):
-    """Nodes and their replacements, before the pods have been spread over them."""
+def check_allowed(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> RemovalRejection | None:
+    """Return why the rules forbid a repack of these nodes."""
+    for candidate in nodes:
+        if not objective.allows_repack(ctx.view, candidate.node_pool):
+            return _reject(f"unmoor.repack is off for {candidate.node_pool.display_name}")
+        if cooldown.is_spot(candidate) and not ctx.view.settings.spot_to_spot:
+            return _reject(
+                f"node {candidate.node.name} is a spot node, and unmoor.spotToSpot is off"
+            )
+    for rejection in cooldown.get_instance_type_cooldowns(ctx, nodes).values():
+        return rejection
+    return cooldown.check_workload_cooldown(ctx, nodes, is_deletion=False)
 
-    nodes: Sequence[Candidate]
-    node_claims: list[NewNodeClaim]
-    usd_per_h: float
 
+class Repack:
+    """Finds replacements for some nodes, whose pods do not move to the ``closed`` ones."""
 
-class Packer:
-    """Drafts and verifies the repacks of one search."""
-
-    def __init__(self, ctx: DisruptionContext, simulation: SchedulingSimulation) -> None:
-        self._ctx, self._simulation = ctx, simulation
-        self._work = 0
-        self.placements = 0
-        """The number of pod placements simulated so far."""
-
-    def _has_work_left(self, *, is_optional: bool) -> bool:
-        """Return whether to go on. Work that only improves a result gets half of the limit."""
-        return self._work < MAX_WORK / (2 if is_optional else 1)
-
-    def _get_max_price(self, nodes: Sequence[Candidate]) -> float:
-        """Return the most that the replacements of these nodes may cost."""
-        price = get_billed_price(self._ctx, nodes) or 0.0
-        return self._ctx.get_cached(Objective).get_max_repack_price(nodes, price)
-
-    def _is_affordable(self, nodes: Sequence[Candidate], claims: Sequence[NewNodeClaim]) -> bool:
-        return repack_types.get_worst_price(self._simulation, claims) <= self._get_max_price(nodes)
-
-    def draft(self, nodes: Sequence[Candidate]) -> Draft | None:
-        """Return the nodes whose pods can all move, and the NodeClaims that they need at least."""
-        if not self._is_affordable(nodes, ()):
-            return None
-        plan = self._simulate(self._simulation, nodes)
-        if plan.unschedulable:
-            stuck = set(plan.unschedulable)
-            nodes = [c for c in nodes if stuck.isdisjoint(pod.key for pod in c.pods)]
-            plan = self._simulate(self._simulation, nodes)
-        node_claims = repack_types.add_pinned(self._simulation, (), plan.node_claims)
-        if plan.unschedulable or not node_claims or not self._is_affordable(nodes, node_claims):
-            return None
-        return Draft(
-            nodes, node_claims, repack_types.get_worst_price(self._simulation, node_claims)
+    def __init__(
+        self,
+        ctx: DisruptionContext,
+        nodes: Sequence[Candidate],
+        closed: frozenset[str],
+        worth_to_beat: float,
+    ) -> None:
+        self._ctx, self._nodes = ctx, nodes
+        self._simulation = ctx.get_simulation(closed)
+        self._names = [candidate.node.name for candidate in nodes]
+        self._order = order_workloads(self._simulation, self._names)
+        self._price = get_billed_price(ctx, nodes) or 0.0
+        self._get_max_price = partial(
+            ctx.get_cached(objective.Objective).get_max_repack_price, nodes, self._price
         )
+        self._price_to_beat = self._get_max_price(worth_to_beat)
 
-    def _simulate(
-        self,
-        simulation: SchedulingSimulation,
-        nodes: Sequence[Candidate],
-        order: int = 0,
-        unused: Iterable[NewNodeClaim] = (),
-    ) -> SchedulingResult:
-        node_names = [candidate.node.name for candidate in nodes]
-        pods = sum(len(candidate.pods) for candidate in nodes)
-        self.placements += pods
-        self._work += pods * max(len(simulation.state.nodes), MIN_SCORED_NODES)
-        batches = order_workloads(self._simulation, node_names)
-        removed = [*node_names, *map(get_expected_name, unused)]
-        return simulation.simulate_ordered_removal(removed, batches, order)
-
-    def _spread(
-        self,
-        simulation: SchedulingSimulation,
-        nodes: Sequence[Candidate],
-        unused: Sequence[NewNodeClaim] = (),
-    ) -> SchedulingResult:
-        """Return the result of the first eviction order that leaves pods over, or of order 0."""
-        for order in range(1, EVICTION_ORDERS):
-            if not (plan := self._simulate(simulation, nodes, order, unused)).fits_existing_nodes:
-                return plan
-        return self._simulate(simulation, nodes, 0, unused)
-
-    def verify(self, draft: Draft) -> Removal | None:
-        """Add NodeClaims until no pod is left over when the pods are spread."""
-        base, (nodes, node_claims, _) = self._simulation, draft
-        for attempt in range(MAX_ROUNDS):
-            if not self._has_work_left(is_optional=False):
+    def plan(self, ordinary: NewNodeClaim | None) -> Removal | None:
+        """Return the repack, unless it costs too much or ``ordinary`` can launch the same."""
+        base = self._simulation
+        plan = self._simulate(base)
+        node_claims = repack_types.add_pinned(base, (), plan.node_claims)
+        if ordinary and node_claims and _includes(ordinary, node_claims):
+            return None
+        attempt = 0
+        while node_claims and plan.is_feasible and self._ctx.work.search > 0:
+            if repack_types.get_worst_price(base, node_claims) > self._price_to_beat:
                 break
             expected = [_with_headroom(build_expected_node(base, m)) for m in node_claims]
             simulation = base.with_nodes((*base.state.nodes, *expected))
-            self._work += REBUILD_WORK_PER_NODE * len(simulation.state.nodes)
-            if (plan := self._spread(simulation, nodes)).fits_existing_nodes:
-                plan = self._trim(simulation, nodes, node_claims, plan)
-                return self._build_removal(nodes, node_claims, expected, plan)
+            if (plan := self._spread(simulation)).fits_existing_nodes:
+                plan = self._trim(simulation, node_claims, plan)
+                return self._build_removal(node_claims, expected, plan)
             # Spreading puts other pods on an added NodeClaim too, so more is added than is missing.
             copies = 1 + attempt // 2 if len(node_claims) >= MIN_NODE_CLAIMS_FOR_COPIES else 1
             added = [_enlarge(base, node_claim) for node_claim in plan.node_claims] * copies
-            more = repack_types.add_pinned(base, node_claims, added)
-            if plan.unschedulable or more is None or not self._is_affordable(nodes, more):
-                break
-            node_claims = more
+            node_claims, attempt = repack_types.add_pinned(base, node_claims, added), attempt + 1
         return None
+
+    def _simulate(
+        self, simulation: SchedulingSimulation, seed: int = 0, unused: Iterable[NewNodeClaim] = ()
+    ) -> SchedulingResult:
+        self._ctx.work.charge_placements(sum(len(candidate.pods) for candidate in self._nodes))
+        removed = [*self._names, *map(get_expected_name, unused)]
+        return simulation.simulate_ordered_removal(removed, self._order, seed)
+
+    def _spread(
+        self, simulation: SchedulingSimulation, unused: Sequence[NewNodeClaim] = ()
+    ) -> SchedulingResult:
+        """Return the result of the first eviction order that leaves pods over, or of order 0."""
+        for seed in range(1, EVICTION_ORDERS):
+            if not (plan := self._simulate(simulation, seed, unused)).fits_existing_nodes:
+                return plan
+        return self._simulate(simulation, 0, unused)
 
     def _trim(
         self,
         simulation: SchedulingSimulation,
-        nodes: Sequence[Candidate],
         node_claims: Sequence[NewNodeClaim],
         plan: SchedulingResult,
     ) -> SchedulingResult:
@@ -152,16 +121,11 @@ class Packer:
 
         Spot NodeClaims are tried first, since their pods can usually run on the others too.
         """
-        is_spot = [
-            m.requirements.labels().get(names.CAPACITY_TYPE) == names.SPOT for m in node_claims
-        ]
-        spare = [m for _, m in sorted(zip(is_spot, node_claims, strict=True), key=lambda e: e[0])]
-        unused: list[NewNodeClaim] = []
+        spare, unused = sorted(node_claims, key=repack_types.is_spot), list[NewNodeClaim]()
         count = ceil(len(node_claims) * TRIM_SHARE)
-        for _ in range(MAX_ROUNDS):
-            if len(spare) <= count or not self._has_work_left(is_optional=True):
-                break
-            smaller = self._spread(simulation, nodes, [*unused, *spare[-count:]])
+        # This only improves a result, so it leaves half of the work to other sets.
+        while len(spare) > count and self._ctx.work.search > SEARCH_BUDGET / 2:
+            smaller = self._spread(simulation, [*unused, *spare[-count:]])
             if smaller.fits_existing_nodes:
                 plan, unused, spare = smaller, [*unused, *spare[-count:]], spare[:-count]
             elif count == 1:
@@ -172,35 +136,106 @@ class Packer:
 
     def _build_removal(
         self,
-        nodes: Sequence[Candidate],
         node_claims: Sequence[NewNodeClaim],
         expected: Sequence[StateNode],
         plan: SchedulingResult,
     ) -> Removal | None:
         simulation, pods = self._simulation, self._ctx.view.all(PODS)
-        incoming: dict[str, list[Key]] = {}
-        for key, target in plan.placements.items():
-            incoming.setdefault(target, []).append(key)
         used = []
-        for node_claim, node in zip(node_claims, expected, strict=True):
-            keys = incoming.get(node.name, ())
-            virtual = simulation.list_virtual_requests(plan, node.name)
-            if keys or virtual:
-                requests = (simulation.get_requests(pods[key]) for key in keys)
-                total = resources.total((node.daemon_reserved, *requests, *virtual))
-                used.append(replace(node_claim, pods=tuple(keys), requests=total))
-        if not used:
+        for node_claim, node in zip(
+            _assign_pods(plan, node_claims).node_claims, expected, strict=True
+        ):
+            requests = [simulation.get_requests(pods[key]) for key in node_claim.pods]
+            requests += simulation.list_virtual_requests(plan, node.name)
+            if requests:
+                total = resources.total((node.daemon_reserved, *requests))
+                used.append(replace(node_claim, requests=total))
+        selector = repack_types.TypeSelector(self._ctx, self._nodes)
+        if not used or (listed := selector.select(used, self._get_max_price())) is None:
             return None
-        selector = repack_types.TypeSelector(self._ctx, nodes)
-        if (listed := selector.select(used, self._get_max_price(nodes))) is None:
-            return None
-        renamed = {node.name: m.name for m, node in zip(node_claims, expected, strict=True)}
-        placements = {key: renamed.get(to, to) for key, to in plan.placements.items()}
-        plan = replace(plan, placements=placements, node_claims=tuple(listed), unschedulable={})
-        price = get_billed_price(self._ctx, nodes) or 0.0
-        saving = price - (plan.price_usd_per_h or inf)
-        removal = Removal(tuple(nodes), plan, price, saving, is_repack=True)
+        plan = _assign_pods(plan, listed)
+        saving = self._price - (plan.price_usd_per_h or inf)
+        removal = Removal(tuple(self._nodes), plan, self._price, saving, is_repack=True)
         return None if check_limits_and_balance(self._ctx, removal) else removal
+
+
+def check_planned(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], node_claims: Sequence[NewNodeClaim]
+) -> Removal | RemovalRejection:
+    """Return the repack with these replacements, if it still works whatever they launch as."""
+    simulation = ctx.required_simulation
+    if rejection := check_allowed(ctx, nodes) or pool_limits.check_min_size(
+        ctx, nodes, node_claims
+    ):
+        return rejection
+    selector = repack_types.TypeSelector(ctx, nodes)
+    for node_claim in node_claims:
+        suitable = selector.list_substitutes(node_claim)
+        for name in (name for name in node_claim.instance_types or ("",) if name not in suitable):
+            return _reject(
+                f'replacement {node_claim.name} can no longer use instance type "{name}"'
+            )
+    price, worst = (
+        get_billed_price(ctx, nodes),
+        repack_types.get_worst_price(simulation, node_claims),
+    )
+    if price is None or worst >= price * (1 - objective.get_min_savings_ratio(ctx.view, nodes)):
+        return _reject(
+            f"its replacements may now cost {format_usd_per_h(worst)}, which saves too little of "
+            f"the {format_usd_per_h(price)} that its nodes cost"
+        )
+    expected = (build_expected_node(simulation, node_claim) for node_claim in node_claims)
+    launched = simulation.with_nodes((*simulation.state.nodes, *expected))
+    plan = simulate_drain(launched, [candidate.node.name for candidate in nodes])
+    rejection = pool_limits.check_launch_limits(ctx, nodes, node_claims) or _check_fit(plan)
+    plan = _assign_pods(plan, node_claims)
+    return rejection or Removal(tuple(nodes), plan, price, price - worst, is_repack=True)
+
+
+def simulate_drain(simulation: SchedulingSimulation, node_names: Sequence[str]) -> SchedulingResult:
+    """Spread the pods of these nodes over the others, in the order in which a repack evicts.
+
+    Equal pods are evicted in no fixed order, so one that fails by chance is not held against them.
+    """
+    first = order_workloads(simulation, node_names)
+    for seed in range(1, EVICTION_ORDERS):
+        outcome = simulation.simulate_ordered_removal(node_names, first, seed)
+        if outcome.fits_existing_nodes:
+            return outcome
+    return simulation.simulate_ordered_removal(node_names, first)
+
+
+def _check_fit(plan: SchedulingResult) -> RemovalRejection | None:
+    for key in list_stranded_pods(plan):
+        pod = "/".join(key)
+        return _reject(f"pod {pod} would no longer fit on the other nodes or its replacements")
+    stranded = list_stranded_buffers(plan)
+    return buffer_room.reject(stranded) if stranded else None
+
+
+def _reject(message: str) -> RemovalRejection:
+    return RemovalRejection(Reason.VALIDATION_FAILED, message)
+
+
+def _assign_pods(plan: SchedulingResult, node_claims: Sequence[NewNodeClaim]) -> SchedulingResult:
+    """Return the plan with these NodeClaims in place of the nodes that stood for them."""
+    renamed = {get_expected_name(node_claim): node_claim.name for node_claim in node_claims}
+    placements = {key: renamed.get(to, to) for key, to in plan.placements.items()}
+    incoming: dict[str, list[Key]] = {}
+    for key, to in placements.items():
+        incoming.setdefault(to, []).append(key)
+    filled = tuple(replace(m, pods=tuple(incoming.get(m.name, ()))) for m in node_claims)
+    return replace(plan, placements=placements, node_claims=filled, unschedulable={})
+
+
+def _includes(ordinary: NewNodeClaim, draft: Sequence[NewNodeClaim]) -> bool:
+    """Such a draft seems to save more only because it is priced in its one zone."""
+    return (
+        len(draft) == 1
+        and draft[0].node_pool == ordinary.node_pool
+        and draft[0].instance_types[0] in ordinary.instance_types
+        and ordinary.requirements.has_intersection(draft[0].requirements)
+    )
 
 
 def _enlarge(simulation: SchedulingSimulation, node_claim: NewNodeClaim) -> NewNodeClaim:

@@ -73,6 +73,10 @@ def add_pinned(
     return node_claims
 
 
+def is_spot(node_claim: NewNodeClaim) -> bool:
+    return node_claim.requirements.labels().get(names.CAPACITY_TYPE) == names.SPOT
+
+
 def get_worst_price(simulation: SchedulingSimulation, node_claims: Iterable[NewNodeClaim]) -> float:
     """Return the most that these NodeClaims can cost together, or infinity if that is unknown."""
     return sum(
@@ -148,8 +152,7 @@ class TypeSelector:
 
     def _take_required(self, node_claim: NewNodeClaim, options: list[str]) -> NewNodeClaim | None:
         """Return the NodeClaim with as few types as minValues and the spot rule allow."""
-        is_spot = node_claim.requirements.labels().get(names.CAPACITY_TYPE) == names.SPOT
-        if self._replaces_spot and not is_spot:
+        if self._replaces_spot and not is_spot(node_claim):
             return None
         for count in range(MIN_SPOT_TO_SPOT_TYPES if self._replaces_spot else 1, len(options) + 1):
             listed = replace(node_claim, instance_types=tuple(options[:count]))

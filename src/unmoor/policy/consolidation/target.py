@@ -1,186 +1,94 @@
-"""Decides which nodes each pool should keep, by estimate and without a simulation.
-
-The more a node costs for what it can hold, the earlier it should go. Its pods are valued at what
-they would cost on well-filled nodes of the best type that they may use, so an on-demand node whose
-pods could run on spot goes early and a prepaid node goes last. Nodes are taken in that order for
-as long as that lowers the estimated cost: pods first use the free capacity of the nodes that stay,
-and then new nodes.
-"""
+"""The nodes that consolidation should remove over the next commands."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from itertools import accumulate
-from math import inf
-from statistics import fmean
-from typing import NamedTuple
+from collections.abc import Sequence
+from functools import cached_property
 
-from unmoor.model import names, resources
-from unmoor.policy.disruption import cooldown
+from unmoor.model.core.meta import parse_key
+from unmoor.model.disruption import Disruption
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import PDBS
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode, pause
+from unmoor.policy.consolidation.estimate import rank_nodes
+from unmoor.policy.disruption import budgets, do_not_disrupt, objective
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.objective import OVERLAP_H, Objective, allows_repack
-from unmoor.policy.disruption.removal import get_billed_price
-from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.types import Candidate, CandidateScan
+from unmoor.policy.verdict import Method, Reason, Verdict
 
-FILL = 0.9
-"""The share of a node that pods can be expected to use."""
-MAX_FLEXIBLE_MARKUP = 1.15
-"""A pod whose cheapest capacity costs more than this much of the pool's cheapest is restricted."""
-SIZE_RESOURCES = (resources.CPU, resources.MEMORY)
+BRIEF_BLOCKERS = frozenset({Reason.TTL_NOT_EXPIRED, Reason.NOMINATED, Reason.PDB_BLOCKED})
 
 
-class Load(NamedTuple):
-    """An amount of pods: its share of the pool's requests, and its price on perfect nodes."""
+class Target:
+    """The target of one pass. It is estimated on first use, which empty nodes never get to."""
 
-    size: float = 0.0
-    usd_per_h: float = 0.0
+    def __init__(
+        self, ctx: DisruptionContext, scan: CandidateScan, ordered: Sequence[Candidate]
+    ) -> None:
+        self._ctx, self._scan, self._nodes = ctx, scan, [c for c in ordered if c.pods]
 
-    def plus(self, other: Load) -> Load:
-        return Load(self.size + other.size, self.usd_per_h + other.usd_per_h)
-
-    def get_price(self, size: float) -> float:
-        """Return what new nodes for this amount of such pods would cost per hour."""
-        return size * self.usd_per_h / self.size / FILL if size > 0 and self.size else 0.0
-
-
-class NodeValue(NamedTuple):
-    """What a node costs and holds. Restricted pods cannot use the cheapest capacity, such as spot.
-
-    ``room`` is its usable free capacity, as a share of the pool's requests.
-    """
-
-    candidate: Candidate
-    usd_per_h: float
-    move_usd: float
-    restricted: Load
-    flexible: Load
-    room: float
-    hours: float
+    @cached_property
+    def _estimate(self) -> tuple[list[Candidate], list[Candidate]]:
+        """A node that is blocked only briefly takes part too, so that pods avoid it."""
+        ctx = self._ctx
+        soon = [
+            candidate
+            for result in self._scan.results
+            if all(_is_brief(ctx.view, verdict) for verdict in result.verdicts)
+            and (candidate := ctx.candidate_cache.candidates.get(result.verdict.subject.name))
+            and candidate.pods
+            and not _is_protected(ctx, candidate)
+        ]
+        ranked, leaving = rank_nodes(ctx, [*self._nodes, *soon])
+        if ctx.view.settings.consolidation_order:
+            ranks = {candidate.node.name: rank for rank, candidate in enumerate(self._nodes)}
+            return self._nodes, sorted(leaving, key=lambda c: ranks.get(c.node.name, len(ranks)))
+        return ranked, leaving
 
     @property
-    def gain_usd(self) -> float:
-        """What replacing the node by well-filled new nodes would be worth."""
-        new_usd_per_h = (self.restricted.usd_per_h + self.flexible.usd_per_h) / FILL
-        return (
-            self.usd_per_h * self.hours - new_usd_per_h * (self.hours + OVERLAP_H) - self.move_usd
-        )
+    def ranked(self) -> list[Candidate]:
+        """The nodes with pods, the least worth keeping first."""
+        return self._estimate[0]
+
+    @cached_property
+    def leaving(self) -> list[Candidate]:
+        """The nodes that waves should remove, the largest gain first."""
+        pools = {candidate.node_pool.name: candidate.node_pool for candidate in self._estimate[1]}
+        active = {name for name, pool in pools.items() if _has_waves(self._ctx, pool)}
+        return [candidate for candidate in self._estimate[1] if candidate.node_pool.name in active]
+
+    @property
+    def running_wave(self) -> Disruption | None:
+        """A running wave, if more are due. Other commands would take their budget and room."""
+        running = (c for c in self._ctx.other_commands if c.spec.next_nodes and not c.stall)
+        return next((wave for wave in running if self.leaving), None)
+
+    @property
+    def waiting(self) -> list[Candidate]:
+        """The nodes that only a further wave may remove for now."""
+        nodes = self._nodes if self.running_wave else ()
+        return [c for c in nodes if objective.applies_to(self._ctx.view, c.node_pool)]
 
 
-class Target(NamedTuple):
-    """``ranked`` has every node, the least worth keeping first. ``leaving`` has those that should
-    go, the largest gain first.
-    """
-
-    ranked: list[Candidate]
-    leaving: list[Candidate]
-
-
-def find_target(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> Target:
-    """Return which of these nodes should leave. All other nodes are assumed to stay."""
-    pools: dict[str, list[Candidate]] = {}
-    for candidate in nodes:
-        pools.setdefault(candidate.node_pool.name, []).append(candidate)
-    ranked: list[tuple[float, Candidate]] = []
-    leaving: list[NodeValue] = []
-    for name in sorted(pools):
-        pool = _PoolEstimate(ctx, name, pools[name])
-        values = sorted(pool.values, key=lambda v: (-pool.get_rank(v), v.candidate.tie_breaker))
-        ranked += [(pool.get_rank(value), value.candidate) for value in values]
-        leaving += pool.select_leaving(values)
-    ranked.sort(key=lambda pair: -pair[0])
-    leaving.sort(key=lambda value: -value.gain_usd)
-    return Target([candidate for _, candidate in ranked], [value.candidate for value in leaving])
+def _is_brief(view: View, verdict: Verdict) -> bool:
+    """A PDB that allows nothing although all of its pods are ready is not expected to change."""
+    if verdict.reason is not Reason.PDB_BLOCKED:
+        return verdict.reason in BRIEF_BLOCKERS
+    pdb = view.all(PDBS).get(parse_key(str(verdict.evidence["budget"])))
+    return pdb is not None and pdb.status.current_healthy < pdb.status.expected_pods
 
 
-class _PoolEstimate:
-    def __init__(self, ctx: DisruptionContext, pool: str, nodes: Sequence[Candidate]) -> None:
-        self._ctx, self._simulation = ctx, ctx.required_simulation
-        members = [n for n in self._simulation.state.nodes if n.node_pool == pool]
-        self._requests = resources.total(self._simulation.get_load(n.name).used for n in members)
-        groups = (group for c in nodes for group in self._simulation.list_pod_groups(c.node.name))
-        self._lowest = min((group.core_price for group in groups), default=inf)
-        self.values = [self._get_value(candidate) for candidate in nodes]
-        self._restricted, self._flexible = Load(), Load()
-        for value in filter(self._has_known_cost, self.values):
-            self._restricted = self._restricted.plus(value.restricted)
-            self._flexible = self._flexible.plus(value.flexible)
-        self._room = {True: 0.0, False: 0.0}
-        """The pool's usable free capacity, by whether it is on spot nodes."""
-        for node in (node for node in members if node.is_schedulable):
-            self._room[node.labels.get(names.CAPACITY_TYPE) == names.SPOT] += self._get_room(
-                node.name
-            )
-
-    @staticmethod
-    def _has_known_cost(value: NodeValue) -> bool:
-        return value.gain_usd > -inf
-
-    def _get_value(self, candidate: Candidate) -> NodeValue:
-        simulation, name = self._simulation, candidate.node.name
-        loads = {True: Load(), False: Load()}
-        for core_price, requests, usd_per_h in simulation.list_pod_groups(name):
-            requested = [r for r in SIZE_RESOURCES if self._requests.get(r)] or [resources.PODS]
-            shares = [requests.get(r, 0) / max(self._requests.get(r, 0), 1) for r in requested]
-            is_restricted = core_price > MAX_FLEXIBLE_MARKUP * self._lowest
-            loads[is_restricted] = loads[is_restricted].plus(Load(fmean(shares), usd_per_h))
-        price = get_billed_price(self._ctx, [candidate]) or 0.0
-        is_repack = allows_repack(self._ctx.view, candidate.node_pool)
-        move_usd = self._ctx.get_cached(Objective).get_move_cost([candidate], is_repack=is_repack)
-        hours = self._ctx.get_cached(Objective).get_horizon_h([candidate])
-        return NodeValue(
-            candidate, price, move_usd, loads[True], loads[False], self._get_room(name), hours
-        )
-
-    def _get_room(self, name: str) -> float:
-        used, free, is_schedulable = self._simulation.get_load(name)
-        shares = (
-            (FILL * free.get(r, 0) - (1.0 - FILL) * used.get(r, 0)) / self._requests[r]
-            for r in (*SIZE_RESOURCES, resources.PODS)
-            if self._requests.get(r)
-        )
-        return max(min(shares, default=0.0), 0.0) if is_schedulable else 0.0
-
-    def get_rank(self, value: NodeValue) -> float:
-        """Return the node's price, less the cost of emptying it, for each USD of what it holds."""
-        is_cheap = cooldown.is_spot(value.candidate) or not self._restricted.size
-        room_usd_per_h = (self._flexible if is_cheap else self._restricted).get_price(value.room)
-        held_usd_per_h = (value.restricted.usd_per_h + value.flexible.usd_per_h) / FILL
-        net_usd_per_h = value.usd_per_h - value.move_usd / value.hours
-        return net_usd_per_h / max(held_usd_per_h + room_usd_per_h, 1e-9)
-
-    def select_leaving(self, ranked: Sequence[NodeValue]) -> list[NodeValue]:
-        """Take nodes in order, and return those up to the point where the total worth is highest.
-
-        A node that must not be replaced is taken only if it adds nothing to the new nodes.
-        """
-        room, restricted, flexible = dict(self._room), Load(), Load()
-        taken: list[NodeValue] = []
-        gains, launched_usd_per_h = [0.0], 0.0
-        bill = self._ctx.bill
-        coverage = bill.without(()) if bill else None
-        for value in filter(self._has_known_cost, ranked):
-            is_spot = cooldown.is_spot(value.candidate)
-            left = room | {is_spot: room[is_spot] - value.room}
-            loads = restricted.plus(value.restricted), flexible.plus(value.flexible)
-            needed_usd_per_h = _estimate_launch(*loads, left)
-            added_usd_per_h = needed_usd_per_h - launched_usd_per_h
-            if added_usd_per_h > 0 and not cooldown.filter_replaceable(
-                self._ctx, [value.candidate]
-            ):
-                continue
-            room, (restricted, flexible), launched_usd_per_h = left, loads, needed_usd_per_h
-            taken.append(value)
-            new_usd = added_usd_per_h * (value.hours + OVERLAP_H)
-            usd_per_h = value.usd_per_h
-            if bill and coverage:  # Nodes save money only until commitments cover the rest.
-                usd_per_h = coverage.remove(bill.get_charge(value.candidate.node))
-            gains.append(usd_per_h * value.hours - new_usd - value.move_usd)
-        totals = list(accumulate(gains))
-        return taken[: totals.index(max(totals))]
+def _is_protected(ctx: DisruptionContext, candidate: Candidate) -> bool:
+    """The verdict on a node that waits for ``consolidateAfter`` does not show these blockers."""
+    node, pool = candidate.node, candidate.node_pool
+    protection = do_not_disrupt.get_node_protection(node, candidate.node_claim)
+    return bool(protection or pause.explain_pause(ctx.view, node, pool, ctx.moment))
 
 
-def _estimate_launch(restricted: Load, flexible: Load, room: dict[bool, float]) -> float:
-    """Return the price of the nodes to launch. Restricted pods cannot use the room on spot."""
-    missing = restricted.size - room[False]
-    left_over = room[True] + max(-missing, 0.0)
-    return restricted.get_price(missing) + flexible.get_price(flexible.size - left_over)
+def _has_waves(ctx: DisruptionContext, pool: NodePool) -> bool:
+    """Observe mode, a budget of zero or a maintenance window may keep all of a pool's nodes."""
+    is_observed = bool(observe_mode.get_observe_reason(ctx.view, Method.CONSOLIDATION, pool))
+    now = ctx.moment.wall
+    is_open = budgets.get_next_allowed_time(pool, budgets.UNDERUTILIZED, 1, 0, now) == now
+    return objective.applies_to(ctx.view, pool) and is_observed is ctx.is_observing and is_open

@@ -22,6 +22,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import reject_unschedulable
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import RemovalRejection
+from unmoor.policy.disruption.work import EXPLANATION_COST
 from unmoor.policy.provisioning.buffers import list_buffer_names
 from unmoor.policy.verdict import Reason
 
@@ -56,7 +57,7 @@ def reject_blocking_pod(
     [pod] = find_pods(simulation, node, [blocking.pod])
     cause = str(blocking.failure)
     if blocking.failure is NO_DESTINATION:
-        failures = simulation.explain_launch(pod) if ctx.explanations_left > 0 else ()
+        failures = simulation.explain_launch(pod) if ctx.work.explanation > 0 else ()
         cause = join_limited(map(str, failures), "; ") or blocking.failure.message
     rejection = reject_unschedulable(f"pod {'/'.join(pod.key)}: {cause}")
     return _add_refusals(ctx, node, [pod], rejection)
@@ -87,10 +88,9 @@ def _add_refusals(
 ) -> RemovalRejection:
     if not pods:
         return rejection
-    if ctx.explanations_left <= 0:
-        hint = f"unmoor explain node/{node} shows why other nodes refuse its pods"
-        return replace(rejection, message=f"{rejection.message}; {hint}")
-    ctx.explanations_left -= 1
+    if ctx.work.explanation <= 0:
+        return refer_to_explain(node, rejection)
+    ctx.work.explanation -= EXPLANATION_COST * ctx.work.placement_cost
     refusals = ctx.required_simulation.find_refusals(node, pods[0])
     if refusals is None:
         return rejection
@@ -101,6 +101,11 @@ def _add_refusals(
         message=f"{rejection.message}; {describe_refusals(refusals)}{more}",
         evidence=rejection.evidence | {"constraints": ", ".join(sorted(constraints))},
     )
+
+
+def refer_to_explain(node: str, rejection: RemovalRejection) -> RemovalRejection:
+    hint = f"unmoor explain node/{node} shows why other nodes refuse its pods"
+    return replace(rejection, message=f"{rejection.message}; {hint}")
 
 
 def describe_refusals(refusals: Refusals) -> str:

@@ -32,25 +32,12 @@ from unmoor.policy.disruption import (
 )
 from unmoor.policy.disruption.bill import Bill, predict_bill
 from unmoor.policy.disruption.candidate_cache import CandidateCache
-from unmoor.policy.disruption.simulation import (
-    SchedulingSimulation,
-    SimulationCache,
-    compute_throttle,
-    diagnose,
-)
+from unmoor.policy.disruption.simulation import SchedulingSimulation, SimulationCache, diagnose
+from unmoor.policy.disruption.work import DIAGNOSIS_COST, WorkBudget
 from unmoor.policy.provisioning import offerings, pending_pods, reservations
 from unmoor.policy.provisioning.buffers import Buffers, read_buffers
 
 _T = TypeVar("_T")
-
-MAX_DIAGNOSED_NODES_PER_PASS = 2_000
-"""Caps the work spent on explaining unschedulable pods. One diagnosis filters every node, at about
-0.5 ms per node.
-"""
-MAX_EXPLAINED_NODES_PER_PASS = 200
-"""The most nodes whose verdicts say why the other nodes refuse their pods."""
-MAX_SCORES_PER_PASS = 100_000
-"""After scoring this many (pod, node) pairs, a pass starts no further drain simulation."""
 
 
 class DisruptionContext:
@@ -81,17 +68,12 @@ class DisruptionContext:
         """Whether spot nodes may be replaced together with others, as Karpenter allows."""
         self.is_simulated = False
         """Whether a method has used the simulation."""
-        self._diagnosed_nodes = 0
-        self._failed_search_placements = 0
-        self.explanations_left = MAX_EXPLAINED_NODES_PER_PASS
-        """For how many more nodes a verdict may say why the other nodes refuse their pods."""
-        self.scores_left = MAX_SCORES_PER_PASS
-        """How many more (pod, node) pairs drain simulations may score. After that, only bin packing
-        is used.
-        """
+        self.work = WorkBudget(len(view.all(NODES)))
+        self.settled = self._simulator.settled
         self.cached: dict[object, object] = {}
         """The results of ``get_cached``, by the function that built them."""
         self._command: Disruption | None = None
+        self._with_closed: dict[frozenset[str], SchedulingSimulation] = {}
 
     def for_command(self, command: Disruption) -> DisruptionContext:
         """Make this unused context validate a running command, which does not compete with
@@ -167,31 +149,13 @@ class DisruptionContext:
         A diagnosis is much slower than the simulation. In a large cluster, only the first few calls
         of a pass get one, and later calls only name a pod.
         """
-        nodes = len(self.view.all(NODES))
-        if self._diagnosed_nodes and self._diagnosed_nodes + nodes > MAX_DIAGNOSED_NODES_PER_PASS:
+        if self.work.explanation <= 0:
             first, *others = outcome.unschedulable
             more = f" and {pluralize(len(others), 'other')}" if others else ""
             note = "details are reported only for the first nodes of a pass"
             return f"pod {'/'.join(first)}{more}; {note}"
-        self._diagnosed_nodes += nodes
+        self.work.explanation -= DIAGNOSIS_COST * len(self.view.all(NODES))
         return diagnose(outcome)
-
-    @property
-    def is_search_throttled(self) -> bool:
-        """Whether it is too soon to repeat a multi-node search that found nothing."""
-        throttle = self._simulator.throttles.get(self.is_observing)
-        return throttle is not None and throttle.is_active(self.view, self.moment)
-
-    def throttle_search(self, placements: int) -> None:
-        """Delay the next multi-node search according to the pod ``placements`` that a failed one
-        simulated.
-
-        The searches of one pass add up. Pass 0 after a successful search.
-        """
-        self._failed_search_placements = placements and self._failed_search_placements + placements
-        self._simulator.throttles[self.is_observing] = compute_throttle(
-            self._failed_search_placements, self.view, self.moment
-        )
 
     @cached_property
     def usage(self) -> SchedulerPodCache:
@@ -271,3 +235,9 @@ class DisruptionContext:
         """The simulation, for code that runs only once the instance types are known."""
         assert self.simulation is not None, "the instance types are not known yet"
         return self.simulation
+
+    def get_simulation(self, closed: frozenset[str]) -> SchedulingSimulation:
+        """Return the simulation in which no pod moves to the ``closed`` nodes."""
+        if closed and closed not in self._with_closed:
+            self._with_closed[closed] = self.required_simulation.with_cordoned(closed)
+        return self._with_closed[closed] if closed else self.required_simulation

@@ -140,12 +140,14 @@ class Objective:
         is_set = self._ctx.view.settings.repack_min_saving_per_pod is not None
         return 0.0 if is_repack and is_set else OVERLAP_H
 
-    def get_max_repack_price(self, nodes: Sequence[Candidate], price_usd_per_h: float) -> float:
+    def get_max_repack_price(
+        self, nodes: Sequence[Candidate], price_usd_per_h: float, worth_to_beat: float = 0.0
+    ) -> float:
         """Return the most that replacements may cost per hour for a repack to be worth running."""
         spare_usd = self.get_worth(nodes, price_usd_per_h, 0.0, is_repack=True) - MIN_WORTH_USD
         by_ratio = price_usd_per_h * (1.0 - get_min_savings_ratio(self._ctx.view, nodes))
         paid_h = self.get_horizon_h(nodes) + self._get_overlap_h(is_repack=True)
-        return min(spare_usd / paid_h, by_ratio)
+        return min((spare_usd - worth_to_beat) / paid_h, by_ratio)
 
     def check(
         self, nodes: Sequence[Candidate], price_usd_per_h: float, saving_usd_per_h: float

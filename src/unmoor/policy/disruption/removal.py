@@ -76,21 +76,8 @@ def reject_infeasible(
     return reject_unschedulable(ctx.explain_unschedulable(outcome))
 
 
-def evaluate_removal(
-    ctx: DisruptionContext, nodes: Collection[Candidate]
-) -> Removal | RemovalRejection:
-    simulation = ctx.simulation
-    if simulation is None:
-        return RemovalRejection(Reason.TYPES_UNKNOWN, "instance types are not available yet")
-    outcome = simulation.simulate_removal([candidate.node.name for candidate in nodes])
-    return evaluate_outcome(ctx, simulation, tuple(nodes), outcome)
-
-
 def try_removal(ctx: DisruptionContext, nodes: Collection[Candidate]) -> Removal | None:
-    """Return the removal of these nodes, or None if it is rejected.
-
-    This skips the diagnosis of unschedulable pods, which is slower than the simulation.
-    """
+    """Return the removal of these nodes by first fit and with at most one replacement, if any."""
     simulation = ctx.simulation
     if simulation is None:
         return None
@@ -107,8 +94,7 @@ def evaluate_outcome(
     nodes: tuple[Candidate, ...],
     outcome: SchedulingResult,
 ) -> Removal | RemovalRejection:
-    if not outcome.is_feasible:
-        return reject_infeasible(ctx, nodes, outcome)
+    """Apply the rules on prices, cooldowns and limits to an outcome that places every pod."""
     price = get_billed_price(ctx, nodes)
     usual = _evaluate_feasible(ctx, simulation, nodes, outcome, price)
     if ctx.bill is None or price is None:

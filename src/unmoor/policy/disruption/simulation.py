@@ -30,7 +30,6 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.formatting import pluralize
-from unmoor.model.kinds import CAPACITY_BUFFERS, DISRUPTIONS, NODE_OVERLAYS, NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.names import ZONAL_SHIFT
 from unmoor.model.resources import Resources
@@ -39,7 +38,6 @@ from unmoor.policy import modes
 from unmoor.policy.disruption import buffer_placement, node_health, pending_claims, unsimulated
 from unmoor.policy.disruption.buffer_placement import BufferDemand
 from unmoor.policy.disruption.candidate_cache import CandidateCache
-from unmoor.policy.observe_mode import is_left_to_observer
 from unmoor.policy.provisioning import nomination, pool_rules
 from unmoor.policy.provisioning.buffers import is_virtual
 from unmoor.policy.provisioning.pending_pods import PendingPods
@@ -49,46 +47,6 @@ if TYPE_CHECKING:
     from unmoor.engine.removal.refusals import Refusals
     from unmoor.engine.removal.simulator import RemovalSimulator
     from unmoor.engine.removal.single_nodes import BlockingPod
-
-UNTHROTTLED_PLACEMENTS = 2_000
-"""A multi-node search with at most this many pod placements is not throttled."""
-PLACEMENTS_PER_THROTTLE_S = 100
-"""Each further batch of this many placements adds one second of delay."""
-MAX_THROTTLE_S = 300.0
-
-
-class SearchThrottle(msgspec.Struct, frozen=True):
-    """Postpones the repeat of a multi-node search that found nothing. ``until`` is a monotonic
-    time.
-
-    A result for hundreds of nodes depends on the whole cluster and cannot be cached, so the search
-    is delayed in proportion to its work. Small clusters are searched in every pass. Single-node
-    consolidation still runs; if it finds a node, the multi-node search runs despite the delay, in
-    case it finds a better command. Losing the throttle only makes the search run sooner.
-    """
-
-    until: float
-    fingerprint: tuple[object, ...]
-
-    def is_active(self, view: View, moment: Moment) -> bool:
-        """Return False after the delay, or once settings, NodePools or commands change."""
-        return moment.mono < self.until and self.fingerprint == _get_fingerprint(view)
-
-
-def compute_throttle(placements: int, view: View, moment: Moment) -> SearchThrottle:
-    delay_s = min((placements - UNTHROTTLED_PLACEMENTS) / PLACEMENTS_PER_THROTTLE_S, MAX_THROTTLE_S)
-    return SearchThrottle(moment.mono + delay_s, _get_fingerprint(view))
-
-
-def _get_fingerprint(view: View) -> tuple[object, ...]:
-    return (
-        view.settings,
-        [(p.definition, p.metadata.annotations) for p in view.sorted(NODE_POOLS)],
-        [overlay.spec for overlay in view.sorted(NODE_OVERLAYS)],
-        [buffer.spec for buffer in view.sorted(CAPACITY_BUFFERS)],
-        [(c.uid, c.phase) for c in view.sorted(DISRUPTIONS) if not is_left_to_observer(view, c)],
-    )
-
 
 MAX_VIEW_LAG = 200_000
 """Caches built from a view that is more than this many changes old are dropped to free memory."""
@@ -417,8 +375,8 @@ class SimulationCache:
         self._last: _CachedSimulation | None = None
         self._first_pass_at: float | None = None
         self._candidate_cache: CandidateCache | None = None
-        self.throttles: dict[bool, SearchThrottle] = {}
-        """Multi-node search throttles, keyed by whether the pass is observing."""
+        self.settled: dict[bool, object] = {}
+        """The last consolidation search that found nothing, by whether the pass is observing."""
 
     def get_first_pass_time(self, moment: Moment) -> float:
         """Return the monotonic time of the first call."""

@@ -94,11 +94,15 @@ class CandidateScan(msgspec.Struct, frozen=True):
 
 
 class RemovalRejection(msgspec.Struct, frozen=True):
-    """Why nodes cannot be removed: the reason, message and evidence for a verdict."""
+    """Why nodes cannot be removed: the reason, message and evidence for a verdict.
+
+    ``nodes`` names those without which the others might be removable.
+    """
 
     reason: Reason
     message: str
     evidence: dict[str, str] = {}
+    nodes: frozenset[str] = frozenset()
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True):

@@ -21,6 +21,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership
 from unmoor.policy.consolidation import method as consolidation_method
+from unmoor.policy.consolidation import validation as consolidation_validation
 from unmoor.policy.disruption import (
     budget_accounting,
     budgets,
@@ -113,8 +114,8 @@ METHODS: tuple[MethodSpec, ...] = (
         consolidation_method.propose,
         consolidation_method.should_disrupt,
         consolidation_method.get_budget_reason,
-        consolidation_method.validate,
-        consolidation_method.validate_savings,
+        consolidation_validation.validate,
+        consolidation_validation.validate_savings,
         is_cost_driven=True,
     ),
 )

@@ -20,7 +20,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
-from unmoor.policy.consolidation.method import BRIEF_BLOCKERS
+from unmoor.policy.consolidation.target import BRIEF_BLOCKERS
 from unmoor.policy.disruption import candidates, concurrency, objective
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext

@@ -22,7 +22,8 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.consolidation import repack_validation
+from unmoor.policy.consolidation import repack
+from unmoor.policy.consolidation.validation import check_repack
 from unmoor.policy.disruption import buffer_room, cooldown, pdb_deadlock, unready_pods, zonal_shift
 from unmoor.policy.disruption.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.context import DisruptionContext
@@ -67,7 +68,7 @@ def _simulate(
     ctx: DisruptionContext, command: Disruption, node_names: Sequence[str]
 ) -> SchedulingResult:
     if command.is_repack:
-        return repack_validation.simulate_drain(ctx.required_simulation, node_names)
+        return repack.simulate_drain(ctx.required_simulation, node_names)
     return ctx.required_simulation.simulate_removal(node_names)
 
 
@@ -82,7 +83,7 @@ def validate_command(
     ):
         return build_cancelled_verdict(command, message)
     if command.is_repack and command.phase in _NOT_STARTED:
-        message = repack_validation.check_before_launch(ctx, command, nodes)
+        message = check_repack(ctx, command, nodes)
         is_valid = not message or find_surplus_replacements(ctx, command, nodes)
         return None if is_valid else build_cancelled_verdict(command, message)
     return _validate_by_simulation(ctx, command, nodes)
@@ -104,7 +105,7 @@ def find_surplus_replacements(
     lost = ceil(sum(1 - share for share in shares.values()))
     for count in range(min(lost, len(ordered)), 0, -1)[:MAX_SKIP_ATTEMPTS]:
         status = replace(command.status, skipped=tuple(ordered[:count]))
-        if not repack_validation.check_before_launch(ctx, replace(command, status=status), nodes):
+        if not check_repack(ctx, replace(command, status=status), nodes):
             return status.skipped
     return ()
 

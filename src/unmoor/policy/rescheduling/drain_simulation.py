@@ -42,6 +42,7 @@ from unmoor.model.label_aliases import add_aliases
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
+from unmoor.policy.disruption.work import PREDICTION_BUDGET, SCORE_COST
 from unmoor.policy.modes import get_mode
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.eviction_order import (
@@ -54,11 +55,6 @@ from unmoor.policy.termination import drain
 MAX_ORDER_SEARCH_NODES = 500
 """Larger clusters get no order search, since scoring every node would take longer than the rest of
 the pass.
-"""
-MAX_SCORES = 300_000
-"""Caps simulated orders times pods times nodes, which keeps a search to a few seconds.
-
-With up to 100 nodes, each order is simulated twice.
 """
 SETUP_COST_PODS = 10
 """Setting up a simulation costs as much as binding this many pods."""
@@ -447,16 +443,16 @@ def simulate_best_order(
     """Simulate a command's drain in the best order found.
 
     Return None if drain simulation is disabled, the cluster exceeds ``MAX_FULLY_SCORED_NODES``,
-    ``ctx.scores_left`` is too low, or observe mode assumes that some nodes are removed. With
+    the pass has too little work left, or observe mode assumes that some nodes are removed. With
     ``check_all_types``, a pod must fit on every instance type of its replacement.
     """
     nodes, plan = len(ctx.view.all(kinds.NODES)), request.plan
-    cost = nodes * (len(plan.placements) + SETUP_COST_PODS)
+    cost = SCORE_COST * nodes * (len(plan.placements) + SETUP_COST_PODS)
     is_enabled = ctx.view.settings.simulate_drains and plan.placements and not ctx.assumed_removed
     if (
         not is_enabled
         or nodes > MAX_FULLY_SCORED_NODES
-        or cost > ctx.scores_left
+        or cost > ctx.work.prediction
         or not ctx.simulation
     ):
         return None
@@ -464,7 +460,7 @@ def simulate_best_order(
         ctx, with_expected_nodes(ctx.simulation, request, check_all_types=check_all_types)
     )
     result = find_best_order(drain_sim, plan.placements).result
-    ctx.scores_left -= cost * drain_sim.run_count
+    ctx.work.prediction -= cost * drain_sim.run_count
     return result
 
 
@@ -510,7 +506,7 @@ def get_max_attempts(view: View, pods: int) -> int:
     nodes = len(view.all(kinds.NODES))
     if pods <= 1 or nodes > MAX_ORDER_SEARCH_NODES or not view.settings.simulate_drains:
         return 1
-    return min(max(MAX_SCORES // (nodes * pods), 1), MAX_ATTEMPTS)
+    return min(max(int(PREDICTION_BUDGET / (SCORE_COST * nodes * pods)), 1), MAX_ATTEMPTS)
 
 
 def _promote_owners(

@@ -19,6 +19,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.pdb_deadlock import PdbLookup
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.disruption.types import RemovalRejection
+from unmoor.policy.disruption.work import FILTER_COST, PREDICTION_BUDGET, SCORE_COST
 from unmoor.policy.provisioning.buffers import list_buffer_names
 from unmoor.policy.rescheduling import (
     deadlock_check,
@@ -50,10 +51,6 @@ __all__ = [
     "predict_drain",
 ]
 
-MAX_REQUIRED_SCORES = 30_000
-"""Caps moved pods times nodes for a command of several nodes whose every move must be simulated."""
-MAX_DEADLOCK_SCORES = 1_500_000
-"""Caps the pods at risk times nodes in the deadlock check of a command of several nodes."""
 HELD_NODE = "heldNode"
 """The evidence key for the node that a deadlock would keep."""
 
@@ -235,8 +232,8 @@ class DrainPrediction:
         if len(node_names) == 1 or size <= MAX_FULLY_SCORED_NODES or not ctx.simulation:
             return ()
         at_risk = (self._waiting_pods if self._request.is_cost_driven else []) or self._pods_at_risk
-        pods = at_risk if len(at_risk) * size > MAX_DEADLOCK_SCORES else []
-        if len(self._moved) * size > MAX_REQUIRED_SCORES:
+        pods = at_risk if FILTER_COST * len(at_risk) * size > PREDICTION_BUDGET else []
+        if SCORE_COST * len(self._moved) * size * drain_simulation.MAX_ATTEMPTS > PREDICTION_BUDGET:
             pods = [*pods, *unschedulable_check.list_pods_to_simulate(ctx, self._request)]
         costly, half = {pod.node_name for pod in pods}, len(node_names) // 2
         return costly if len(costly) <= half else node_names[half:]

@@ -1,0 +1,97 @@
+"""Says what the removal of some nodes could be worth at best, without a simulation.
+
+At best, their pods fill all the free room of the other nodes, and the rest fill new nodes of the
+cheapest capacity to the brim.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from math import inf
+
+from unmoor.engine.results import SchedulingResult
+from unmoor.model import resources
+from unmoor.model.resources import Resources
+from unmoor.policy.consolidation.estimate import SIZE_RESOURCES
+from unmoor.policy.consolidation.evaluation import NodeSet, get_worth
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.objective import SETTING
+from unmoor.policy.disruption.removal import Removal, get_billed_price
+from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.verdict import Reason
+
+
+class Bounds:
+    """The bounds of one pass, which must have a simulation."""
+
+    def __init__(self, ctx: DisruptionContext) -> None:
+        self._ctx, self._simulation = ctx, ctx.required_simulation
+        self._rooms: dict[frozenset[str], Resources] = {}
+        node_names = list(ctx.candidate_cache.candidates)
+        self.unremovable = self._simulation.find_unremovable(node_names)
+        self.stranded = self._simulation.find_stranded(node_names)
+        """The nodes that cannot go without a launch, each with the least that it would cost."""
+        offerings = (
+            o for t in self._simulation.state.templates for it in t.types for o in it.offerings
+        )
+        self._may_launch_free = ctx.bill is not None or any(o.size for o in offerings)
+
+    def get_max_worth(self, node_set: NodeSet) -> float:
+        """Return the bound, which is negative if the set need not be evaluated."""
+        if any(name in self.unremovable for name in node_set.names):
+            return -inf
+        nodes = tuple(node_set.nodes)
+        price = get_billed_price(self._ctx, nodes)
+        saving = None if price is None else price - self._get_min_launch_price(node_set)
+        # A setting can give the evictions of a repack a lower cost.
+        return max(
+            get_worth(self._ctx, Removal(nodes, SchedulingResult(), price, saving, is_repack))
+            for is_repack in (False, True)
+        )
+
+    def reject(self, candidate: Candidate) -> RemovalRejection:
+        """Return the reason against a node whose bound is negative."""
+        price = get_billed_price(self._ctx, [candidate]) or 0.0
+        if self._get_min_launch_price(NodeSet([candidate])) >= price:
+            return RemovalRejection(Reason.NOT_CHEAPER, "can't replace with a cheaper node")
+        message = f"removing it would not repay its evictions; lower {SETTING} to accept less"
+        return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, {"setting": SETTING})
+
+    def select_deletable(
+        self, nodes: Iterable[Candidate], closed: frozenset[str]
+    ) -> list[Candidate]:
+        """Select, in order, nodes whose pods the remaining nodes have room for in total."""
+        room, selected = self._get_room(closed), []
+        for candidate in nodes:
+            used = self._simulation.get_load(name := candidate.node.name).used
+            left = resources.subtract(room, self._sum_free([name], closed))
+            if resources.fits(used, left):
+                room = resources.subtract(left, used)
+                selected.append(candidate)
+        return selected
+
+    def _get_min_launch_price(self, node_set: NodeSet) -> float:
+        simulation, node_names, closed = self._simulation, node_set.names, node_set.closed
+        if self._may_launch_free or not node_set.may_launch:
+            return 0.0
+        if len(node_names) == 1 and not closed:
+            return self.stranded.get(node_names[0], 0.0)
+        room = resources.subtract(self._get_room(closed), self._sum_free(node_names, closed))
+        used = resources.total(simulation.get_load(name).used for name in node_names)
+        shares = (1 - room.get(r, 0) / used[r] for r in SIZE_RESOURCES if used.get(r))
+        groups = [g for n in node_names for g in simulation.list_pod_groups(n) if g.usd_per_h < inf]
+        lowest = min((group.core_price for group in groups), default=0.0)
+        usd_per_h = sum(group.usd_per_h * lowest / group.core_price for group in groups)
+        return max([0.0, *shares]) * usd_per_h
+
+    def _get_room(self, closed: frozenset[str]) -> Resources:
+        if closed not in self._rooms:
+            node_names = [node.name for node in self._simulation.state.nodes]
+            self._rooms[closed] = self._sum_free(node_names, closed)
+        return self._rooms[closed]
+
+    def _sum_free(self, node_names: Sequence[str], closed: Collection[str]) -> Resources:
+        loads = (self._simulation.get_load(name) for name in node_names if name not in closed)
+        return resources.total(
+            load.free for load in loads if load.is_schedulable and resources.fits({}, load.free)
+        )

@@ -1,0 +1,151 @@
+"""Decides whether a set of nodes can be removed, and with which replacements.
+
+The search, the validation of a command, ``apply`` and ``explain`` all ask ``evaluate``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from math import inf
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.engine.results import NewNodeClaim
+from unmoor.model.core.meta import Key
+from unmoor.model.formatting import format_names
+from unmoor.policy.consolidation import repack
+from unmoor.policy.disruption import pdb_deadlock
+from unmoor.policy.disruption.backoff import check_backoff
+from unmoor.policy.disruption.causes import list_stranded_pods
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.objective import MIN_WORTH_USD, Objective, applies_to
+from unmoor.policy.disruption.removal import Removal, evaluate_outcome, reject_unschedulable
+from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.disruption.work import PREDICTION_COST
+from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.verdict import Method, Reason
+
+
+class NodeSet(msgspec.Struct, frozen=True):
+    """Nodes to remove together. If some of them have to stay, the last ones do."""
+
+    nodes: Sequence[Candidate]
+    may_launch: bool = True
+    closed: frozenset[str] = frozenset()
+    """No pod may move to these nodes."""
+    leaving: Sequence[str] = ()
+    """If the set is a wave, all the nodes that this wave and the later ones should remove."""
+    is_chosen: bool = False
+    """Whether a command has the nodes already. It is enough then that a placement exists."""
+
+    @property
+    def names(self) -> list[str]:
+        return [candidate.node.name for candidate in self.nodes]
+
+    @property
+    def pod_count(self) -> int:
+        return sum(len(candidate.pods) for candidate in self.nodes)
+
+    @property
+    def is_single(self) -> bool:
+        """Whether this is one node without restrictions, so that its result is the node's own."""
+        return len(self.nodes) == 1 and self.may_launch and not self.closed
+
+
+def evaluate(
+    ctx: DisruptionContext,
+    node_set: NodeSet,
+    replacements: Sequence[NewNodeClaim] = (),
+    worth_to_beat: float = 0.0,
+) -> Removal | RemovalRejection:
+    """Return the best removal of these nodes: a deletion, one replacement, or a repack.
+
+    ``replacements`` are those of a repack that is already planned. A new repack takes many
+    simulations, so it is planned only if it can be worth more than ``worth_to_beat``.
+    """
+    nodes = node_set.nodes
+    if replacements:
+        return repack.check_planned(ctx, nodes, replacements)
+    result = _evaluate_ordinary(ctx, node_set)
+    may_plan = node_set.may_launch and node_set.pod_count and worth_to_beat < inf
+    if not may_plan or ctx.work.search <= 0 or repack.check_allowed(ctx, nodes):
+        return result
+    ordinary = None
+    if isinstance(result, Removal):
+        if not result.is_replacement:
+            return result
+        [ordinary] = result.plan.node_claims
+        worth_to_beat = max(worth_to_beat, get_worth(ctx, result))
+    return repack.Repack(ctx, nodes, node_set.closed, worth_to_beat).plan(ordinary) or result
+
+
+def _evaluate_ordinary(ctx: DisruptionContext, node_set: NodeSet) -> Removal | RemovalRejection:
+    """Evaluate a deletion, or a replacement by one node of the cloud's choice."""
+    simulation, nodes = ctx.required_simulation, tuple(node_set.nodes)
+    ctx.work.charge_placements(node_set.pod_count)
+    packed = simulation.simulate_removal(node_set.names)
+    # A deletion may use no NodeClaim, and a replacement only one.
+    surplus = [key for m in packed.node_claims[int(node_set.may_launch) :] for key in m.pods]
+    if surplus and not node_set.may_launch:
+        return _reject_pods(nodes, [*packed.unschedulable, *surplus])
+    if packed.unschedulable:
+        return _reject_pods(nodes, [*packed.unschedulable])
+    result = evaluate_outcome(ctx, simulation, nodes, packed)
+    if isinstance(result, RemovalRejection):
+        is_limited_to_one = surplus and repack.check_allowed(ctx, nodes)
+        return replace(result, nodes=_select_to_keep(nodes, surplus if is_limited_to_one else ()))
+    if result.is_replacement or node_set.is_chosen or not node_set.pod_count:
+        misplaced = [key for key, to in packed.placements.items() if to in node_set.closed]
+        return _reject_pods((), misplaced) if misplaced else result
+    # Bin packing proves that a placement exists, but kube-scheduler spreads pods and may miss it.
+    ctx.work.charge_placements(node_set.pod_count)
+    spread = ctx.get_simulation(node_set.closed).simulate_spread_removal(node_set.names)
+    if spread.fits_existing_nodes:
+        return replace(result, plan=spread)
+    if node_set.is_single:
+        return result  # The prediction of its drain tries further orders of eviction.
+    return _reject_pods(() if node_set.may_launch else nodes, list_stranded_pods(spread))
+
+
+def _reject_pods(nodes: Sequence[Candidate], pods: Sequence[Key]) -> RemovalRejection:
+    rejection = reject_unschedulable(format_names(["/".join(key) for key in pods]))
+    return replace(rejection, nodes=_select_to_keep(nodes, pods))
+
+
+def _select_to_keep(nodes: Sequence[Candidate], left_over: Iterable[Key]) -> frozenset[str]:
+    """Return half of the nodes with such pods. Their room may be enough for the other half."""
+    keys = set(left_over)
+    stuck = [c.node.name for c in nodes if any(pod.key in keys for pod in c.pods)]
+    return frozenset(stuck[len(stuck) // 2 :])
+
+
+def check_drain(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
+    """Return why a removal must not begin now. This is too slow to run for every set."""
+    # A drain that never ends blocks every later command, which no saving justifies.
+    tolerating = (pod for c in removal.nodes for pod in c.pods if tolerates_cordon(pod))
+    too_strict = pdb_deadlock.find_too_strict_pdbs(tolerating, ctx.candidate_cache.get_pdbs)
+    for pdb_key, needed in too_strict.items():
+        cause = pdb_deadlock.describe_returning_pods(pdb_key, needed)
+        message = f"the drain might never finish: {cause}"
+        return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb_key)})
+    if rejection := check_backoff(ctx, removal, Method.CONSOLIDATION):
+        return rejection
+    node_names = [candidate.node.name for candidate in removal.nodes]
+    drain = Drain(node_names, removal.plan, is_cost_driven=True, is_repack=removal.is_repack)
+    prediction = predict_drain(ctx, drain)
+    if (rejection := prediction.rejection) is None:
+        return None
+    ctx.work.search -= PREDICTION_COST * len(removal.plan.placements)
+    return replace(rejection, nodes=frozenset(prediction.nodes_to_omit))
+
+
+def get_worth(ctx: DisruptionContext, removal: Removal) -> float:
+    nodes, price, saving = removal.nodes, removal.price_usd_per_h, removal.saving_usd_per_h
+    if price is None or saving is None:
+        return MIN_WORTH_USD * len(nodes)  # Fewer nodes are the only saving that can be seen.
+    if not any(c.pods and applies_to(ctx.view, c.node_pool) for c in nodes):
+        return saving - MIN_WORTH_USD * removal.is_replacement  # A deletion wins a tie.
+    objective = ctx.get_cached(Objective)
+    return objective.get_worth(nodes, price, price - saving, is_repack=removal.is_repack)

@@ -1,0 +1,169 @@
+"""Proposes the sets of nodes that the search tries, in rounds.
+
+1. The empty nodes go together, or else one by one.
+2. A *wave* takes nodes that should leave, and steers their pods to nodes that stay if it can.
+3. The nodes that are least worth keeping may move their pods anywhere, and so may each node alone.
+4. Rounds 2 and 3 are repeated with the following nodes, for as long as the pass has work left.
+5. Nodes that have a fixed order, such as those of a Provisioner, are tried alone in that order.
+6. Empty prepaid nodes go last, since they can take the pods of nodes that cost money.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate, chain, zip_longest
+from math import ceil
+from typing import TypeAlias
+
+from msgspec.structs import replace
+
+from unmoor.model import names
+from unmoor.policy.consolidation import repack
+from unmoor.policy.consolidation.bounds import Bounds
+from unmoor.policy.consolidation.evaluation import NodeSet
+from unmoor.policy.consolidation.target import Target
+from unmoor.policy.disruption import (
+    budget_accounting,
+    budgets,
+    buffer_room,
+    cooldown,
+    objective,
+    pdb_deadlock,
+)
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate, CandidateScan
+from unmoor.policy.disruption.work import SCORE_COST, SEARCH_BUDGET
+from unmoor.policy.modes import uses_soft_taints
+from unmoor.policy.verdict import Method
+
+Round: TypeAlias = list[NodeSet]
+
+MIN_WAVE_LIMIT = 12
+MAX_WAVE_SHARE = 0.15
+"""A wave pays for its old and new nodes until its pods have moved, so even a large budget is used
+by several waves, each of at most this share of the cluster.
+"""
+SIMULATIONS_PER_SET = 10
+"""A set is small enough for a pass to simulate it this often."""
+
+
+def generate_rounds(
+    ctx: DisruptionContext, ordered: Sequence[Candidate], target: Target
+) -> Iterator[Round]:
+    """``ordered`` has the nodes that budgets allow alone, in ``unmoor.consolidationOrder``."""
+    empty = [c for c in ordered if not c.pods]
+    billed = [c for c in empty if not _is_prepaid(ctx, c)]
+    yield from _list_empty(ctx, billed)
+
+    allowed = {c.node.name for c in ordered if c.pods} - ctx.get_cached(Bounds).unremovable.keys()
+    waves = _list_waves(ctx, target.leaving, allowed)
+    allowed -= {candidate.node.name for candidate in target.waiting}
+    ranked = [c for c in target.ranked if c.node.name in allowed]
+    fixed = [c for c in ordered if c.node.name in allowed and _has_fixed_order(ctx, c)]
+    singles = [NodeSet([c]) for c in ranked if not _has_fixed_order(ctx, c)]
+    # No node is launched to save less than the deletion of the first node in a fixed order would.
+    singles += [NodeSet([c], may_launch=False) for c in fixed[:1]]
+    # Pending pods need the empty nodes that are left, but a shared replacement may be cheaper.
+    needed = [c for c in _select_empty(ctx, billed) if repack.check_allowed(ctx, [c])]
+    others = _merge([_list_sets(ctx, [*needed, *fixed]), _list_sets(ctx, ranked), [singles]])
+    yield from chain.from_iterable(zip_longest(waves, others, fillvalue=[]))
+
+    yield from ([NodeSet([candidate])] for candidate in fixed)
+    yield from _list_empty(ctx, empty)
+
+
+def _has_fixed_order(ctx: DisruptionContext, candidate: Candidate) -> bool:
+    is_set = bool(ctx.view.settings.consolidation_order)
+    return is_set or not objective.applies_to(ctx.view, candidate.node_pool)
+
+
+def _is_prepaid(ctx: DisruptionContext, candidate: Candidate) -> bool:
+    is_covered = ctx.bill is not None and not ctx.bill.get_saving([candidate.node])
+    return is_covered or names.is_reserved(candidate.node.metadata.labels)
+
+
+def _select_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Sequence[Candidate]:
+    needed = buffer_room.find_needed(ctx, nodes)
+    spare = [candidate for candidate in nodes if candidate.node.uid not in needed]
+    return select_within_budgets(ctx, spare, budgets.EMPTY)[:MAX_COMMAND_NODES]
+
+
+def _list_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Round]:
+    if together := _select_empty(ctx, nodes):
+        yield [NodeSet(together, may_launch=False)]
+    yield from ([NodeSet([candidate])] for candidate in nodes)
+
+
+def _list_waves(
+    ctx: DisruptionContext, leaving: Sequence[Candidate], allowed: set[str]
+) -> Iterator[Round]:
+    node_names = [candidate.node.name for candidate in leaving]
+    nodes = [candidate for candidate in leaving if candidate.node.name in allowed]
+    first = next(_split(ctx, nodes), ())
+    # Only soft taints keep pods away from a node. The last wave may keep one of its nodes for the
+    # other pods, instead of launching one.
+    is_steered = uses_soft_taints(ctx.view) and len(first) < len(leaving)
+    closed = frozenset(node_names if is_steered else ())
+    singles = [NodeSet([candidate], closed=closed) for candidate in first]
+    for node_sets in _merge([_list_sets(ctx, nodes, closed), [singles]]):
+        yield [replace(node_set, leaving=node_names) for node_set in node_sets]
+
+
+def _list_sets(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], closed: frozenset[str] = frozenset()
+) -> Iterator[Round]:
+    """Yield sets of the first nodes that could be deleted or replaced, then of the next ones."""
+    bounds = ctx.get_cached(Bounds)
+
+    def list_prefixes(kind: Sequence[Candidate], *, may_launch: bool) -> Iterator[Round]:
+        for group in _split(ctx, kind):
+            longest = group if may_launch else bounds.select_deletable(group, closed)
+            yield [NodeSet(prefix, may_launch, closed) for prefix in _halve(longest)]
+
+    deletable = [
+        c for c in cooldown.filter_deletable(ctx, nodes) if c.node.name not in bounds.stranded
+    ]
+    replaceable = cooldown.filter_replaceable(ctx, nodes)
+    # One node with stricter rules for its replacement would impose them on the whole set.
+    by_rules: dict[tuple[bool, bool], list[Candidate]] = {}
+    for c in replaceable:
+        by_rules.setdefault((cooldown.is_spot(c), not repack.check_allowed(ctx, [c])), []).append(c)
+    kinds = [replaceable, *by_rules.values()] if len(by_rules) > 1 else [replaceable]
+    replacements = (list_prefixes(kind, may_launch=True) for kind in kinds)
+    return _merge([list_prefixes(deletable, may_launch=False), *replacements])
+
+
+def _split(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Sequence[Candidate]]:
+    """Yield the first nodes that one command may remove together, and then the next ones."""
+    size, max_nodes = len(ctx.required_simulation.state.nodes), MAX_COMMAND_NODES
+    if any(objective.applies_to(ctx.view, candidate.node_pool) for candidate in nodes):
+        max_nodes = min(max(MIN_WAVE_LIMIT, ceil(MAX_WAVE_SHARE * size)), max_nodes)
+    max_pods = SEARCH_BUDGET / SIMULATIONS_PER_SET / ctx.work.placement_cost
+    while nodes and ctx.work.search > 0:
+        pod_counts = list(accumulate(len(candidate.pods) for candidate in nodes[:max_nodes]))
+        first = nodes[: max(bisect_right(pod_counts, max_pods), 1)]
+        group = select_within_budgets(ctx, first, budgets.UNDERUTILIZED)
+        ctx.work.search -= size * SCORE_COST  # The budgets have counted every node.
+        yield pdb_deadlock.filter_drainable(group, ctx.candidate_cache.get_pdbs)
+        taken = {candidate.node.name for candidate in (group if len(group) > 1 else first)}
+        nodes = [candidate for candidate in nodes if candidate.node.name not in taken]
+
+
+def select_within_budgets(
+    ctx: DisruptionContext, ordered: Sequence[Candidate], reason: str
+) -> tuple[Candidate, ...]:
+    scan = CandidateScan(Method.CONSOLIDATION, ())
+    return budget_accounting.select_within_budgets(ctx, scan, ordered, reason)[1]
+
+
+def _halve(nodes: Sequence[Candidate]) -> Iterator[Sequence[Candidate]]:
+    while len(nodes) > 1:
+        yield nodes
+        nodes = nodes[: ceil(len(nodes) / 2)]
+
+
+def _merge(sources: Iterable[Iterable[Round]]) -> Iterator[Round]:
+    """Join the first rounds of all sources, then the second ones, and so on."""
+    for rounds in zip_longest(*sources, fillvalue=()):
+        yield list(chain.from_iterable(rounds))

@@ -1,0 +1,132 @@
+"""The search for the next consolidation command.
+
+A command removes a set of nodes, and may launch replacements first. Its *worth* is what it saves
+for as long as the saving lasts, less what its evictions cost (``objective``). There are too many
+sets to try them all, and only a simulation shows whether one can go. So the search has three parts:
+
+1. ``node_sets`` proposes sets in rounds. It starts with the nodes that a cheap cluster would not
+   have (``target``), so that a small saving does not use up the room that a larger one needs.
+2. ``bounds`` says by arithmetic what a set could be worth at best.
+3. ``evaluate`` simulates a set, and returns a removal or the reason against it.
+
+Within a round, the set with the highest bound is evaluated first. A removal wins as soon as no
+remaining set could be worth more, and only then is its drain predicted. If a rejection names the
+nodes that caused it, the set is queued again without them. The first round with a winner ends the
+search. Empty nodes, single nodes and repacks are all sets like any other.
+
+For example, three nodes have 4 CPUs each, and a new node with 2 CPUs costs 0.10 USD/h. A saving
+lasts one hour, an eviction costs 0.01 USD, and we ignore that old and new nodes overlap.
+
+    node   USD/h   pods
+    a      0.40    one of 1.5 CPUs
+    b      0.30    one of 1.5 CPUs
+    c      0.20    one of 2 CPUs
+
+The target keeps c, which has 2 CPUs free. The first round has these sets:
+
+    set    CPUs without room   bound
+    a, b   1                   0.70 - 0.05 - 0.02 = 0.63
+    a      0                   0.40 - 0.01 = 0.39
+    b      0                   0.30 - 0.01 = 0.29
+
+The simulation of a and b moves one pod to c, and needs a whole new node for the other. That removal
+is worth 0.70 - 0.10 - 0.02 = 0.58. No other bound is as high, so nothing else is simulated.
+
+Every simulation is charged to the budget of the pass (``work``). Once that is spent, the best
+removal so far wins. If there is none, the remaining nodes are still tried alone. A search that
+found nothing is not repeated until the cluster has changed enough (``settled``).
+"""
+
+from __future__ import annotations
+
+from bisect import insort_left
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from unmoor.policy.consolidation.bounds import Bounds
+from unmoor.policy.consolidation.evaluation import NodeSet, check_drain, evaluate, get_worth
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.removal import Removal
+from unmoor.policy.disruption.types import RemovalRejection
+
+
+class _Entry(NamedTuple):
+    """A set in the queue. Until it has a removal, ``worth`` is its bound."""
+
+    worth: float
+    node_set: NodeSet
+    removal: Removal | None = None
+
+
+class Search:
+    """One search. Afterwards, ``rejections`` says by name why nodes cannot go alone."""
+
+    def __init__(self, ctx: DisruptionContext, known: Mapping[str, RemovalRejection]) -> None:
+        """The nodes with a ``known`` rejection are not tried alone again."""
+        self._ctx = ctx
+        self.rejections = dict(known)
+        self._queue: list[_Entry] = []
+        self._found: list[float] = []
+        """The worths of the removals in the queue."""
+        self._seen: set[object] = set()
+
+    def run(self, rounds: Iterable[Iterable[NodeSet]]) -> Removal | None:
+        for node_sets in rounds:
+            for node_set in node_sets:
+                self._add(node_set)
+            if removal := self._find_best():
+                return removal
+        return None
+
+    def _find_best(self) -> Removal | None:
+        outbid: list[_Entry] = []
+        while self._queue:
+            worth, node_set, removal = entry = self._queue.pop()
+            if removal is not None:
+                if (rejection := check_drain(self._ctx, removal)) is None:
+                    return _with_next_nodes(removal, node_set)
+                self._found.remove(worth)
+                self._reject(node_set, rejection)
+                while outbid:  # These may have lost only to that removal.
+                    self._push(outbid.pop())
+            elif not self._try(node_set) and self._found:
+                outbid.append(entry)
+        return None
+
+    def _try(self, node_set: NodeSet) -> bool:
+        """Evaluate a set if there is work left for it. Return whether it has a removal."""
+        if self._ctx.work.search <= 0 and (self._found or not node_set.is_single):
+            return False
+        result = evaluate(self._ctx, node_set, worth_to_beat=max(self._found, default=0.0))
+        if isinstance(result, RemovalRejection):
+            self._reject(node_set, result)
+            return False
+        self._found.append(get_worth(self._ctx, result))
+        self._push(_Entry(self._found[-1], node_set, result))
+        return True
+
+    def _reject(self, node_set: NodeSet, rejection: RemovalRejection) -> None:
+        if node_set.is_single:
+            self.rejections[node_set.names[0]] = rejection
+        rest = [c for c in node_set.nodes if c.node.name not in rejection.nodes]
+        if len(rest) > 1:  # The rounds have the single nodes already, in their proper order.
+            self._add(replace(node_set, nodes=rest))
+
+    def _add(self, node_set: NodeSet) -> None:
+        key = (frozenset(node_set.names), node_set.closed, node_set.may_launch)
+        if key in self._seen or (node_set.is_single and node_set.names[0] in self.rejections):
+            return
+        self._seen.add(key)
+        if (bound := self._ctx.get_cached(Bounds).get_max_worth(node_set)) >= 0:
+            self._push(_Entry(bound, node_set))
+
+    def _push(self, entry: _Entry) -> None:
+        """Keep the best entry last. In a tie, a removal is better, and then the earlier entry."""
+        insort_left(self._queue, entry, key=lambda e: (round(e.worth, 9), e.removal is not None))
+
+
+def _with_next_nodes(removal: Removal, node_set: NodeSet) -> Removal:
+    used = {*node_set.names, *removal.plan.placements.values()}
+    return replace(removal, next_nodes=tuple(n for n in node_set.leaving if n not in used))

@@ -1,0 +1,90 @@
+"""Checks on fresh state that a consolidation command still saves money."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import inf
+
+from unmoor.engine.results import NewNodeClaim
+from unmoor.model.disruption import Disruption, ReplacementSpec
+from unmoor.model.formatting import format_usd_per_h, pluralize
+from unmoor.model.requirement import RequirementError, Requirements
+from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
+from unmoor.policy.consolidation.verdicts import to_event_verdict
+from unmoor.policy.disruption import committed_capacity
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.removal import Removal, get_total_price
+from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.verdict import Reason, Verdict
+
+
+def check_repack(ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]) -> str:
+    """Return why the replacements of a repack must not be launched, or ""."""
+    try:
+        replacements = [_to_node_claim(spec) for spec in command.replacements]
+    except RequirementError as error:
+        return f"a replacement has invalid requirements: {error}"
+    result = evaluate(ctx, NodeSet(nodes, may_launch=False), replacements)
+    return "" if isinstance(result, Removal) else result.message
+
+
+def _to_node_claim(spec: ReplacementSpec) -> NewNodeClaim:
+    return NewNodeClaim(
+        name=spec.name,
+        node_pool=spec.node_pool,
+        requirements=Requirements.from_api(spec.requirements),
+        instance_types=spec.instance_types,
+        requests={},
+        pods=(),
+    )
+
+
+def validate(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> Verdict | None:
+    """Return why a command is no longer valid, or None if it is."""
+    if ctx.simulation is None:
+        return None
+    removal = evaluate(ctx, NodeSet(nodes, is_chosen=True), worth_to_beat=inf)
+    if not isinstance(removal, Removal):
+        return to_event_verdict(nodes[0], removal)
+    cheaper_types = {
+        name for node_claim in removal.plan.node_claims for name in node_claim.instance_types
+    }
+    for name in (
+        name for node_claim in command.spec.replacements for name in node_claim.instance_types
+    ):
+        if name not in cheaper_types:
+            message = f"its replacement may launch as {name}, which is no longer cheaper"
+            return to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))
+    return _validate_bill(ctx, command, nodes)
+
+
+def _validate_bill(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> Verdict | None:
+    rejection = committed_capacity.check_bill(ctx, command, nodes) if nodes else None
+    return to_event_verdict(nodes[0], rejection) if rejection else None
+
+
+def validate_savings(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> Verdict | None:
+    """Return a verdict if the replacements cost more than the nodes left in the command."""
+    simulation = ctx.required_simulation
+    price = get_total_price(nodes, simulation)
+    node_claims = (ctx.view.node_claim(node_claim.name) for node_claim in command.spec.replacements)
+    prices = [simulation.get_price(m.metadata.labels) for m in node_claims if m is not None]
+    costs = sum(amount or 0.0 for amount in prices)
+    is_known = None not in prices
+    if price is not None and is_known and ctx.bill is not None:
+        return _validate_bill(ctx, command, nodes)
+    if price is not None and is_known and price > costs:
+        return None
+    only = "only " if command.status.excluded else ""
+    message = (
+        f"{only}{len(nodes)} of its {pluralize(len(command.spec.nodes), 'node')} would be removed, "
+        f"saving {format_usd_per_h(price)}; the replacements cost "
+        f"{format_usd_per_h(costs if is_known else None)}"
+    )
+    return to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))

@@ -1,0 +1,115 @@
+"""Says why consolidation keeps a node, in a verdict with an ``Unconsolidatable`` event."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from math import inf
+
+from msgspec.structs import replace
+
+from unmoor.model import resources
+from unmoor.model.kinds import object_ref
+from unmoor.model.resources import Resources
+from unmoor.policy.consolidation.bounds import Bounds
+from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
+from unmoor.policy.disruption import causes
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.removal import Removal, reject_infeasible
+from unmoor.policy.disruption.types import (
+    Candidate,
+    CandidateResult,
+    CandidateScan,
+    RemovalRejection,
+    reject_candidate,
+)
+from unmoor.policy.provisioning import nomination
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+UNCONSOLIDATABLE = "Unconsolidatable"
+CAPACITY_REASONS = frozenset(
+    {Reason.PODS_UNSCHEDULABLE, Reason.TOO_MANY_REPLACEMENTS, Reason.NOT_CHEAPER}
+)
+"""Rejection reasons that may no longer apply once a starting node is initialized."""
+STRANDED_POD_REASONS = CAPACITY_REASONS | {
+    Reason.SPOT_TO_SPOT,
+    Reason.PRICE_UNKNOWN,
+    Reason.LOW_SAVINGS_OR_COOLDOWN,
+    Reason.NODE_POOL_CONSTRAINT,
+}
+"""Rejection reasons that can result from pods that fit on no other existing node."""
+UNINITIALIZED_HINT = "its pods would fit on a node that is not initialized yet"
+
+
+def explain_kept(
+    ctx: DisruptionContext, scan: CandidateScan, rejections: Mapping[str, RemovalRejection]
+) -> CandidateScan:
+    """Give each candidate its verdict. ``rejections`` has those that the search has evaluated."""
+    upcoming, verdicts = _get_upcoming_capacity(ctx, scan), {}
+    for candidate in scan.candidates:
+        rejection = _find_cause(ctx, candidate, rejections.get(candidate.node.name))
+        used = ctx.required_simulation.get_load(candidate.node.name).used
+        if rejection.reason in CAPACITY_REASONS and any(
+            resources.fits(used, free) for free in upcoming
+        ):
+            rejection = replace(rejection, message=f"{rejection.message}; {UNINITIALIZED_HINT}")
+        verdicts[candidate.node.uid] = to_event_verdict(candidate, rejection)
+    return scan.with_verdicts(verdicts)
+
+
+def _find_cause(
+    ctx: DisruptionContext, candidate: Candidate, rejection: RemovalRejection | None
+) -> RemovalRejection:
+    name, bounds = candidate.node.name, ctx.get_cached(Bounds)
+    if blocking := bounds.unremovable.get(name):
+        return causes.reject_blocking_pod(ctx, name, blocking)
+    if ctx.work.explanation <= 0:
+        return causes.refer_to_explain(name, rejection or bounds.reject(candidate))
+    if not (outcome := ctx.required_simulation.simulate_removal([name])).is_feasible:
+        rejection = reject_infeasible(ctx, [candidate], outcome)
+    elif rejection is None:
+        result = evaluate(ctx, NodeSet([candidate]), worth_to_beat=inf)
+        rejection = bounds.reject(candidate) if isinstance(result, Removal) else result
+    if outcome.fits_existing_nodes:
+        ctx.work.explanation -= len(candidate.pods) * ctx.work.placement_cost
+    is_stranded = rejection.reason in STRANDED_POD_REASONS
+    return causes.add_cause(ctx, name, rejection) if is_stranded else rejection
+
+
+def _get_upcoming_capacity(ctx: DisruptionContext, scan: CandidateScan) -> list[Resources]:
+    """Return the free capacity of each uninitialized node without nominated pods."""
+    node_names = (
+        r.verdict.subject.name for r in scan.results if r.verdict.reason is Reason.NOT_INITIALIZED
+    )
+    nodes = (ctx.view.node(name) for name in node_names)
+    return [
+        ctx.required_simulation.get_load(node.name).free
+        for node in nodes
+        if node is not None and nomination.find_nominated_pod(ctx.view, node, ctx.moment) is None
+    ]
+
+
+def relabel_result(result: CandidateResult) -> CandidateResult:
+    """Publish PDB verdicts as ``Unconsolidatable``, like every other reason."""
+    if all(verdict.reason is not Reason.PDB_BLOCKED for verdict in result.verdicts):
+        return result
+    first, *more = map(_relabel_verdict, result.verdicts)
+    return CandidateResult(first, result.candidate, tuple(more))
+
+
+def _relabel_verdict(verdict: Verdict) -> Verdict:
+    if verdict.reason is not Reason.PDB_BLOCKED:
+        return verdict
+    message = f"pdb {verdict.evidence['budget']} prevents pod evictions"
+    return replace(verdict, message=message, cause="", event=UNCONSOLIDATABLE)
+
+
+def to_event_verdict(candidate: Candidate, rejection: RemovalRejection) -> Verdict:
+    verdict = reject_candidate(candidate, Method.CONSOLIDATION, rejection.reason, rejection.message)
+    if rejection.reason is Reason.TYPES_UNKNOWN:
+        return verdict  # No event: this is brief after startup, and not specific to this node.
+    return replace(
+        verdict,
+        event=UNCONSOLIDATABLE,
+        also_publish_on=(object_ref(candidate.node_claim),),
+        evidence={"machine": candidate.node_claim.name, **rejection.evidence},
+    )

@@ -1,0 +1,96 @@
+"""Tests that a search that found nothing is repeated only after a relevant change."""
+
+from __future__ import annotations
+
+import gc
+import weakref
+from typing import Any
+
+import pytest
+
+from tests.support.policy.priced_cluster import (
+    MEDIUM,
+    consolidating_pool,
+    disrupted_nodes,
+    make_context,
+    node,
+    pod,
+)
+from unmoor.model.config.settings import Settings
+from unmoor.policy.consolidation import method as consolidation_method
+from unmoor.policy.consolidation import search
+from unmoor.policy.consolidation.evaluation import evaluate
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import MAX_VIEW_LAG, SimulationCache
+
+TOGETHER = (node("a", MEDIUM), node("b", MEDIUM), pod("x-1", "a", "3"), pod("y-1", "b", "3"))
+
+
+def full_nodes(*, without: str = "") -> list[Any]:
+    """No two of the large pods fit on one node."""
+    nodes = [f"n{number}" for number in range(12)]
+    pods = [pod(f"web-{name}-{index}", name, "10m") for name in nodes for index in range(40)]
+    pods += [pod(f"big-{name}", name, "17") for name in nodes]
+    return [*map(node, nodes), *(p for p in pods if p.name != without)]
+
+
+@pytest.fixture
+def search_again(monkeypatch):
+    """Search a full cluster. The result searches another, and counts the evaluated sets."""
+    simulator, evaluated = SimulationCache(), []
+
+    def count(ctx, node_set, **options):
+        evaluated.append(node_set)
+        return evaluate(ctx, node_set, **options)
+
+    monkeypatch.setattr(search, "evaluate", count)
+
+    def run(*objects, **overrides):
+        evaluated.clear()
+        ctx = make_context(*objects, **overrides)
+        proposal = consolidation_method.propose(DisruptionContext(ctx.view, ctx.moment, simulator))
+        return proposal, len(evaluated)
+
+    assert run(*full_nodes())[0].command is None
+    return run
+
+
+def test_a_settled_cluster_is_searched_again_after_five_minutes(search_again) -> None:
+    """Covers T209."""
+    remembered, before = search_again(*full_nodes(without="web-n1-1"), after_s=299)
+    fresh, after = search_again(*full_nodes(without="web-n1-1"), after_s=300)
+
+    assert before == 0 < after
+    assert remembered.verdicts == fresh.verdicts
+
+
+def test_a_change_of_settings_or_pools_starts_a_search(search_again) -> None:
+    """Covers T194."""
+    settings = Settings(min_savings_ratio=0.01)
+
+    assert search_again(*full_nodes(), settings=settings)[1] > 0
+    assert search_again(*full_nodes(), consolidating_pool(weight=3), settings=settings)[1] > 0
+
+
+def test_a_node_that_can_go_is_found_at_once(search_again) -> None:
+    assert search_again(*full_nodes(without="big-n3"))[0].command is not None
+
+
+def test_sets_are_searched_too_once_a_single_node_can_go(search_again) -> None:
+    assert sorted(disrupted_nodes(search_again(*full_nodes(), *TOGETHER)[0])) == ["a", "b"]
+
+
+def test_stale_view_is_released() -> None:
+    simulator, first, later = (
+        SimulationCache(),
+        make_context(*TOGETHER),
+        make_context(*TOGETHER).view,
+    )
+    consolidation_method.propose(DisruptionContext(first.view, first.moment, simulator))
+    view_ref = weakref.ref(first.view)
+    del first
+    for changes, is_retained in ((MAX_VIEW_LAG, True), (1, False)):
+        later.version += changes
+        simulator.drop_stale_views(later)
+        gc.collect()
+        assert (view_ref() is not None) == is_retained
