@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import gc
-from collections.abc import Iterator, Sequence
-from datetime import timedelta
-from math import ceil
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -13,7 +10,7 @@ import msgspec
 from click.core import ParameterSource
 
 from unmoor.app import terminal
-from unmoor.app.cli.options import CliCommand, FiniteRange, output_option
+from unmoor.app.cli.options import CliCommand, FiniteRange
 from unmoor.app.cli.source_options import (
     SourceOptions,
     apply_edits,
@@ -27,21 +24,16 @@ from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
 from unmoor.model.config import aliases, settings
 from unmoor.model.formatting import (
-    format_names,
-    format_price_book,
-    format_usd,
-    format_usd_per_h,
     pluralize,
 )
 
 if TYPE_CHECKING:
-    from unmoor.app.replay.run import PriceSample, ReplayReport, ReplayScenario
+    from unmoor.app.replay.comparison import ReplayComparison
+    from unmoor.app.replay.report import ReplayScenario
     from unmoor.app.snapshot.types import ClusterSnapshot
 
-MAX_EXAMPLES_SHOWN = 3
-MAX_SAMPLES_SHOWN = 12
 MAX_DEPLOYMENTS = 5000
-TRACES = ("services", "openb")
+TRACES = ("services", "openb", "quiet")
 _NOT_FOR_TRACES = (
     "paths",
     "sample",
@@ -71,6 +63,7 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
         "unmoor sim replay --from cluster.json.gz --hours 2",
         "unmoor sim replay --from cluster.json.gz --churn 0 --expect expect.yaml",
         "unmoor sim replay --trace services --seed 2 --hours 24",
+        "unmoor sim replay --from cluster.json.gz --compare -o html > comparison.html",
     ),
 )
 @source_options
@@ -79,7 +72,7 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
     type=click.Choice(TRACES),
     help=(
         "Replay a generated cluster whose workloads scale and deploy, instead of a dump. openb has "
-        "the large pods of a production trace."
+        "the large pods of a production trace. In quiet, most pods are weeks old."
     ),
 )
 @click.option(
@@ -122,39 +115,82 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
 @click.option(
     "--expect", default="", metavar="FILE", help="Fail unless the result meets this YAML file."
 )
-@output_option
+@click.option(
+    "--compare",
+    is_flag=True,
+    help="Also replay the same demand under a model of Karpenter, and compare the results.",
+)
+@click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["text", "json", "markdown", "html"]),
+    default="text",
+    show_default=True,
+    help="Output format. With --compare, markdown suits a pull request, and html adds a chart.",
+)
 def replay(
-    source: SourceOptions, edits: tuple[str, ...], expect: str, output: str, **options: Any
+    source: SourceOptions,
+    edits: tuple[str, ...],
+    expect: str,
+    output: str,
+    *,
+    compare: bool,
+    **options: Any,
 ) -> None:
     """Run unmoor on an in-memory copy of a cluster; report cost, evictions and violations.
 
-    The same dump, options and seed give the same report. A live cluster is only read.
+    Where Karpenter manages the cluster, unmoor runs beside a model of it, with the NodePools
+    adopted. The same dump, options and seed give the same report. A live cluster is only read.
     """
-    from unmoor.app.replay import expectations, run  # noqa: PLC0415 - heavy
+    from unmoor.app.render.replay_text import format_report  # noqa: PLC0415 - heavy
+    from unmoor.app.replay import comparison, expectations, run  # noqa: PLC0415
     from unmoor.sim import virtual_time  # noqa: PLC0415
 
+    if output in {"markdown", "html"} and not compare:
+        raise click.UsageError(f"-o {output} shows a comparison with Karpenter: add --compare")
     expected = (
         expectations.read_expectations(expect) if expect else expectations.ReplayExpectations()
     )
-    _check_trace_options(click.get_current_context())
-    if options["trace"]:
-        scenario = run.ReplayScenario(**options | {"churn": 0.0})
-        snapshot = apply_edits(_provision_trace(source, scenario), edits)
-    else:
-        scenario = run.ReplayScenario(**options | {"trace": ""})
-        snapshot = read_snapshot(source, keeps_raw=True, edits=edits)
+    snapshot, scenario = _read_input(source, edits, options)
     gc.freeze()  # The snapshot lives until exit, so collections need not visit it.
     with status_line() as progress:
-        report = virtual_time.run(run.replay(snapshot, scenario, progress))
+        both = comparison.compare(snapshot, scenario, progress) if compare else None
+        report = both.unmoor if both else virtual_time.run(run.replay(snapshot, scenario, progress))
     unmet = list(expectations.find_unmet(expected, report, snapshot.store))
     if output == "json":
-        print_json(msgspec.to_builtins(report) | {"input": snapshot.summary(), "unmet": unmet})
+        document = msgspec.to_builtins(both or report)
+        print_json(document | {"input": snapshot.summary(), "unmet": unmet})
+    elif both:
+        _print_comparison(both, snapshot, output)
     else:
-        terminal.echo("\n".join(_format_report(report, snapshot)))
-    if report.crashes:
-        raise Failure("internal error, please report this bug:", report.crashes[0].splitlines())
+        terminal.echo("\n".join(format_report(report, snapshot)))
+    if crashes := (*report.crashes, *(both.karpenter.crashes if both else ())):
+        raise Failure("internal error, please report this bug:", crashes[0].splitlines())
     if unmet:
         raise Failure(f"{pluralize(len(unmet), 'expectation')} in {expect} failed:", unmet)
+
+
+def _read_input(
+    source: SourceOptions, edits: tuple[str, ...], options: dict[str, Any]
+) -> tuple[ClusterSnapshot, ReplayScenario]:
+    from unmoor.app.replay.report import ReplayScenario  # noqa: PLC0415 - heavy
+
+    _check_trace_options(click.get_current_context())
+    if options["trace"]:
+        scenario = ReplayScenario(**options | {"churn": 0.0, "mode": source.mode or "beside"})
+        return apply_edits(_provision_trace(source, scenario), edits), scenario
+    scenario = ReplayScenario(**options | {"trace": ""})
+    return read_snapshot(source, keeps_raw=True, edits=edits), scenario
+
+
+def _print_comparison(both: ReplayComparison, snapshot: ClusterSnapshot, output: str) -> None:
+    from unmoor.app.render import comparison  # noqa: PLC0415 - heavy
+
+    if output == "text":
+        terminal.echo_lines(comparison.render_text(both, snapshot))
+    else:
+        render = comparison.render_html if output == "html" else comparison.render_markdown
+        click.echo(render(both, snapshot).encode())
 
 
 def _check_trace_options(context: click.Context) -> None:
@@ -180,68 +216,3 @@ def _provision_trace(source: SourceOptions, scenario: ReplayScenario) -> Cluster
         inventory.source = f"trace {scenario.trace} from {trace.start_hour:02}:00"
         virtual_time.run(trace_cluster.provision(trace, scenario.seed, inventory))
         return loader.assemble(inventory, prices)
-
-
-def _format_series(samples: Sequence[PriceSample]) -> Iterator[str]:
-    """Yield a table of evenly spaced samples, with the first and the last."""
-    stride = ceil((len(samples) - 1) / MAX_SAMPLES_SHOWN)
-    yield f"\n{'TIME':>8}  {'NODES':>6}  {'PRICE':>14}  {'SPENT':>12}  EVICTIONS"
-    for sample in (*samples[: -1 : max(stride, 1)], samples[-1]):
-        minutes, seconds = divmod(sample.at_seconds, 60)
-        at = f"{minutes // 60}:{minutes % 60:02}:{seconds:02}"
-        yield (
-            f"{at:>8}  {sample.nodes:>6,}  {format_usd_per_h(sample.price_per_hour):>14}  "
-            f"{_format_spent(sample.spent):>12}  {sample.evictions:>9,}"
-        )
-
-
-def _format_spent(usd: float | None) -> str:
-    return "unknown" if usd is None else f"{format_usd(usd)} USD"
-
-
-def _format_report(report: ReplayReport, snapshot: ClusterSnapshot) -> Iterator[str]:
-    for command in report.commands:
-        at = timedelta(seconds=command.at_seconds)
-        yield (
-            f"{at}  {command.action} {format_names(command.nodes)}: {command.reason} "
-            f"({command.phase})"
-        )
-    yield from _format_series(report.price_series)
-    stats = report.stats
-    before = format_usd_per_h(stats.price_per_hour_before)
-    after = format_usd_per_h(stats.price_per_hour_after)
-    spent = _format_spent(stats.spent)
-    events = pluralize(stats.churn_events, "event" if report.scenario.trace else "churn event")
-    origin = f" of {snapshot.source}" if report.scenario.trace else ""
-    yield f"\nAfter {report.scenario.hours:g} h{origin} with {events}:"
-    yield f"  nodes         {stats.nodes_before:,} -> {stats.nodes_after:,}"
-    yield f"  price         {before} -> {after}"
-    yield f"  spent         {spent} (prices: {format_price_book(snapshot.prices)})"
-    if bill := report.bill:
-        yield (
-            f"  bill          {format_usd_per_h(bill.per_hour_before)} -> "
-            f"{format_usd_per_h(bill.per_hour_after)} with commitments; "
-            f"{_format_spent(bill.spent)} spent, {_format_spent(bill.unused)} of it unused"
-        )
-    last_end = timedelta(seconds=stats.last_command_end_seconds)
-    yield (
-        f"  commands      {stats.commands:,}, {stats.unfinished_commands:,} unfinished"
-        + (f"; the last ended at {last_end}" if last_end else "")
-    )
-    yield f"  evictions     {stats.evictions:,}, at most {stats.max_evictions_per_pod} per pod"
-    yield (
-        f"  downtime      {stats.single_replica_downtime_seconds:,} s of single-replica workloads, "
-        f"{stats.multi_replica_downtime_seconds:,} s of multi-replica workloads"
-    )
-    yield (
-        f"  provisioned   {pluralize(stats.provisioned_nodes, 'node')} outside commands, "
-        f"{stats.unplanned_nodes:,} unplanned (for evicted pods)"
-    )
-    yield f"  pending pods  {stats.pending_pods_before:,} -> {stats.pending_pods_after:,}"
-    yield f"\nViolations: {len(report.violations) or 'none'}"
-    for kind in report.violation_counts:
-        if violations := [v for v in report.violations if v.kind is kind]:
-            yield f"  {kind}: {len(violations):,}"
-            for v in violations[:MAX_EXAMPLES_SHOWN]:
-                yield (f"    {timedelta(seconds=v.at_seconds)}  {v.pod}: {v.message}")
-    yield from (f"note: {line}" for line in report.warnings)

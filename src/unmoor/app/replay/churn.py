@@ -1,6 +1,7 @@
 """Scales workloads up and down around their size in the dump.
 
-Random draws never depend on unmoor's actions, so runs with different settings see the same demand.
+Which workload scales, when, and by a pod of which size never depends on what a controller has done.
+So runs with different settings or controllers see the same demand.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ class Churn:
         """Must be called inside ``async with env``."""
         self._env, self._rng = env, Random(f"churn/{seed}")
         self._initial_sizes = env.successors.replicas.copy()
+        self._sizes = self._initial_sizes.copy()
         self._pods = [
             pod
             for pod in env.ctx.store.sorted(kinds.PODS)
@@ -41,15 +43,15 @@ class Churn:
     async def _scale(self, template: Pod, draw: float, pick: float) -> None:
         workloads, store = self._env.successors, self._env.ctx.store
         uid = workload_uid(template)
-        alive = [p for p in store.pods_owned_by(uid) if not (p.is_deleting or p.is_terminal)]
-        size = workloads.replicas[uid]
+        size = self._sizes[uid]
         # The chance of growing falls from 100% at half the initial size to 0% at 1.5 times that
         # size.
-        step = 1 if size <= 1 or not alive or draw < 1.5 - size / self._initial_sizes[uid] else -1
+        step = 1 if size <= 1 or draw < 1.5 - size / self._initial_sizes[uid] else -1
+        self._sizes[uid] += step
         if step > 0:
             await workloads.scale_up(template)
-        else:
-            await workloads.scale_down(alive[int(pick * len(alive))])
+        elif alive := [p for p in store.pods_owned_by(uid) if not (p.is_deleting or p.is_terminal)]:
+            await workloads.scale_down(_choose_pod_to_delete(alive, pick))
         child: Object = template
         for resource in (kinds.REPLICA_SETS, kinds.DEPLOYMENTS):
             ref = child.metadata.controller
@@ -65,3 +67,16 @@ class Churn:
             changed = body | {"metadata": {**body["metadata"]}, "spec": spec}
             storage.put(storage.tables[resource.kind], owner.key, changed)
             child = owner
+
+
+def _choose_pod_to_delete(pods: list[Pod], pick: float) -> Pod:
+    """Pick a size, which evictions do not change. Like a ReplicaSet, prefer a pod that is unready.
+
+    Otherwise a scale-down during a drain could take the last ready replica.
+    """
+
+    def get_size(pod: Pod) -> str:
+        return repr([container.resources for container in pod.spec.containers])
+
+    picked = sorted(pods, key=get_size)[int(pick * len(pods))]
+    return next((p for p in pods if not p.is_ready and get_size(p) == get_size(picked)), picked)

@@ -9,7 +9,7 @@ from math import inf
 import msgspec
 
 from unmoor.app.errors import Failure
-from unmoor.app.replay.run import ReplayReport, ReplayStats
+from unmoor.app.replay.report import ReplayReport, ReplayStats
 from unmoor.app.replay.violations import ViolationKind
 from unmoor.inputs.documents import load_document
 from unmoor.inputs.files import InputError, read_text
@@ -57,7 +57,9 @@ def find_unmet(expected: ReplayExpectations, report: ReplayReport, dump: View) -
     values = msgspec.to_builtins(report.stats) | report.violation_counts
     for name in expected.at_most | expected.at_least:
         if (value := values[name]) is None:
-            yield f"{name} is unknown: use --prices"
+            is_share = name == "singleZoneWorkloadShare"
+            cause = "no workload has several ready pods in known zones" if is_share else ""
+            yield f"{name} is unknown: {cause or 'use --prices'}"
         elif value > (upper := expected.at_most.get(name, inf)):
             yield f"{name} is {value:g}, expected at most {upper:g}"
         elif value < (lower := expected.at_least.get(name, -inf)):

@@ -5,12 +5,14 @@ Problems that the dump already had are ignored.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Container, Iterator, Mapping
 from enum import StrEnum
 from typing import Any
 
 import msgspec
 
+from unmoor.app.replay.eviction_counter import MAX_LISTED, get_removed_pod
 from unmoor.app.replay.world import Restored
 from unmoor.model import kinds
 from unmoor.model.core import label_selector
@@ -68,21 +70,31 @@ class ViolationWatcher:
         """Maps each removed pod's UID to the original pod: itself, or the one that it replaced."""
         self._replicated: set[tuple[str, ...]] = set()
         """The workloads that had several replicas when one of their pods was removed."""
-        self.violations: dict[tuple[str, ViolationKind], ReplayViolation] = {}
+        self._recorded: set[tuple[str, ViolationKind]] = set()
+        self.violations: list[ReplayViolation] = []
+        self.counts: Counter[ViolationKind] = Counter()
         self._view.subscribe(self._on_change)
 
     def after_call(self, call: ApiCall) -> None:
         """Check an eviction or deletion of a pod, before the store has seen it."""
-        is_removal = call.verb == "delete" or call.subresource == "eviction"
-        pod = self._view.get(kinds.PODS, call.ref.name, call.ref.namespace)
-        if not is_removal or call.ref.kind != "Pod" or pod is None:
-            return
-        if pod.is_deleting or pod.uid in self.removed:
+        pod = get_removed_pod(self._view, call)
+        if pod is None or pod.uid in self.removed:
             return
         origin = self.removed[pod.uid] = self._origins.get(pod.key, pod.key)
         self._satisfied_preferences[origin] = set(list_satisfied_preferences(self._view, pod))
         for kind, message in self._check_removal(pod, is_eviction=bool(call.subresource)):
             self._record(pod, kind, message)
+
+    def prune(self, uids: Container[str], origins: Container[Key]) -> None:
+        """Forget all pods but those with these UIDs or origins."""
+        self.removed = {uid: origin for uid, origin in self.removed.items() if uid in uids}
+        self._recorded = {entry for entry in self._recorded if entry[0] in uids}
+        self._satisfied_preferences = {
+            key: terms for key, terms in self._satisfied_preferences.items() if key in origins
+        }
+        self._replicated = {
+            owners for owners in self._replicated if any(map(self._view.pods_owned_by, owners))
+        }
 
     def _check_removal(self, pod: Pod, *, is_eviction: bool) -> Iterator[tuple[ViolationKind, str]]:
         view = self._view
@@ -158,10 +170,13 @@ class ViolationWatcher:
             )
 
     def _record(self, pod: Pod, kind: ViolationKind, message: str) -> None:
-        violation = ReplayViolation(
-            round(self._env.clock.now().mono), kind, "/".join(pod.key), message
-        )
-        self.violations.setdefault((pod.uid, kind), violation)
+        if (pod.uid, kind) in self._recorded:
+            return
+        self._recorded.add((pod.uid, kind))
+        self.counts[kind] += 1
+        if len(self.violations) < MAX_LISTED:
+            at_s = round(self._env.clock.now().mono)
+            self.violations.append(ReplayViolation(at_s, kind, "/".join(pod.key), message))
 
 
 def list_satisfied_preferences(view: View, pod: Pod) -> Iterator[str]:

@@ -54,7 +54,8 @@ class WorkloadMeter:
         self._released: set[str] = set()
         self._replicated: set[str] = set()
         self._down_since: dict[str, tuple[float, bool]] = {}
-        self._outages: list[tuple[str, float, bool]] = []
+        self._down_s: defaultdict[tuple[str, bool], float] = defaultdict(float)
+        """The length of the past outages, by workload and whether it had several replicas."""
         for pod in store.sorted(kinds.PODS):
             self._track_readiness(pod, is_ready=pod.is_ready and not pod.is_deleting)
         store.subscribe(self._on_change)
@@ -63,12 +64,35 @@ class WorkloadMeter:
         """Return the totals so far, including outages that have not ended."""
         now_s = self._clock.now().mono
         ongoing = ((name, now_s - at, multi) for name, (at, multi) in self._down_since.items())
-        outages = [*self._outages, *ongoing]
+        past = ((name, seconds, multi) for (name, multi), seconds in self._down_s.items())
+        outages = [*past, *ongoing]
         return Downtime(
             sum(seconds for _, seconds, is_multi in outages if not is_multi),
             sum(seconds for _, seconds, is_multi in outages if is_multi),
             len({name for name, _, is_multi in outages if is_multi}),
         )
+
+    def get_single_zone_share(self) -> float | None:
+        """Return the share of the workloads with several ready pods that have all in one zone."""
+        zones: defaultdict[str, list[str]] = defaultdict(list)
+        for pod in self._store.all(kinds.PODS).values():
+            if pod.uid in self._workloads and (node := self._store.node(pod.node_name)):
+                zone = node.metadata.labels.get(names.ZONE, "")
+                zones[str(self._workloads[pod.uid])].append(zone)
+        counts = [len(set(used)) for used in zones.values() if len(used) > 1 and all(used)]
+        return round(counts.count(1) / len(counts), 4) if counts else None
+
+    def prune(self, uids: set[str]) -> None:
+        """Forget what has been deleted, also in ``evicted``. ``uids`` are the remaining pods."""
+        for tracked in (self.evicted, self._unschedulable, self._released):
+            tracked.intersection_update(uids)
+        self._used_nodes = set(filter(self._store.node, self._used_nodes))
+        for key in self.origins.keys() - self._store.all(kinds.PODS).keys():
+            del self.origins[key]
+        oldest_s = self._clock.now().mono - REPLACEMENT_WINDOW_S
+        for owner, evictions in list(self._unreplaced.items()):
+            if not evictions or evictions[-1][0] < oldest_s:
+                del self._unreplaced[owner]
 
     def _on_change(self, kind: str, old: Any, new: Any) -> None:
         if isinstance(new, NodeClaim) and old is None and self._are_only_moves_waiting():
@@ -129,7 +153,7 @@ class WorkloadMeter:
             if len(self._ready[name]) > 1:
                 self._replicated.add(name)
             if outage := self._down_since.pop(name, None):
-                self._outages.append((name, now_s - outage[0], outage[1]))
+                self._down_s[name, outage[1]] += now_s - outage[0]
         elif workload is not None:
             name = str(self._workloads.pop(pod.uid))
             self._ready[name].discard(pod.uid)

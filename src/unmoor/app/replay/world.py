@@ -1,19 +1,22 @@
 """Restores a cluster snapshot into a simulated cluster, at the time of the snapshot.
 
 Use ``async with Restored(snapshot) as env`` in virtual time at time 0, then start the controller
-with ``await env.unmoor().start()``.
+with ``await env.unmoor().start()``. In any mode but standalone, also start ``env.karpenter()``.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from typing import Self
+from typing import Literal, Self, TypeAlias
 
 from msgspec.structs import replace
 
+from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog
+from unmoor.app.replay import karpenter_objects
 from unmoor.app.replay.objects import PLACEHOLDER_LABEL, prepare_objects
 from unmoor.app.snapshot.export import choose_api
+from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.types import ClusterSnapshot, make_uid
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
@@ -37,7 +40,10 @@ from unmoor.sim.controllers.pod_gc import PodGCController
 from unmoor.sim.controllers.scheduler import SimScheduler
 from unmoor.sim.controllers.volume_provisioner import VolumeProvisioner
 from unmoor.sim.environment import ControllerProcess, Environment, SimDelays
+from unmoor.sim.karpenter.process import SimKarpenter
 
+ReplayMode: TypeAlias = Literal["standalone", "beside", "karpenter"]
+"""One of unmoor's modes, or the model of Karpenter alone."""
 FOREVER_S = 1e9
 SYNC_S = 1e-3
 """Virtual time advances only when all tasks are idle, so any sleep lets the caches sync."""
@@ -77,6 +83,18 @@ class _PermissiveCloud(SimulatedCloud):
         return super()._discover(replace(terms, **by_tags), settings)
 
 
+class _SnapshotCatalog(KarpenterCatalog):
+    """Prepares the pools as in production, with the types and prices that the snapshot has read."""
+
+    def __init__(self, env: Restored) -> None:
+        super().__init__(env.api, env.clock, BesideOptions(PriceSource()))
+        self._types = env.survey.types
+
+    async def instance_types(self) -> tuple[InstanceType, ...]:
+        self._store.prepare_pools()
+        return self._types
+
+
 class Restored(Environment):
     """A simulated cluster with a snapshot's objects. Its store is synced inside ``async with``.
 
@@ -92,8 +110,12 @@ class Restored(Environment):
         seed: int = 1,
         settings: Mapping[str, str] = {},
         delays: SimDelays = SimDelays(),
+        mode: ReplayMode = "standalone",
     ) -> None:
-        """``survey`` must be read with ``keeps_raw``. ``settings`` override ConfigMap keys."""
+        """``survey`` must be read with ``keeps_raw``. ``settings`` override ConfigMap keys.
+
+        Every NodePool is adopted in the mode "beside", and released in the mode "karpenter".
+        """
         super().__init__(
             seed,
             cloud=lambda api: _PermissiveCloud(api, survey.types, lambda: self.ctx.store),
@@ -102,13 +124,19 @@ class Restored(Environment):
             features=ServerFeatures(karpenter_api=choose_api(survey), holds_core_objects=True),
             epoch=survey.moment.wall,
         )
-        self.survey = survey
+        self.survey, self.mode = survey, mode
         self.stage = self.ctx  # `stage` is what `ctx` was called in release 0.1.0.
         self.scheduler: SimController = SimScheduler(self.ctx)
         self.successors = replay.PodReplacer(self.ctx, self.server.get)
         self.notes: list[str] = []
         self.rejected: list[str] = []
         objects = prepare_objects(survey, settings)
+        if mode != "standalone":
+            karpenter_objects.hand_to_karpenter(survey.store, objects)
+        if mode == "beside":
+            self.notes += karpenter_objects.adopt_pools(objects)
+        elif mode == "karpenter":
+            objects = karpenter_objects.remove_unmoor(survey, objects)
         for ref, body in objects:
             self._restore(ref, body)
         if missing := sum(
@@ -172,8 +200,16 @@ class Restored(Environment):
         api: Api | None = None,
     ) -> ControllerProcess:
         """Return a controller for this cluster, not yet started."""
+        options, catalog = self._locate_settings(options), None
+        if self.mode != "standalone":
+            options, catalog = replace(options, is_beside=True), _SnapshotCatalog(self)
+        return ControllerProcess(self, options, api=api, cloud=catalog, observers=observers)
+
+    def karpenter(self, *observers: Observer, api: Api | None = None) -> SimKarpenter:
+        """Return the model of Karpenter for this cluster, not yet started."""
+        options = self._locate_settings(OperatorOptions())
+        return SimKarpenter(self, options, api=api, observers=observers)
+
+    def _locate_settings(self, options: OperatorOptions) -> OperatorOptions:
         identity = self.survey.store.identity
-        options = replace(
-            options, namespace=identity.namespace, settings_name=identity.settings_name
-        )
-        return ControllerProcess(self, options, api=api, observers=observers)
+        return replace(options, namespace=identity.namespace, settings_name=identity.settings_name)

@@ -132,6 +132,15 @@ class PodReplacer(SimController):
         owner = self.store.get(resource, ref.name, pod.namespace if resource.is_namespaced else "")
         return owner is not None and owner.uid == ref.uid and not owner.is_deleting
 
+    def prune(self, uids: set[str]) -> None:
+        """Forget the copies that are gone and replaced. ``uids`` are the remaining pods."""
+        needed = {*self.store.all(kinds.PODS), *(pod.key for pod in self._to_replace.values())}
+        for key in self._bodies.keys() - needed:
+            if self._bodies[key]["metadata"]["name"] != key[1]:  # ``scale_up`` needs the others.
+                del self._bodies[key], self.origin[key]
+        self._handled &= uids
+        self._released = {uid: entry for uid, entry in self._released.items() if uid in uids}
+
     async def scale_up(self, template_pod: Pod) -> None:
         """Add a copy of a restored pod to its workload."""
         if not self._has_owner(template_pod):

@@ -1,0 +1,165 @@
+"""Replays the same cluster and demand under the model of Karpenter and under unmoor."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.app.errors import Failure
+from unmoor.app.replay.parallel import run_in_parallel
+from unmoor.app.replay.report import ReplayReport, ReplayScenario
+from unmoor.app.replay.run import replay
+from unmoor.app.snapshot.types import ClusterSnapshot
+from unmoor.model import kinds
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.karpenter.api import Origin
+from unmoor.sim import virtual_time
+
+MODEL_NOTE = (
+    "Karpenter is a model here, built from its documented and measured behavior. A small "
+    "difference may be an error of the model, or may change with the seed."
+)
+_FIGURES = (
+    ("spent", "spend", "USD"),
+    ("pricePerHourAfter", "final price", "USD/h"),
+    ("evictions", "evictions", ""),
+    ("singleReplicaDowntimeSeconds", "single-replica downtime", "s"),
+    ("multiReplicaDowntimeSeconds", "multi-replica downtime", "s"),
+    ("launchedNodes", "nodes launched", ""),
+    ("pendingPodsAfter", "pods left pending", ""),
+    ("singleZoneWorkloadShare", "replicated workloads in one zone", "share"),
+)
+
+
+class ComparedMeasure(msgspec.Struct, frozen=True):
+    """One figure of both replays. Less is better, and ``winner`` is None if that is unknown."""
+
+    key: str
+    name: str
+    unit: str
+    karpenter: float | None
+    unmoor: float | None
+    winner: Literal["karpenter", "unmoor", "tie"] | None
+
+
+class ReplayComparison(msgspec.Struct, frozen=True, kw_only=True):
+    """Both reports, and what follows from them. ``cautions`` limit what the measures mean."""
+
+    summary: tuple[str, ...]
+    model: str = MODEL_NOTE
+    measures: tuple[ComparedMeasure, ...]
+    cautions: tuple[str, ...]
+    notes: tuple[str, ...]
+    karpenter: ReplayReport
+    unmoor: ReplayReport
+
+
+def compare(
+    snapshot: ClusterSnapshot,
+    scenario: ReplayScenario,
+    progress: Callable[[str], None] = lambda _: None,
+) -> ReplayComparison:
+    """Run both replays in parallel. ``scenario.mode`` is that of unmoor. Raises Failure."""
+    if problem := _check_cluster(snapshot):
+        damage = [f"input problem: {gap}" for gap in snapshot.left_out if not gap.is_safe]
+        raise Failure(f"cannot compare with Karpenter: {problem}", damage[:1])
+
+    def run(own: ReplayScenario, send: Callable[[str], None]) -> ReplayReport:
+        # Both share one status line, which only has room for the time.
+        return virtual_time.run(replay(snapshot, own, lambda line: send(line.partition(":")[0])))
+
+    scenarios = {"Karpenter": replace(scenario, mode="karpenter"), "unmoor": scenario}
+    reports = run_in_parallel({name: partial(run, s) for name, s in scenarios.items()}, progress)
+    return compare_reports(snapshot, reports["Karpenter"], reports["unmoor"])
+
+
+def _check_cluster(snapshot: ClusterSnapshot) -> str:
+    store = snapshot.store
+    pools = store.sorted(kinds.NODE_POOLS)
+    if old := [pool.name for pool in pools if pool.origin is Origin.PROVISIONER]:
+        return (
+            f"the input has Provisioners ({format_names(old)}), and the model only runs the "
+            "NodePools of Karpenter v1; remove --compare"
+        )
+    if not any(pool.origin is Origin.NODE_POOL for pool in pools):
+        return (
+            "the input has no NodePools; add them with another --from, use `unmoor dump`, or "
+            "remove --compare"
+        )
+    if not store.all(kinds.NODES) and not store.all(kinds.PODS):
+        return "the input has no Nodes and no Pods; use `unmoor dump` or --trace"
+    return ""
+
+
+def compare_reports(
+    snapshot: ClusterSnapshot, karpenter: ReplayReport, unmoor: ReplayReport
+) -> ReplayComparison:
+    measures = tuple(_list_measures(karpenter, unmoor))
+    return ReplayComparison(
+        summary=tuple(_summarize(measures)),
+        measures=measures,
+        cautions=tuple(_list_cautions(snapshot, karpenter, unmoor)),
+        notes=tuple(dict.fromkeys((*unmoor.warnings, *karpenter.warnings))),
+        karpenter=karpenter,
+        unmoor=unmoor,
+    )
+
+
+def _are_costs_comparable(*reports: ReplayReport) -> bool:
+    """A node without a price costs the same in both replays only if it runs throughout."""
+    return all(r.stats.spent is not None and not r.stats.unpriced_node_changes for r in reports)
+
+
+def _list_measures(karpenter: ReplayReport, unmoor: ReplayReport) -> Iterator[ComparedMeasure]:
+    theirs, ours = (msgspec.to_builtins(report.stats) for report in (karpenter, unmoor))
+    figures = [*_FIGURES]
+    if karpenter.bill and unmoor.bill:
+        theirs["bill"], ours["bill"] = karpenter.bill.spent, unmoor.bill.spent
+        figures.insert(0, ("bill", "bill with commitments", "USD"))
+    has_costs = _are_costs_comparable(karpenter, unmoor)
+    for key, name, unit in figures:
+        build = partial(ComparedMeasure, key, name, unit, theirs[key], ours[key])
+        if None in (theirs[key], ours[key]) or (unit.startswith("USD") and not has_costs):
+            yield build(None)
+        elif theirs[key] == ours[key]:
+            yield build("tie")
+        else:
+            yield build("karpenter" if theirs[key] < ours[key] else "unmoor")
+
+
+def _summarize(measures: Sequence[ComparedMeasure]) -> Iterator[str]:
+    """Yield a sentence for each controller that wins any measure, the cheaper one first."""
+    winners = dict.fromkeys(m.winner for m in measures if m.winner not in {None, "tie"})
+    for winner in winners:
+        *others, last = (measure.name for measure in measures if measure.winner == winner)
+        won = f"{', '.join(others)} and {last}" if others else last
+        yield f"{'Karpenter' if winner == 'karpenter' else 'unmoor'} wins on {won}."
+    if not winners:
+        yield "Neither controller wins on any measure."
+
+
+def _list_cautions(
+    snapshot: ClusterSnapshot, karpenter: ReplayReport, unmoor: ReplayReport
+) -> Iterator[str]:
+    if not snapshot.is_safe:
+        yield f"The input is incomplete, so both results are unverified: {snapshot.unsafe_cause}."
+    if not _are_costs_comparable(karpenter, unmoor):
+        yield (
+            "Costs are not compared, because they leave out the nodes without a price: "
+            f"{karpenter.stats.unpriced_nodes:,} under Karpenter and "
+            f"{unmoor.stats.unpriced_nodes:,} under unmoor. Add the prices with --prices FILE."
+        )
+    elif count := unmoor.stats.unpriced_nodes:
+        yield f"Both costs leave out {pluralize(count, 'node')} without a price."
+    for name, own, other in (("Karpenter", karpenter, unmoor), ("unmoor", unmoor, karpenter)):
+        if (lost := own.stats.lost_pods - other.stats.lost_pods) > 0:
+            yield (
+                f"The cluster ran less work under {name}: it lost {pluralize(lost, 'more pod')} "
+                "that no controller recreates."
+            )
+        if own.crashes:
+            yield f"The replay under {name} had an internal error, so its figures may be wrong."

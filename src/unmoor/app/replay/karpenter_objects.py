@@ -1,0 +1,86 @@
+"""Hands the objects of a snapshot to the simulated Karpenter.
+
+A snapshot marks every node of a pool as managed by a standalone unmoor. This undoes that, and keeps
+the edits of ``--set`` and what the snapshot has learned about the pools' node classes.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from unmoor.app.manifests.reader import ManifestList
+from unmoor.app.snapshot.conversion.adoption import DISRUPTION_TAINTS
+from unmoor.app.snapshot.types import ClusterSnapshot
+from unmoor.app.uninstall.findings import Leftovers
+from unmoor.model import handover, kinds, names
+from unmoor.model.core.meta import JSON
+from unmoor.model.formatting import format_names
+from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, CLAIM_EXPIRED
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.rollout import get_revision
+from unmoor.sim.apiserver.json_patch import merge
+
+
+def hand_to_karpenter(view: View, objects: ManifestList) -> None:
+    """Change the exported objects of ``view`` in place, so that Karpenter manages its nodes."""
+    # The simulated cloud can only launch a converted template, which has another revision.
+    revisions = {
+        get_revision(view, pool): get_revision(view, replace(pool, written=None))
+        for pool in view.sorted(kinds.NODE_POOLS)
+    }
+    for ref, body in objects:
+        annotations = body["metadata"].get("annotations", {})
+        annotations.pop(names.MANAGED_BY, None)
+        if annotations.get(names.DISRUPTION) in DISRUPTION_TAINTS.values():
+            del annotations[names.DISRUPTION]
+        if ref.kind == kinds.NODE_POOLS.kind:
+            body.pop("written", None)
+        elif ref.kind == kinds.NODE_CLAIMS.kind:
+            _restore_claim(view, body)
+        elif ref.kind == kinds.DISRUPTIONS.kind:
+            recorded = body.get("spec", {}).get("revisions", {})
+            recorded |= {pool: revisions.get(old, old) for pool, old in recorded.items()}
+
+
+def _restore_claim(view: View, body: JSON) -> None:
+    """Give the claim its own ``expireAfter``, and drop the conditions that Karpenter never sets."""
+    pool = view.node_pool(names.get_pool_name(body["metadata"].get("labels", {})))
+    if pool is not None and pool.expire_after:
+        body.setdefault("spec", {}).setdefault("expireAfter", pool.expire_after)
+    conditions = body.get("status", {}).get("conditions", [])
+    conditions[:] = (c for c in conditions if c["type"] not in {CLAIM_EMPTY, CLAIM_EXPIRED})
+
+
+def adopt_pools(objects: ManifestList) -> Iterator[str]:
+    """Adopt the pools in place, as ``unmoor adopt --all --force`` does, and yield notes on that."""
+    adopted = []
+    for ref, body in objects:
+        if ref.kind != kinds.NODE_POOLS.kind:
+            continue
+        if reason := handover.why_unsupported(body):
+            yield f"NodePool {ref.name} is left to Karpenter: {reason}"
+        elif patch := handover.adopt_patch(body):
+            # Observing comes before the adoption. With both, neither controller would act.
+            patch["metadata"]["annotations"][names.OBSERVE] = None
+            body.update(merge(body, patch))
+            adopted.append(ref.name)
+    if adopted:
+        yield f"NodePools that are adopted for the replay under unmoor: {format_names(adopted)}"
+
+
+def remove_unmoor(snapshot: ClusterSnapshot, objects: ManifestList) -> ManifestList:
+    """Return the objects as after ``unmoor uninstall``: no handover, command or taint remains."""
+    by_kind: defaultdict[str, list[JSON]] = defaultdict(list)
+    for ref, body in objects:
+        by_kind[ref.kind].append(body)
+    for node in by_kind[kinds.NODES.kind]:
+        node.setdefault("spec", {})
+    leftovers = Leftovers(by_kind, keeps_finalizers=True)
+    for resource in (kinds.NODE_POOLS, kinds.NODE_CLAIMS, kinds.NODES):
+        for body in by_kind[resource.kind]:
+            if patch := leftovers.examine(resource.kind, body, snapshot.moment.wall).patch:
+                body.update(merge(body, patch))
+    return [(ref, body) for ref, body in objects if ref.kind != kinds.DISRUPTIONS.kind]
