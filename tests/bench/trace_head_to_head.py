@@ -66,7 +66,11 @@ def prepare_database(trace: Trace, database: Path) -> None:
         _, pool = objects.build_node_pool(trace, NODE_CLASS, {HOLLOW_LABEL: names.TRUE})
         karpenter.create_pool(pool)
         for batch in objects.build_batches(trace):
-            plane.create(*(body for _, body in batch))
+            if batch.created:
+                plane.create(*(body for _, body in batch.created))
+            for ref, patch in batch.patched:
+                plane.kubectl("patch", ref.kind, ref.name, "--type=merge", "-p", json.dumps(patch))
+                head_to_head.wait_for_workloads(plane, "updatedReplicas")
             head_to_head.wait_for_workloads(plane, "readyReplicas")
         head_to_head.save_database(karpenter, database)
 

@@ -6,7 +6,7 @@ unknown price is chosen only if no priced one matches.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from fnmatch import fnmatchcase
 
 import msgspec
@@ -72,18 +72,22 @@ def choose_offering(
     types: Iterable[InstanceType],
     request: LaunchRequest,
     unavailable: Iterable[UnavailablePattern] = (),
+    zone_order: Callable[[str], str] = str,
 ) -> OfferingChoice | NoMatchingOffering | NoAvailableOffering:
     """Return the cheapest offering that satisfies ``request``, or the reason there is none.
 
     Bare metal, GPU and accelerator types rank after all others, and offerings that the request
-    avoids rank last. Raises RequirementError for an invalid requirement.
+    avoids rank last. ``zone_order`` is the sort key of zones in which a type has the same price.
+    Raises RequirementError for an invalid requirement.
     """
     patterns = tuple(unavailable)
     avoided = frozenset(request.avoid)
-    ranked = sorted(
-        find_matching_offerings(types, request),
-        key=lambda choice: (choice.name in avoided, choice.launch_order),
-    )
+
+    def rank(choice: OfferingChoice) -> tuple[object, ...]:
+        *by_price, zone, capacity_type = choice.launch_order
+        return (choice.name in avoided, by_price, zone_order(zone), capacity_type)
+
+    ranked = sorted(find_matching_offerings(types, request), key=rank)
     if not ranked:
         requests = resources.render(request.requests)
         return NoMatchingOffering(

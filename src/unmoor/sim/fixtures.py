@@ -10,6 +10,7 @@ from unmoor.model.kinds import Resource
 
 Manifest = tuple[Ref, JSON]
 CSI_DRIVER = f"block.{names.SIM_GROUP}"
+NODE_CLASS_REF = {"group": names.AWS_GROUP, "kind": kinds.NODE_CLASSES.kind, "name": "default"}
 
 
 def manifest(
@@ -23,6 +24,18 @@ def manifest(
     if spec is not None:
         body["spec"] = spec
     return resource.ref(name, namespace), body
+
+
+def node_class(cluster: str) -> Manifest:
+    """Build the EC2NodeClass that ``NODE_CLASS_REF`` names."""
+    discovery = [{"tags": {"karpenter.sh/discovery": cluster}}]
+    spec = {
+        "role": "node",
+        "amiSelectorTerms": [{"alias": "al2023@latest"}],
+        "subnetSelectorTerms": discovery,
+        "securityGroupSelectorTerms": discovery,
+    }
+    return manifest(kinds.NODE_CLASSES, NODE_CLASS_REF["name"], spec)
 
 
 def provisioner(name: str, *, annotations: dict[str, str] | None = None, **spec: Any) -> Manifest:

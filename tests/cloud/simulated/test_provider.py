@@ -4,10 +4,12 @@ from collections.abc import Awaitable
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.builders import V1ALPHA5_KINDS
 from tests.support.sim.cluster import Cluster, in_virtual_time
 from unmoor.cloud.simulated.provider import SimulatedCloud, instance_name
+from unmoor.model import names
 from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG
 from unmoor.model.core.meta import JSON, Ref
@@ -158,3 +160,19 @@ async def test_unserved_kind_is_not_reported_as_instance_not_found() -> None:
 
     assert isinstance(error, CloudError)
     assert error.kind == "failed"
+
+
+@pytest.mark.parametrize(
+    ("spreads", "capacity_type", "zones"),
+    [(False, "on-demand", "a"), (True, "on-demand", "abc"), (True, "spot", "a")],
+)
+@in_virtual_time
+async def test_launches_spread_only_over_equally_cheap_zones(spreads, capacity_type, zones):
+    cloud = Cluster().cloud
+    cloud.spreads_zones = spreads
+    wanted = {names.CAPACITY_TYPE: capacity_type, names.INSTANCE_TYPE: "m5.large"}
+    request = replace(REQUEST, requirements=tuple((k, "In", (v,)) for k, v in wanted.items()))
+
+    launched = [await cloud.create(replace(request, token=str(n))) for n in range(12)]
+
+    assert {instance.zone[-1] for instance in launched} == set(zones)

@@ -93,3 +93,18 @@ async def test_replica_set_gets_deployment_annotations_and_replica_counts() -> N
             DESIRED_REPLICAS: "2",
             MAX_REPLICAS: "3",
         }
+
+
+@in_virtual_time
+async def test_old_replica_sets_beyond_the_history_limit_are_deleted() -> None:
+    cluster = Cluster()
+    async with cluster.run_controllers(*components(cluster)):
+        await deploy(cluster)
+        for version in "abc":
+            template = {"metadata": {"labels": {"version": version}}}
+            patch = {"spec": {"template": template, "revisionHistoryLimit": 1}}
+            await cluster.patch(DEPLOYMENTS.ref("db", "default"), patch)
+            await cluster.wait(60)
+
+        kept = cluster.ctx.store.sorted(REPLICA_SETS)
+        assert {rs.metadata.annotations[REVISION] for rs in kept} == {"3", "4"}

@@ -35,7 +35,7 @@ def test_a_longer_trace_begins_with_the_shorter_one_and_seeds_differ():
     short, long = (generate_trace("services", 1, hours * HOUR) for hours in (0.5, 1))
 
     assert short.workloads == long.workloads
-    assert short.events == long.events[: len(short.events)]
+    assert list(short.events) == list(long.events)[: len(short.events)]
     assert {*map(type, short.events)} == {ScaleEvent, RolloutEvent, PodStartEvent, PodEndEvent}
     assert generate_trace("services", 2, 0).workloads != short.workloads
 
@@ -50,3 +50,24 @@ def test_demand_follows_the_day():
             pods_by_hour[(trace.start_hour + int(event.at_s // HOUR)) % 24] = replicas.total()
 
     assert pods_by_hour[PEAK_HOUR] > 1.3 * pods_by_hour[PEAK_HOUR - 12]
+
+
+@pytest.mark.parametrize(
+    ("seed", "pods", "events"), [(101, 536, 147), (102, 560, 178), (103, 635, 153)]
+)
+def test_services_still_draws_what_real_karpenter_was_measured_on(seed, pods, events):
+    trace = generate_trace("services", seed, HOUR / 2)
+
+    assert (sum(w.replicas for w in trace.workloads), len(trace.events)) == (pods, events)
+    times = [event.at_s for event in trace.events]
+    assert times == sorted(times)
+
+
+def test_few_workloads_of_quiet_change():
+    trace = generate_trace("quiet", 1, 24 * HOUR)
+
+    assert len({e.name for e in trace.events if isinstance(e, ScaleEvent)}) == 8
+    assert sum(isinstance(event, RolloutEvent) for event in trace.events) < 10
+    grew = [w.size > w.earlier_size for w in trace.workloads if w.earlier_size]
+    assert len(grew) == 24
+    assert 0 < sum(grew) < 12

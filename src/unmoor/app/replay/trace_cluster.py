@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
+from datetime import datetime, timedelta
+from typing import Self
 
 import msgspec
 
@@ -14,8 +17,7 @@ from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
 from unmoor.model.config import settings
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.runtime.operator import OperatorOptions
-from unmoor.runtime.reconcile.registry import RECONCILERS
+from unmoor.model.moment import rfc3339
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver import ServerFeatures
 from unmoor.sim.controller import SimController
@@ -24,10 +26,10 @@ from unmoor.sim.controllers.deployment import DeploymentController, ReplicaSetCo
 from unmoor.sim.controllers.node_lifecycle import NodeLifecycleController
 from unmoor.sim.controllers.pdb import PdbController
 from unmoor.sim.controllers.pod_gc import PodGCController
-from unmoor.sim.environment import ControllerProcess, Environment, SimDelays
+from unmoor.sim.environment import Environment, SimDelays
+from unmoor.sim.karpenter.process import SimKarpenter
 from unmoor.sim.node.instances import InstanceDelays
 from unmoor.sim.node.kubelet import KubeletDelays
-from unmoor.sim.swarm.versions import CLASS_REF, NODE_CLASS
 from unmoor.sim.traces import objects
 from unmoor.sim.traces.generator import Trace
 
@@ -38,8 +40,7 @@ SETUP_DELAYS = SimDelays(
     machine=InstanceDelays(launch_s=(1, 1)),
 )
 """Nodes start quickly before the trace begins, since simulated time costs CPU time."""
-_IDLE_RECONCILERS = ("deprovisioning", "steering", "disruption-conditions")
-"""These have nothing to do while the cluster is provisioned, but would cost CPU time."""
+_TIMESTAMP = re.compile(rb'(?<!"lastHeartbeatTime":")\d{4}-\d\d-\d\dT[\d:.]+Z')
 _SAVED_KINDS = (
     *(kinds.NODE_CLASSES, kinds.NODE_POOLS, kinds.NODE_CLAIMS, kinds.NODES, kinds.PODS, kinds.PDBS),
     *(kinds.DEPLOYMENTS, kinds.REPLICA_SETS, kinds.DAEMON_SETS),
@@ -47,7 +48,7 @@ _SAVED_KINDS = (
 
 
 async def provision(trace: Trace, seed: int, inventory: Inventory) -> None:
-    """Provision nodes for the trace's workloads, and add the resulting cluster to the inventory.
+    """Let the simulated Karpenter provision the workloads, and add the cluster to the inventory.
 
     Requires virtual time. Raises Failure if the pods do not start.
     """
@@ -59,30 +60,52 @@ async def provision(trace: Trace, seed: int, inventory: Inventory) -> None:
         delays=SETUP_DELAYS,
         features=ServerFeatures(karpenter_api=KarpenterApi.V1),
     )
+    _spread_zones(env)
     config = {"aws.clusterName": CLUSTER}
-    pool = objects.build_node_pool(trace, CLASS_REF, {})
+    pool = objects.build_node_pool(trace, fixtures.NODE_CLASS_REF, {})
     env.server.create(*fixtures.manifest(kinds.NAMESPACES, settings.NAMESPACE))
     env.server.create(
         *fixtures.settings_config_map(settings.CONFIG_MAP_NAME, settings.NAMESPACE, config)
     )
-    env.server.create(*NODE_CLASS)
+    env.server.create(*fixtures.node_class(CLUSTER))
     env.server.create(*pool)
-    reconcilers = [r for r in RECONCILERS if r.name not in _IDLE_RECONCILERS]
     async with env:
-        unmoor = ControllerProcess(env, OperatorOptions(lease=None), reconcilers=reconcilers)
-        await unmoor.start()
+        karpenter = SimKarpenter(env)
+        await karpenter.start()
+        ages: dict[datetime, float] = {}
         for batch in objects.build_batches(trace):
-            for manifest in batch:
+            await env.clock.sleep(1)  # Two batches must not share a timestamp.
+            ages[env.clock.wall().replace(microsecond=0)] = batch.age_s
+            for manifest in batch.created:
                 await env.api.create(*manifest)
+            for manifest in batch.patched:
+                await env.api.patch(*manifest)
             await _wait_for_pods(env, inventory.progress)
-        await unmoor.stop()
+        await karpenter.stop()
         await env.api.patch(pool[0], {"spec": {"disruption": objects.CONSOLIDATION}})
         for resource in _SAVED_KINDS:
             for body in (await env.api.list(resource.raw())).items:
                 typed = {"apiVersion": resource.api_version, "kind": resource.kind, **body}
-                inventory.add(msgspec.Raw(msgspec.json.encode(typed)), InputLocation(CLUSTER))
+                encoded = _backdate(msgspec.json.encode(typed), ages)
+                inventory.add(msgspec.Raw(encoded), InputLocation(CLUSTER))
         inventory.listed |= inventory.known_kinds
         inventory.taken_at = env.clock.wall()
+
+
+def _spread_zones(env: Environment) -> None:
+    assert isinstance(env.cloud, SimulatedCloud)
+    env.cloud.spreads_zones = True
+
+
+def _backdate(encoded: bytes, ages: dict[datetime, float]) -> bytes:
+    """Move each timestamp back by the age of its batch. ``ages`` is keyed by a batch's start."""
+
+    def move(match: re.Match[bytes]) -> bytes:
+        at = datetime.fromisoformat(match[0].decode())
+        batch = max((start for start in ages if start <= at), default=next(iter(ages)))
+        return rfc3339(at - timedelta(seconds=round(ages[batch]))).encode()
+
+    return _TIMESTAMP.sub(move, encoded) if any(ages.values()) else encoded
 
 
 async def _wait_for_pods(env: Environment, progress: Callable[[str], None]) -> None:
@@ -90,13 +113,17 @@ async def _wait_for_pods(env: Environment, progress: Callable[[str], None]) -> N
     for _ in range(MAX_POLLS_PER_BATCH):
         await env.clock.sleep(POLL_S)
         progress(f"provisioning the cluster: {len(store.all(kinds.NODES)):,} nodes")
-        if all(pod.is_ready for pod in store.all(kinds.PODS).values()):
+        if all(pod.is_ready and not pod.is_deleting for pod in store.all(kinds.PODS).values()):
             return
     raise Failure("internal error, please report this bug: the pods of the trace did not start")
 
 
 class TraceCluster(Restored):
     """A restored cluster whose workloads have their templates, so that rollouts advance."""
+
+    async def __aenter__(self) -> Self:
+        _spread_zones(self)
+        return await super().__aenter__()
 
     def cast(self) -> Sequence[SimController]:
         return (

@@ -87,6 +87,11 @@ class SimulatedCloud:
         """Offer ``types``, by default those of the catalog."""
         self._api = api
         self._configured_types = types
+        self.spreads_zones = False
+        """Whether a launch picks any of the equally cheap zones, as Karpenter's launches do.
+
+        Otherwise it picks the first by name, which is the one that a plan assumes.
+        """
 
     @cached_property
     def _types(self) -> dict[str, InstanceType]:
@@ -215,7 +220,10 @@ class SimulatedCloud:
         unavailable = offering_selection.parse_unavailable(settings.get(UNAVAILABLE, ""))
         try:
             chosen = offering_selection.choose_offering(
-                self._resolve(request, settings), request, unavailable
+                self._resolve(request, settings),
+                request,
+                unavailable,
+                lambda zone: _digest(f"{request.token}/{zone}") if self.spreads_zones else zone,
             )
         except RequirementError as error:
             raise CloudError("invalid", str(error)) from error

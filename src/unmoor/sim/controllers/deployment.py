@@ -32,6 +32,8 @@ from unmoor.sim.controllers.pod_control import (
 
 DEFAULT_ROLLING_BOUND = "25%"
 """The default of both maxSurge and maxUnavailable."""
+DEFAULT_HISTORY = 10
+"""The default of revisionHistoryLimit."""
 
 
 class RolloutBounds(NamedTuple):
@@ -299,7 +301,14 @@ class DeploymentController(WorkloadController):
             await self.ctx.patch(current, body)
         else:
             await self._scale_down_old(desired, limits, current, old_sets)
+            await self._trim_history(old_sets, spec.get("revisionHistoryLimit", DEFAULT_HISTORY))
         return name
+
+    async def _trim_history(self, old_sets: list[ReplicaSet], limit: int) -> None:
+        """Delete the oldest ReplicaSets beyond the limit, unless they still have pods."""
+        for old in old_sets[: max(len(old_sets) - limit, 0)]:
+            if not (old.spec.desired or old.is_deleting or self.store.pods_owned_by(old.uid)):
+                await self.ctx.delete(old)
 
     async def _scale_old_to_zero(self, old_sets: list[ReplicaSet]) -> bool:
         """Scale the old ReplicaSets to zero; return True while any of their pods is running."""

@@ -6,9 +6,12 @@ workload has its own random generators, so a longer trace begins with the events
 
 from __future__ import annotations
 
+import heapq
+import itertools
 import math
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from random import Random
 from typing import NamedTuple, TypeAlias
 
@@ -29,15 +32,16 @@ NOISE_SIGMA, NOISE_MEMORY_S = 0.15, 600.0
 """The standard deviation and correlation time of the logarithm of each workload's load."""
 HPA_INTERVAL_S, HPA_TOLERANCE, HPA_STABILIZATION_S = 60.0, 0.1, 300.0
 """The tolerance and the scale-down window are Kubernetes' defaults."""
-ROLLOUT_INTERVAL_S = 6 * HOUR
-"""The mean time between two rollouts of one Deployment."""
-PROTECTED_POD_INTERVAL_S = 4 * HOUR
-"""Divided by the number of Deployments, this is the mean time between two protected pods."""
 PROTECTED_POD_LIFETIME_S = (120.0, 480.0)
+DAY_S = HOURS_PER_DAY * HOUR
+RESIZE_AGE_S = DAY_S / 2
+"""How long before the start of a trace the requests of its resized workloads were changed."""
+EARLIER_SIZE_FACTORS = (0.75, 1.25, 1.5, 2.0)
+"""Earlier requests relative to today's. Right-sizing lowers most requests, and raises some."""
 
 
 class TraceProfile(NamedTuple):
-    """The pod sizes and instance types of a trace.
+    """The pod sizes and instance types of a trace, and how much its workloads change.
 
     ``mean_cpu_milli`` is the CPU per Deployment at the start, from which replica counts follow.
     """
@@ -46,6 +50,16 @@ class TraceProfile(NamedTuple):
     max_pod_size: PodSize
     mean_cpu_milli: int
     instance_sizes: tuple[str, ...]
+    autoscaled_share: float = 1.0
+    """The share of the multi-replica workloads that follows the demand."""
+    rollout_interval_s: float = 6 * HOUR
+    """The mean time between two rollouts of one Deployment."""
+    protected_pod_interval_s: float = 4 * HOUR
+    """Divided by the number of Deployments, this is the mean time between two protected pods."""
+    mean_age_s: float = 0.0
+    """The mean time for which the workloads have run at the start."""
+    resized_share: float = 0.0
+    """The share of the workloads whose requests changed after their nodes were launched."""
 
     @property
     def instance_types(self) -> tuple[str, ...]:
@@ -53,24 +67,37 @@ class TraceProfile(NamedTuple):
         return tuple(f"{family}.{size}" for family in families for size in self.instance_sizes)
 
 
+_SERVICES = TraceProfile(
+    False, PodSize(4_000, 16_384), 4_000, ("large", "xlarge", "2xlarge", "4xlarge")
+)
 PROFILES = {
-    "services": TraceProfile(
-        False, PodSize(4_000, 16_384), 4_000, ("large", "xlarge", "2xlarge", "4xlarge")
-    ),
+    "services": _SERVICES,
     "openb": TraceProfile(
         True, PodSize(32_000, 262_144), 28_000, ("4xlarge", "8xlarge", "12xlarge", "24xlarge")
+    ),
+    "quiet": _SERVICES._replace(
+        autoscaled_share=0.1,
+        rollout_interval_s=60 * DAY_S,
+        protected_pod_interval_s=5 * DAY_S,
+        mean_age_s=60 * DAY_S,
+        resized_share=0.2,
     ),
 }
 
 
 class TraceWorkload(NamedTuple):
-    """A Deployment, with its replicas at the start of the trace."""
+    """A Deployment, with its replicas at the start of the trace.
+
+    It was created ``age_s`` before that, with pods of ``earlier_size`` if it has been resized.
+    """
 
     name: str
     size: PodSize
     replicas: int
     has_pdb: bool
     allows_spot: bool
+    age_s: float = 0.0
+    earlier_size: PodSize | None = None
 
 
 class ScaleEvent(NamedTuple):
@@ -108,13 +135,26 @@ class PodEndEvent(NamedTuple):
 TraceEvent: TypeAlias = ScaleEvent | RolloutEvent | PodStartEvent | PodEndEvent
 
 
+class TraceEvents:
+    """Events that are drawn anew by each iteration, so that a long trace needs no more memory."""
+
+    def __init__(self, draw_streams: Callable[[], Iterator[Iterator[TraceEvent]]]) -> None:
+        self._draw_streams = draw_streams
+
+    def __iter__(self) -> Iterator[TraceEvent]:
+        yield from heapq.merge(*self._draw_streams(), key=lambda event: (event.at_s, event.name))
+
+    def __len__(self) -> int:
+        return sum(1 for stream in self._draw_streams() for _ in stream)
+
+
 class Trace(NamedTuple):
     """Workloads and their events, in the order of time. ``start_hour`` is the time of day."""
 
     profile: TraceProfile
     start_hour: int
     workloads: tuple[TraceWorkload, ...]
-    events: tuple[TraceEvent, ...]
+    events: TraceEvents
 
 
 def generate_trace(
@@ -124,16 +164,30 @@ def generate_trace(
     profile, prefix = PROFILES[name], f"trace/{name}/{seed}"
     start_hour = Random(f"{prefix}/hour").randrange(HOURS_PER_DAY)
     workloads = _draw_workloads(Random(f"{prefix}/workloads"), profile, deployments)
-    events = [*_draw_protected_pods(Random(f"{prefix}/pods"), profile, deployments, duration_s)]
-    for workload in workloads:
+    if profile.mean_age_s:
+        workloads = tuple(_draw_history(Random(f"{prefix}/history"), profile, workloads))
+    events = TraceEvents(partial(_draw_streams, prefix, profile, workloads, start_hour, duration_s))
+    return Trace(profile, start_hour, workloads, events)
+
+
+def _draw_streams(
+    prefix: str,
+    profile: TraceProfile,
+    workloads: Sequence[TraceWorkload],
+    start_hour: int,
+    duration_s: float,
+) -> Iterator[Iterator[TraceEvent]]:
+    """Yield independent streams of events, each in the order of time."""
+    replicated = [index for index, workload in enumerate(workloads) if workload.replicas > 1]
+    autoscaled = _draw_share(Random(f"{prefix}/autoscaled"), replicated, profile.autoscaled_share)
+    yield _draw_protected_pods(Random(f"{prefix}/pods"), profile, len(workloads), duration_s)
+    for index, workload in enumerate(workloads):
         rng = Random(f"{prefix}/rollouts/{workload.name}")
-        times = _draw_arrivals(rng, ROLLOUT_INTERVAL_S, duration_s)
-        events += (RolloutEvent(at_s, workload.name, n) for n, at_s in enumerate(times, start=2))
-        if workload.replicas > 1:
+        times = _draw_arrivals(rng, profile.rollout_interval_s, duration_s)
+        yield map(RolloutEvent, times, itertools.repeat(workload.name), itertools.count(2))
+        if index in autoscaled:
             rng = Random(f"{prefix}/load/{workload.name}")
-            events += _autoscale(rng, workload, start_hour, duration_s)
-    events.sort(key=lambda event: (event.at_s, event.name))
-    return Trace(profile, start_hour, workloads, tuple(events))
+            yield _autoscale(rng, workload, start_hour, duration_s)
 
 
 def _draw_size(rng: Random, profile: TraceProfile) -> PodSize:
@@ -169,6 +223,17 @@ def _draw_workloads(rng: Random, profile: TraceProfile, count: int) -> tuple[Tra
     )
 
 
+def _draw_history(
+    rng: Random, profile: TraceProfile, workloads: Sequence[TraceWorkload]
+) -> Iterator[TraceWorkload]:
+    """Give the workloads ages of at least a day, oldest first, and some of them an earlier size."""
+    ages = sorted(DAY_S + rng.expovariate(1 / (profile.mean_age_s - DAY_S)) for _ in workloads)
+    resized = _draw_share(rng, range(len(workloads)), profile.resized_share)
+    for index, workload in enumerate(workloads):
+        size = PodSize(*(round(part * rng.choice(EARLIER_SIZE_FACTORS)) for part in workload.size))
+        yield workload._replace(age_s=ages.pop(), earlier_size=size if index in resized else None)
+
+
 def _draw_arrivals(rng: Random, mean_interval_s: float, duration_s: float) -> Iterator[float]:
     at_s = 0.0
     while (at_s := at_s + rng.expovariate(1 / mean_interval_s)) < duration_s:
@@ -178,12 +243,16 @@ def _draw_arrivals(rng: Random, mean_interval_s: float, duration_s: float) -> It
 def _draw_protected_pods(
     rng: Random, profile: TraceProfile, deployments: int, duration_s: float
 ) -> Iterator[TraceEvent]:
-    arrivals = _draw_arrivals(rng, PROTECTED_POD_INTERVAL_S / deployments, duration_s)
+    arrivals = _draw_arrivals(rng, profile.protected_pod_interval_s / deployments, duration_s)
+    ends: list[PodEndEvent] = []
     for number, at_s in enumerate(arrivals):
+        while ends and ends[0].at_s < at_s:
+            yield heapq.heappop(ends)
         name = f"ci-{number}"
         yield PodStartEvent(at_s, name, _draw_size(rng, profile), rng.random() < SPOT_SHARE)
         if (end_s := at_s + rng.uniform(*PROTECTED_POD_LIFETIME_S)) < duration_s:
-            yield PodEndEvent(end_s, name)
+            heapq.heappush(ends, PodEndEvent(end_s, name))
+    yield from sorted(ends)
 
 
 def _get_daily_demand(hour: float) -> float:

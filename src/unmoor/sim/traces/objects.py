@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON
@@ -13,6 +14,7 @@ from unmoor.sim.clusters.sizes import PodSize
 from unmoor.sim.controller import NOT_FOUND
 from unmoor.sim.fixtures import Manifest
 from unmoor.sim.traces.generator import (
+    RESIZE_AGE_S,
     PodEndEvent,
     PodStartEvent,
     RolloutEvent,
@@ -34,6 +36,14 @@ CONSOLIDATION: JSON = {
 """The NodePool's ``spec.disruption`` from the start of the trace."""
 
 
+class SetupBatch(NamedTuple):
+    """The objects that were created, and the merge patches sent, ``age_s`` before a trace."""
+
+    age_s: float
+    created: Sequence[Manifest] = ()
+    patched: Sequence[Manifest] = ()
+
+
 def build_node_pool(trace: Trace, node_class_ref: JSON, labels: dict[str, str]) -> Manifest:
     """Build the NodePool. Consolidation is off until the first workloads are running."""
     allowed = {
@@ -49,21 +59,28 @@ def build_node_pool(trace: Trace, node_class_ref: JSON, labels: dict[str, str]) 
     return fixtures.manifest(kinds.NODE_POOLS, POOL, spec)
 
 
-def build_batches(trace: Trace) -> Iterator[list[Manifest]]:
-    """Yield the workloads in batches. Create each when the pods of the previous one are running.
+def build_batches(trace: Trace) -> Iterator[SetupBatch]:
+    """Yield the workloads in batches. Apply each when the pods of the previous one are running.
 
     A cluster that grew this way has nodes of several sizes, unlike one provisioned all at once.
     """
     agent = _build_template("agent", AGENT_SIZE, allows_spot=True)
-    yield [fixtures.workload(kinds.DAEMON_SETS, "agent", NAMESPACE, agent)]
+    daemon_set = fixtures.workload(kinds.DAEMON_SETS, "agent", NAMESPACE, agent)
+    yield SetupBatch(trace.workloads[0].age_s, [daemon_set])
     for first in range(0, len(trace.workloads), DEPLOYMENTS_PER_BATCH):
         batch = trace.workloads[first : first + DEPLOYMENTS_PER_BATCH]
-        yield [manifest for workload in batch for manifest in _build_workload(workload)]
+        created = [manifest for workload in batch for manifest in _build_workload(workload)]
+        yield SetupBatch(batch[len(batch) // 2].age_s, created)
+    for workload in trace.workloads:
+        if workload.earlier_size:
+            pod = _build_template(workload.name, workload.size, allows_spot=workload.allows_spot)
+            deployment = kinds.DEPLOYMENTS.ref(workload.name, NAMESPACE)
+            yield SetupBatch(RESIZE_AGE_S, patched=[(deployment, {"spec": {"template": pod}})])
 
 
 def _build_workload(workload: TraceWorkload) -> Iterator[Manifest]:
-    name = workload.name
-    pod = _build_template(name, workload.size, allows_spot=workload.allows_spot)
+    name, size = workload.name, workload.earlier_size or workload.size
+    pod = _build_template(name, size, allows_spot=workload.allows_spot)
     yield fixtures.workload(kinds.DEPLOYMENTS, name, NAMESPACE, pod, replicas=workload.replicas)
     if workload.has_pdb:
         yield fixtures.pdb(name, NAMESPACE, name, maxUnavailable=1)
