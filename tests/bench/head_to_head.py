@@ -194,11 +194,21 @@ def wait_for_workloads(plane: ControlPlane, field: str) -> None:
     eventually(f"{field} of the Deployments", is_settled, timeout_s=SETUP_LIMIT_S)
 
 
-def prepare_database(nodes: int, database: Path) -> None:
-    """Provision about ``nodes`` nodes, remove two fifths of the pods, and save etcd's data."""
+def draw_workloads(nodes: int) -> tuple[list[dict[str, Any]], dict[str, int]]:
+    """Return workloads for about this many nodes, and the replicas that each is scaled down to."""
     rng = Random(11)
     count = round(nodes * DEPLOYMENTS_PER_NODE)
     objects = [obj for number in range(count) for obj in build_workload(f"app-{number}", rng)]
+    replicas = {}
+    for obj in (obj for obj in objects if obj["kind"] == "Deployment"):
+        share = 0 if rng.random() < 0.05 else rng.uniform(0.2, 1)
+        replicas[obj["metadata"]["name"]] = round(obj["spec"]["replicas"] * share)
+    return objects, replicas
+
+
+def prepare_database(nodes: int, database: Path) -> None:
+    """Provision about ``nodes`` nodes, remove two fifths of the pods, and save etcd's data."""
+    objects, replicas = draw_workloads(nodes)
     with run_cluster(DIRECTORY / "provisioning") as karpenter:
         plane = karpenter.plane
         plane.wait_for_service_account()
@@ -208,8 +218,7 @@ def prepare_database(nodes: int, database: Path) -> None:
         karpenter.start()
         wait_for_workloads(plane, "readyReplicas")
         for obj in (obj for obj in objects if obj["kind"] == "Deployment"):
-            share = 0 if rng.random() < 0.05 else rng.uniform(0.2, 1)
-            obj["spec"]["replicas"] = round(obj["spec"]["replicas"] * share)
+            obj["spec"]["replicas"] = replicas[obj["metadata"]["name"]]
         scaled = {"apiVersion": "v1", "kind": "List", "items": objects}
         plane.kubectl("apply", "--filename=-", input=json.dumps(scaled), timeout_s=SETUP_LIMIT_S)
         wait_for_workloads(plane, "readyReplicas")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
-from typing import Self
 
 import msgspec
 
@@ -47,10 +46,13 @@ _SAVED_KINDS = (
 )
 
 
-async def provision(trace: Trace, seed: int, inventory: Inventory) -> None:
+async def provision(
+    trace: Trace, seed: int, inventory: Inventory, batches: Sequence[objects.SetupBatch] = ()
+) -> None:
     """Let the simulated Karpenter provision the workloads, and add the cluster to the inventory.
 
-    Requires virtual time. Raises Failure if the pods do not start.
+    ``batches`` replace the trace's own workloads. Requires virtual time. Raises Failure if the pods
+    do not start.
     """
     types = tuple(t for t in ec2_types() if t.name in trace.profile.instance_types)
     env = Environment(
@@ -60,7 +62,8 @@ async def provision(trace: Trace, seed: int, inventory: Inventory) -> None:
         delays=SETUP_DELAYS,
         features=ServerFeatures(karpenter_api=KarpenterApi.V1),
     )
-    _spread_zones(env)
+    assert isinstance(env.cloud, SimulatedCloud)
+    env.cloud.spreads_zones = True
     config = {"aws.clusterName": CLUSTER}
     pool = objects.build_node_pool(trace, fixtures.NODE_CLASS_REF, {})
     env.server.create(*fixtures.manifest(kinds.NAMESPACES, settings.NAMESPACE))
@@ -73,7 +76,7 @@ async def provision(trace: Trace, seed: int, inventory: Inventory) -> None:
         karpenter = SimKarpenter(env)
         await karpenter.start()
         ages: dict[datetime, float] = {}
-        for batch in objects.build_batches(trace):
+        for batch in batches or objects.build_batches(trace):
             await env.clock.sleep(1)  # Two batches must not share a timestamp.
             ages[env.clock.wall().replace(microsecond=0)] = batch.age_s
             for manifest in batch.created:
@@ -90,11 +93,6 @@ async def provision(trace: Trace, seed: int, inventory: Inventory) -> None:
                 inventory.add(msgspec.Raw(encoded), InputLocation(CLUSTER))
         inventory.listed |= inventory.known_kinds
         inventory.taken_at = env.clock.wall()
-
-
-def _spread_zones(env: Environment) -> None:
-    assert isinstance(env.cloud, SimulatedCloud)
-    env.cloud.spreads_zones = True
 
 
 def _backdate(encoded: bytes, ages: dict[datetime, float]) -> bytes:
@@ -120,10 +118,6 @@ async def _wait_for_pods(env: Environment, progress: Callable[[str], None]) -> N
 
 class TraceCluster(Restored):
     """A restored cluster whose workloads have their templates, so that rollouts advance."""
-
-    async def __aenter__(self) -> Self:
-        _spread_zones(self)
-        return await super().__aenter__()
 
     def cast(self) -> Sequence[SimController]:
         return (
