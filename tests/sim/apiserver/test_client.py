@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.sim.apiserver_objects import add_node, add_pod, set_label
 from unmoor.model.core.taint import Taint
@@ -34,6 +35,13 @@ async def test_undecodable_object_is_reported(server: ApiServer) -> None:
     assert page.items == ()
     assert broken.ref == NODES.ref("a", uid=node["metadata"]["uid"])
     assert "unschedulable" in broken.problem
+
+
+async def test_version_that_is_not_served_is_not_found(server: ApiServer) -> None:
+    with pytest.raises(ApiError) as caught:
+        await DirectApi(server).list(replace(NODES, version="v1beta1"))
+
+    assert caught.value.code == 404
 
 
 async def test_body_may_contain_structs(server: ApiServer) -> None:

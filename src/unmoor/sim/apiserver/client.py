@@ -32,6 +32,7 @@ from unmoor.runtime.ports import (
     Undecodable,
     WatchEvent,
 )
+from unmoor.sim.apiserver import errors
 from unmoor.sim.apiserver.options import DEFAULT_OPTIONS, RequestOptions
 from unmoor.sim.apiserver.server import ApiServer
 
@@ -105,6 +106,9 @@ class DirectApi:
     async def list(
         self, resource: Resource[T], query: Query = ALL, *, limit: int = 0, continue_token: str = ""
     ) -> ListPage[T]:
+        table = self._server.store.tables.get(resource.kind)
+        if table is not None and table.resource.version != resource.version:
+            raise errors.path_not_found()
         result = self._server.list(resource, query, limit=limit, continue_token=continue_token)
         items: list[T] = []
         broken: list[Undecodable] = []
