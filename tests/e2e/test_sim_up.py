@@ -68,8 +68,8 @@ def test_kubectl_walkthrough(tmp_path: Path) -> None:
         assert drained in cluster.kubectl("get", "disruptions")
 
     output = (tmp_path / "one" / "log").read_text()
-    assert "you     kubectl creates deployment shop/cart" in output
-    assert f"you     kubectl deletes node {deleted}" in output
+    assert "you       kubectl creates deployment shop/cart" in output
+    assert f"you       kubectl deletes node {deleted}" in output
     assert "blocked by a PDB; retrying" in output
     assert "The cluster ran for" in output
 

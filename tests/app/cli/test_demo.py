@@ -24,6 +24,7 @@ def test_bundled_demo_passes_and_reports_cost() -> None:
     assert len(report["checks"]) > 3
     assert all(check["held"] for check in report["checks"])
     assert [check["held"] for check in report["shutdowns"]["checks"]] == 5 * [True]
+    assert [check["held"] for check in report["beside"]["checks"]] == 6 * [True]
     assert len(report["nodes_removed"]) == 12
     assert report["evictions"] == 18
     assert report["refusals"] > 0, "the PDB must have blocked an eviction"
@@ -44,6 +45,9 @@ def test_bundled_demo_passes_and_reports_cost() -> None:
 def test_timeline_is_printed_in_order() -> None:
     output = run_demo("-v").stdout
     milestones = [
+        *("Observe beside Karpenter (a model", "karpenter launched default-", "would replace"),
+        *("unmoor adopt nodepool/default", "unmoor    evicted shop/web-", "karpenter terminating"),
+        *("surge: pod shop/checkout-", "unmoor release nodepool/default", "karpenter deleted"),
         "Cluster startup",
         "kubectl apply: deployment/shop/cart",
         "is unschedulable",
@@ -98,10 +102,10 @@ def test_timeline_is_printed_in_order() -> None:
         assert match, f"missing or out of order: {milestone}"
 
 
-def test_default_output_fits_on_two_screens() -> None:
+def test_default_output_is_short() -> None:
     short, full = run_demo().stdout.splitlines(), run_demo("-v").stdout.splitlines()
 
-    assert len(short) <= 85
+    assert len(short) <= 115
     assert max(map(len, short)) <= 100
     assert [line for line in short if line not in full] == ["12 nodes removed"]
     assert [line for line in short if line.startswith("PASS")] == [

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from unmoor.app.bundled import find_example
 from unmoor.app.cli import main
 from unmoor.sim import fault_catalog
 
@@ -26,6 +27,13 @@ def call(*args: str, stdin: str = "") -> tuple[int, str]:
         (["--faults=api,nodedies"], 2, "unknown fault 'nodedies': did you mean node-dies? See"),
         (["--faults=x"], 2, "unknown fault 'x': see `unmoor sim up --faults help`"),
         (["--faults=node,unmoor", "--no-controller"], 2, "unmoor-restart targets the controller"),
+        (["--mode=beside", "--faults=api"], 2, "the controller, which --mode beside disables"),
+        (["--mode=beside", "--api=v1alpha5"], 2, "needs Karpenter's v1 API: omit --api v1alpha5"),
+        (
+            ["--mode=beside", f"--load={find_example('v1alpha5')}"],
+            2,
+            "--mode beside does not serve provisioner/",
+        ),
         (["--speed=0"], 2, "--speed"),
         (["--speed=nan"], 2, "--speed"),
         (["--port=70000"], 2, "--port"),

@@ -20,11 +20,12 @@ from unmoor.model.formatting import pluralize
 if TYPE_CHECKING:
     from rich.console import Console
 
+    from unmoor.app.demo.beside import BesideDemoResult
     from unmoor.app.demo.runner import DemoCheck, DemoResult
     from unmoor.app.demo.shutdown import ShutdownDemoResult
     from unmoor.app.demo.timeline import TimelineEntry
 
-DEFAULT_PACE = 100.0
+DEFAULT_PACE = 150.0
 VERBOSE_PACE = 25.0
 """Simulated seconds per real second, on a terminal."""
 
@@ -38,6 +39,7 @@ BASELINE_LABEL = "before any node was removed"
         "unmoor demo",
         "unmoor demo -v",
         "unmoor demo ./manifests --pace 10",
+        "unmoor demo --only beside",
         "unmoor demo --only shutdown",
         "unmoor demo --prices +10%",
         "unmoor demo -o json | jq .checks",
@@ -56,14 +58,18 @@ BASELINE_LABEL = "before any node was removed"
 )
 @click.option(
     "--only",
-    type=click.Choice(["deprovisioning", "shutdown"]),
-    help="Run one part only: node removal, or the reboot and power loss.",
+    type=click.Choice(["beside", "deprovisioning", "shutdown"]),
+    help="Run one part only: beside Karpenter, standalone node removal, or the shutdowns.",
 )
 @click.option("-v", "--verbose", is_flag=True, help="Print the whole timeline.")
 @price_options
 @output_option
 def demo(folder: Path | None, seed: int, only: str | None, output: str, **options: Any) -> None:
-    """Apply manifests to a simulated cluster and watch unmoor remove nodes.
+    """Watch unmoor remove nodes from simulated clusters.
+
+    The first part runs beside a model of Karpenter: unmoor observes a NodePool, adopts it, lowers
+    its cost, moves a single replica with a surge, and releases the pool. FOLDER and --prices skip
+    that part, and apply to the second one, in which unmoor runs without Karpenter.
 
     FOLDER contains NodePools, an EC2NodeClass, workloads, PDBs and optionally NodeClaims, as YAML,
     or their v1alpha5 equivalents. The default is a small example shop. Kinds that the simulated
@@ -76,30 +82,52 @@ def demo(folder: Path | None, seed: int, only: str | None, output: str, **option
     are replaced. A Deployment with sim.unmoor.dev/evening-spot-interruption is scaled to that
     value, and its spot node is interrupted. A summary of savings and cost follows.
 
-    Without FOLDER, a second cluster shows a graceful reboot and a power loss. The exit code is 1 if
+    Without FOLDER, a third cluster shows a graceful reboot and a power loss. The exit code is 1 if
     any check fails.
     """
     from msgspec import to_builtins  # noqa: PLC0415 - `unmoor --help` must not import these
     from rich.console import Console  # noqa: PLC0415
 
-    if only == "shutdown" and (folder or options["prices"] or options["keep_rest"]):
+    is_customized = bool(folder or options["prices"] or options["keep_rest"])
+    if only in {"beside", "shutdown"} and is_customized:
         raise click.UsageError(
-            "--only shutdown uses its own cluster: omit FOLDER and the price options"
+            f"--only {only} uses its own cluster: omit FOLDER and the price options"
         )
     console = Console(highlight=False, quiet=output == "json")
     printer = _DemoPrinter(console, options["pace"], is_verbose=options["verbose"])
-    result = (
-        None if only == "shutdown" else _run_deprovisioning_demo(printer, folder, seed, options)
-    )
-    shutdowns = None if folder or only == "deprovisioning" else _run_shutdown_demo(printer, seed)
-    checks = [check for part in (result, shutdowns) if part for check in part.checks]
+    beside = result = shutdowns = None
+    if only in {None, "beside"} and not is_customized:
+        beside = _run_beside_demo(printer, seed)
+    if only in {None, "deprovisioning"}:
+        if beside:
+            console.print("\nIn the following clusters, unmoor runs without Karpenter.")
+        result = _run_deprovisioning_demo(printer, folder, seed, options)
+    if only in {None, "shutdown"} and not folder:
+        shutdowns = _run_shutdown_demo(printer, seed)
+    checks = [check for part in (beside, result, shutdowns) if part for check in part.checks]
     failed = "; ".join(check.description for check in checks if not check.passed)
     if output == "json":
         body: dict[str, Any] = to_builtins(result) or {}
         cost = body.pop("cost", {})
+        if beside:
+            body["beside"] = to_builtins(beside)
         print_json({**body, **cost, "shutdowns": to_builtins(shutdowns), "held": not failed})
     if failed:
         raise Failure(f"failed checks: {failed}")
+
+
+def _run_beside_demo(printer: _DemoPrinter, seed: int) -> BesideDemoResult:
+    from unmoor.app.demo.beside import BesideDemo  # noqa: PLC0415 - heavy
+    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415
+    from unmoor.sim import virtual_time  # noqa: PLC0415
+
+    async def run_demo() -> BesideDemoResult:
+        return await BesideDemo(seed, printer.print_entry, printer.print_title).run()
+
+    configure_logging(level="error", log_format="text")
+    result = virtual_time.run(run_demo(), on_jump=printer.make_pacer())
+    _print_checks(printer.console, result.checks)
+    return result
 
 
 def _run_deprovisioning_demo(

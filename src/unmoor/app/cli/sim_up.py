@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
     from unmoor.app.demo.timeline import TimelineEntry
     from unmoor.app.manifests.reader import ManifestList, ManifestReport
+    from unmoor.app.pricing import PricedCatalog
     from unmoor.app.sandbox.cluster import (
         SandboxInfo,
         SandboxOptions,
@@ -46,6 +47,8 @@ MIN_HINT_CHARS = 3
 anything.
 """
 EXAMPLES = (
+    "unmoor sim up --mode beside",
+    "unmoor sim up --mode beside --load cluster.json.gz",
     "unmoor sim up --api v1",
     "unmoor sim up --api v1 --port 0 --kubeconfig /tmp/a.kubeconfig --speed 10",
     "unmoor sim up --load ./manifests --faults api,node-dies",
@@ -64,8 +67,18 @@ EXAMPLES = (
 
 @click.command(
     cls=CliCommand,
-    short_help="Serve a simulated cluster for kubectl, running unmoor.",
+    short_help="Serve a simulated cluster for kubectl and unmoor.",
     examples=EXAMPLES,
+)
+@click.option(
+    "--mode",
+    type=click.Choice(("standalone", "beside")),
+    default="standalone",
+    show_default=True,
+    help=(
+        "beside: a model of Karpenter manages the cluster, and you start unmoor yourself, to "
+        "rehearse observing, adopting and releasing a NodePool."
+    ),
 )
 @click.option(
     "--port",
@@ -89,7 +102,7 @@ EXAMPLES = (
     multiple=True,
     metavar="PATH",
     help=(
-        "Start with these objects instead of the four default nodes: a file or folder of "
+        "Start with these objects instead of the default cluster: a file or folder of "
         "manifests, the output of `kubectl get -o json`, or - for standard input. May be repeated."
     ),
 )
@@ -99,7 +112,7 @@ EXAMPLES = (
     type=click.Choice(("v1", "v1alpha5")),
     help=(
         "Serve NodePools (v1) or Provisioners (v1alpha5). Defaults to the version of the loaded "
-        "objects, or else v1alpha5."
+        "objects, or else v1alpha5. --mode beside always serves v1."
     ),
 )
 @click.option(
@@ -146,19 +159,22 @@ def up(
     include that time; --no-controller launches none. No containers run: a pod becomes ready after
     a few seconds and stops within its grace period. All state is lost on exit.
 
+    With --mode beside, a model of Karpenter runs instead of unmoor. It launches nodes for a small
+    shop in the NodePool default, or manages all the loaded NodeClaims. The objects of a dump keep
+    the age that they had when it was taken, and startup then fast-forwards only a few seconds.
+
     Loaded nodes get hollow kubelets. Services, Secrets, Roles and similar kinds are stored, but no
     controller acts on them; see docs/reference/kinds.md. Kinds that the cluster does not serve are
     skipped with a warning, unless their CustomResourceDefinition is among the objects.
 
     A dump must include the owners of its objects. On v1alpha5, get machines and provisioners
     instead of nodeclaims, nodepools and ec2nodeclasses. A loaded NodeClaim's cloud instance is
-    replaced by a simulated one, so it can be disrupted like any other. unmoor ignores NodeClaims
-    without the annotation unmoor.dev/managed-by.
+    replaced by a simulated one, so it can be disrupted like any other. In standalone mode, unmoor
+    ignores NodeClaims without the annotation unmoor.dev/managed-by.
     """
     if faults == HELP:
         _print_faults()
         return
-    from unmoor.app import pricing  # noqa: PLC0415 - heavy
     from unmoor.app.manifests.reader import ManifestReport, infer_cluster_name  # noqa: PLC0415
     from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
     from unmoor.app.sandbox.cluster import SandboxOptions  # noqa: PLC0415
@@ -166,21 +182,27 @@ def up(
     configure_logging(level="error", log_format="text")
     kubeconfig: Path = kwargs.pop("kubeconfig")
     api, report = kwargs.pop("api"), ManifestReport()
-    objects = _read_objects(load, report, api, is_empty=kwargs.pop("empty"))
+    is_beside = kwargs.pop("mode") == "beside"
+    controller_off_flag = "--no-controller" if kwargs.pop("no_controller") else ""
+    if is_beside:
+        controller_off_flag = "--mode beside"
+    example = "beside" if is_beside else DEFAULT_EXAMPLES[api or "v1alpha5"]
+    objects = _read_objects(load, report, example, is_empty=kwargs.pop("empty"))
     prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
-    catalog, price_warning = pricing.load_catalog(prices, keep_rest=keep_rest)
-    _warn(price_warning)
+    catalog = _load_catalog(objects if is_beside and load else [], prices, keep_rest=keep_rest)
     options = SandboxOptions(
-        faults=_parse_faults(faults, has_controller=not kwargs["no_controller"]),
+        faults=_parse_faults(faults, controller_off_flag),
         cluster=(cluster := infer_cluster_name(objects, DEFAULT_CLUSTER)),
+        api=_choose_api(objects, api, is_beside=is_beside),
         objects=_add_instances(objects, cluster),
-        api=_choose_api(objects, api),
         manifest_report=report,
         catalog=catalog,
         controller_manager=controller_manager_options.pop_controller_manager_options(kwargs),
-        has_controller=not kwargs.pop("no_controller"),
+        has_controller=not controller_off_flag,
+        has_karpenter=is_beside,
         **kwargs,
     )
+    _warn_about_setup(options)
     printer = (
         _QuietPrinter()
         if quiet
@@ -213,29 +235,45 @@ def _serve(options: SandboxOptions, printer: SandboxPrinter, kubeconfig: Path) -
 
 
 def _read_objects(
-    load: tuple[Path, ...], manifest_report: ManifestReport, api: str | None, *, is_empty: bool
+    load: tuple[Path, ...], manifest_report: ManifestReport, example: str, *, is_empty: bool
 ) -> ManifestList:
     from unmoor.app.manifests.reader import read_manifests  # noqa: PLC0415
 
     if load and is_empty:
         raise click.UsageError("--empty and --load are mutually exclusive")
     if not load:
-        example = DEFAULT_EXAMPLES[api or "v1alpha5"]
         return [] if is_empty else read_manifests(find_example(example))
     objects = read_manifests(*load, report=manifest_report)
     _warn(manifest_report.warning)
     return objects
 
 
-def _choose_api(objects: ManifestList, requested: str | None) -> KarpenterApi:
+def _load_catalog(dump: ManifestList, prices: str, *, keep_rest: bool) -> PricedCatalog:
+    """Return the bundled catalog, adapted to the zones and nodes of ``dump`` if there is one."""
+    from unmoor.app import pricing  # noqa: PLC0415 - heavy
+    from unmoor.app.sandbox.recorded_cloud import build_catalog  # noqa: PLC0415
+    from unmoor.app.snapshot.instance_types import PriceSource  # noqa: PLC0415
+
+    if dump:
+        catalog, warning = build_catalog(dump, PriceSource(prices, keep_rest=keep_rest))
+    else:
+        catalog, warning = pricing.load_catalog(prices, keep_rest=keep_rest)
+    _warn(warning)
+    return catalog
+
+
+def _choose_api(objects: ManifestList, requested: str | None, *, is_beside: bool) -> KarpenterApi:
     from unmoor.app.manifests.reader import infer_api  # noqa: PLC0415
     from unmoor.model import kinds  # noqa: PLC0415
 
-    api = KarpenterApi(requested) if requested else infer_api(objects)
+    if is_beside and requested == KarpenterApi.V1ALPHA5:
+        raise click.UsageError("--mode beside needs Karpenter's v1 API: omit --api v1alpha5")
+    api = KarpenterApi.V1 if is_beside else KarpenterApi(requested or infer_api(objects))
+    flag, value = ("--mode", "beside") if is_beside else ("--api", api.value)
     for ref, _ in objects:
         if ref.kind in kinds.KINDS and kinds.served_as(ref.kind, api).kind != ref.kind:
             raise click.UsageError(
-                f"--api {api} does not serve {ref}: omit --api, or load objects of that version"
+                f"{flag} {value} does not serve {ref}: omit {flag}, or load {api} objects"
             )
     return api
 
@@ -248,22 +286,36 @@ def _warn(message: str) -> None:
 def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
     from unmoor.app.manifests.instances import add_simulated_instances  # noqa: PLC0415
     from unmoor.app.manifests.reader import infer_api  # noqa: PLC0415
-    from unmoor.model import names  # noqa: PLC0415
 
     all_objects, replaced = add_simulated_instances(objects, cluster=cluster)
     for cloud, count in sorted(replaced.items()):
         node_claims = pluralize(count, infer_api(objects).terms.claim_noun)
         verb = "uses a simulated instance" if count == 1 else "use simulated instances"
         terminal.echo(f"unmoor: {node_claims} {verb} instead of {cloud}", err=True)
+    return all_objects
+
+
+def _warn_about_setup(options: SandboxOptions) -> None:
+    from unmoor.model import names  # noqa: PLC0415
+
+    if options.has_karpenter:
+        if options.speed != 1:
+            _warn(
+                f"--speed {options.speed:g}: `unmoor run` follows your clock, so it will misjudge "
+                "the ages of nodes and of Karpenter's Lease; omit --speed to rehearse an adoption"
+            )
+        return
+    objects, cluster = options.objects, options.cluster
     for kind in ("Machine", "NodeClaim"):
         metadata = [body["metadata"] for ref, body in objects if ref.kind == kind]
         if metadata and not any(names.MANAGED_BY in (m.get("annotations") or {}) for m in metadata):
             command = f"kubectl annotate {kind.lower()}s --all {names.MANAGED_BY}={cluster}"
             _warn(f"no {kind} is managed by unmoor; to adopt them, run `{command}`")
-    return all_objects
+            if kind == "NodeClaim":
+                _warn("to have a model of Karpenter manage them instead, add --mode beside")
 
 
-def _parse_faults(value: str | None, *, has_controller: bool) -> tuple[str, ...]:
+def _parse_faults(value: str | None, controller_off_flag: str) -> tuple[str, ...]:
     from unmoor.model import names  # noqa: PLC0415
     from unmoor.sim import fault_catalog  # noqa: PLC0415
 
@@ -285,11 +337,11 @@ def _parse_faults(value: str | None, *, has_controller: bool) -> tuple[str, ...]
         raise click.UsageError(
             f"--faults: unknown fault {unknown!r}: {hint} `unmoor sim up --faults {HELP}`"
         ) from None
-    if not has_controller and (
+    if controller_off_flag and (
         conflicts := [name for name in faults if fault_catalog.targets_controller(name)]
     ):
         raise click.UsageError(
-            f"--faults: {conflicts[0]} targets the controller, which --no-controller "
+            f"--faults: {conflicts[0]} targets the controller, which {controller_off_flag} "
             "disables: remove one of the two"
         )
     return faults
@@ -318,6 +370,25 @@ def _format_price_flags(prices: str, *, keep_rest: bool) -> str:
     if not prices:
         return ""
     return f" --prices={shlex.quote(prices)}{' --keep-rest' if keep_rest else ''}"
+
+
+def _describe_rehearsal(pools: tuple[str, ...], price_flags: str) -> str:
+    pool = "default" if "default" in pools else next(iter(pools), "NAME")
+    first = "" if pools else "There is no NodePool yet, so apply one and its EC2NodeClass first.\n"
+    return f"""\
+A model of Karpenter manages this cluster; the real one may decide differently.
+{first}unmoor is not running. Export that variable in two more terminals, and try:
+
+  unmoor plan{price_flags}
+  unmoor run --mode beside --observe{price_flags}
+  unmoor history{price_flags}
+
+Then stop the observer with Ctrl-C, let unmoor act, and hand the pool back:
+
+  unmoor adopt nodepool/{pool}
+  unmoor run --mode beside{price_flags}
+  unmoor release nodepool/{pool}
+"""
 
 
 class _QuietPrinter:
@@ -370,7 +441,9 @@ class _TextPrinter:
             echo(f"  {pluralize(len(info.nodes), 'node')}, {pluralize(info.pods, 'pod')}")
         path = shlex.quote(str(info.kubeconfig))
         echo(f"\n  [bold]export KUBECONFIG={path}[/bold]\n")
-        if info.has_controller:
+        if info.has_karpenter:
+            echo(_describe_rehearsal(info.node_pools, self._prices), markup=False)
+        elif info.has_controller:
             echo(f"unmoor manages {pluralize(info.node_claims, terms.claim_noun)}.")
         else:
             echo(

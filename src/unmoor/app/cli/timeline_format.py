@@ -13,7 +13,13 @@ if TYPE_CHECKING:
 
     from unmoor.app.demo.timeline import TimelineEntry
 
-STYLES = {"you": "bold magenta", "unmoor": "cyan", "cluster": "dim", "fault": "bold red"}
+STYLES = {
+    "you": "bold magenta",
+    "unmoor": "cyan",
+    "karpenter": "blue",
+    "cluster": "dim",
+    "fault": "bold red",
+}
 WARNING_STYLE = "yellow"
 
 
@@ -28,7 +34,7 @@ def print_entry(console: Console, entry: TimelineEntry) -> None:
         Text.assemble(
             (f"{timestamp:>8}", "dim"),
             "  ",
-            (f"{entry.actor:<8}", STYLES[entry.actor]),
+            (f"{entry.actor:<10}", STYLES[entry.actor]),
             (escape_unprintable(entry.text), WARNING_STYLE if entry.is_warning else ""),
         ),
         soft_wrap=True,

@@ -39,14 +39,12 @@ from unmoor.sim.apiserver import LENIENT_ALL_KINDS
 from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.fixtures import settings_config_map as settings_manifest
 from unmoor.sim.node.kubelet import RUN_SECONDS
-from unmoor.sim.swarm import interruptions
 
 STARTUP_TIMEOUT_S = 600.0
 DRAIN_TIMEOUT_S = 1800.0
 EMPTINESS_TIMEOUT_S = 3600.0
 ROLLOUT_TIMEOUT_S = 7200.0
 """Timeouts of the stages, in simulated seconds."""
-POLL_INTERVAL_S = 1.0
 STUCK_S = 60.0
 """After this long without a change, pending pods are considered stuck."""
 QUIET_S = 20.0
@@ -273,7 +271,7 @@ class Demo:
 
     def _is_fully_scheduled(self) -> bool:
         """Return True if all pods are scheduled and no more are being created."""
-        is_quiet = self._timeline.at_s - self._changed_at >= POLL_INTERVAL_S
+        is_quiet = self._timeline.at_s - self._changed_at >= stages.POLL_INTERVAL_S
         return is_quiet and not self._pending_pods() and self._are_all_initialized()
 
     # Stage 2: node deletion.
@@ -356,7 +354,7 @@ class Demo:
         cost_before = timeline.costs.hourly_cost()
         timeline.add("cluster", f"cluster cost: {cost_before.describe('USD/h')}")
         for ref, replicas in scale_targets:
-            timeline.highlight("you", _format_scale(ref, replicas))
+            timeline.highlight("you", stages.format_scale(ref, replicas))
             await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
         self._changed_at = timeline.at_s
         is_done = await self._wait_until(self._is_idle, EMPTINESS_TIMEOUT_S)
@@ -404,7 +402,7 @@ class Demo:
         timeline, store = self._timeline, self._store
         await self._enable_interruptions()
         for ref, replicas in scaled:
-            timeline.highlight("you", _format_scale(ref, replicas))
+            timeline.highlight("you", stages.format_scale(ref, replicas))
             await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
         self._changed_at = timeline.at_s
         await self._wait_for_scheduling()
@@ -422,7 +420,7 @@ class Demo:
         await self._env.machines.send_notice(instance_id(node_claim.provider_id), SPOT_WARNING)
         is_in_time = await self._wait_until(
             lambda: store.node(name) is None and not stages.describe_unrecovered(store, ready),
-            SPOT_NOTICE_S - POLL_INTERVAL_S,
+            SPOT_NOTICE_S - stages.POLL_INTERVAL_S,
         )
         description = f"the pods of node {name} were ready elsewhere before it was reclaimed"
         return [
@@ -430,7 +428,7 @@ class Demo:
         ]
 
     async def _enable_interruptions(self) -> None:
-        data = interruptions.SETTINGS
+        data = {"aws.interruptionQueueName": "interruptions"}
         ref, body = settings_manifest(settings.CONFIG_MAP_NAME, settings.NAMESPACE, data)
         for needed, manifest in (*missing_namespaces([(ref, body)]), (ref, body)):
             if await self._get_or_none(needed) is None:
@@ -484,12 +482,7 @@ class Demo:
         self._timeline.on_step(record)
 
     async def _wait_until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
-        deadline_s = self._timeline.at_s + timeout_s
-        while not condition():
-            if self._timeline.at_s >= deadline_s:
-                return False
-            await self._env.clock.sleep(POLL_INTERVAL_S)
-        return True
+        return await stages.wait_until(self._env.clock, condition, timeout_s)
 
     async def _wait_until_quiet(self) -> None:
         await self._wait_until(
@@ -501,7 +494,3 @@ class Demo:
             return await self._env.api.get(ref)
         except ApiError:
             return None
-
-
-def _format_scale(ref: Ref, replicas: int) -> str:
-    return f"kubectl -n {ref.namespace} scale {ref.kind.lower()}/{ref.name} --replicas={replicas}"

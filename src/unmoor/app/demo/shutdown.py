@@ -13,7 +13,8 @@ import msgspec
 
 from unmoor.analysis.explain.outage import get_outage_state
 from unmoor.app.bundled import find_example
-from unmoor.app.demo.runner import POLL_INTERVAL_S, DemoCheck
+from unmoor.app.demo.runner import DemoCheck
+from unmoor.app.demo.stages import POLL_INTERVAL_S, wait_until
 from unmoor.app.demo.timeline import TimelineEntry
 from unmoor.app.manifests.reader import read_manifests
 from unmoor.app.manifests.seed import seed_cluster
@@ -208,7 +209,4 @@ class ShutdownDemo:
         self._on_entry(self._entries[-1])
 
     async def _wait_until(self, condition: Callable[[], bool]) -> bool:
-        deadline_s = self._now_s() + WAIT_TIMEOUT_S
-        while not condition() and self._now_s() < deadline_s:
-            await self._env.clock.sleep(POLL_INTERVAL_S)
-        return condition()
+        return await wait_until(self._env.clock, condition, WAIT_TIMEOUT_S)

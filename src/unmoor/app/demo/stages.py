@@ -1,4 +1,4 @@
-"""Helpers for the demo's stages: scale-down, workload readiness and image rollout.
+"""Helpers for the demo's stages: waits, scale-down, workload readiness and image rollout.
 
 The annotation ``sim.unmoor.dev/evening-replicas`` gives a Deployment's size after the scale-down.
 ``sim.unmoor.dev/evening-image`` gives the image that is later published for a node class's
@@ -8,7 +8,7 @@ family.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import msgspec
 
@@ -23,7 +23,9 @@ from unmoor.model.formatting import format_usd_per_h, pluralize, round_usd
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.methods.registry import get_method_spec
+from unmoor.runtime.ports import Clock
 
+POLL_INTERVAL_S = 1.0
 REPLICAS_ANNOTATION = "sim.unmoor.dev/evening-replicas"
 
 
@@ -41,6 +43,20 @@ class ConsolidationSummary(msgspec.Struct, frozen=True, kw_only=True):
             f"{pluralize(self.moved_pods, 'pod')}"
         )
         return f"consolidation: {pluralize(self.commands, 'command')} {effect}"
+
+
+async def wait_until(clock: Clock, condition: Callable[[], bool], timeout_s: float) -> bool:
+    """Return whether the condition became true in time."""
+    deadline_s = clock.now().mono + timeout_s
+    while not condition():
+        if clock.now().mono >= deadline_s:
+            return False
+        await clock.sleep(POLL_INTERVAL_S)
+    return True
+
+
+def format_scale(ref: Ref, replicas: int) -> str:
+    return f"kubectl -n {ref.namespace} scale {ref.kind.lower()}/{ref.name} --replicas={replicas}"
 
 
 def find_scale_targets(

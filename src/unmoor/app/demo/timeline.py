@@ -19,7 +19,7 @@ from unmoor.app.demo import stages
 from unmoor.app.demo.cost_report import CostTracker
 from unmoor.app.demo.unused_node_claims import UnusedNodeClaimTracker
 from unmoor.app.observability.logging import Deduplicator
-from unmoor.lifecycle.effects import Create, Evict, Nominate, Publish
+from unmoor.lifecycle.effects import Create, Delete, Evict, Nominate, Publish
 from unmoor.lifecycle.node_claim.registration import STARTUP_TAINTS_EXIST
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
@@ -36,6 +36,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime.ports import ApiError, Clock
 from unmoor.runtime.trace import EffectOutcome, StepRecord
 
+KARPENTER = "karpenter"
 REPEAT_INTERVAL_S = 300.0
 """An ongoing wait is reported again after this long, so that it does not look forgotten."""
 _NUMBER = re.compile(r"\d+")
@@ -81,8 +82,13 @@ class Timeline:
         clock: Clock,
         types: dict[str, InstanceType],
         on_entry: Callable[[TimelineEntry], None],
+        provisioner: str = "unmoor",
     ) -> None:
-        """``on_entry`` receives each entry. The timeline starts at 0 on ``clock``."""
+        """``on_entry`` receives each entry. The timeline starts at 0 on ``clock``.
+
+        ``provisioner`` is the actor that launches and terminates the nodes.
+        """
+        self._provisioner = provisioner
         self.costs = CostTracker()
         self.node_claim_usage = UnusedNodeClaimTracker()
         self.counts: Counter[str] = Counter()
@@ -111,10 +117,8 @@ class Timeline:
         """Add an entry that the demo prints even without ``--verbose``."""
         self._on_entry(TimelineEntry(round(self.at_s, 1), actor, text, is_highlight=True))
 
-    def _add_provisioning(self, text: str, *, is_for_pods: bool = True) -> None:
-        self._on_entry(
-            TimelineEntry(round(self.at_s, 1), "unmoor", text, is_provisioning=is_for_pods)
-        )
+    def _add_provisioning(self, actor: str, text: str, *, is_for_pods: bool = True) -> None:
+        self._on_entry(TimelineEntry(round(self.at_s, 1), actor, text, is_provisioning=is_for_pods))
 
     # Changes in the cluster.
 
@@ -147,18 +151,21 @@ class Timeline:
             self.costs.start(new.provider_id, self.at_s, price)
             offering = f"{new.instance_type} in {new.zone}, {new.capacity_type}"
             text = f"launched {new.name}: {offering}, {format_usd_per_h(price, book)}"
-            self._add_provisioning(text, is_for_pods=is_awaiting_pods)
+            self._add_provisioning(self._provisioner, text, is_for_pods=is_awaiting_pods)
         self._report_startup_taints(new)
         drifted = new.condition(CLAIM_DRIFTED)
         if drifted is not None and drifted.is_true and not (old and old.has(CLAIM_DRIFTED)):
             subject = f"node {new.node_name}" if new.node_name else new.display_name
-            self.add("unmoor", f"{subject} has drifted, {drifted.reason}: {drifted.message}")
+            text = f"{subject} has drifted, {drifted.reason}: {drifted.message}"
+            self.add(self._provisioner, text)
         if new.is_empty and (old is None or not old.is_empty):
             self.empty_since[new.node_name] = self.at_s
             self.node_pool_by_node[new.node_name] = new.node_pool_name
             detail = "" if self.node_claim_usage.is_used(new.node_name) else " (never used)"
             timer = new.terms.empty_ttl
-            self.add("unmoor", f"node {new.node_name} is empty{detail}; {timer} starts now")
+            self.add(
+                self._provisioner, f"node {new.node_name} is empty{detail}; {timer} starts now"
+            )
         if old is not None and old.is_empty and not new.is_empty:
             self.empty_since.pop(new.node_name, None)
 
@@ -171,7 +178,7 @@ class Timeline:
             return
         if self._is_due((node_claim.name, condition.reason), condition.message):
             text = f"{node_claim.name} is not initialized yet: {condition.message}"
-            self.add("unmoor", text, is_warning=True)
+            self.add(self._provisioner, text, is_warning=True)
 
     def _on_node_change(self, old: Node | None, new: Node | None) -> None:
         if new is None:
@@ -268,7 +275,7 @@ class Timeline:
             usage.pod_deleted(pod.key) if is_gone else usage.pod_bound(pod.key, pod.node_name)
         ):
             detail = "its pods were scheduled elsewhere or deleted"
-            self.add("unmoor", f"{node_claim} is no longer needed: {detail}")
+            self.add(self._provisioner, f"{node_claim} is no longer needed: {detail}")
 
     def _on_disruption_change(self, old: Disruption | None, new: Disruption | None) -> None:
         if new is None or (old is not None and old.phase == new.phase):
@@ -281,10 +288,9 @@ class Timeline:
                 detail += f"; replacement: {new.spec.replacement_summary}"
         text = f"disruption {new.name} ({nodes}) is {new.phase}{detail}"
         self.add("unmoor", text)
-        if new.phase is not DisruptionPhase.SUCCEEDED:
-            return
-        self.highlight("unmoor", _describe_result(new))
-        if stages.is_cost_saving(new):
+        if new.phase in {DisruptionPhase.OBSERVED, DisruptionPhase.SUCCEEDED}:
+            self.highlight("unmoor", _describe_result(new))
+        if new.phase is DisruptionPhase.SUCCEEDED and stages.is_cost_saving(new):
             self.add("cluster", f"cluster cost: {self.costs.hourly_cost().describe('USD/h')}")
 
     def _on_instance_change(self, old: Instance | None, new: Instance | None) -> None:
@@ -294,7 +300,7 @@ class Timeline:
             return
         if new is not None and new.spec.is_terminating:
             self.costs.stop(new.provider_id, self.at_s)
-            self.add("unmoor", f"terminating instance {new.name}")
+            self.add(self._provisioner, f"terminating instance {new.name}")
         elif new is None or new.status.phase == "Terminated":
             self.costs.stop(instance.provider_id, self.at_s)
             self.add("cluster", f"instance {instance.name} terminated unexpectedly")
@@ -315,13 +321,25 @@ class Timeline:
 
     # Steps of the controller.
 
-    def on_step(self, record: StepRecord) -> None:
+    def on_karpenter_step(self, record: StepRecord) -> None:
+        """Also report why Karpenter removes a node, since it writes no Disruption."""
+        self.on_step(record, KARPENTER)
+        for outcome in record.outcomes:
+            effect = outcome.effect
+            if (
+                isinstance(effect, Delete)
+                and effect.ref.kind == "NodeClaim"
+                and not outcome.problem
+            ):
+                self.highlight(KARPENTER, f"deleted NodeClaim {effect.ref.name}: {effect.cause}")
+
+    def on_step(self, record: StepRecord, actor: str = "unmoor") -> None:
         if record.crash:
             self.counts["crashes"] += 1
             if record.crash not in self._crashes:
                 self._crashes.add(record.crash)
                 text = f"a {record.reconciler} step crashed: {record.crash}"
-                self.add("unmoor", text, is_warning=True)
+                self.add(actor, text, is_warning=True)
         groups: dict[str, list[Verdict]] = {}
         for verdict in record.step.verdicts:
             if verdict.is_warning and self._should_report(record, verdict):
@@ -333,9 +351,9 @@ class Timeline:
                 else ""
             )
             needs_action = not first.is_routine and first.reason is not Reason.INTERRUPTED
-            self.add("unmoor", f"{first.message}{suffix}", is_warning=needs_action)
+            self.add(actor, f"{first.message}{suffix}", is_warning=needs_action)
         for outcome in record.outcomes:
-            self._on_outcome(outcome)
+            self._on_outcome(actor, outcome)
 
     def _should_report(self, record: StepRecord, verdict: Verdict) -> bool:
         if verdict.subject.kind == "Pod" and verdict.method is Method.PROVISIONING:
@@ -352,7 +370,7 @@ class Timeline:
             self._warnings.filter_new(key, normalized, now_s=self.at_s, repeat_s=REPEAT_INTERVAL_S)
         )
 
-    def _on_outcome(self, outcome: EffectOutcome) -> None:
+    def _on_outcome(self, actor: str, outcome: EffectOutcome) -> None:
         effect = outcome.effect
         if (
             isinstance(effect, Create)
@@ -361,7 +379,7 @@ class Timeline:
         ):
             self.node_claim_usage.node_claim_created(effect.ref.name)
             noun = "machine" if effect.ref.kind == "Machine" else effect.ref.kind
-            self._add_provisioning(f"created {noun} {effect.ref.name} {effect.cause}")
+            self._add_provisioning(actor, f"created {noun} {effect.ref.name} {effect.cause}")
         if (
             isinstance(effect, Publish)
             and effect.reason == "Surged"
@@ -374,7 +392,7 @@ class Timeline:
             self.node_claim_usage.set_nominations(effect.nominations)
         if isinstance(effect, Evict):
             ref, problem = effect.ref, outcome.problem
-            self.report_eviction("unmoor", f"{ref.namespace}/{ref.name}", problem)
+            self.report_eviction(actor, f"{ref.namespace}/{ref.name}", problem)
 
     def report_eviction(self, actor: str, pod: str, problem: Problem | ApiError | None) -> None:
         """Report an eviction attempt; repeated PDB rejections are reported once."""
@@ -392,8 +410,9 @@ class Timeline:
 def _describe_result(command: Disruption) -> str:
     spec, nodes = command.spec, command.nodes
     subject = nodes[0].name if len(nodes) == 1 else pluralize(len(nodes), "node")
-    parts = [f"{'replaced' if spec.replacements else 'deleted'} {subject}"]
-    if spec.moved_pods:
+    verb = "replace" if spec.replacements else "delete"
+    parts = [f"would {verb} {subject}" if command.is_observed else f"{verb}d {subject}"]
+    if spec.moved_pods and not command.is_observed:
         parts.append(f"moved {pluralize(spec.moved_pods, 'pod')}")
     if saving := float(spec.saving_per_hour or 0.0):
         parts.append(f"{'saves' if saving > 0 else 'adds'} {format_usd_per_h(abs(saving))}")

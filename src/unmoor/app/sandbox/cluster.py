@@ -19,13 +19,14 @@ from typing import Protocol
 import msgspec
 
 from unmoor.app.demo.cost_report import CostReport, CostSum
-from unmoor.app.demo.timeline import Timeline, TimelineEntry, unschedulable_message
+from unmoor.app.demo.timeline import KARPENTER, Timeline, TimelineEntry, unschedulable_message
 from unmoor.app.errors import Failure
 from unmoor.app.manifests import seed
 from unmoor.app.manifests.reader import ManifestList, ManifestReport
 from unmoor.app.pricing import PricedCatalog
+from unmoor.app.sandbox import karpenter_dump
 from unmoor.app.sandbox.kubeconfig import KubeconfigFile
-from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.app.sandbox.recorded_cloud import RecordedCloud
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import NAMESPACE
 from unmoor.model.karpenter.api import KarpenterApi
@@ -42,9 +43,12 @@ from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.fault_catalog import FaultInjector
 from unmoor.sim.http import HttpApiServer, RequestInfo
 from unmoor.sim.http.server import ServingOptions
+from unmoor.sim.karpenter.process import SimKarpenter
 
 WARMUP_S = 120.0
 """Simulated seconds before the cluster is reported as up. The slowest machine boots in 75 s."""
+KARPENTER_DUMP_WARMUP_S = 5.0
+"""Loaded nodes need not boot, and Karpenter would consolidate them during a longer warm-up."""
 HEALTH_CHECK_INTERVAL_S = 1.0
 PORT_ERRNOS = (errno.EADDRINUSE, errno.EACCES)
 """A failure to listen with one of these errors is blamed on ``--port``, any other on ``--host``."""
@@ -84,8 +88,9 @@ WATCHED = (
 
 
 class SandboxOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """Options of ``unmoor sim up``. ``cluster`` is the cluster name; ``port`` 0 picks a free
-    port.
+    """Options of ``unmoor sim up``. ``cluster`` is the cluster name; ``port`` 0 picks a free port.
+
+    ``has_controller`` runs unmoor in the cluster, and ``has_karpenter`` the model of Karpenter.
     """
 
     objects: ManifestList
@@ -98,6 +103,7 @@ class SandboxOptions(msgspec.Struct, frozen=True, kw_only=True):
     speed: float = 1.0
     seed: int = 1
     has_controller: bool = True
+    has_karpenter: bool = False
     faults: tuple[str, ...] = ()
     controller_manager: ControllerManagerOptions = ControllerManagerOptions()
 
@@ -124,6 +130,8 @@ class SandboxInfo(msgspec.Struct, frozen=True, kw_only=True):
     prices: str
     speed: float
     has_controller: bool
+    has_karpenter: bool
+    node_pools: tuple[str, ...]
 
 
 class SandboxSummary(msgspec.Struct, frozen=True, kw_only=True):
@@ -167,16 +175,24 @@ class Sandbox:
     def __init__(self, options: SandboxOptions, printer: SandboxPrinter) -> None:
         self._options, self._printer = options, printer
         self._host_clock = SystemClock()
+        dump = options.objects if options.has_karpenter else []
+        has_nodes = any(ref.kind == kinds.NODES.kind for ref, _ in dump)
+        self._warmup_s = KARPENTER_DUMP_WARMUP_S if has_nodes else WARMUP_S
         self._env = Environment(
             options.seed,
-            cloud=lambda api: SimulatedCloud(api, options.catalog.types),
+            cloud=lambda api: RecordedCloud(api, options.catalog.types, dump),
             types=options.catalog.types_by_name,
             features=msgspec.structs.replace(CONFORMANT, karpenter_api=options.api),
-            epoch=self._host_clock.now().wall - timedelta(seconds=WARMUP_S),
+            epoch=self._host_clock.now().wall - timedelta(seconds=self._warmup_s),
         )
         self._env.ctx.options = options.controller_manager
         self._store = Store()
-        self._timeline = Timeline(self._env.clock, options.catalog.types_by_name, self._on_entry)
+        self._timeline = Timeline(
+            self._env.clock,
+            options.catalog.types_by_name,
+            self._on_entry,
+            KARPENTER if options.has_karpenter else "unmoor",
+        )
         self._faults = FaultInjector(
             options.faults,
             self._env,
@@ -190,11 +206,13 @@ class Sandbox:
 
     async def run(self, file: KubeconfigFile) -> None:
         """Serve until cancelled, and return after cleanup."""
-        options = self._options
+        options, objects = self._options, self._options.objects
+        if options.has_karpenter:
+            objects = karpenter_dump.prepare(objects, self._env.epoch)
         with suppress(asyncio.CancelledError):
             await seed.seed_cluster(
                 self._env.server,
-                options.objects,
+                objects,
                 cluster=options.cluster,
                 report=options.manifest_report,
             )
@@ -255,26 +273,29 @@ class Sandbox:
             ) from None
 
     async def _start_controller(self, stack: AsyncExitStack) -> ControllerProcess | None:
-        if not self._options.has_controller:
-            return None
         env, faults = self._env, self._faults
-        process = ControllerProcess(
-            env,
-            OperatorOptions(namespace=NAMESPACE),
-            api=faults.wrap_api(env.api),
-            cloud=faults.wrap_cloud(env.cloud),
-            observers=[self._timeline.on_step],
-        )
+        process: ControllerProcess
+        if self._options.has_karpenter:
+            process = SimKarpenter(env, observers=[self._timeline.on_karpenter_step])
+        elif self._options.has_controller:
+            process = faults.process = ControllerProcess(
+                env,
+                OperatorOptions(namespace=NAMESPACE),
+                api=faults.wrap_api(env.api),
+                cloud=faults.wrap_cloud(env.cloud),
+                observers=[self._timeline.on_step],
+            )
+        else:
+            return None
         process.interruptions = get_interruptions(env.cloud, env.clock)
         await process.start()
         stack.push_async_callback(process.stop)
-        faults.process = process
         return process
 
     async def _warm_up(self) -> None:
         """Fast-forward through the warm-up, then align the cluster's clock with the host's."""
         loop, env = paced_time.get_running_loop(), self._env
-        await env.clock.sleep(WARMUP_S)
+        await env.clock.sleep(self._warmup_s)
         behind = self._host_clock.now().wall - env.clock.wall()
         loop.skip(max(behind.total_seconds(), 0.0))
         loop.speed = self._options.speed
@@ -310,10 +331,16 @@ class Sandbox:
                 prices=self._options.catalog.prices,
                 speed=self._options.speed,
                 has_controller=self._options.has_controller,
+                has_karpenter=self._options.has_karpenter,
+                node_pools=tuple(pool.name for pool in self._store.sorted(kinds.NODE_POOLS)),
             )
         )
         for entry, wall in self._warmup_entries:
             self._print_entry(entry, wall, self._up_at_s)
+        for pool in self._store.sorted(kinds.NODE_POOLS):
+            if self._options.has_karpenter and pool.readiness_problem:
+                text = f"{pool.display_name} launches no nodes: {pool.readiness_problem}"
+                self._timeline.add(KARPENTER, text, is_warning=True)
         for pod in self._store.sorted(kinds.PODS):
             if unschedulable_message(pod):
                 self._timeline.report_unschedulable(pod)

@@ -1,0 +1,48 @@
+"""Runs the commands of the README in bash, on the cluster of ``unmoor sim up --mode beside``."""
+
+import pytest
+
+from tests.support.docs import guides
+from tests.support.docs.guide_shell import run_in_bash
+from tests.support.e2e.sim_up import start_sim
+
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+
+PICK_NODE = """
+held=$(kubectl get pods -n shop -l app=checkout -o jsonpath='{.items[0].spec.nodeName}')
+node=$(kubectl get nodes -o name | grep -v "$held" | cut -d/ -f2)
+"""
+WAITS = {
+    "unmoor history": "until kubectl get disruptions | grep Observed; do sleep 1; done",
+    "unmoor release": 'kubectl wait --for=delete "node/$node" --timeout=230s',
+}
+"""What a reader waits for before typing these commands."""
+
+
+def add_waits(block):
+    commands = block.commands
+    for command, wait in WAITS.items():
+        commands = commands.replace(command, f"{wait}\n{command}")
+    return block._replace(commands=commands)
+
+
+def test_readme_observes_adopts_saves_and_releases(tmp_path, capsys):
+    blocks = [guides.ShellBlock("", PICK_NODE), *guides.find_blocks("README.md", "")]
+
+    with start_sim(tmp_path / "sim", "--mode=beside", "--speed=1") as cluster:
+        [before] = cluster.get("nodepools")
+        run_in_bash(map(add_waits, blocks), tmp_path, tmp_path / "sim/kubeconfig")
+        [after] = cluster.get("nodepools")
+        nodes = cluster.get("nodes")
+
+    printed = capsys.readouterr().out
+    assert "Traceback" not in printed, printed
+    assert "would have saved" in printed, printed
+    types = sorted(n["metadata"]["labels"]["node.kubernetes.io/instance-type"] for n in nodes)
+    assert types == ["c6a.2xlarge", "c6a.4xlarge", "c6a.large"]
+    assert after["spec"] == before["spec"]
+    log = (tmp_path / "sim/log").read_text()
+    assert "A model of Karpenter manages this cluster" in log
+    suggested = [line.strip() for line in log.splitlines() if line.startswith("  unmoor ")]
+    assert "unmoor adopt nodepool/default" in suggested
+    assert [command for command in suggested if f"$ {command}" not in printed] == []
