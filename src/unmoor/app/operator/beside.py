@@ -83,7 +83,7 @@ class KarpenterCatalog:
     scheme = "karpenter"
 
     def __init__(
-        self, api: KubeApi, clock: Clock, options: BesideOptions, cloud: Cloud | None = None
+        self, api: Api, clock: Clock, options: BesideOptions, cloud: Cloud | None = None
     ) -> None:
         """``cloud`` is only asked for its instance types."""
         self._api, self._clock, self._cloud = api, clock, cloud
@@ -96,6 +96,8 @@ class KarpenterCatalog:
         self._reported: tuple[str, ...] = ()
 
     def attach(self, store: Store, executor: Executor) -> None:
+        """Serve a new process, which reads the prices again."""
+        self._fetched_at, self._seen = -inf, set()
         self._store, self._executor = store, executor
         store.prepare_pool = self._prepare_pool
         store.subscribe(self._on_change)
@@ -139,6 +141,7 @@ class KarpenterCatalog:
             self._prices.listing = RegionCatalog(listed, ())
         try:
             if self._metrics == karpenter.LEADER:
+                assert isinstance(self._api, KubeApi), "only a real API server proxies to a pod"
                 self._prices.karpenter_book = await karpenter.read_leader_prices(
                     self._api, self._clock
                 )
