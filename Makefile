@@ -51,7 +51,7 @@ plan: $(STAMP) ## Show what unmoor would do with the sample cluster
 	@$(BIN)/unmoor plan --sample
 
 .PHONY: tutorial
-tutorial: $(STAMP) ## Run the commands of the tutorial (needs kubectl, or `make controlplane`; 2 minutes)
+tutorial: $(STAMP) ## Run the commands of the tutorial (needs kubectl, or `make controlplane`; 6 minutes)
 	@$(PY) hack/tutorial.py
 
 .PHONY: swarm

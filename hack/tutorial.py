@@ -1,6 +1,6 @@
 """Runs docs/tutorial.md and checks the output that it shows.
 
-The `sh` blocks of the section run in order, in one bash, from the project directory. A block fails
+The `sh` blocks of a section run in order, in one bash, from the project directory. A block fails
 when one of its commands does. A `text` block is the expected output of the preceding block: its
 lines must appear in order, `...` stands for omitted lines, and names, addresses, ages and times may
 differ.
@@ -29,6 +29,7 @@ ROOT = Path(__file__).resolve().parents[1]
 PAGE = ROOT / "docs/tutorial.md"
 SECTION = "# Tutorial"
 """Matches the heading at any level."""
+STANDALONE_SECTION = "# Without Karpenter"
 BUILD = ROOT / "hack/controlplane/build.sh"
 STALE_KUBECONFIG = ROOT / "unmoor-sim.kubeconfig"
 BLOCK_TIMEOUT_S = 300.0
@@ -218,7 +219,7 @@ def main() -> int:
     argparse.ArgumentParser(description="Run docs/tutorial.md.").parse_args()
     started_at = perf_counter()
     try:
-        count = run_tutorial(PAGE, BLOCK_TIMEOUT_S)
+        count = sum(run_tutorial(PAGE, BLOCK_TIMEOUT_S, s) for s in (SECTION, STANDALONE_SECTION))
     except TutorialError as failure:
         print(f"tutorial: {failure}", file=sys.stderr)
         return 1

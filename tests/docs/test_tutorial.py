@@ -121,13 +121,13 @@ def test_varying_parts_are_normalized() -> None:
 
 
 def test_tutorial_files_exist() -> None:
-    parsed = parse_blocks(extract_section(tutorial.PAGE.read_text()))
+    parsed = parse_blocks(tutorial.PAGE.read_text())
     named = [
         word
         for entry in parsed
         for line in entry.commands.splitlines()
         for before, word in zip(line.split(), line.split()[1:], strict=False)
-        if before == "-f"
+        if before == "-f" and word != "-"
     ]
 
     assert [entry for entry in parsed if not entry.description] == []
