@@ -23,6 +23,10 @@ from tests.bench.harness import ROOT, BenchSize, Figure
 RESULTS_FILE = ROOT / ".benchmarks" / "measured.json"
 """The latest results, by benchmark."""
 STATED_SIZES = (
+    "day_deployments",
+    "day_hours",
+    "day_seed",
+    "day_traces",
     "real_nodes",
     "real_minutes",
     "sizing_nodes",

@@ -47,7 +47,12 @@ class BenchSize(NamedTuple):
     trace_minutes: int = 30
     trace_deployments: int = 120
     trace_jobs: int = 1
-    """How many seeds run at the same time."""
+    """How many seeds, or traces of a day, run at the same time."""
+    day_traces: str = "services,openb,quiet"
+    day_seed: int = 301
+    """Do not tune on this seed either."""
+    day_hours: float = 24.0
+    day_deployments: int = 60
     sizing_nodes: int = 5_000
     """The largest cluster in the sizing table."""
 

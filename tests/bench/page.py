@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.bench import feature_cost, trace_head_to_head
+from tests.bench import day, feature_cost, trace_head_to_head
 from tests.bench.__main__ import RESULTS_FILE, format_figure
 from tests.bench.consolidation import BENCHMARKS
 from tests.bench.harness import ROOT, Figure
@@ -52,16 +52,6 @@ KEY_FIGURES = {
         "without surges: workloads down",
         "without surges: single-replica downtime",
         "without surges: spend",
-    ),
-    "trace": (
-        "duration",
-        "seeds",
-        "services: spend",
-        "services: evictions",
-        "services: single-replica downtime",
-        "services: multi-replica downtime",
-        "openb: spend",
-        "openb: evictions",
     ),
     "churn": ("controller CPU time per later minute",),
     "consolidation": (
@@ -253,6 +243,24 @@ def render_trace_head_to_head(record: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
+def render_day(record: dict[str, Any]) -> str:
+    """Return the comparison over a day as a sentence and a table for each trace."""
+    text = {name: format_figure(figure)[0] for name, figure in load_figures(record).items()}
+    run = f"{text['duration']} of {text['Deployments']} Deployments, with seed {text['seed']}"
+    lines = [f"The run of {record['when'][:10]} covers {run}:"]
+    for trace in day.PROFILES:
+        if f"{trace}: cautions" not in text:
+            lines.append(f"\nNo run of `{trace}` has been published.")
+            continue
+        lines.append(f"\n| `{trace}` | model of Karpenter | unmoor beside it | ratio |")
+        lines.append("| --- | ---: | ---: | ---: |")
+        for label, _ in day.MEASURES.values():
+            values = " | ".join(text[f"{trace}, {name}: {label}"] for name in day.MODES)
+            ratio = text.get(f"{trace}: {label} / Karpenter's", "")
+            lines.append(f"| {label} | {values} | {ratio} |")
+    return "\n".join(lines)
+
+
 def render_page(saved: dict[str, Any]) -> str:
     """Fill the template with the results."""
     figures = [figure for record in saved.values() for figure in load_figures(record).values()]
@@ -266,6 +274,7 @@ def render_page(saved: dict[str, Any]) -> str:
         goals=len(goals),
         rows="\n".join(render_rows(saved)),
         unpublished=f" No run of {missing} has been published." if missing else "",
+        day=render_day(saved[day.NAME]) if day.NAME in saved else NO_HEAD_TO_HEAD,
         trace_head_to_head=render_trace_head_to_head(traced) if traced else NO_HEAD_TO_HEAD,
         head_to_head=render_head_to_head(compared) if compared else NO_HEAD_TO_HEAD,
     )

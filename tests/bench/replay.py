@@ -1,7 +1,6 @@
 """Runs ``unmoor sim replay`` with default settings and a budget of 10 %.
 
-make bench BENCH="trace recorded-budget"
-make bench BENCH="trace --trace-minutes 1440 --trace-seeds 101"
+make bench BENCH="recorded-budget recorded-surge"
 """
 
 from __future__ import annotations
@@ -9,17 +8,15 @@ from __future__ import annotations
 import json
 import subprocess
 from collections.abc import Iterator
-from statistics import mean
 from typing import Any
 
 from tests.bench.harness import Benchmark, BenchSize, Figure
 from tests.support import karpenter_dump
 from tests.support.e2e.deployment import UNMOOR
-from unmoor.sim.traces.generator import PROFILES
 from unmoor.sim.traces.objects import CONSOLIDATION
 
 LIMIT_S = 6 * 3600
-TRACE_FIGURES = {
+FIGURES = {
     "pricePerHourBefore": ("price before", "USD/h", None),
     "pricePerHourAfter": ("price after", "USD/h", None),
     "spent": ("spend", "USD", None),
@@ -39,26 +36,6 @@ def replay(*args: str) -> dict[str, Any]:
     return report["figures"] | report["wishes"] | {"priceSeries": report["priceSeries"]}
 
 
-def run_traces(size: BenchSize) -> dict[str, Any]:
-    """Replay each trace with each seed."""
-    args = (f"--hours={size.trace_minutes / 60}", f"--deployments={size.trace_deployments}")
-
-    def measure(seed: str) -> dict[str, Any]:
-        return {name: replay(f"--trace={name}", f"--seed={seed}", *args) for name in PROFILES}
-
-    return {"minutes": size.trace_minutes, "seeds": size.map_seeds(measure)}
-
-
-def read_traces(raw: dict[str, Any]) -> Iterator[Figure]:
-    """Yield the means over the seeds."""
-    yield Figure("duration", raw["minutes"], "min")
-    yield Figure("seeds", len(raw["seeds"]), "")
-    for trace in PROFILES:
-        for key, (name, unit, goal) in TRACE_FIGURES.items():
-            value = mean(measured[trace][key] for measured in raw["seeds"].values())
-            yield Figure(f"{trace}: {name}", value, unit, goal)
-
-
 def run_recorded(_: BenchSize, *args: str) -> dict[str, Any]:
     """Replay the recorded cluster for 30 minutes, with Karpenter's defaults and no churn."""
     source = (f"--from={karpenter_dump.DUMP}", f"--prices={karpenter_dump.TYPES}")
@@ -68,8 +45,8 @@ def run_recorded(_: BenchSize, *args: str) -> dict[str, Any]:
 
 
 def read_recorded(raw: dict[str, Any]) -> Iterator[Figure]:
-    """Yield the same figures as for a trace, with goals for the price and the evictions."""
-    for key, (name, unit, goal) in TRACE_FIGURES.items():
+    """Yield the figures, with goals for the price and the evictions."""
+    for key, (name, unit, goal) in FIGURES.items():
         yield Figure(name, raw[key], unit, RECORDED_GOALS.get(key, goal))
 
 
@@ -85,7 +62,7 @@ def read_surge(raw: dict[str, Any]) -> Iterator[Figure]:
         goal = 0 if name == "with surges" else None
         down = measured["workloadDown"] + measured["multiReplicaWorkloadDown"]
         yield Figure(f"{name}: workloads down", down, "", goal)
-        for key, (label, unit, _) in TRACE_FIGURES.items():
+        for key, (label, unit, _) in FIGURES.items():
             yield Figure(f"{name}: {label}", measured[key], unit, goal if unit == "s" else None)
 
 
@@ -103,12 +80,5 @@ BENCHMARKS = (
         "That replay with `unmoor.surge: all`, and without.",
         run_surge,
         read_surge,
-    ),
-    Benchmark(
-        "trace",
-        "Consolidation on a trace",
-        "`unmoor sim replay --trace` with 120 Deployments and a budget of 10 %. Means over seeds.",
-        run_traces,
-        read_traces,
     ),
 )

@@ -9,7 +9,7 @@ from xml.etree import ElementTree as ET
 import pytest
 import yaml
 
-from tests.bench import feature_cost, head_to_head, interruption, page, replay, trace_head_to_head
+from tests.bench import day, feature_cost, head_to_head, interruption, page, trace_head_to_head
 from tests.bench.__main__ import format_figure, format_number
 from tests.bench.engine import BENCHMARKS
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
@@ -183,12 +183,21 @@ def test_trace_head_to_head_is_published_with_its_spread_and_chart(tmp_path: Pat
 
 
 @pytest.mark.slow
-def test_trace_benchmark_has_its_key_figures() -> None:
-    size = BenchSize(trace_seeds="1", trace_minutes=1, trace_deployments=3)
-    figures = {figure.name: figure.value for figure in replay.read_traces(replay.run_traces(size))}
+def test_day_is_continued_trace_by_trace_and_published(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(day, "DIRECTORY", tmp_path)
+    size = BenchSize(day_seed=1, day_hours=0.02, day_deployments=3)
+    day.run(size._replace(day_traces="openb"))
+    record = make_record(*day.read(day.run(size._replace(day_traces="quiet"))))
+    (tmp_path / "measured.json").write_text(json.dumps({day.NAME: record}))
+    (tmp_path / "page.json").write_text(json.dumps({"sync": PUBLISHED["sync"]}))
 
-    assert set(page.KEY_FIGURES["trace"]) <= set(figures)
-    assert figures["openb: spend"] > figures["services: spend"] > 0
+    assert page.write_page(tmp_path / "measured.json", tmp_path / "page.md") == 0
+
+    text, figures = (tmp_path / "page.md").read_text(), page.load_figures(record)
+    assert figures["openb, unmoor: spend"].value > figures["quiet, unmoor: spend"].value > 0
+    assert f"| spend | {format_figure(figures['quiet, Karpenter: spend'])[0]} |" in text
+    assert "No run of `services` has been published." in text
+    assert "| time to sync |" in text
 
 
 @pytest.mark.slow
