@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from math import inf
 
+from msgspec.structs import replace
+
 from unmoor.engine.solver import Solver
 from unmoor.lifecycle.provisioning.controller import Memory, provision
 from unmoor.lifecycle.step import Step
@@ -36,7 +38,7 @@ def get_demand(view: View, moment: Moment) -> PendingPods:
 
 def reconcile(view: View, _key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     # The model publishes no events, so it never diagnoses why a pod is unschedulable.
-    memory = memory or Memory(solver=Solver(optimizes_cost=False), diagnose_at=inf)
+    memory = replace(memory or Memory(solver=Solver(optimizes_cost=False)), diagnose_at=inf)
     if not is_synced(view):
         return Step(memory=memory, wake_at=moment.after(SYNC_RETRY_S))
     return provision(view, get_demand(view, moment), memory, moment)
