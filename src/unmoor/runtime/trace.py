@@ -94,6 +94,10 @@ class Trace:
             _, oldest = self._records.popitem(last=False)
             self._count -= len(oldest)
 
+    def clear(self) -> None:
+        self._records.clear()
+        self._count = 0
+
     def for_key(self, reconciler: str, key: Key) -> tuple[StepRecord, ...]:
         """The records of one key, oldest first."""
         return tuple(self._records.get((reconciler, key), ()))

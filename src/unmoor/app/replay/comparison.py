@@ -10,13 +10,18 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.app.errors import Failure
+from unmoor.app.replay.objects import merge_settings
 from unmoor.app.replay.parallel import run_in_parallel
 from unmoor.app.replay.report import ReplayReport, ReplayScenario
 from unmoor.app.replay.run import replay
 from unmoor.app.snapshot.types import ClusterSnapshot
-from unmoor.model import kinds
+from unmoor.model import kinds, names
+from unmoor.model.config import settings
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.api import Origin
+from unmoor.policy import pause
+from unmoor.policy.beside import permission
+from unmoor.policy.observe_mode import has_observe_annotation
 from unmoor.sim import virtual_time
 
 MODEL_NOTE = (
@@ -142,11 +147,29 @@ def _summarize(measures: Sequence[ComparedMeasure]) -> Iterator[str]:
         yield "Neither controller wins on any measure."
 
 
+def _describe_pauses(snapshot: ClusterSnapshot, scenario: ReplayScenario) -> Iterator[str]:
+    """A pause or observe mode stops only unmoor, which would otherwise seem to find no savings."""
+    view, moment = snapshot.store.freeze(), snapshot.moment
+    view.settings, _ = settings.read(merge_settings(view, scenario.settings))
+    for pool in view.sorted(kinds.NODE_POOLS):
+        stays_observed = scenario.mode == "standalone" or permission.is_handed_over(pool)
+        causes = {
+            "the setting unmoor.paused": pause.get_cluster_pause(view, moment),
+            f"its annotation {names.PAUSED}": pause.get_annotated_pause(pool, moment),
+            f"its annotation {names.OBSERVE}": stays_observed and has_observe_annotation(pool),
+        }
+        if cause := next(filter(causes.get, causes), ""):
+            yield f"unmoor does not act on NodePool {pool.name} at the start, because of {cause}."
+    if methods := ", ".join(sorted(view.settings.observe)):
+        yield f"unmoor only observes {methods}, because of the setting unmoor.observe."
+
+
 def _list_cautions(
     snapshot: ClusterSnapshot, karpenter: ReplayReport, unmoor: ReplayReport
 ) -> Iterator[str]:
     if not snapshot.is_safe:
         yield f"The input is incomplete, so both results are unverified: {snapshot.unsafe_cause}."
+    yield from _describe_pauses(snapshot, unmoor.scenario)
     if not _are_costs_comparable(karpenter, unmoor):
         yield (
             "Costs are not compared, because they leave out the nodes without a price: "

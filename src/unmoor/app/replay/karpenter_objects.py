@@ -22,6 +22,14 @@ from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, CLAIM_EXPIRED
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.rollout import get_revision
 from unmoor.sim.apiserver.json_patch import merge
+from unmoor.sim.karpenter.node_claims import HASHED_TEMPLATE
+from unmoor.sim.karpenter.translation import STORED_KEYS
+
+_MODEL_HASHES = (
+    HASHED_TEMPLATE,
+    *(STORED_KEYS[k] for k in (names.NODE_POOL_HASH, names.NODE_CLASS_HASH, names.STATIC_FIELDS)),
+)
+"""If the model launched the nodes, it would take the conversion of their templates for drift."""
 
 
 def hand_to_karpenter(view: View, objects: ManifestList) -> None:
@@ -33,7 +41,8 @@ def hand_to_karpenter(view: View, objects: ManifestList) -> None:
     }
     for ref, body in objects:
         annotations = body["metadata"].get("annotations", {})
-        annotations.pop(names.MANAGED_BY, None)
+        for key in (names.MANAGED_BY, *_MODEL_HASHES):
+            annotations.pop(key, None)
         if annotations.get(names.DISRUPTION) in DISRUPTION_TAINTS.values():
             del annotations[names.DISRUPTION]
         if ref.kind == kinds.NODE_POOLS.kind:

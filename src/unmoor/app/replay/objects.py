@@ -59,14 +59,18 @@ def prepare_objects(snapshot: ClusterSnapshot, overrides: Mapping[str, str]) -> 
                 body["spec"] |= _DRIFTED_SPECS.get(drift.reason, {})
     _add_priority_classes(objects)
     config = view.get(kinds.CONFIG_MAPS, identity.settings_name, identity.namespace)
-    data = override(
-        config.data if config else {}, {**overrides, "aws.clusterName": identity.cluster}
-    )
+    data = merge_settings(view, {**overrides, "aws.clusterName": identity.cluster})
     ref, body = settings_config_map(identity.settings_name, identity.namespace, data)
     # The replay has no Prometheus, so it keeps the result of the alert query that is recorded here.
     body["metadata"]["annotations"] = dict(config.metadata.annotations) if config else {}
     objects[ref] = body
     return [*seed.missing_namespaces(list(objects.items())), *objects.items()]
+
+
+def merge_settings(view: View, overrides: Mapping[str, str]) -> dict[str, str]:
+    """Return the entries of the settings ConfigMap, with these overrides."""
+    config = view.get(kinds.CONFIG_MAPS, view.identity.settings_name, view.identity.namespace)
+    return override(config.data if config else {}, overrides)
 
 
 def _complete_pod(view: View, ref: Ref, objects: dict[Ref, JSON]) -> None:

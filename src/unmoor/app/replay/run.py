@@ -22,7 +22,6 @@ from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.moment import HOUR
 from unmoor.sim.environment import ControllerProcess, SimDelays
 from unmoor.sim.faults.crash_points import ApiGate
-from unmoor.sim.karpenter.process import SimKarpenter
 from unmoor.sim.traces.objects import send_events
 
 STEP_S, STEPS_PER_MINUTE = 10.0, 6
@@ -63,7 +62,7 @@ async def replay(
             while (now_s := env.clock.now().mono) < end_s:
                 if step % steps_per_sample == 0:
                     recorder.take_sample()
-                    recorder.prune()
+                    _release_memory(env, recorder, controllers)
                 last, step = recorder.samples[-1], step + 1
                 progress(
                     f"minute {now_s / 60:.0f} of {end_s / 60:.0f}: {last.nodes:,} nodes, "
@@ -79,14 +78,23 @@ async def replay(
         return recorder.build_report(scenario, len(trace.events) if trace else churn.events)
 
 
-def _build_controllers(
-    env: Restored, recorder: ReplayRecorder
-) -> list[ControllerProcess | SimKarpenter]:
-    """Count the evictions of both controllers, and check only those of unmoor for violations."""
+def _release_memory(
+    env: Restored, recorder: ReplayRecorder, processes: list[ControllerProcess]
+) -> None:
+    """Drop the records of the past that no report needs, since a replay may last a year."""
+    recorder.prune()
+    env.compact()
+    for operator in filter(None, (process.controller for process in processes)):
+        operator.trace.clear()
+
+
+def _build_controllers(env: Restored, recorder: ReplayRecorder) -> list[ControllerProcess]:
+    """Count the evictions of both controllers, and check those that unmoor causes for harm."""
     counted = ApiGate(env.api, after=recorder.evictions.after_call)
-    controllers: list[ControllerProcess | SimKarpenter] = []
+    controllers: list[ControllerProcess] = []
     if env.mode != "standalone":
-        controllers.append(env.karpenter(recorder.on_step, api=counted))
+        checked = ApiGate(counted, after=recorder.watcher.after_karpenter_call)
+        controllers.append(env.karpenter(recorder.on_step, api=checked))
     if env.mode != "karpenter":
         checked = ApiGate(counted, after=recorder.watcher.after_call)
         controllers.append(env.unmoor(recorder.on_step, api=checked))

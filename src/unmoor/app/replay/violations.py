@@ -70,6 +70,7 @@ class ViolationWatcher:
         """Maps each removed pod's UID to the original pod: itself, or the one that it replaced."""
         self._replicated: set[tuple[str, ...]] = set()
         """The workloads that had several replicas when one of their pods was removed."""
+        self._deleted_claims: set[str] = set()
         self._recorded: set[tuple[str, ViolationKind]] = set()
         self.violations: list[ReplayViolation] = []
         self.counts: Counter[ViolationKind] = Counter()
@@ -77,6 +78,8 @@ class ViolationWatcher:
 
     def after_call(self, call: ApiCall) -> None:
         """Check an eviction or deletion of a pod, before the store has seen it."""
+        if call.verb == "delete" and call.ref.kind == kinds.NODE_CLAIMS.kind:
+            self._deleted_claims.add(call.ref.name)
         pod = get_removed_pod(self._view, call)
         if pod is None or pod.uid in self.removed:
             return
@@ -85,9 +88,17 @@ class ViolationWatcher:
         for kind, message in self._check_removal(pod, is_eviction=bool(call.subresource)):
             self._record(pod, kind, message)
 
+    def after_karpenter_call(self, call: ApiCall) -> None:
+        """Check a removal by Karpenter if unmoor caused it, by deleting the pod's NodeClaim."""
+        if (pod := get_removed_pod(self._view, call)) and (node := self._view.node(pod.node_name)):
+            claim = self._view.node_claim_for_node(node)
+            if claim is not None and claim.name in self._deleted_claims:
+                self.after_call(call)
+
     def prune(self, uids: Container[str], origins: Container[Key]) -> None:
         """Forget all pods but those with these UIDs or origins."""
         self.removed = {uid: origin for uid, origin in self.removed.items() if uid in uids}
+        self._deleted_claims = set(filter(self._view.node_claim, self._deleted_claims))
         self._recorded = {entry for entry in self._recorded if entry[0] in uids}
         self._satisfied_preferences = {
             key: terms for key, terms in self._satisfied_preferences.items() if key in origins
@@ -132,6 +143,8 @@ class ViolationWatcher:
             is_down = not any(sibling.is_ready for sibling in remaining)
             if workload.has_several_replicas(view):
                 self._replicated.add(workload.controller_uids)
+            elif workload.replicas is not None:  # It may have been scaled down since.
+                self._replicated.discard(workload.controller_uids)
             if is_down and workload.controller_uids in self._replicated:
                 yield (
                     ViolationKind.REPLICATED_WORKLOAD_DOWN,

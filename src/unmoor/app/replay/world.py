@@ -130,6 +130,7 @@ class Restored(Environment):
         self.successors = replay.PodReplacer(self.ctx, self.server.get)
         self.notes: list[str] = []
         self.rejected: list[str] = []
+        self._compacted_at_version = 0
         objects = prepare_objects(survey, settings)
         if mode != "standalone":
             karpenter_objects.hand_to_karpenter(survey.store, objects)
@@ -192,6 +193,16 @@ class Restored(Environment):
         await super().__aenter__()
         await self.clock.sleep(SYNC_S)
         return self
+
+    def compact(self) -> None:
+        """Delete the Events, and the watch history from before the previous call."""
+        storage = self.server.store
+        events = storage.tables[kinds.EVENTS.kind]
+        for key in events.sorted_keys():
+            storage.remove(events, key)
+        for table in storage.tables.values():
+            table.trim_history(table.position_after(self._compacted_at_version) - table.trimmed)
+        self._compacted_at_version = storage.version
 
     def unmoor(
         self,

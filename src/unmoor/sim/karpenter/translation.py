@@ -25,7 +25,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.runtime.reconcile.reconciler import Reconciler
 
 _PREFIX = "unmoor.dev/"
-_STORED_KEYS = {
+STORED_KEYS = {
     key: f"{names.SIM_GROUP}/karpenter-{key.removeprefix(_PREFIX)}"
     for key in (
         names.DEVICES,
@@ -62,10 +62,8 @@ def _translate_annotations(obj: Any) -> Any:
     if isinstance(obj, NodeClaim):  # Its other annotations must be copied to its node.
         visible = {k: v for k, v in stored.items() if k not in _REPLACEMENT_KEYS}
     else:
-        visible = {
-            k: v for k, v in stored.items() if k in _STORED_KEYS or not k.startswith(_PREFIX)
-        }
-    visible |= {key: visible.pop(name) for key, name in _STORED_KEYS.items() if name in stored}
+        visible = {k: v for k, v in stored.items() if k in STORED_KEYS or not k.startswith(_PREFIX)}
+    visible |= {key: visible.pop(name) for key, name in STORED_KEYS.items() if name in stored}
     return obj if visible == stored else with_meta(obj, annotations=visible)
 
 
@@ -97,7 +95,7 @@ def _translate_effect(view: View, effect: AnyEffect) -> AnyEffect:
     body, metadata = dict(effect.body), effect.body.get("metadata", {})
     if "annotations" in metadata:
         written = metadata["annotations"].items()
-        annotations = {_STORED_KEYS.get(k, k): v for k, v in written if k not in _UNWRITTEN_KEYS}
+        annotations = {STORED_KEYS.get(k, k): v for k, v in written if k not in _UNWRITTEN_KEYS}
         if isinstance(effect, Create):
             annotations |= _get_pool_hashes(view, metadata)
         body["metadata"] = metadata | {"annotations": annotations}

@@ -124,6 +124,7 @@ class HollowKubelets(SimController):
                     self.enqueue(("pod", *pod.key))
         elif kind == NODES.kind and old is not None:
             self._leased.discard(old.name)
+            self._heartbeat_at.pop(old.uid, None)
             self.hosts.forget(old.name)
             self.mounts.forget(old.name)
         elif old is not None:

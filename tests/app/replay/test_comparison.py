@@ -1,0 +1,148 @@
+"""``unmoor sim replay --compare``: its verdict, its formats and bad input."""
+
+import json
+import re
+
+import pytest
+from click.testing import CliRunner
+
+from tests.support.app import node_group_dumps
+from tests.support.app.kubectl_dumps import encode_list, obj
+from tests.support.app.node_group_dumps import pod
+from tests.support.app.v1_dumps import member, node_pool
+from unmoor.app.cli import main
+from unmoor.model import handover, names
+from unmoor.sim.apiserver.json_patch import merge
+
+OVERSIZED = (node_pool(), *member("a"), pod("solo-0", "a"))
+PAUSED = "--setting=unmoor.paused=true"
+UNPRICED = {names.INSTANCE_TYPE: "custom.large"}
+
+
+def invoke(items, *flags):
+    args = ["sim", "replay", "--from=-", "--hours=0.05", "--churn=0", *flags]
+    return CliRunner().invoke(main, args, input=encode_list(*items), catch_exceptions=False)
+
+
+def compare(items, *flags):
+    result = invoke(items, "--compare", *flags)
+    assert result.exit_code == 0, result.output
+    return json.loads(result.stdout) if "-ojson" in flags else result.stdout
+
+
+def get_winners(document):
+    return {measure["key"]: measure["winner"] for measure in document["measures"]}
+
+
+def test_the_text_says_where_karpenter_wins_and_that_it_is_a_model():
+    text = compare(OVERSIZED, PAUSED, "--hours=0.1")
+
+    assert re.search(r"final price +0.096 USD/h +0.384 USD/h +\+300.0% +Karpenter\n", text)
+    assert (
+        "Karpenter wins on spend and final price.\n"
+        "unmoor wins on evictions, single-replica downtime and nodes launched.\n"
+    ) in text
+    assert "Caution: unmoor does not act on NodePool main" in text
+    assert "Karpenter is a model" in text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", ["beside", "standalone"])
+def test_the_half_under_unmoor_equals_a_plain_replay(mode):
+    flags = (f"--mode={mode}", "--churn=60", "-ojson")
+    items = (*OVERSIZED, pod("web-0", "a"), pod("web-1", "a"))
+
+    document, plain = compare(items, *flags), json.loads(invoke(items, *flags).stdout)
+
+    assert document["unmoor"] | {"input": document["input"], "unmet": []} == plain
+    assert plain["scenario"]["mode"] == mode
+    assert document["karpenter"]["figures"]["churnEvents"] == plain["figures"]["churnEvents"] > 0
+
+
+@pytest.mark.slow
+def test_expectations_apply_to_unmoor(tmp_path):
+    (tmp_path / "expect").write_text("nodesRemoved: [a]")
+
+    result = invoke((node_pool(), *member("a")), "--compare", PAUSED, f"--expect={tmp_path}/expect")
+
+    assert result.exit_code == 1
+    assert "unmoor kept a" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("output", "expected"),
+    [
+        ("text", ["<b>\\x1b"]),
+        ("markdown", ["`<b>\\x1b`", "| evictions | 0 | 0 |  | tie |"]),
+        ("html", ["&lt;b&gt;\\x1b", "<polyline", "<td>evictions</td>"]),
+    ],
+)
+def test_text_from_the_input_stays_text(output, expected):
+    items = (*OVERSIZED, {"kind": "<b>\x1b", "metadata": {"name": "x"}})
+
+    text = compare(items, f"-o{output}", "--hours=0.001")
+
+    assert [part for part in (*expected, "Karpenter is a model") if part not in text] == []
+    assert "\x1b" not in text
+
+
+def test_each_controller_gets_all_pools_when_half_of_them_are_adopted():
+    adopted = merge(node_pool(), handover.adopt_patch(node_pool()))
+    nodes = (*member("a"), *member("b", pool_name="other"))
+
+    document = compare((adopted, node_pool("other"), *nodes), "-ojson")
+
+    assert document["karpenter"]["removedNodes"] == ["a", "b"]
+    assert sorted(n for c in document["unmoor"]["commands"] for n in c["nodes"]) == ["a", "b"]
+    assert "NodePools that are adopted for the replay under unmoor: other" in document["notes"]
+
+
+@pytest.mark.slow
+def test_costs_are_not_compared_if_a_node_without_a_price_is_removed():
+    document = compare((*OVERSIZED, *member("b", labels=UNPRICED)), "-ojson", PAUSED)
+
+    winners = get_winners(document)
+    assert (winners["spent"], winners["pricePerHourAfter"]) == (None, None)
+    assert winners["pendingPodsAfter"] == "tie"
+    assert any("--prices FILE" in caution for caution in document["cautions"])
+
+
+@pytest.mark.slow
+def test_a_node_without_a_price_that_stays_does_not_prevent_a_comparison():
+    kept = member("b", labels=UNPRICED, annotations={names.DO_NOT_DISRUPT: "true"})
+
+    document = compare((*OVERSIZED, *kept), "-ojson", PAUSED)
+
+    assert get_winners(document)["spent"] == "karpenter"
+    assert "Both costs leave out 1 node without a price." in document["cautions"]
+
+
+def test_a_page_without_any_price_has_no_chart():
+    page = compare((node_pool(), *member("a", labels=UNPRICED)), "-ohtml", "--hours=0.001")
+
+    assert "no node has a known price" in page
+    assert "<td>spend</td><td>unknown</td><td>unknown</td><td></td><td>not compared</td>" in page
+
+
+@pytest.mark.parametrize(
+    ("items", "cause"),
+    [
+        (member("a"), "the input has no NodePools"),
+        ([node_group_dumps.node("a")], "the input has no NodePools"),
+        ([obj("Provisioner", "old", spec={}), *OVERSIZED], "the input has Provisioners (old)"),
+        ([node_pool()], "the input has no Nodes and no Pods"),
+        ([node_pool(weight="high"), *member("a")], "nodepool/main"),
+    ],
+)
+def test_a_cluster_that_cannot_be_compared_is_refused_with_the_cause(items, cause):
+    result = invoke(items, "--compare")
+
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert cause in result.stderr
+
+
+def test_html_needs_a_comparison():
+    result = invoke(OVERSIZED, "-ohtml")
+
+    assert result.exit_code == 2
+    assert "add --compare" in result.stderr
