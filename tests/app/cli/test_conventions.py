@@ -68,7 +68,8 @@ def test_every_command_has_example_and_output_option(command: tuple[str, ...]) -
 
     assert code == 0
     assert f"Examples:\n  unmoor {' '.join(command)}" in out
-    assert f"--output [{'text|markdown|json|html' if command == ('plan',) else 'text|json'}]" in out
+    has_pages = command in {("plan",), ("sim", "replay")}
+    assert f"--output [{'text|markdown|json|html' if has_pages else 'text|json'}]" in out
     assert "Exit codes: 0 success, 1 failure, 2 usage error" in out
 
 

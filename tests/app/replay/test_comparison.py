@@ -12,6 +12,7 @@ from tests.support.app.node_group_dumps import pod
 from tests.support.app.v1_dumps import member, node_pool
 from unmoor.app.cli import main
 from unmoor.model import handover, names
+from unmoor.model.config.commitments import HEADER
 from unmoor.sim.apiserver.json_patch import merge
 
 OVERSIZED = (node_pool(), *member("a"), pod("solo-0", "a"))
@@ -146,3 +147,12 @@ def test_html_needs_a_comparison():
 
     assert result.exit_code == 2
     assert "add --compare" in result.stderr
+
+
+@pytest.mark.slow
+def test_a_saving_under_an_unused_commitment_does_not_lower_the_bill(tmp_path):
+    (tmp_path / "c.csv").write_text(f"{HEADER}\ncompute,,,,10,30%,")
+
+    winners = get_winners(compare(OVERSIZED, "-ojson", PAUSED, f"--commitments={tmp_path}/c.csv"))
+
+    assert (winners["spent"], winners["bill"]) == ("karpenter", "tie")

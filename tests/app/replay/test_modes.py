@@ -4,9 +4,10 @@ import asyncio
 
 import pytest
 
-from tests.support.app.kubectl_dumps import load_snapshot
+from tests.support.app.kubectl_dumps import load_snapshot, obj
 from tests.support.app.node_group_dumps import pod
-from tests.support.app.v1_dumps import member, node_pool
+from tests.support.app.v1_dumps import ON_DEMAND, SIZES, member, node_pool, requirement
+from unmoor.app.errors import Failure
 from unmoor.app.replay.churn import Churn
 from unmoor.app.replay.run import ReplayScenario, replay
 from unmoor.app.replay.world import Restored
@@ -116,3 +117,39 @@ def test_churn_requests_the_same_pods_whatever_is_evicted():
 
     assert len(set(undisturbed)) > 5
     assert virtual_time.run(record_demand(evicts=True)) == undisturbed
+
+
+def test_a_pool_that_cannot_be_adopted_is_left_to_karpenter():
+    pool = node_pool(disruption={"budgets": [{"nodes": "100%"}] * handover.MAX_BUDGETS})
+
+    report = run("beside", pool, *member("a"))
+
+    assert (report.removed_nodes, report.commands) == (("a",), ())
+    assert any("main is left to Karpenter" in warning for warning in report.warnings)
+
+
+def test_a_cluster_with_a_provisioner_is_only_replayed_standalone():
+    items = (
+        obj("Provisioner", "old", spec={}),
+        merge(node_pool(), handover.adopt_patch(node_pool())),
+    )
+
+    assert run("", *items).scenario.mode == "standalone"
+    with pytest.raises(Failure, match="use --mode standalone"):
+        run("beside", *items)
+
+
+@pytest.mark.slow
+@with_karpenter
+@pytest.mark.parametrize(
+    ("group", "kind"),
+    [(names.AUTO_MODE_GROUP, "NodeClass"), ("karpenter.kwok.sh", "KWOKNodeClass")],
+)
+def test_nodes_are_replaced_whatever_the_provider(mode, group, kind):
+    cpus = requirement(f"{group}/instance-cpu", "2", "8")
+    ref = {"group": group, "kind": kind, "name": "default"}
+    pool = node_pool(requirements=(ON_DEMAND, SIZES, cpus), template={"nodeClassRef": ref})
+
+    report = run(mode, pool, *member("a", labels={cpus["key"]: "8"}), pod("solo-0", "a"))
+
+    assert (report.stats.launched_nodes, report.stats.price_per_hour_after) == (1, 0.096)

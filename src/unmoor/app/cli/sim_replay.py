@@ -123,7 +123,7 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
 @click.option(
     "-o",
     "--output",
-    type=click.Choice(["text", "json", "markdown", "html"]),
+    type=click.Choice(["text", "markdown", "json", "html"]),
     default="text",
     show_default=True,
     help="Output format. With --compare, markdown suits a pull request, and html adds a chart.",
@@ -142,8 +142,8 @@ def replay(
     Where Karpenter manages the cluster, unmoor runs beside a model of it, with the NodePools
     adopted. The same dump, options and seed give the same report. A live cluster is only read.
     """
-    from unmoor.app.render.replay_text import format_report  # noqa: PLC0415 - heavy
     from unmoor.app.replay import comparison, expectations, run  # noqa: PLC0415
+    from unmoor.app.replay.report_text import format_report  # noqa: PLC0415 - heavy
     from unmoor.sim import virtual_time  # noqa: PLC0415
 
     if output in {"markdown", "html"} and not compare:
@@ -179,17 +179,17 @@ def _read_input(
     if options["trace"]:
         scenario = ReplayScenario(**options | {"churn": 0.0, "mode": source.mode or "beside"})
         return apply_edits(_provision_trace(source, scenario), edits), scenario
-    scenario = ReplayScenario(**options | {"trace": ""})
+    scenario = ReplayScenario(**options | {"trace": "", "mode": source.mode})
     return read_snapshot(source, keeps_raw=True, edits=edits), scenario
 
 
 def _print_comparison(both: ReplayComparison, snapshot: ClusterSnapshot, output: str) -> None:
-    from unmoor.app.render import comparison  # noqa: PLC0415 - heavy
+    from unmoor.app.replay import comparison_output as formats  # noqa: PLC0415 - heavy
 
     if output == "text":
-        terminal.echo_lines(comparison.render_text(both, snapshot))
+        terminal.echo_lines(formats.render_text(both, snapshot))
     else:
-        render = comparison.render_html if output == "html" else comparison.render_markdown
+        render = formats.render_html if output == "html" else formats.render_markdown
         click.echo(render(both, snapshot).encode())
 
 

@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.app.errors import Failure
+from unmoor.app.replay.karpenter_objects import check_provisioners
 from unmoor.app.replay.objects import merge_settings
 from unmoor.app.replay.parallel import run_in_parallel
 from unmoor.app.replay.report import ReplayReport, ReplayScenario
@@ -17,7 +18,7 @@ from unmoor.app.replay.run import replay
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds, names
 from unmoor.model.config import settings
-from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.api import Origin
 from unmoor.policy import pause
 from unmoor.policy.beside import permission
@@ -85,11 +86,8 @@ def compare(
 def _check_cluster(snapshot: ClusterSnapshot) -> str:
     store = snapshot.store
     pools = store.sorted(kinds.NODE_POOLS)
-    if old := [pool.name for pool in pools if pool.origin is Origin.PROVISIONER]:
-        return (
-            f"the input has Provisioners ({format_names(old)}), and the model only runs the "
-            "NodePools of Karpenter v1; remove --compare"
-        )
+    if problem := check_provisioners(store):
+        return f"{problem}; remove --compare"
     if not any(pool.origin is Origin.NODE_POOL for pool in pools):
         return (
             "the input has no NodePools; add them with another --from, use `unmoor dump`, or "

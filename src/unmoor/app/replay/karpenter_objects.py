@@ -18,6 +18,7 @@ from unmoor.app.uninstall.findings import Leftovers
 from unmoor.model import handover, kinds, names
 from unmoor.model.core.meta import JSON
 from unmoor.model.formatting import format_names
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, CLAIM_EXPIRED
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.rollout import get_revision
@@ -30,6 +31,17 @@ _MODEL_HASHES = (
     *(STORED_KEYS[k] for k in (names.NODE_POOL_HASH, names.NODE_CLASS_HASH, names.STATIC_FIELDS)),
 )
 """If the model launched the nodes, it would take the conversion of their templates for drift."""
+
+
+def check_provisioners(view: View) -> str:
+    """Return why the model cannot run a cluster that has Provisioners, or "" if it has none."""
+    old = [p.name for p in view.sorted(kinds.NODE_POOLS) if p.origin is Origin.PROVISIONER]
+    if not old:
+        return ""
+    return (
+        f"the input has Provisioners ({format_names(old)}), and the model of Karpenter only runs "
+        "NodePools"
+    )
 
 
 def hand_to_karpenter(view: View, objects: ManifestList) -> None:
@@ -69,9 +81,12 @@ def adopt_pools(objects: ManifestList) -> Iterator[str]:
     for ref, body in objects:
         if ref.kind != kinds.NODE_POOLS.kind:
             continue
-        if reason := handover.why_unsupported(body):
+        reason, patch = handover.why_unsupported(body), handover.adopt_patch(body)
+        if patch and len(handover.get_budgets(body)) >= handover.MAX_BUDGETS:
+            reason = "spec.disruption.budgets has no room for unmoor's entry; remove one"
+        if reason:
             yield f"NodePool {ref.name} is left to Karpenter: {reason}"
-        elif patch := handover.adopt_patch(body):
+        elif patch:
             # Observing comes before the adoption. With both, neither controller would act.
             patch["metadata"]["annotations"][names.OBSERVE] = None
             body.update(merge(body, patch))

@@ -8,7 +8,9 @@ from math import ceil
 
 import msgspec
 
+from unmoor.app.errors import Failure
 from unmoor.app.replay.churn import Churn
+from unmoor.app.replay.karpenter_objects import check_provisioners
 from unmoor.app.replay.recorder import ReplayRecorder
 from unmoor.app.replay.report import (
     ReplayReport,
@@ -40,7 +42,10 @@ async def replay(
 
     For a trace, ``snapshot`` is the cluster that ``trace_cluster.provision`` built.
     """
-    mode = scenario.mode or ("beside" if snapshot.is_beside else "standalone")
+    problem = check_provisioners(snapshot.store)
+    mode = scenario.mode or ("beside" if snapshot.is_beside and not problem else "standalone")
+    if problem and mode != "standalone":
+        raise Failure(f"{problem}: use --mode standalone")
     scenario = msgspec.structs.replace(scenario, mode=mode)
     trace = scenario.generate_trace() if scenario.trace else None
     cluster = TraceCluster if trace else Restored

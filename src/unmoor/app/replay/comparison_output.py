@@ -61,7 +61,7 @@ def render_markdown(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> 
 def render_html(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> str:
     """Return a self-contained page without scripts."""
     template, style = (
-        files(__package__).joinpath(name).read_text("ascii")
+        files("unmoor.app.render").joinpath(name).read_text("ascii")
         for name in ("comparison.html", "page.css")
     )
     rows = [_to_elements("th", _HEADER)]
