@@ -37,7 +37,7 @@ def test_output_is_independent_of_hash_seed_and_process_count() -> None:
     parallel = swarm("--shutdowns", "--seeds", "1-3", *SHORT, "-j", "2", hash_seed="2")
 
     assert serial == parallel
-    assert [line.split()[0] for line in serial[:-1]] == ["seed=1", "seed=2", "seed=3"]
+    assert [line.split()[0] for line in serial[:4]] == ["seed=1", "seed=2", "seed=3", "INVARIANT"]
     assert serial[-1].startswith("3 seeds, 0 failed, trace ")
 
 
@@ -68,6 +68,8 @@ def test_json_ends_with_the_combined_hash() -> None:
     assert [record.get("seed") for record in records] == [4, None]
     assert records[0]["ok"] is True
     assert records[1]["failed"] == []
+    assert records[1]["invariants"]["commands-end"] == {"checked": 1, "excused": 0}
+    assert records[1]["invariants"]["no-committed-bill-rises"] == {"checked": 0, "excused": 0}
     assert len(records[1]["trace_hash"]) == 64
 
 

@@ -73,6 +73,6 @@ def test_a_pending_pod_needs_a_node_if_a_known_type_has_its_devices(spec, is_rep
     add_template(harness, spec)
     harness.pending_pod("p", resourceClaims=POD_CLAIMS)
 
-    gaps = list(liveness.LIVENESS_CHECKS["pods-find-a-place"](harness.truth))
+    gaps = list(liveness.select_checks(harness.truth)["pods-find-a-place"](harness.truth))
 
     assert bool(gaps) is is_reported

@@ -81,6 +81,6 @@ def test_pod_needs_a_place_unless_it_selects_a_deleted_pool(
     harness.node_pool()
     harness.pending_pod("web", nodeSelector={names.PROVISIONER_NAME: pool})
 
-    gaps = list(liveness.LIVENESS_CHECKS["pods-find-a-place"](harness.truth))
+    gaps = list(liveness.select_checks(harness.truth)["pods-find-a-place"](harness.truth))
 
     assert bool(gaps) is is_reported

@@ -109,13 +109,22 @@ def swarm(
 ) -> None:
     """Simulate random clusters and faults in virtual time, checking every invariant.
 
-    A seed that violates an invariant prints its trace and the command that replays it.
+    Half of the seeds use karpenter.sh/v1. Half of those run beside a model of Karpenter, where
+    pools are adopted and released.
+
+    A seed that violates an invariant prints its trace and the command that replays it. A table
+    at the end shows how often each invariant was checked, and how many of those checks were
+    excused, for example because a process could not have seen a change yet.
     """
+    from unmoor.sim.invariants.tally import Tally  # noqa: PLC0415  # keeps --help fast
+
+    tally = Tally()
     digest = hashlib.sha256()
     failed: list[int] = []
     covered: Counter[str] = Counter()
     for result in _run_seeds(seeds, hours, jobs or os.cpu_count() or 1, shutdowns=shutdowns):
         digest.update(f"{result.seed} {result.trace_hash}\n".encode())
+        tally.add(result.tally)
         covered.update(result.coverage)
         if not result.ok:
             failed.append(result.seed)
@@ -128,8 +137,13 @@ def swarm(
     )
     if output == "json":
         fields = {"seeds": len(seeds), "failed": failed, "trace_hash": digest.hexdigest()}
+        fields["invariants"] = {
+            name: {"checked": count.checked, "excused": count.excused}
+            for name, count in sorted(tally.items())
+        }
         print_json({**fields, "met": dict(sorted(covered.items()))} if coverage else fields)
     else:
+        click.echo("\n".join(tally.format_table()))
         for line in _format_coverage(covered, shutdowns=shutdowns) if coverage else ():
             click.echo(line)
         click.echo(summary)
@@ -176,8 +190,10 @@ def _run_seeds(seeds: range, hours: float, jobs: int, *, shutdowns: bool) -> Ite
 def _simulate_seed(seed: int, hours: float, *, shutdowns: bool) -> SeedResult:
     """Simulate one seed, usually in a worker process. A crash is returned as a failed result."""
     from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415  # keeps --help fast
+    from unmoor.app.swarm_wiring import ProductionWiring  # noqa: PLC0415
     from unmoor.cloud.catalog.instance_types import ec2_types  # noqa: PLC0415
     from unmoor.cloud.simulated.provider import SimulatedCloud  # noqa: PLC0415
+    from unmoor.sim.swarm.beside.runner import is_beside, run_beside_seed  # noqa: PLC0415
     from unmoor.sim.swarm.runner import SeedResult, run_seed  # noqa: PLC0415
     from unmoor.sim.swarm.shutdown.runner import run_shutdown_seed  # noqa: PLC0415
 
@@ -186,6 +202,10 @@ def _simulate_seed(seed: int, hours: float, *, shutdowns: bool) -> SeedResult:
     types = {instance_type.name: instance_type for instance_type in ec2_types()}
     try:
         with _without_gc():
+            if is_beside(seed) and not shutdowns:
+                return run_beside_seed(
+                    seed, hours, cloud=SimulatedCloud, types=types, wiring=ProductionWiring()
+                )
             simulate = run_shutdown_seed if shutdowns else run_seed
             return simulate(seed, hours, cloud=SimulatedCloud, types=types)
     except Exception as error:  # noqa: BLE001  # report this seed and continue with the others

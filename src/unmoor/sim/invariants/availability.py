@@ -22,6 +22,7 @@ from unmoor.sim.invariants.ground_truth import (
     owner_uid,
     uid_of,
 )
+from unmoor.sim.invariants.tally import Check
 
 CONTROLLER_KINDS = ("ReplicaSet", "StatefulSet")
 DEADLINE_MARGIN_S = 15.0
@@ -53,6 +54,7 @@ class LastReplicaInvariant:
         pod = entry.old
         if not self._must_wait(pod, writer):
             return
+        yield Check.APPLIES
         controllers = self._list_controllers(pod)
         replicas = sum(controller["spec"].get("replicas", 1) for controller in controllers)
         uids = {uid_of(controller) for controller in controllers}
@@ -97,12 +99,18 @@ class LastReplicaInvariant:
 
 def is_deadline_near(history: CommandHistory, node: JSON, pod: JSON) -> bool:
     """Return whether the pod may need the rest of its node's drain to stop."""
+    grace_s: float = pod["spec"].get("terminationGracePeriodSeconds", 30)
+    if history.truth.is_beside:  # Only a forced drain has a deadline, which counts from its start.
+        forcing = (c for c in history.commands_for_node(node) if history.is_forced(node, c))
+        start_s = min((history.validated_at.get(uid_of(c), inf) for c in forcing), default=inf)
+        # One wrong clock writes the start, and another reads it.
+        drained_s = history.truth.time_s() - start_s + 2 * history.tolerances.skew_s
+        return drained_s + grace_s + DEADLINE_MARGIN_S >= (history.grace_period_s(node) or 0.0)
     if names.DRAIN_DEADLINE in get_annotations(node):
         return True
     if not is_deleting(node):
         return False
     elapsed_s = (history.truth.now() - deleted_at(node)).total_seconds() + history.tolerances.skew_s
-    grace_s: float = pod["spec"].get("terminationGracePeriodSeconds", 30)
     deadline_s = min(history.drain_deadlines_s(node), default=inf)
     return elapsed_s + grace_s + DEADLINE_MARGIN_S >= deadline_s
 

@@ -21,8 +21,10 @@ from unmoor.sim.invariants.ground_truth import (
     get_status,
     is_active,
     is_deleting,
+    is_observed,
     is_terminating,
     is_workload,
+    list_marks,
     name_of,
     uid_of,
 )
@@ -52,24 +54,47 @@ class CommandHistory:
     def deletions_by_command(self, entry: WriteRecord) -> Iterator[tuple[JSON, JSON]]:
         """Yield (node, command) if unmoor's write deletes a node for a command.
 
-        A node deleted because its NodeClaim or instance is terminating does not count.
+        Beside Karpenter it deletes the NodeClaim for that. A node that goes anyway, because its
+        counterpart or instance is terminating, does not count.
         """
-        node, truth = entry.old, self.truth
-        if node is None or node.get("kind") != "Node" or is_deleting(node):
+        old, truth = entry.old, self.truth
+        if (
+            old is None
+            or is_deleting(old)
+            or not (entry.type == "DELETED" or is_deleting(entry.obj))
+        ):
             return
-        if entry.type != "DELETED" and not is_deleting(entry.obj):
+        if old.get("kind") == "Node" and self._has_live_claim(old):
+            yield from self._pair_with_commands(old)
+        elif old.get("kind") == "NodeClaim" and truth.is_beside:
+            for node in truth.nodes_for(get_status(old).get("providerID", "")):
+                yield from self._pair_with_commands(node)
+
+    def drains_by_command(self, entry: WriteRecord) -> Iterator[tuple[JSON, JSON]]:
+        """Yield (node, command) if unmoor's write starts a command's drain of a node.
+
+        That write is the node's deletion, or beside Karpenter the taint that announces the drain.
+        """
+        if not self.truth.is_beside:
+            yield from self.deletions_by_command(entry)
+        elif (node := entry.old) and node.get("kind") == "Node" and self._has_live_claim(node):
+            added = set(list_marks(entry.obj)).difference(list_marks(node))
+            yield from self._pair_with_commands(node) if names.TO_BE_DELETED in added else ()
+
+    def _has_live_claim(self, node: JSON) -> bool:
+        claims = self.truth.node_claims_for(node["spec"].get("providerID", ""))
+        return bool(claims) and not any(map(is_deleting, claims))
+
+    def _pair_with_commands(self, node: JSON) -> Iterator[tuple[JSON, JSON]]:
+        instance = self.truth.instance_for(node["spec"].get("providerID", ""))
+        if is_deleting(node) or instance is None or is_terminating(instance):
             return
-        provider_id = node["spec"].get("providerID", "")
-        node_claims = truth.node_claims_for(provider_id)
-        instance = truth.instance_for(provider_id)
-        has_live_node_claim = node_claims and not any(is_deleting(m) for m in node_claims)
-        if has_live_node_claim and instance is not None and not is_terminating(instance):
-            commands = self.commands_for_node(node)
-            active = [command for command in commands if is_active(command)]
-            # Prefer the command named in the node's annotation to one that a user deleted.
-            annotated = truth.get("Disruption", get_annotations(node).get(names.DISRUPTION, ""))
-            named = [c for c in active if annotated is not None and uid_of(c) == uid_of(annotated)]
-            yield from ((node, command) for command in named or active or commands)
+        commands = self.commands_for_node(node)
+        active = [command for command in commands if is_active(command)]
+        # Prefer the command named in the node's annotation to one that a user deleted.
+        annotated = self.truth.get("Disruption", get_annotations(node).get(names.DISRUPTION, ""))
+        named = [c for c in active if annotated is not None and uid_of(c) == uid_of(annotated)]
+        yield from ((node, command) for command in named or active or commands)
 
     def commands_for_node(self, node: JSON) -> list[JSON]:
         """Return the commands that include the node, including recently deleted ones."""
@@ -155,7 +180,7 @@ class CommandHistory:
     def record(self, entry: WriteRecord, writer: str) -> None:
         """Record a write. ``writer`` is "" unless unmoor made it."""
         obj = entry.obj
-        if obj.get("kind") == "Disruption" and entry.type != "DELETED":
+        if obj.get("kind") == "Disruption" and entry.type != "DELETED" and not is_observed(obj):
             self._record_phase(entry.old, obj)
             if command_phase(obj) == "Deleting":
                 self._validated_by.setdefault(uid_of(obj), writer)

@@ -13,6 +13,7 @@ from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.command_history import CommandHistory, command_phase
 from unmoor.sim.invariants.ground_truth import GroundTruth, get_status, is_deleting, name_of, uid_of
 from unmoor.sim.invariants.methods import is_cost_driven
+from unmoor.sim.invariants.tally import Check
 
 SETTING = "unmoor.commitments"
 KINDS = ("reserved", "ec2-instance", "compute")
@@ -83,6 +84,7 @@ class BillInvariant:
         old = [n["name"] for n in command["spec"]["nodes"] if n["name"] not in left_out]
         if all(node is None or is_deleting(node) for node in (truth.get("Node", n) for n in old)):
             return  # A user deleted the nodes, so their pods need the replacements at any price.
+        yield Check.APPLIES
         claims = [claim for claim in truth.all("NodeClaim") if uid_of(claim) in launched.values()]
         provider_ids = [get_status(claim).get("providerID", "") for claim in claims]
         new = [name_of(node) for i in provider_ids for node in truth.nodes_for(i)]

@@ -22,6 +22,7 @@ from unmoor.sim.invariants.ground_truth import (
     owner_uid,
     uid_of,
 )
+from unmoor.sim.invariants.tally import Check
 
 
 class _ConcurrencyInvariant:
@@ -45,6 +46,7 @@ class _ConcurrencyInvariant:
             and not self._truth.is_unseen_command(other, writer, staleness_s)
         ]
         if others:
+            yield Check.APPLIES
             yield from self._check_new(command, others)
 
     def _check_new(self, command: JSON, others: list[JSON]) -> Iterator[str]:

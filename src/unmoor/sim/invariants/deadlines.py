@@ -60,8 +60,8 @@ class DeadlineTracker:
         return [
             node
             for node in self._truth.all("Node")
-            if self._get_drift_time(node) and self._truth.is_managed_node(node)
-            if not is_deleting(node) and self._truth.node_pool_for(node) is not None
+            if self._get_drift_time(node) and self._truth.may_disrupt(node)
+            if not is_deleting(node)
             if all(self._excused_s.get(name, -1.0) < since_s for name in ("", name_of(node)))
         ]
 
@@ -72,8 +72,9 @@ class DeadlineTracker:
             self._started_s.setdefault(key, now_s)
         tolerances = self._history.tolerances
         margin_s = 2 * tolerances.skew_s + tolerances.staleness_s + REPORT_INTERVAL_S
-        limit_s = self._history.wait_limit_s(node)
-        return now_s > self._started_s.get(key, now_s) + limit_s + margin_s
+        late_s = now_s - self._started_s.get(key, now_s) - self._history.wait_limit_s(node)
+        self._truth.tally.count(INVARIANT, excused=0 < late_s <= margin_s)
+        return late_s > margin_s
 
     def _get_drift_time(self, node: JSON) -> str:
         claims = self._truth.node_claims_for(node["spec"].get("providerID", ""))

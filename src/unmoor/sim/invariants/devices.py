@@ -16,6 +16,7 @@ from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import get_status, is_deleting, is_workload, uid_of
 from unmoor.sim.invariants.methods import may_end_wait
+from unmoor.sim.invariants.tally import Check
 
 
 class DeviceInvariant:
@@ -41,6 +42,7 @@ class DeviceInvariant:
             return
         if not is_workload(pod) or (found := history.voluntary_drain(pod, writer)) is None:
             return
+        yield Check.APPLIES
         node, command = found
         known_s = history.validated_at[uid_of(command)] - history.tolerances.staleness_s
         if self._truth.bound_at.get(uid_of(pod), 0.0) >= known_s:

@@ -28,6 +28,7 @@ from unmoor.sim.invariants.ground_truth import (
     is_active,
     is_deleting,
     kind_of,
+    list_budgets,
     name_of,
     owner_uid,
     pdb_selects,
@@ -37,6 +38,7 @@ from unmoor.sim.invariants.ground_truth import (
 from unmoor.sim.invariants.methods import METHODS, command_method, is_cost_driven
 from unmoor.sim.invariants.running_work import RunningWorkInvariant
 from unmoor.sim.invariants.surge_undo import SurgeUndoInvariant
+from unmoor.sim.invariants.tally import Check
 from unmoor.sim.invariants.windows import WindowInvariant
 
 
@@ -76,6 +78,7 @@ class CostInvariant:
         nodes = (self._truth.get("Node", c["name"]) for c in candidates)
         if all(node is None or is_deleting(node) for node in nodes):
             return  # A user deleted the nodes, so their pods need the replacements at any price.
+        yield Check.APPLIES
         old_prices = [self._node_prices.get(c["uid"]) for c in candidates]
         replacements = [m for m in self._truth.all("NodeClaim") if uid_of(m) in launched.values()]
         new_prices = [self._price(m) for m in replacements]
@@ -108,7 +111,7 @@ class ProtectionInvariant:
 
     A pod is protected by ``karpenter.sh/do-not-evict``, by an exhausted PDB while it is ready, or
     by more than one PDB. A node is protected by ``do-not-disrupt``. Protection counts if it began
-    before validation and still holds when the node is deleted. A PDB does not count while a
+    before validation and still holds when the drain starts. A PDB does not count while a
     command that has evicted one of its pods is running, since later commands queue behind that one.
     Nor does it count for a pod whose owner has asked for a surge, or if a repair moves the unready
     pods that exhaust it. Several PDBs protect an unready pod from every method but repair.
@@ -138,7 +141,8 @@ class ProtectionInvariant:
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         yield from self._check_forced_drain(entry, writer)
-        for node, command in self._history.deletions_by_command(entry):
+        for node, command in self._history.drains_by_command(entry):
+            yield Check.APPLIES
             cutoff_s = self._history.knowledge_cutoff_s(command)
             if self._annotated_at.get(uid_of(node), cutoff_s) < cutoff_s:
                 yield f'the node has the annotation "{names.DO_NOT_DISRUPT}"'
@@ -152,6 +156,7 @@ class ProtectionInvariant:
             return
         if (found := history.voluntary_drain(pod, writer)) is None or not history.is_forced(*found):
             return
+        yield Check.APPLIES
         cutoff_s = self._truth.time_s() - history.tolerances.staleness_s
         is_protected = self._annotated_at.get(uid_of(pod), cutoff_s) < cutoff_s
         if is_protected and not is_deadline_near(history, found[0], pod):
@@ -229,12 +234,13 @@ class CooldownInvariant:
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         del writer
         tolerances = self._history.tolerances
-        for node, command in self._history.deletions_by_command(entry):
+        for node, command in self._history.drains_by_command(entry):
             if not command["spec"].get("replacements") or not is_cost_driven(command):
                 continue
             pool = self._truth.node_pool_for(node) or {}
             if not tolerances.is_cooldown_set and pool.get("kind") != "Provisioner":
                 continue
+            yield Check.APPLIES
             validated_s = self._history.knowledge_cutoff_s(command) + tolerances.staleness_s
             after_s = validated_s - max(tolerances.cooldown_s - tolerances.skew_s, 0.0)
             for pod in self._history.known_pods(node, command):
@@ -294,9 +300,10 @@ class OscillationInvariant:
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         del writer
         history, tolerances = self._history, self._history.tolerances
-        for node, command in history.deletions_by_command(entry):
+        for node, command in history.drains_by_command(entry):
             if not is_cost_driven(command):
                 continue
+            yield Check.APPLIES
             owners = {owner_uid(pod): pod for pod in history.known_pods(node, command)}
             known_until_s = self._created_at.get(uid_of(command), -inf) - tolerances.staleness_s
             since_s = history.truth.time_s() - tolerances.cooldown_s + tolerances.skew_s
@@ -362,6 +369,7 @@ class BudgetInvariant:
         is_new = command.get("kind") == "Disruption" and entry.type == "ADDED"
         if not is_new or command["spec"].get("observed"):
             return
+        yield Check.APPLIES
         requested: dict[str, Counter[str]] = {}
         may_serve: set[str] = set()
         cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
@@ -480,10 +488,8 @@ class BudgetInvariant:
         del writer
         obj, now_s = entry.obj, self._truth.time_s()
         match kind_of(obj):
-            case "NodePool" if obj["kind"] == "NodePool":
-                self._record_budgets(name_of(obj), json.dumps(obj["spec"]["disruption"]["budgets"]))
-            case "NodePool":  # A Provisioner has its budgets in an annotation.
-                self._record_budgets(name_of(obj), get_annotations(obj).get(names.BUDGETS, ""))
+            case "NodePool":
+                self._record_budgets(name_of(obj), json.dumps(list_budgets(obj)))
             case "Node" if entry.type == "DELETED":
                 self._disrupting_since.pop(uid_of(obj), None)
                 self._leaving_since.pop(uid_of(obj), None)

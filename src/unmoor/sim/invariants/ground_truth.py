@@ -9,8 +9,10 @@ The checks name kinds and conditions as v1 does. On v1alpha5, the queries and ``
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from datetime import datetime
 from typing import Any
 
@@ -24,6 +26,7 @@ from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import KINDS, to_core
 from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants.tally import Tally
 
 
 class InvariantTolerances(msgspec.Struct, kw_only=True):
@@ -64,11 +67,28 @@ class InvariantTolerances(msgspec.Struct, kw_only=True):
     for them.
     """
 
+    @contextmanager
+    def suspend_margins(self) -> Iterator[None]:
+        """Judge as if every process had a current cache, a correct clock and a consistent cloud."""
+        saved = self.watch_lag_s, self.staleness_s, self.skew_s, self.invisible_s
+        self.watch_lag_s = self.staleness_s = self.skew_s = self.invisible_s = 0.0
+        try:
+            yield
+        finally:
+            self.watch_lag_s, self.staleness_s, self.skew_s, self.invisible_s = saved
+
 
 TERMINAL_POD_PHASES = {"Succeeded", "Failed"}
 FINAL_COMMAND_PHASES = {"Succeeded", "Failed", "Cancelled"}
 _V1_KINDS = {"Machine": "NodeClaim", "Provisioner": "NodePool", "AWSNodeTemplate": "EC2NodeClass"}
 _V1ALPHA5_KINDS = {new: old for old, new in _V1_KINDS.items()}
+_HANDOVER_BUDGET = {"nodes": "0", "reasons": ["Underutilized", "Empty", "Drifted"]}
+COMMAND_MARKS = (
+    names.DISRUPTION,
+    names.DISRUPTED,
+    names.TO_BE_DELETED,
+    names.EXCLUDE_FROM_LOAD_BALANCERS,
+)
 DeviceCounts = Mapping[tuple[str, str], int]
 """The number of devices of a node, by pool and instance type."""
 USER = "a user"
@@ -85,6 +105,9 @@ class GroundTruth(msgspec.Struct, eq=False):
     types: tuple[InstanceType, ...] = ()
     has_unlimited_capacity: bool = True
     """Whether no launch fails with insufficient capacity."""
+    is_beside: bool = False
+    """Whether unmoor runs beside Karpenter, whose NodeClaims have no managed-by annotation."""
+    tally: Tally = msgspec.field(default_factory=Tally)
 
     # History, filled in by ``record``.
 
@@ -132,6 +155,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     """By node or NodeClaim name: when capacity was last freed, other than by unmoor creating the
     NodeClaim.
     """
+    adopted_until: dict[str, float] = {}
+    """By NodePool name: the last write before which it was adopted."""
     pools_deleted_at: dict[str, float] = {}
     """By NodePool name: when it was last removed."""
     devices: dict[tuple[str, str], int] = {}
@@ -209,12 +234,19 @@ class GroundTruth(msgspec.Struct, eq=False):
         return bool(get_annotations(node).get(names.MANAGED_BY) == self.cluster)
 
     def is_managed_node_claim(self, node_claim: JSON) -> bool:
-        """Return whether the NodeClaim's managed-by annotation names this cluster, and its
+        """Return whether the NodeClaim has the managed-by annotation of this mode, and its
         instance, if it has one, is in the simulated cloud.
         """
         provider_id = get_status(node_claim).get("providerID", "")
         is_simulated = not provider_id or provider_id.startswith(f"{SIMULATED_SCHEME}://")
-        return is_simulated and get_annotations(node_claim).get(names.MANAGED_BY) == self.cluster
+        owner = None if self.is_beside else self.cluster
+        return is_simulated and get_annotations(node_claim).get(names.MANAGED_BY) == owner
+
+    def may_disrupt(self, node: JSON) -> bool:
+        """Return whether the node is managed and has a pool whose disruption is unmoor's job."""
+        pool = self.node_pool_for(node)
+        is_served = is_adopted(pool) if self.is_beside else pool is not None
+        return is_served and self.is_managed_node(node)
 
     def uids_needing_capacity(self, window_s: float) -> list[str]:
         """Return the UIDs of pods that are unschedulable or on a deleted node, or recently were."""
@@ -263,6 +295,8 @@ class GroundTruth(msgspec.Struct, eq=False):
             obj = entry.obj
             target = obj["spec"]["nodeName"] if obj["kind"] == "Pod" else name_of(obj)
             self.capacity_changed_at[target] = self.time_s()
+        if kind == "NodePool" and is_adopted(entry.old):
+            self.adopted_until[name_of(entry.obj)] = self.time_s()
         if kind == "Pod":
             self._record_pod(entry)
         elif kind == "Node":
@@ -271,7 +305,7 @@ class GroundTruth(msgspec.Struct, eq=False):
             self._record_node_claim(entry, writer)
         elif kind == "NodePool" and entry.type == "DELETED":
             self.pools_deleted_at[name_of(entry.obj)] = self.time_s()
-        elif kind == "Disruption":
+        elif kind == "Disruption" and not is_observed(entry.obj):
             self._record_command(entry, writer)
         elif kind in {"ResourceSlice", "ResourceClaim", "ResourceClaimTemplate"}:
             self._record_devices(entry)
@@ -496,8 +530,39 @@ def is_terminating(instance: JSON) -> bool:
 def is_active(disruption: JSON) -> bool:
     """Return whether the command is in progress and not observe-only."""
     phase = get_status(disruption).get("phase", "Pending")
-    is_observed = bool((disruption.get("spec") or {}).get("observed"))
-    return phase not in FINAL_COMMAND_PHASES and not is_deleting(disruption) and not is_observed
+    return (
+        phase not in FINAL_COMMAND_PHASES
+        and not is_deleting(disruption)
+        and not is_observed(disruption)
+    )
+
+
+def is_observed(disruption: JSON) -> bool:
+    return bool((disruption.get("spec") or {}).get("observed"))
+
+
+def is_adopted(pool: JSON | None) -> bool:
+    """Return whether the pool has both halves of the handover."""
+    if pool is None or names.ADOPTED not in get_annotations(pool):
+        return False
+    return _HANDOVER_BUDGET in pool["spec"]["disruption"]["budgets"]
+
+
+def list_budgets(pool: JSON) -> list[JSON]:
+    """Return the budgets that bind unmoor. A Provisioner has them in an annotation."""
+    if pool["kind"] != "NodePool":
+        return list(json.loads(get_annotations(pool).get(names.BUDGETS) or "[]"))
+    budgets = list(pool["spec"]["disruption"]["budgets"])
+    if is_adopted(pool):
+        budgets.remove(_HANDOVER_BUDGET)
+    return budgets
+
+
+def list_marks(node: JSON) -> list[str]:
+    """Return the keys of the taints, labels and annotations that a command or a wait has set."""
+    taints = (taint["key"] for taint in node["spec"].get("taints") or ())
+    keys = {*taints, *(node["metadata"].get("labels") or ()), *get_annotations(node)}
+    return [key for key in (*COMMAND_MARKS, names.WAITING, names.WAITING_SINCE) if key in keys]
 
 
 def get_status(obj: JSON | None) -> JSON:

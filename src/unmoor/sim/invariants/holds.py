@@ -7,8 +7,6 @@ budget's window, has no such cause: it must end within ``MAX_HOLD_S``.
 
 from __future__ import annotations
 
-import json
-
 from unmoor.model import names
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.runtime.trace import StepRecord
@@ -19,6 +17,7 @@ from unmoor.sim.invariants.ground_truth import (
     has_condition,
     is_deleting,
     is_workload,
+    list_budgets,
     name_of,
     pool_name,
     uid_of,
@@ -92,7 +91,7 @@ class HoldTracker:
             budget["nodes"] in {"0", "0%"}
             and "schedule" not in budget
             and reason in budget.get("reasons", (reason,))
-            for budget in _list_budgets(pool)
+            for budget in list_budgets(pool)
         ) or any(
             self._is_leaving(other) or (reason != "Unhealthy" and not has_condition(other, "Ready"))
             for other in self._truth.all("Node")
@@ -112,9 +111,3 @@ class HoldTracker:
             if has_failed and started_s > self._faults_ended_s:
                 return True
         return False
-
-
-def _list_budgets(pool: JSON) -> list[JSON]:
-    if pool["kind"] == "NodePool":
-        return list(pool["spec"]["disruption"]["budgets"])
-    return list(json.loads(get_annotations(pool).get(names.BUDGETS, "[]")))

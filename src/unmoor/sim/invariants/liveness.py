@@ -18,6 +18,7 @@ from unmoor.model.karpenter.node_pool import node_requirements
 from unmoor.sim.invariants import command_history, device_counts, replacements, surge
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
+    COMMAND_MARKS,
     USER,
     GroundTruth,
     created_at,
@@ -28,10 +29,12 @@ from unmoor.sim.invariants.ground_truth import (
     has_condition,
     is_active,
     is_deleting,
+    is_observed,
     is_terminating,
     is_unschedulable,
     is_workload,
     kind_of,
+    list_marks,
     name_of,
     pool_name,
     uid_of,
@@ -61,7 +64,7 @@ def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]
         for candidate in () if was_validated else command["spec"].get("nodes") or ():
             if history.deleted_for.get(candidate["uid"]) == uid_of(command):
                 yield f"the command deleted {candidate['name']} without passing validation", command
-        if phase == "Cancelled" and not was_validated:
+        if phase == "Cancelled" and not was_validated and not is_observed(command):
             for replacement in _in_flight_replacements(truth, command):
                 yield f"the command was cancelled, but {replacement} is still in flight", command
 
@@ -78,6 +81,8 @@ def _in_flight_replacements(truth: GroundTruth, command: JSON) -> Iterator[str]:
             yield name_of(node_claim)
 
 
+NO_MARKS = "a-release-leaves-no-marks"
+NO_PARTIAL_COMMAND = "no-command-is-half-done"
 LivenessGap = tuple[str, Ref]
 LivenessCheck = Callable[[GroundTruth], Iterator[LivenessGap]]
 
@@ -88,12 +93,17 @@ def check_liveness(
     """Return (property, message, object) for everything that has not converged."""
     gaps = [
         (name, message, ref)
-        for name, check in LIVENESS_CHECKS.items()
+        for name, check in select_checks(truth).items()
         for message, ref in check(truth)
     ]
     partial = find_partial_commands(history) if history is not None else ()
-    gaps += [("no-command-is-half-done", message, _ref(command)) for message, command in partial]
+    gaps += [(NO_PARTIAL_COMMAND, message, _ref(command)) for message, command in partial]
     return gaps
+
+
+def select_checks(truth: GroundTruth) -> dict[str, LivenessCheck]:
+    """Beside Karpenter, what only its model could get wrong is not checked."""
+    return (_BESIDE_CHECKS if truth.is_beside else _STANDALONE_CHECKS) | _COMMON_CHECKS
 
 
 def _ref(obj: JSON) -> Ref:
@@ -176,6 +186,16 @@ def _nodes_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
             yield f"node {name_of(node)} is still cordoned by {writer}", _ref(node)
 
 
+def _no_marks_are_left(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """A node has no mark of a command that has ended, nor any mark once its pool is released."""
+    active = {name_of(c) for c in truth.all("Disruption") if is_active(c)}
+    for node in filter(truth.is_managed_node, truth.all("Node")):
+        has_command = get_annotations(node).get(names.DISRUPTION) in active
+        for mark in () if is_deleting(node) else list_marks(node):
+            if not truth.may_disrupt(node) or (mark in COMMAND_MARKS and not has_command):
+                yield f"node {name_of(node)} still has {mark}", _ref(node)
+
+
 def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
     """When no command is active, no node, managed or not, still has unmoor's PreferNoSchedule
     taint.
@@ -224,7 +244,7 @@ def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
     """
     for node in truth.all("Node"):
         node_pool = truth.node_pool_for(node)
-        if node_pool is None or not truth.is_managed_node(node) or is_deleting(node):
+        if node_pool is None or not truth.may_disrupt(node) or is_deleting(node):
             continue
         is_initialized = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
         age_s = (truth.now() - created_at(node)).total_seconds()
@@ -345,12 +365,18 @@ def _devices_are_recorded(truth: GroundTruth) -> Iterator[LivenessGap]:
             yield f"nodepool {key[0]} has not recorded the devices of {key[1]}", _ref(pool)
 
 
-LIVENESS_CHECKS: dict[str, LivenessCheck] = {
+_STANDALONE_CHECKS: dict[str, LivenessCheck] = {
     "deleted-nodes-go": _deleted_nodes_are_gone,
     "deleted-machines-go": _deleted_node_claims_are_gone,
     "no-instance-is-leaked": _instances_have_node_claims,
     "no-machine-outlives-its-instance": _node_claims_have_instances,
     "machines-come-up-or-go": _node_claims_are_up_or_gone,
+    "pods-find-a-place": _pods_are_scheduled,
+    "devices-are-recorded": _devices_are_recorded,
+    "provisioners-say-what-they-have": _node_pool_status_is_accurate,
+}
+_BESIDE_CHECKS: dict[str, LivenessCheck] = {NO_MARKS: _no_marks_are_left}
+_COMMON_CHECKS: dict[str, LivenessCheck] = {
     "nothing-of-ours-is-left": _nodes_are_released,
     "no-node-is-steered-away-from": _soft_taints_are_removed,
     "only-due-nodes-wait": _only_due_nodes_wait,
@@ -359,7 +385,4 @@ LIVENESS_CHECKS: dict[str, LivenessCheck] = {
     "nodes-go-in-time": _no_node_is_overdue,
     "no-pod-is-forgotten": _no_pod_is_orphaned,
     "no-released-pod-outlives-its-command": _no_pod_stays_released,
-    "pods-find-a-place": _pods_are_scheduled,
-    "devices-are-recorded": _devices_are_recorded,
-    "provisioners-say-what-they-have": _node_pool_status_is_accurate,
 }

@@ -139,7 +139,13 @@ class NominationChecker:
     def check(self, batch: NominationBatch, staleness_s: float) -> None:
         truth = self._truth
         cutoff = batch.at_s - staleness_s - MAX_PASS_S
-        for nomination in self._violations(batch, cutoff):
+        violations = list(self._violations(batch, cutoff))
+        truth.tally.count(
+            NOMINATION_IS_FEASIBLE,
+            sum(map(len, batch.targets.values())),
+            excused=len(self._cached_infeasible(batch)) - len(violations),
+        )
+        for nomination in violations:
             message = "; ".join(map(str, nomination.failures)) or "the target does not exist"
             self._report(
                 NOMINATION_IS_FEASIBLE,
@@ -244,6 +250,7 @@ class NominationChecker:
         A pod that was bound in between has no nomination to return to.
         """
         truth, writer = self._truth, batch.writer
+        truth.tally.count(ONE_NODE_CLAIM_PER_POD)
         previous, nominated_at = truth.nominations.get(uid_of(pod), (target, 0.0))
         if truth.bound_at.get(uid_of(pod), -inf) > nominated_at:
             return
@@ -260,6 +267,7 @@ class NominationChecker:
             return  # Other pods have priority on a replacement.
         creator, created_s = truth.created_node_claims.get(uid_of(node_claim), (writer, 0.0))
         if creator != writer and created_s >= cutoff:
+            truth.tally[ONE_NODE_CLAIM_PER_POD].excused += 1
             return  # The writer may not know that NodeClaim yet.
         if truth.bound_at.get(uid_of(pod), -inf) > created_s:
             return  # The pod was bound since, so other pods now have priority.
@@ -267,9 +275,9 @@ class NominationChecker:
             batch, pod, previous
         ):
             return
-        if self._is_fit_known(node_claim, pod, cutoff) and self._would_fit(
-            batch, node_claim, pod, previous
-        ):
+        if not self._is_fit_known(node_claim, pod, cutoff):
+            truth.tally[ONE_NODE_CLAIM_PER_POD].excused += 1
+        elif self._would_fit(batch, node_claim, pod, previous):
             self._report(
                 ONE_NODE_CLAIM_PER_POD,
                 f"{writer}: pod {name_of(pod)} got {target} although {previous} was in "
@@ -360,6 +368,8 @@ class NominationChecker:
             and self._changes.daemon_sets_changed_at <= cutoff
             and not self._truth.pods_on(node)
         )
+        if pod_keys:
+            self._truth.tally.count(NODE_CLAIM_FITS_ITS_PODS, excused=not is_certain)
         for nomination in find_infeasible(
             self._truth, {f"{NODE_CLAIM_PREFIX}{name}": pod_keys} if is_certain else {}
         ):

@@ -23,6 +23,7 @@ from unmoor.sim.invariants.ground_truth import (
     name_of,
     uid_of,
 )
+from unmoor.sim.invariants.tally import Check
 
 
 def check_node_claim_needed(
@@ -115,6 +116,7 @@ class LimitsInvariant:
         limits = {} if node_pool is None else get_limits(node_pool)
         if not limits:
             return
+        yield Check.APPLIES
         counted = {uid_of(node_claim)}
         replaced_ids = replacements.replaced_provider_ids(truth, node_claim)
         for other in truth.all("NodeClaim"):
@@ -133,7 +135,7 @@ class LimitsInvariant:
                 counted.add(uid_of(other))
         nodes = (uid_of(node) for node in _nodes_without_node_claim(truth, owner, staleness_s))
         snapshot = LimitSnapshot(owner, limits, frozenset(counted), frozenset(nodes))
-        self._snapshots[uid_of(node_claim)] = snapshot
+        self._snapshots.setdefault(uid_of(node_claim), snapshot)
         yield from snapshot.violations(self._total_usage(snapshot))
 
     def check_updated(self, old: JSON, node_claim: JSON) -> Iterator[str]:

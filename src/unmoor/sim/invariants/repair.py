@@ -26,6 +26,7 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 from unmoor.sim.invariants.methods import command_method
+from unmoor.sim.invariants.tally import Check
 
 INITIALIZATION_TIMEOUT_S = 1800.0
 MIN_UNREADY_S = 60.0
@@ -50,6 +51,7 @@ class RepairInvariant:
         starts_drain = command_phase(command) == "Deleting" != command_phase(entry.old or {})
         if entry.type != "ADDED" and not starts_drain:
             return
+        yield Check.APPLIES
         if len(listed := command["spec"]["nodes"]) != 1:
             yield f"the command repairs {len(listed)} nodes"
         node = self._truth.get("Node", listed[0]["name"])

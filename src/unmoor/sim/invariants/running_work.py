@@ -22,6 +22,7 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 from unmoor.sim.invariants.methods import may_end_wait
+from unmoor.sim.invariants.tally import Check
 
 NEVER_STARTED_S = 900.0
 
@@ -45,15 +46,16 @@ class RunningWorkInvariant:
         pod, history = entry.old, self._history
         if pod is None or pod.get("kind") != "Pod" or is_deleting(pod) or not is_workload(pod):
             return
-        if not (entry.type == "DELETED" or is_deleting(entry.obj)) or not self._is_lost(pod):
+        if not (entry.type == "DELETED" or is_deleting(entry.obj)):
             return
         if (found := history.voluntary_drain(pod, writer)) is None:
             return
         node, command = found
         if names.NODE_POOL not in node["metadata"].get("labels", {}):
             return
+        yield Check.APPLIES
         known_s = history.validated_at[uid_of(command)] - history.tolerances.staleness_s
-        if self._truth.bound_at.get(uid_of(pod), 0.0) >= known_s:
+        if self._truth.bound_at.get(uid_of(pod), 0.0) >= known_s or not self._is_lost(pod):
             return
         is_over = may_end_wait(command) and self._is_deadline_near(node, pod)
         if not (is_over or self._has_no_work(node, pod)):

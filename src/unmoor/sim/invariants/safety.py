@@ -9,7 +9,9 @@ Only what cannot be known is tolerated: a process sees a pod later than the serv
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from math import inf
 from typing import Any
 
@@ -49,6 +51,7 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
     user_owned_fields,
 )
+from unmoor.sim.invariants.tally import Check
 
 
 def _is_early_surge(truth: GroundTruth, entry: WriteRecord) -> bool:
@@ -62,6 +65,7 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
 
     On a NodePool it may change only the status and its own hash annotation.
     """
+    yield Check.APPLIES
     obj = entry.old or entry.obj
     kind = obj.get("kind", "")
     match kind_of(obj):
@@ -149,6 +153,8 @@ class InvariantChecker:
         self.history = CommandHistory(truth, tolerances)
         self._disruption_invariants = disruption.disruption_invariants(self.history)
         self._audit_log = audit_log
+        truth.tally.declare(invariant.name for invariant in self._disruption_invariants)
+        truth.tally.declare(name for checks in _CHECKS_BY_KIND.values() for name, _ in checks)
         truth.server.observers.append(self._observe)
         audit_log.add_listener(self._on_applied_write)
 
@@ -176,25 +182,43 @@ class InvariantChecker:
         for name, check in _CHECKS_BY_KIND.get(kind_of(entry.obj), ()):
             self._run_check(name, check, write, entry)
         self._report_all(
-            "nothing-that-is-not-ours", check_ownership(self.truth, write, entry), write, entry
+            "nothing-that-is-not-ours",
+            partial(check_ownership, self.truth, write, entry),
+            write,
+            entry,
         )
         for invariant in self._disruption_invariants:
-            self._report_all(invariant.name, invariant.check(entry, write.writer), write, entry)
+            self._report_all(
+                invariant.name, partial(invariant.check, entry, write.writer), write, entry
+            )
 
     def _run_check(
         self, name: str, check: SafetyCheck, write: AuditedWrite, entry: WriteRecord
     ) -> None:
-        self._report_all(name, check(self, write, entry), write, entry)
+        self._report_all(name, partial(check, self, write, entry), write, entry)
 
     def _report_all(
-        self, name: str, messages: Iterable[str], write: AuditedWrite, entry: WriteRecord
+        self, name: str, check: Callable[[], Iterable[str]], write: AuditedWrite, entry: WriteRecord
     ) -> None:
+        if not (results := list(check())):
+            return
+        messages = [result for result in results if not isinstance(result, Check)]
+        is_excused = not messages and (Check.UNDECIDED in results or self._needs_margins(check))
+        self.truth.tally.count(name, excused=is_excused)
         for message in messages:
             full_message = f"{write.writer}, {write.call.verb} {write.call.ref}: {message}"
             meta = entry.obj["metadata"]
             kind = str(entry.obj.get("kind", ""))
             ref = Ref(kind, meta["name"], namespace=meta.get("namespace", ""), uid=meta["uid"])
             self.report(name, full_message, ref)
+
+    def _needs_margins(self, check: Callable[[], Iterable[str]]) -> bool:
+        """Repeat a check that has passed, and return whether it fails without the margins."""
+        coverage, self.history.coverage = self.history.coverage, Counter()
+        with self.tolerances.suspend_margins():
+            fails = any(not isinstance(result, Check) for result in check())
+        self.history.coverage = coverage
+        return fails
 
     def _on_applied_write(self, write: AuditedWrite) -> None:
         """Record every admitted eviction. Evicting a pod that is already terminating changes no
@@ -260,7 +284,7 @@ class InvariantChecker:
 
 
 # The invariants. Each gets unmoor's API call and the server's record of the write, in which ``old``
-# is the object's previous state.
+# is the object's previous state. A check may run twice for a write, so it must be idempotent.
 
 
 def _pod_leaves_by_eviction(
@@ -271,6 +295,7 @@ def _pod_leaves_by_eviction(
     A forced drain may delete it as much as the pod's own grace period before the deadline. A
     repair may delete the unready pods that PDBs hold, once no ready pod is left on the node.
     """
+    yield Check.APPLIES
     pod = entry.old or entry.obj
     if write.call.subresource == "eviction":
         checker.truth.record_eviction(pod)
@@ -307,6 +332,7 @@ def _instance_is_drained_first(
     node = checker.truth.get("Node", name_of(entry.obj))
     if node is None:
         return
+    yield Check.APPLIES
     for pod in checker.truth.pods_on(name_of(node)):
         if not checker.may_terminate_under(node, pod):
             yield (f"pod {pod['metadata']['namespace']}/{name_of(pod)} is still running on it")
@@ -318,6 +344,7 @@ def _launched_once(
     """A NodeClaim has one instance, launched with a token that was persisted first."""
     if entry.type != "ADDED":
         return
+    yield Check.APPLIES
     token = entry.obj["spec"].get("token", "")
     checker.launches[token] = (name_of(entry.obj), write.writer, checker.truth.time_s())
     if token not in checker.truth.launch_tokens:
@@ -365,6 +392,7 @@ def _finalizer_outlasts_instance(
         return
     if entry.type != "DELETED" and names.TERMINATION_FINALIZER in finalizers(new):
         return
+    yield Check.APPLIES
     holder = old["spec"] if old["kind"] == "Node" else old.get("status") or {}
     instance = checker.truth.instance_for(holder.get("providerID", ""))
     token = f"{uid_of(old)}-{get_annotations(old).get(names.LAUNCH_ATTEMPT, '')}"
@@ -389,7 +417,10 @@ def user_cordon_is_kept(
     if old is None or entry.type == "DELETED" or not old["spec"].get("unschedulable"):
         return
     writer = checker.truth.cordoned_by.get(uid_of(old), "")
-    if not new["spec"].get("unschedulable") and writer == USER:
+    if writer != USER:
+        return
+    yield Check.APPLIES
+    if not new["spec"].get("unschedulable"):
         yield "the cordon was set by a user"
 
 
@@ -405,13 +436,18 @@ def _node_deletion_is_justified(
     old = entry.old
     if old is None or is_deleting(old) or not _is_deletion(entry):
         return
+    yield Check.APPLIES
     node_claims = checker.truth.node_claims_for(old["spec"].get("providerID", ""))
     if not node_claims or any(is_deleting(node_claim) for node_claim in node_claims):
         return
     instance = checker.truth.instance_for(old["spec"].get("providerID", ""))
     if instance is None or is_terminating(instance):
         return
-    commands = checker.history.commands_for_node(old)
+    yield from check_commands_allow_removal(checker, old)
+
+
+def check_commands_allow_removal(checker: InvariantChecker, node: JSON) -> Iterator[str]:
+    commands = checker.history.commands_for_node(node)
     if not commands:
         yield "no command includes the node"
     # If a user deleted one command and another started, either may be executing.
@@ -423,7 +459,7 @@ def _node_deletion_is_justified(
         yield from (message for messages in missing[:1] for message in messages)
     if any(methods.may_evict_pods(command) for command in commands):
         return
-    for pod in checker.truth.pods_on(name_of(old)):
+    for pod in checker.truth.pods_on(name_of(node)):
         # A skewed clock can judge a node empty too early; its drain still waits for the pod.
         is_stuck = checker.is_stuck(pod, checker.tolerances.skew_s)
         if is_workload(pod) and not is_stuck and not checker.is_unseen(pod):
@@ -437,11 +473,15 @@ def _is_deletion(entry: WriteRecord) -> bool:
 def _node_claim_deletion_is_justified(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A NodeClaim is deleted only if its node or instance is terminating, or never came up."""
+    """A NodeClaim is deleted only if its node or instance is terminating, or never came up.
+
+    Beside Karpenter, a command deletes it too.
+    """
     del write
     old = entry.old
     if old is None or is_deleting(old) or not _is_deletion(entry):
         return
+    yield Check.APPLIES
     status = old.get("status") or {}
     provider_id = status.get("providerID", "")
     nodes = [n for n in checker.truth.all("Node") if n["spec"].get("providerID") == provider_id]
@@ -450,7 +490,7 @@ def _node_claim_deletion_is_justified(
     instance = checker.truth.instance_for(provider_id)
     if instance is None or is_terminating(instance):
         return
-    if name_of(instance) in checker.interrupted:
+    if name_of(instance) in checker.interrupted or any(checker.history.deletions_by_command(entry)):
         return
     if replacements.is_abandoned(checker.truth, old):
         pods = [
@@ -470,11 +510,14 @@ def _node_claim_is_needed(
     """A NodeClaim is created only for pods that no in-flight NodeClaim has room for, or as a
     command's replacement.
     """
-    if entry.type == "ADDED" and replacements.is_replacement(entry.obj):
+    if entry.type != "ADDED":
+        return
+    yield Check.APPLIES
+    if replacements.is_replacement(entry.obj):
         yield from replacements.check_replacement_created(
             checker.truth, entry.obj, write.writer, checker.tolerances.staleness_s
         )
-    elif entry.type == "ADDED":
+    else:
         yield from provisioning.check_node_claim_needed(
             checker.truth, entry.obj, write.writer, checker.tolerances.staleness_s
         )
@@ -486,6 +529,7 @@ def _no_spare_capacity(
     """No NodeClaim is created while all pending pods fit on existing capacity."""
     staleness_s, skew_s = checker.tolerances.staleness_s, checker.tolerances.skew_s
     if entry.type == "ADDED" and not replacements.is_replacement(entry.obj):
+        yield Check.APPLIES
         yield from spare_capacity.check_no_spare_capacity(
             checker.truth, entry.obj, write.writer, staleness_s, skew_s
         )
@@ -510,6 +554,7 @@ def _method_is_enabled(
     del write
     if entry.type != "ADDED":
         return
+    yield Check.APPLIES
     method = methods.command_method(entry.obj)
     contract = methods.METHODS.get(method)
     if contract is None:

@@ -41,6 +41,7 @@ from unmoor.sim.invariants.ground_truth import (
     name_of,
     uid_of,
 )
+from unmoor.sim.invariants.tally import Check
 
 SCHEDULING_KINDS = sorted({*STATE_KINDS, *VIEW_KINDS} - {NODE_POOLS.kind})
 """NodePools are omitted, because these checks never launch new capacity."""
@@ -71,9 +72,11 @@ def check_no_spare_capacity(
     )
     has_constrained = any(map(has_placement_constraints, bodies))
     if not bodies or (has_constrained and not is_quiet) or any(map(has_zonal_spread, bodies)):
+        yield Check.UNDECIDED
         return
     pods = [device_counts.with_requests(truth, _count_empty_host(truth.typed(b))) for b in bodies]
     if truth.devices_changed_at > cutoff and any(pod.spec.resource_claims for pod in pods):
+        yield Check.UNDECIDED
         return
     late = [name_of(n) for n in truth.all("Node") if _is_late(truth, n, staleness_s + skew_s)]
     true_state = build_true_state(

@@ -19,6 +19,7 @@ from unmoor.sim.invariants.ground_truth import (
     owner_uid,
     uid_of,
 )
+from unmoor.sim.invariants.tally import Check
 
 
 def is_released(pod: JSON) -> bool:
@@ -123,6 +124,7 @@ class SurgeInvariant:
         found = self._history.voluntary_drain(pod, writer)
         if found is None or is_deleting(found[0]) or self._history.is_forced(*found):
             return
+        yield Check.APPLIES
         owners = _list_owner_uids(pod)
         for deployment in (d for d in truth.all("Deployment") if uid_of(d) in owners):
             if get_annotations(deployment).get(names.SURGE) == "best-effort":

@@ -20,6 +20,7 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 from unmoor.sim.invariants.surge import ReadyBeforeRelease, is_released, is_serving, stops_serving
+from unmoor.sim.invariants.tally import Check
 
 REACTION_S = 1.0
 """A pod that goes within this time of an undo has gone because of it."""
@@ -50,6 +51,7 @@ class SurgeUndoInvariant:
         if stops_serving(entry) and self._is_drained(old, writer):
             return
         for deployment in self._list_deployments(old):
+            yield Check.APPLIES
             others = [pod for pod in truth.all("Pod") if uid_of(pod) != uid_of(old)]
             before = self._count_ready(deployment, [*others, old])
             after = self._count_ready(deployment, others + [entry.obj] * (not stops_serving(entry)))

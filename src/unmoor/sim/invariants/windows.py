@@ -17,6 +17,7 @@ from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.command_history import CommandHistory, command_phase
 from unmoor.sim.invariants.ground_truth import get_annotations, get_status, is_deleting, uid_of
 from unmoor.sim.invariants.methods import METHODS, command_method
+from unmoor.sim.invariants.tally import Check
 
 ALL_REASONS = ("Underutilized", "Empty", "Drifted", "Expired")
 """What a window without reasons names. No window limits repair."""
@@ -42,6 +43,8 @@ class WindowInvariant:
         for node in self._list_nodes(command):
             pool = self._truth.node_pool_for(node) or {"metadata": {}}
             windows = json.loads(get_annotations(pool).get(names.MAINTENANCE_WINDOWS, "[]"))
+            if windows:
+                yield Check.APPLIES
             reasons = self._list_reasons(command, node)
             if not any(self._may_seem_allowed(windows, reason) for reason in reasons):
                 action = "drains" if starts_drain else "takes"

@@ -15,11 +15,12 @@ from functools import partial
 from itertools import count
 from random import Random
 
+from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.runtime.leader_election import LeaseTimes
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import Api, Cloud
 from unmoor.runtime.reconcile.reconciler import Reconciler
-from unmoor.runtime.reconcile.registry import RECONCILERS
+from unmoor.runtime.reconcile.registry import select_reconcilers
 from unmoor.runtime.trace import StepRecord, Trace
 from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.faults.crash_points import CrashPoint, CrashTiming
@@ -43,7 +44,14 @@ CloudFactory = Callable[[Api], Cloud]
 class ChaosReplica:
     """One unmoor process with its fault injectors and crash point."""
 
-    def __init__(self, chaos: ChaosRunner, identity: str, lease: LeaseTimes | None) -> None:
+    def __init__(
+        self,
+        chaos: ChaosRunner,
+        identity: str,
+        lease: LeaseTimes | None,
+        *,
+        is_observing: bool = False,
+    ) -> None:
         """If ``lease`` is None, the process runs without leader election."""
         env, scenario = chaos.env, chaos.scenario
         self.identity = identity
@@ -55,13 +63,21 @@ class ChaosReplica:
         self.api = FaultyApi(audited, rng, clock, scenario.api)
         cloud_api = chaos.audit_log.audited_api(identity + CLOUD_SUFFIX, env.api, self.crash_point)
         self.cloud = FaultyCloud(chaos.cloud(cloud_api), rng, clock, scenario.cloud)
+        mode = OperatorIdentity(is_beside=scenario.is_beside, is_observing=is_observing)
+        checks = () if is_observing else (chaos.holds.record, partial(chaos.check_step, identity))
         self.process = ControllerProcess(
             env,
-            OperatorOptions(identity=identity, cluster=CLUSTER, lease=lease),
+            OperatorOptions(
+                identity=identity,
+                cluster=CLUSTER,
+                lease=lease,
+                is_beside=mode.is_beside,
+                is_observing=is_observing,
+            ),
             api=chaos.interceptor.wrap_api(self.api),
             cloud=chaos.interceptor.wrap_cloud(self.cloud),
-            observers=(self.trace, chaos.holds.record, partial(chaos.check_step, identity)),
-            reconcilers=chaos.reconcilers,
+            observers=(self.trace, chaos.check_crash, *checks),
+            reconcilers=chaos.interceptor.wrap_reconcilers(select_reconcilers(mode)),
         )
 
     async def start(self) -> None:
@@ -105,7 +121,6 @@ class ChaosRunner:
         self.audit_log = audit_log
         self.checker = checker
         self.interceptor = interceptor
-        self.reconcilers = interceptor.wrap_reconcilers(RECONCILERS)
         self.counts: Counter[str] = Counter()
         self._nominations = NominationChecker(checker.truth, checker.report)
         self.holds = HoldTracker(checker.truth)
@@ -113,21 +128,21 @@ class ChaosRunner:
         self.primary = ChaosReplica(self, "unmoor-a", LEASE)
         self.standby = ChaosReplica(self, "unmoor-b", LEASE)
         self.unelected = ChaosReplica(self, "unmoor-c", None)
+        self.replicas = [self.primary, self.standby, self.unelected]
+        """All processes, running or not. The primary comes first."""
         checker.watch_stall_s = self._watch_stall_s
         self._rng = Random(f"mischief/{scenario.seed}")
         self._sequence = count()
         self._schedule: list[tuple[float, int, Callable[[], Awaitable[None]]]] = []
 
-    @property
-    def replicas(self) -> tuple[ChaosReplica, ...]:
-        """All processes, running or not."""
-        return (self.primary, self.standby, self.unelected)
-
-    def check_step(self, identity: str, record: StepRecord) -> None:
-        """Check that a step did not crash, keeps no node too long, and has valid nominations."""
+    def check_crash(self, record: StepRecord) -> None:
+        self.checker.truth.tally.count("no-step-crashes")
         if record.crash:
             last_line = record.crash.strip().splitlines()[-1]
             self.checker.report("no-step-crashes", f"{record.reconciler} {record.key}: {last_line}")
+
+    def check_step(self, identity: str, record: StepRecord) -> None:
+        """Check that a step keeps no node too long, and has valid nominations."""
         for message in self.deadlines.check(record):
             self.checker.report(deadlines.INVARIANT, message)
         batch = nominations.extract_nominations(identity, record)
@@ -156,7 +171,7 @@ class ChaosRunner:
         for replica in self.replicas:
             replica.api.disable_faults()
             replica.cloud.disable_faults()
-        for replica in (self.standby, self.unelected):
+        for replica in self.replicas[1:]:
             await replica.process.stop()
             replica.process.clock.skew_s = 0.0
         self.primary.process.clock.skew_s = 0.0
@@ -166,6 +181,9 @@ class ChaosRunner:
     async def stop(self) -> None:
         """Kill all processes; an exception from one is a violation."""
         for replica in self.replicas:
+            self.checker.truth.tally.count(
+                "no-process-crashes", replica.process.controller is not None
+            )
             try:
                 await replica.process.kill()
             except Exception as error:  # noqa: BLE001  # any exception is reported as a violation

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 
 from unmoor.sim.invariants.methods import METHODS
 from unmoor.sim.swarm import claims, interruptions, spread, stalls, surges, work
+from unmoor.sim.swarm.beside import handovers, processes
 from unmoor.sim.swarm.scenario import CONSISTENCY_FAULTS, FAULT_KINDS
 from unmoor.sim.swarm.shutdown.scenario import OUTAGES, OUTCOMES
 
@@ -37,6 +38,8 @@ def expected_points(*, shutdowns: bool = False) -> list[str]:
         work.ENDLESS_COVERAGE_POINT,
         *surges.COVERAGE_POINTS,
         claims.COVERAGE_POINT,
+        *handovers.COVERAGE_POINTS,
+        *processes.COVERAGE_POINTS,
         "commands concurrent",
         "commands repack",
         "commands with a grace period",

@@ -29,6 +29,8 @@ _LABELS = {"spot warning": SPOT_WARNING, "rebalance": REBALANCE, "maintenance": 
 EVENTS = (*_LABELS, "instance stop")
 COVERAGE_POINTS = (*EVENTS, "queue error", "duplicate message", "late message", "drained in time")
 """What ``--coverage`` reports."""
+LIVENESS_INVARIANTS = ("no-message-is-lost", "interrupted-machines-go")
+INVARIANTS = (*LIVENESS_INVARIANTS, "a-warned-node-is-drained")
 FAULT_RATE = 0.1
 LAST_CHECKS_S = 15
 """A pod may stay on a reclaimed spot node if a PDB blocks its eviction within this many seconds of
@@ -106,9 +108,10 @@ class InterruptionInjector:
         The deletion sometimes fails, so that the message is delivered again.
         """
         for name in notice.instance_ids if notice.kind in _DELETING else ():
-            for node_claim in self._surviving_node_claims(
-                name, self._checker.tolerances.staleness_s
-            ):
+            known = list(self._surviving_node_claims(name, self._checker.tolerances.staleness_s))
+            is_excused = not known and any(self._surviving_node_claims(name, 0.0))
+            self._truth.tally.count("no-message-is-lost", excused=is_excused)
+            for node_claim in known:
                 message = f"{notice.id} was acknowledged before its Machine was deleted"
                 self._checker.report("no-message-is-lost", message, node_claim)
         if self._should_fail("duplicate message"):
@@ -151,6 +154,7 @@ class InterruptionInjector:
         for _ in range(LAST_CHECKS_S):
             waiting -= {uid_of(pod) for pod in truth.pods_on(node) if self._is_pdb_blocked(pod)}
             await clock.sleep(1)
+        truth.tally.count("a-warned-node-is-drained")
         self.counts["drained in time"] += 1
         for pod in truth.pods_on(node):
             if uid_of(pod) in waiting and is_workload(pod) and not is_deleting(pod):

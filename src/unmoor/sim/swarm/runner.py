@@ -32,6 +32,7 @@ from unmoor.sim.invariants import deadlines, holds, liveness
 from unmoor.sim.invariants.audit import AuditLog
 from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances, name_of, uid_of
 from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
+from unmoor.sim.invariants.tally import Tally
 from unmoor.sim.node.kubelet import KubeletDelays
 from unmoor.sim.swarm import claims, interruptions, spread, stalls, surges, versions, work
 from unmoor.sim.swarm.chaos import ChaosRunner, Interceptor
@@ -63,6 +64,13 @@ BASE_WATCH_LAG_S = 15.0
 MAX_TRACE_RECORDS = 60
 SWARM_DELAYS = SimDelays(kubelet=KubeletDelays(lease_every_s=20.0, status_every_s=1800.0))
 """Infrequent heartbeats keep long simulations fast."""
+OPTIONAL_INVARIANTS = (
+    deadlines.INVARIANT,
+    spread.INVARIANT,
+    stalls.INVARIANT,
+    *interruptions.INVARIANTS,
+)
+"""Only some seeds check these."""
 
 
 class SeedResult(msgspec.Struct, frozen=True):
@@ -78,6 +86,7 @@ class SeedResult(msgspec.Struct, frozen=True):
     writes: int = 0
     coverage: dict[str, int] = {}
     """How often the run reached each coverage point, such as a command phase or a fault."""
+    tally: Tally = msgspec.field(default_factory=Tally)
 
 
 def run_seed(
@@ -135,6 +144,7 @@ class SwarmRun:
             self._time_s,
             tuple(types.values()),
             scenario.cloud.stock_out == NEVER and not scenario.provisioning.shortages,
+            scenario.is_beside,
         )
         self._tolerances = InvariantTolerances(
             watch_lag_s=_watch_lag_s(scenario),
@@ -166,6 +176,8 @@ class SwarmRun:
 
     def _draw_workloads(self, scenario: SwarmScenario) -> None:
         """Draw the optional workloads, each from a random stream of its own."""
+        if self._may_stall:
+            self._truth.tally.declare(OPTIONAL_INVARIANTS)
         has_work = self._may_stall and self._user.is_v1 and work.has_work(scenario.seed)
         self._work = work.WorkSubmitter(self._user, scenario.seed) if has_work else None
         self._endless: work.EndlessWork | None = None
@@ -195,13 +207,19 @@ class SwarmRun:
                 await self._run_faults()
                 await self._converge()
             finally:
-                await self._chaos.stop()
+                await self._stop()
         return self.result(next(iter(self._checker.violations), None))
 
     # Hooks for subclasses.
 
     def _new_checker(self) -> InvariantChecker:
         return InvariantChecker(self._truth, self._audit_log, self._tolerances)
+
+    async def _await_pools(self) -> None:
+        """Wait until NodeClaims can be created in the scenario's pools."""
+
+    async def _stop(self) -> None:
+        await self._chaos.stop()
 
     def _background_tasks(self, end_s: float) -> dict[str, Coroutine[None, None, None]]:
         sickness = SicknessInjector(self._user, self._truth, self._scenario.seed)
@@ -230,6 +248,10 @@ class SwarmRun:
     def _liveness_gaps(self) -> list[tuple[str, str, Ref]]:
         interrupted = self._interruptions.check_liveness() if self._interruptions else ()
         return [*liveness.check_liveness(self._truth, self._checker.history), *interrupted]
+
+    def _list_liveness_invariants(self) -> list[str]:
+        interrupted = interruptions.LIVENESS_INVARIANTS if self._interruptions else ()
+        return [*liveness.select_checks(self._truth), liveness.NO_PARTIAL_COMMAND, *interrupted]
 
     def _fault_counts(self) -> Mapping[str, int]:
         counts = self._interruptions.counts.items() if self._interruptions else ()
@@ -262,8 +284,11 @@ class SwarmRun:
             fixtures.settings_config_map(CONFIG_MAP_NAME, NAMESPACE, scenario.settings),
             *((versions.NODE_CLASS,) if user.is_v1 else ()),
             *scenario.node_pools,
+        )
+        await self._await_pools()
+        await user.apply(
             *(
-                fixtures.machine(name, owner, cluster=CLUSTER, types=scenario.types)
+                fixtures.machine(name, owner, cluster=scenario.claim_owner, types=scenario.types)
                 for name, owner in scenario.node_claims
             ),
             *scenario.apps[::2],
@@ -308,6 +333,11 @@ class SwarmRun:
         if has_spread and self._is_quiet() and not self._checker.violations:
             self._has_checked_spread = await spread.SpreadCheck(self._user, self._checker).run()
             await self._until_quiet()
+        self._check_liveness()
+
+    def _check_liveness(self) -> None:
+        for invariant in ("unmoor-comes-to-rest", *self._list_liveness_invariants()):
+            self._truth.tally.count(invariant)
         for invariant, message, ref in self._liveness_gaps():
             self._checker.report(invariant, message, ref)
         if not self._checker.violations and not self._is_quiet():
@@ -316,6 +346,7 @@ class SwarmRun:
 
     async def _check_holds(self) -> None:
         """Wait for each hold without a cause to end, and for the commands that then start."""
+        self._truth.tally.count(holds.INVARIANT)
         if self._checker.violations or not (remaining := self._chaos.holds.find_without_cause()):
             return
 
@@ -333,6 +364,7 @@ class SwarmRun:
         """Wait until no drifted node is left that only its work keeps."""
         if self._endless is None or self._checker.violations:
             return
+        self._truth.tally.count(deadlines.INVARIANT)
         tracker, checker = self._chaos.deadlines, self._checker
         await self._until(
             lambda: bool(checker.violations) or not tracker.list_remaining(), LIVENESS_LIMIT_S
@@ -386,8 +418,8 @@ class SwarmRun:
         await self._env.cloud.create(request)
 
     async def _create_foreign_node_claim(self) -> None:
-        """Give the first foreign node a Karpenter NodeClaim and the shared finalizer."""
-        api = self._env.api
+        """Give the first foreign node another controller's NodeClaim and the shared finalizer."""
+        api, owner = self._env.api, FOREIGN_CLUSTER if self._scenario.is_beside else ""
         for instance in list(self._truth.all("Instance")):
             name = name_of(instance)
             is_first = instance["spec"].get("token") == "karpenter-0-1"
@@ -395,7 +427,7 @@ class SwarmRun:
             if not is_first or node is None:
                 continue
             node_claim, body = self._user.translate(
-                fixtures.machine("karpenter-0", "red", cluster="", types=self._scenario.types)
+                fixtures.machine("karpenter-0", "red", cluster=owner, types=self._scenario.types)
             )
             body["metadata"]["finalizers"] = [TERMINATION_FINALIZER]
             await api.create(node_claim, body)
@@ -415,17 +447,21 @@ class SwarmRun:
             ", ".join(f"{pluralize(n, 'command')} by {method}" for method, n in command_counts)
             or "no commands"
         )
+        deleted, launched = writes["delete Node"], writes["create Instance"]
+        if self._scenario.is_beside:
+            deleted, launched = len(self._checker.history.deleted_for), writes["create NodeClaim"]
         activity = (
             f"{pluralize(writes['eviction Pod'], 'eviction')}, "
-            f"{pluralize(writes['delete Node'], 'node')} deleted, {commands}, "
-            f"{pluralize(writes['create Instance'], 'instance')} launched"
+            f"{pluralize(deleted, 'node')} deleted, {commands}, "
+            f"{pluralize(launched, 'instance')} launched"
         )
         total = sum(n for key, n in writes.items() if not key.endswith((" Lease", " Event")))
         claim_noun = self._scenario.karpenter_api.terms.claim_noun
+        mode = " beside the model of Karpenter" if self._scenario.is_beside else ""
         verdict = "ok" if violation is None else f"FAILED {violation}"
         summary = (
             f"seed={self._scenario.seed} {verdict}; "
-            f"{pluralize(len(self._scenario.node_claims), claim_noun)}, "
+            f"{pluralize(len(self._scenario.node_claims), claim_noun)}{mode}, "
             f"{pluralize(total, 'write')}, "
             f"{activity}; faults: {fault_summary}"
         )
@@ -439,6 +475,7 @@ class SwarmRun:
             violated_at_s=0.0 if violation is None else violation.at_s,
             writes=total,
             coverage={**self._checker.history.coverage, **faults},
+            tally=self._truth.tally,
         )
 
     def _format_trace(self, violation: InvariantViolation) -> str:

@@ -320,6 +320,13 @@ class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
     """
     karpenter_api: KarpenterApi = KarpenterApi.V1ALPHA5
     """On v1, the manifests are translated when they are applied."""
+    is_beside: bool = False
+    """Whether the model of Karpenter provisions, and unmoor runs beside it."""
+
+    @property
+    def claim_owner(self) -> str:
+        """The managed-by annotation of the cluster's own NodeClaims. Karpenter's have none."""
+        return "" if self.is_beside else CLUSTER
 
     def describe(self) -> Iterator[str]:
         node_pools = ", ".join(

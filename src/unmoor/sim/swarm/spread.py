@@ -15,7 +15,13 @@ from unmoor.model import kinds, names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON
 from unmoor.sim import fixtures
-from unmoor.sim.invariants.ground_truth import has_condition, is_deleting, is_unschedulable, name_of
+from unmoor.sim.invariants.ground_truth import (
+    has_condition,
+    is_deleting,
+    is_unschedulable,
+    list_marks,
+    name_of,
+)
 from unmoor.sim.invariants.safety import InvariantChecker
 from unmoor.sim.swarm.scenario import APPS_NAMESPACE
 from unmoor.sim.swarm.user_actions import UserClient
@@ -69,6 +75,7 @@ class SpreadCheck:
         has_started = await self._wait(
             lambda: sum(has_condition(pod, "Ready") for pod in self._list_pods()) == replicas
         )
+        self._truth.tally.count(INVARIANT, excused=not has_started)
         if has_started:
             edit = {"requirements": _in_zones(rng.choice((2, 2, 3))), "labels": {"edition": "2"}}
             await user.patch_pool(NAME, edit)
@@ -91,7 +98,7 @@ class SpreadCheck:
         pods, now_s = self._list_pods(), self._truth.time_s()
         pending = [pod for pod in pods if not pod["spec"].get("nodeName") and is_unschedulable(pod)]
         occupied = {pod["spec"].get("nodeName") for pod in pods if pending}
-        draining = (name_of(node) for node in self._truth.all("Node") if is_deleting(node))
+        draining = (name_of(node) for node in self._truth.all("Node") if _is_draining(node))
         self._stuck_since = {n: self._stuck_since.get(n, now_s) for n in draining if n in occupied}
         for name, since_s in self._stuck_since.items():
             if now_s - since_s >= STUCK_S:
@@ -110,6 +117,10 @@ class SpreadCheck:
         while not (result := is_done()) and self._truth.time_s() < end_s:
             await self._user.clock.sleep(POLL_S)
         return result
+
+
+def _is_draining(node: JSON) -> bool:
+    return is_deleting(node) or names.TO_BE_DELETED in list_marks(node)
 
 
 def _in_zones(count: int) -> list[JSON]:

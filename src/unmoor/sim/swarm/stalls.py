@@ -24,7 +24,7 @@ from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants import command_history
 from unmoor.sim.invariants.ground_truth import get_status, has_condition, is_workload, name_of
 from unmoor.sim.invariants.safety import InvariantChecker
-from unmoor.sim.swarm.scenario import APPS_NAMESPACE, CLUSTER
+from unmoor.sim.swarm.scenario import APPS_NAMESPACE
 from unmoor.sim.swarm.user_actions import UserClient
 
 INVARIANT = "a-stalled-drain-stops-nothing-else"
@@ -96,6 +96,7 @@ class StallInjector:
         data = dict.fromkeys(config["data"]) | settings | {"unmoor.drainDeadline": None}
         await user.patch(config, {"data": data})
         command = await self._start_drain()
+        self._truth.tally.count(INVARIANT, excused=command is None)
         pdb = kinds.PDBS.ref(STUCK, APPS_NAMESPACE)
         if command is not None:
             await user.api.patch(pdb, {"spec": {"maxUnavailable": 0}})
@@ -140,8 +141,8 @@ class StallInjector:
             stalled = get_status(self._truth.get("Disruption", name)).get("stalled") or {}
             return str(stalled.get("blocker", ""))
 
-        types = self._user.scenario.types
-        await self._user.apply(fixtures.machine(SPARE, SPARE, cluster=CLUSTER, types=types))
+        types, owner = self._user.scenario.types, self._user.scenario.claim_owner
+        await self._user.apply(fixtures.machine(SPARE, SPARE, cluster=owner, types=types))
         if not await self._wait(lambda: get_blocker() == f"{APPS_NAMESPACE}/{STUCK}"):
             return f"disruption {name} is not marked as stalled by PDB {STUCK}"
         if not await self._wait(self._is_spare_gone_or_used):

@@ -8,10 +8,11 @@ unmoor cannot: PDBs and their own finalizers.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from random import Random
 from typing import Any
 
-from unmoor.model import kinds, names
+from unmoor.model import handover, kinds, names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.karpenter.api import KarpenterApi
@@ -29,7 +30,6 @@ from unmoor.sim.invariants.ground_truth import (
 from unmoor.sim.swarm import versions
 from unmoor.sim.swarm.scenario import (
     APPS_NAMESPACE,
-    CLUSTER,
     INVALID_SETTINGS,
     VALID_SETTINGS,
     SwarmScenario,
@@ -95,7 +95,8 @@ class UserClient:
 
     async def managed_node_claims(self) -> list[JSON]:
         node_claims = await self.all(kinds.MACHINES)
-        return [m for m in node_claims if get_annotations(m).get(names.MANAGED_BY) == CLUSTER]
+        owner = self.scenario.claim_owner
+        return [m for m in node_claims if get_annotations(m).get(names.MANAGED_BY, "") == owner]
 
     async def nodes_with_node_claim(self) -> list[JSON]:
         """Return the nodes that a NodeClaim owns."""
@@ -106,11 +107,26 @@ class UserClient:
     async def apply(self, *objects: Manifest) -> None:
         """Create objects, leaving existing ones unchanged."""
         for ref, body in map(self.translate, objects):
+            if self.scenario.is_beside:
+                await self._adapt_to_karpenter(body)
             try:
                 await self.api.create(ref, body)
             except ApiError as error:
                 if error.reason != "AlreadyExists":
                     raise
+
+    async def _adapt_to_karpenter(self, body: JSON) -> None:
+        """Let a NodeClaim drift and expire with its pool, and adopt a pool that a check adds."""
+        meta = body["metadata"]
+        if body["kind"] == kinds.NODE_CLAIMS.kind:
+            with suppress(ApiError):
+                pool = await self.api.get(kinds.NODE_POOLS.ref(meta["labels"][names.NODE_POOL]))
+                items = get_annotations(pool).items()
+                meta["annotations"] = {k: v for k, v in items if k in names.KARPENTER_POOL_HASHES}
+                body["spec"]["expireAfter"] = pool["spec"]["template"]["spec"]["expireAfter"]
+        elif body["kind"] == kinds.NODE_POOLS.kind and meta["name"] not in self.node_pools:
+            meta["annotations"] = get_annotations(body) | {names.ADOPTED: names.TRUE}
+            body["spec"]["disruption"]["budgets"].append(handover.ZERO_BUDGET)
 
     async def patch(self, obj: JSON, body: JSON) -> None:
         await self.api.patch(name_ref(obj), body)
@@ -200,7 +216,9 @@ async def create_invalid_node_claim(user: UserClient) -> None:
 
 
 def _node_claim_manifest(user: UserClient, name: str, node_pool: str) -> fixtures.Manifest:
-    return fixtures.machine(name, node_pool, cluster=CLUSTER, types=user.scenario.types)
+    return fixtures.machine(
+        name, node_pool, cluster=user.scenario.claim_owner, types=user.scenario.types
+    )
 
 
 async def cordon(user: UserClient) -> None:

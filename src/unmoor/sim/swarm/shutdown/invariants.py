@@ -14,6 +14,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import Any
 
 from unmoor.model import names
@@ -34,6 +35,7 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 from unmoor.sim.invariants.safety import InvariantChecker, user_cordon_is_kept
+from unmoor.sim.invariants.tally import Check
 from unmoor.sim.swarm.shutdown.scenario import KEPT_PODS_SETTING, OUT_OF_SERVICE_SETTING
 
 OFF_PHASES = ("Stopped", "Terminated")
@@ -197,10 +199,16 @@ class ShutdownInvariantChecker(InvariantChecker):
         old, kind = entry.old or entry.obj, entry.obj.get("kind")
         if kind == "Node":
             self._report_all(
-                "a-taint-needs-proof", self._check_taint_added(old, entry.obj), write, entry
+                "a-taint-needs-proof",
+                partial(self._check_taint_added, old, entry.obj),
+                write,
+                entry,
             )
             self._report_all(
-                "a-taint-of-a-person-stays", self._check_taint_removed(old, entry.obj), write, entry
+                "a-taint-of-a-person-stays",
+                partial(self._check_taint_removed, old, entry.obj),
+                write,
+                entry,
             )
         if write.writer.startswith(AGENT_PREFIX):
             if kind == "Node":
@@ -221,6 +229,7 @@ class ShutdownInvariantChecker(InvariantChecker):
     def _check_taint_added(self, old: JSON, new: JSON) -> Iterator[str]:
         if all(taint in get_taints(old) for taint in get_taints(new)):
             return
+        yield Check.APPLIES
         on_s = self.truth.time_s() - self.machines.off_until.get(name_of(new), -math.inf)
         self.count("tainted" if on_s < 0 else "tainted after power-on")
         if "fencing" in get_annotations(new).get(names.OUT_OF_SERVICE_RECORD, ""):
@@ -233,6 +242,8 @@ class ShutdownInvariantChecker(InvariantChecker):
             yield "pods are running on it"
 
     def _check_taint_removed(self, old: JSON, new: JSON) -> Iterator[str]:
+        if self.machines.manual_taints(old):
+            yield Check.APPLIES
         if any(taint not in get_taints(new) for taint in self.machines.manual_taints(old)):
             yield "the out-of-service taint was set by a user"
         elif len(get_taints(new)) < len(get_taints(old)):
@@ -241,11 +252,13 @@ class ShutdownInvariantChecker(InvariantChecker):
     def _check_force_deletion(self, pod: JSON) -> None:
         name, uid = pod["spec"]["nodeName"], uid_of(pod)
         is_tainted = bool(self.machines.manual_taints(self.truth.get("Node", name)))
+        self.truth.tally.count("no-live-pod-is-force-deleted")
         if uid not in self.machines.running[name]:
             self.count("dead pod force deleted")
         elif self._audit_log.current_write is None and (
             is_tainted or uid in self.user_force_deleted
         ):
+            self.truth.tally["no-live-pod-is-force-deleted"].excused += 1
             self.count("live pod force deleted by a person")
         else:
             message = f"pod {name_of(pod)} was removed while it may be running on {name}"
@@ -263,6 +276,7 @@ class ShutdownInvariantChecker(InvariantChecker):
         return "Kubernetes' timeout" if is_timeout else ""
 
     def _check_attach(self, name: str, volume: str) -> None:
+        self.truth.tally.count("a-volume-has-one-live-node")
         self._detached_by.pop((name, volume), None)
         if self._last_node.get(volume, name) != name:
             self.count("volume moved")
@@ -271,6 +285,7 @@ class ShutdownInvariantChecker(InvariantChecker):
             if other == name or volume not in mounted:
                 continue
             if cause := self._detached_by.get((other, volume)):
+                self.truth.tally["a-volume-has-one-live-node"].excused += 1
                 self.count(f"live volume moved by {cause}")
                 mounted.remove(volume)
             else:

@@ -92,6 +92,7 @@ class MonitoredShutdownManager:
             if bucket >= self._bucket(pod) or self._truth.bound_at[uid] > self._known_until:
                 continue
             self._checker.count(f"later phase in {self.mode}")
+            self._truth.tally.count("lower-priorities-stop-first")
             is_period_over = uid in self._killed and round(elapsed_s, 3) >= self.table[bucket]
             if has_running_containers(other) and not is_period_over:
                 message = (

@@ -106,6 +106,7 @@ class _ShutdownRun(SwarmRun):
             for name, manager in self._outages.managers.items():
                 logind, now_s = manager.host.logind, self._time_s()
                 is_up = manager.host.is_up and self._env.kubelets.is_running(name)
+                self._truth.tally.count("the-lock-is-held-again", is_up)
                 if logind.locks or logind.is_preparing or not is_up:
                     since.pop(name, None)
                 elif now_s - since.setdefault(name, now_s) > MAX_UNLOCKED_S:
@@ -152,6 +153,9 @@ class _ShutdownRun(SwarmRun):
 
     async def _await_failover(self) -> None:
         await self._until(lambda: not any(self._failover_gaps()), FAILOVER_LIMIT_S)
+        for name in filter(self._is_stopped, self._managed_nodes()):
+            for invariant in ("dead-nodes-are-tainted", "stateful-pods-leave-dead-nodes"):
+                self._truth.tally.count(invariant, excused=name in self._outages.overridden)
         for invariant, message, ref in self._failover_gaps():
             self._checker.report(invariant, message, ref)
 
@@ -172,6 +176,10 @@ class _ShutdownRun(SwarmRun):
 
     def _liveness_gaps(self) -> list[tuple[str, str, Ref]]:
         return [*self._node_gaps(), *super()._liveness_gaps(), *self._stateful_pod_gaps()]
+
+    def _list_liveness_invariants(self) -> list[str]:
+        own = ("nodes-are-ready-again", "no-mark-on-a-healthy-node", "stateful-pods-run-again")
+        return [*super()._list_liveness_invariants(), *own]
 
     def _node_gaps(self) -> Iterator[tuple[str, str, Ref]]:
         for node in self._truth.all("Node"):

@@ -1,0 +1,1 @@
+"""Swarm runs beside the model of Karpenter."""
