@@ -136,7 +136,7 @@ def demo(*args: str) -> Result:
 def test_demo_names_price_book_and_excludes_unknown_prices(book: Path) -> None:
     output = demo("-v", "--prices", str(book)).stdout
 
-    assert "cluster prices: mine.json" in output
+    assert "cluster   prices: mine.json" in output
     assert re.search(r"created NodeClaim general-\w+ for .* from 0\.2 USD/h \(mine\.json\)", output)
     assert re.search(
         r"launched general-\w+: m5.large in us-east-1a, on-demand, 0\.2 USD/h \(mine\.json\)",

@@ -1,11 +1,11 @@
 """``unmoor demo --only beside``."""
 
-import shutil
-
 import pytest
 
 from tests.support.app.demo import ROOT, SHOP, parse_result, run_demo
-from unmoor.app.demo import beside
+from unmoor.app.demo.beside import CHECKOUT, BesideDemo
+from unmoor.app.manifests.reader import read_manifests
+from unmoor.sim import virtual_time
 
 
 @pytest.mark.slow
@@ -19,17 +19,15 @@ def test_each_stage_lowers_the_price():
 
 
 @pytest.mark.slow
-def test_replica_that_cannot_surge_fails_the_demo(tmp_path, monkeypatch):
-    shutil.copytree(ROOT / "examples/beside", tmp_path, dirs_exist_ok=True)
-    shop = tmp_path / "2-shop.yaml"
-    recreate = "replicas: 1\n  strategy: {type: Recreate}\n"
-    shop.write_text(shop.read_text().replace("replicas: 1\n", recreate))
-    monkeypatch.setattr(beside, "find_example", lambda _: tmp_path)
+def test_replica_that_cannot_surge_fails_its_check():
+    objects = read_manifests(ROOT / "examples/beside")
+    dict(objects)[CHECKOUT]["spec"]["strategy"] = {"type": "Recreate"}
 
-    result = run_demo("--only=beside")
+    async def run():
+        return await BesideDemo(1, print, print).run(objects)
 
-    assert result.exit_code == 1
-    assert "failed checks: the single replica moved without downtime" in result.stderr
+    failed = [check.description for check in virtual_time.run(run()).checks if not check.passed]
+    assert failed == ["the single replica moved without downtime"]
 
 
 @pytest.mark.parametrize("argument", [str(SHOP), "--prices=+5%"])

@@ -118,11 +118,13 @@ def demo(folder: Path | None, seed: int, only: str | None, output: str, **option
 
 def _run_beside_demo(printer: _DemoPrinter, seed: int) -> BesideDemoResult:
     from unmoor.app.demo.beside import BesideDemo  # noqa: PLC0415 - heavy
+    from unmoor.app.manifests.reader import read_manifests  # noqa: PLC0415
     from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415
     from unmoor.sim import virtual_time  # noqa: PLC0415
 
     async def run_demo() -> BesideDemoResult:
-        return await BesideDemo(seed, printer.print_entry, printer.print_title).run()
+        objects = read_manifests(find_example("beside"))
+        return await BesideDemo(seed, printer.print_entry, printer.print_title).run(objects)
 
     configure_logging(level="error", log_format="text")
     result = virtual_time.run(run_demo(), on_jump=printer.make_pacer())

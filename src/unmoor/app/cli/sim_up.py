@@ -203,11 +203,8 @@ def up(
         **kwargs,
     )
     _warn_about_setup(options)
-    printer = (
-        _QuietPrinter()
-        if quiet
-        else _make_printer(output, _format_price_flags(prices, keep_rest=keep_rest))
-    )
+    price_flags = _format_price_flags(prices, keep_rest=keep_rest)
+    printer = _QuietPrinter() if quiet else _make_printer(output, price_flags)
     if len(objects) >= SLOW_LOAD_OBJECTS and not quiet:
         terminal.echo(f"unmoor: loading {len(objects):,} objects", err=True)
     _serve(options, printer, kubeconfig)

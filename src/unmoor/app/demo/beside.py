@@ -15,12 +15,11 @@ from typing import Any
 import msgspec
 
 from unmoor.app import adoption_check, handover
-from unmoor.app.bundled import find_example
 from unmoor.app.demo import stages
 from unmoor.app.demo.pdb_violations import PdbViolationTracker
 from unmoor.app.demo.runner import WATCHED, DemoCheck
 from unmoor.app.demo.timeline import KARPENTER, Timeline, TimelineEntry
-from unmoor.app.manifests.reader import read_manifests
+from unmoor.app.manifests.reader import ManifestList
 from unmoor.app.manifests.seed import seed_cluster
 from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog
 from unmoor.app.snapshot.instance_types import PriceSource
@@ -79,9 +78,10 @@ class BesideDemo:
         self._pdbs = PdbViolationTracker()
         self._was_checkout_down = False
 
-    async def run(self) -> BesideDemoResult:
+    async def run(self, objects: ManifestList) -> BesideDemoResult:
+        """``objects`` must include ``POOL``, ``WEB`` and ``CHECKOUT``."""
         env, timeline = self._env, self._timeline
-        await seed_cluster(env.server, read_manifests(find_example("beside")), cluster="demo")
+        await seed_cluster(env.server, objects, cluster="demo")
         self._view.subscribe(self._on_change)
         karpenter = SimKarpenter(env, observers=[timeline.on_karpenter_step])
         informer = Informer(env.api, self._view, env.clock, jitter=Random(0).random)
