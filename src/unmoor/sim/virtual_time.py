@@ -7,6 +7,7 @@ ready callback and no timer raises ``Deadlock``.
 from __future__ import annotations
 
 import asyncio
+import gc
 import heapq
 from collections import deque
 from collections.abc import Callable, Coroutine
@@ -26,6 +27,8 @@ TimeJumpHook: TypeAlias = Callable[[float], object]
 """Called with the length of each skipped interval, in seconds."""
 MAX_ITERATIONS_PER_INSTANT = 300_000
 """More loop iterations than this without time advancing count as a livelock."""
+GC_THRESHOLDS = (20_000, 3, 3)
+"""Most objects of a simulation are freed within a pass, so earlier collections find little."""
 MIN_TIMERS_TO_SWEEP = 100
 """With more timers than this, cancelled timers are removed from the heap once they are the
 majority.
@@ -165,5 +168,10 @@ class VirtualClock:
 
 
 def run(main: Coroutine[Any, Any, T], *, on_jump: TimeJumpHook | None = None) -> T:
-    with asyncio.Runner(loop_factory=lambda: VirtualLoop(on_jump)) as runner:
-        return runner.run(main)
+    thresholds = gc.get_threshold()
+    gc.set_threshold(*GC_THRESHOLDS)
+    try:
+        with asyncio.Runner(loop_factory=lambda: VirtualLoop(on_jump)) as runner:
+            return runner.run(main)
+    finally:
+        gc.set_threshold(*thresholds)

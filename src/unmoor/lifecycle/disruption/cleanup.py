@@ -93,19 +93,19 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     finished = [command for command in view.sorted(DISRUPTIONS) if command.is_finished]
     # A replacement NodeClaim's cleanup depends on the outcome of its command.
     referenced = {m.replacement_for for m in replacement_cleanup.find_replacements(view)}
-    needed = {*rollout.find_needed_history(view), *LostReplicas(view).list_needed_history()}
-    needed |= pool_breaker.find_needed_history(view)
-    needed.update(repair_holds.find_needed_history(view, moment))
     finished = [c for c in finished if not c.is_deleting and c.name not in referenced]
     finished.sort(key=lambda command: command.sort_key)
     prunable: list[Disruption] = []
     for is_observed in (False, True):
         group = [command for command in finished if command.spec.is_observed is is_observed]
         excess = group[: max(len(group) - view.settings.disruption_history_limit, 0)]
-        prunable += [
-            c for c in excess if c.name not in needed and not _is_still_needed(view, c, moment)
-        ]
-    return prunable[:MAX_DELETIONS_PER_STEP]
+        prunable += [c for c in excess if not _is_still_needed(view, c, moment)]
+    if not prunable:  # This is so in most passes, and the lookups below read every moved workload.
+        return []
+    needed = {*rollout.find_needed_history(view), *LostReplicas(view).list_needed_history()}
+    needed |= pool_breaker.find_needed_history(view)
+    needed.update(repair_holds.find_needed_history(view, moment))
+    return [c for c in prunable if c.name not in needed][:MAX_DELETIONS_PER_STEP]
 
 
 def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
