@@ -140,8 +140,9 @@ SHUTDOWN_RECONCILERS: tuple[Reconciler, ...] = (
 
 
 def map_deleting_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    del view, old
-    return (new.name,) if new is not None and (new.is_deleting or new.has_drain_signal) else ()
+    del view
+    node = new or old  # A last step for a node that is gone releases the memory of its drain.
+    return (node.name,) if node is not None and (node.is_deleting or node.has_drain_signal) else ()
 
 
 def map_released_pod(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
