@@ -23,8 +23,9 @@ from unmoor.app.snapshot import loader
 from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.sources import live
 from unmoor.app.snapshot.types import ClusterSnapshot, InputLocation, Inventory, TypeMeta
-from unmoor.model.core.meta import JSON
-from unmoor.model.kinds import LEASES, NODE_POOLS, NODES
+from unmoor.model import names
+from unmoor.model.core.meta import JSON, with_meta
+from unmoor.model.kinds import LEASES, NODE_CLAIMS, NODE_POOLS, NODES
 from unmoor.policy.karpenter_lease import judge_leases
 from unmoor.runtime.leader_election import LEASE_NAME
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError, Query
@@ -66,6 +67,7 @@ async def check_pools(
     type_meta = TypeMeta(NODE_POOLS.api_version, NODE_POOLS.kind)
     for pool in checked.values():
         inventory.add(msgspec.Raw(msgspec.json.encode(pool)), InputLocation(""), type_meta)
+    _drop_managed_by(inventory)
     snapshot = loader.assemble(inventory, PriceSource())
     facts = replace(await read_facts(api, clock, snapshot), adopting=frozenset(checked))
     cluster = CheckContext(snapshot.store, snapshot.moment, inventory.progress)
@@ -77,6 +79,15 @@ async def check_pools(
                 make_difference("adopt-pool-unsupported", cause, remedy),
             )
     return AdoptionReport(differences, tuple(_list_unchecked(inventory, facts)))
+
+
+def _drop_managed_by(inventory: Inventory) -> None:
+    """One node of a standalone unmoor would make the snapshot skip all nodes of Karpenter's."""
+    for objects in (inventory.objects[NODES.kind], inventory.objects[NODE_CLAIMS.kind]):
+        for key, obj in objects.items():
+            if names.MANAGED_BY in (annotations := obj.metadata.annotations):
+                kept = {k: v for k, v in annotations.items() if k != names.MANAGED_BY}
+                objects[key] = with_meta(obj, annotations=kept)
 
 
 async def read_facts(api: Api, clock: Clock, snapshot: ClusterSnapshot) -> HandoverFacts:
