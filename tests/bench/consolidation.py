@@ -9,6 +9,7 @@ from typing import Any
 from tests.bench import (
     agent,
     aws_terminations,
+    calibration,
     catalog,
     day,
     engine,
@@ -260,6 +261,7 @@ BENCHMARKS = (
     ),
     *replay.BENCHMARKS,
     day.BENCHMARK,
+    calibration.BENCHMARK,
     repack.BENCHMARK,
     trace_head_to_head.BENCHMARK,
     head_to_head.BENCHMARK,

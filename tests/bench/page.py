@@ -151,6 +151,10 @@ MISS_REASONS = {
         "small-plans",
         "whole `unmoor plan` on the recorded cluster",
     ): "the same, and each wave and the estimate of Karpenter need their own searches",
+    ("calibration", "static cluster: spend, difference"): (
+        "on overloaded cores, real Karpenter needed three minutes for the first removals, which "
+        "the model makes in one"
+    ),
     ("recorded", "price after 20 minutes"): _EVICTION_COST,
     ("recorded-budget", "price after"): _EVICTION_COST,
     ("head-to-head-trace", "spend / Karpenter's"): (
@@ -261,12 +265,24 @@ def render_day(record: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
+def render_calibration(record: dict[str, Any]) -> str:
+    """Return the model's figures beside real Karpenter's."""
+    figures = load_figures(record)
+    lines = ["| | Karpenter 1.14 | the model | difference |", "| --- | ---: | ---: | ---: |"]
+    for name in (name.removesuffix(", real") for name in figures if name.endswith(", real")):
+        real, model = figures[f"{name}, real"], figures[f"{name}, model"]
+        values = " | ".join(format_figure(figure)[0] for figure in (real, model))
+        lines.append(f"| {name} | {values} | {100 * (model.value / real.value - 1):+.1f} % |")
+    return "\n".join(lines)
+
+
 def render_page(saved: dict[str, Any]) -> str:
     """Fill the template with the results."""
     figures = [figure for record in saved.values() for figure in load_figures(record).values()]
     goals = [figure for figure in figures if figure.goal is not None]
     machines = {"{processor}, {memory}, {python}".format(**r["machine"]) for r in saved.values()}
     compared, traced = saved.get("head-to-head"), saved.get(trace_head_to_head.NAME)
+    calibrated = saved.get("calibration")
     missing = ", ".join(f"`{b.name}`" for b in BENCHMARKS if b.name not in saved)
     return TEMPLATE.read_text().format(
         hardware="; ".join(sorted(machines)),
@@ -275,6 +291,7 @@ def render_page(saved: dict[str, Any]) -> str:
         rows="\n".join(render_rows(saved)),
         unpublished=f" No run of {missing} has been published." if missing else "",
         day=render_day(saved[day.NAME]) if day.NAME in saved else NO_HEAD_TO_HEAD,
+        calibration=render_calibration(calibrated) if calibrated else NO_HEAD_TO_HEAD,
         trace_head_to_head=render_trace_head_to_head(traced) if traced else NO_HEAD_TO_HEAD,
         head_to_head=render_head_to_head(compared) if compared else NO_HEAD_TO_HEAD,
     )

@@ -31,7 +31,7 @@ class Cluster:
             delays=FAST_DELAYS,
             features=ServerFeatures(karpenter_api="v1"),
         )
-        self.server, self.sleep, self.steps = self.env.server, self.env.clock.sleep, []
+        self.server, self.steps = self.env.server, []
         self.karpenter = SimKarpenter(self.env, observers=[self.steps.append])
 
     def list(self, resource):
@@ -56,7 +56,7 @@ class Cluster:
         for tick in range(1200):
             if condition():
                 return tick / 4
-            await self.sleep(0.25)
+            await self.env.clock.sleep(0.25)
         raise AssertionError("the condition was not met in five minutes")
 
 
@@ -71,7 +71,7 @@ async def running(*, replicas=6, annotations=None, **claim_spec):
         cluster.server.create(POOL, pool)
         cluster.server.create(WEB, web)
         await cluster.karpenter.start()
-        await cluster.sleep(60)
+        await cluster.env.clock.sleep(60)
         yield cluster
         await cluster.karpenter.stop()
     assert [step.crash for step in cluster.steps if step.crash] == []
@@ -102,7 +102,7 @@ def test_it_consolidates_after_its_validation_delay_whatever_unmoor_is_told(repl
             assert 15 <= await cluster.until(lambda: cluster.tainted) <= 45
             await cluster.until(lambda: cluster.tainted[0].is_deleting)
             assert sum(c.is_initialized for c in cluster.list(kinds.NODE_CLAIMS)) == 1 + replicas
-            await cluster.sleep(2)
+            await cluster.env.clock.sleep(2)
             assert not cluster.tainted[0].spec.unschedulable
             await cluster.until(lambda: cluster.types == types)
             assert not cluster.server.list(kinds.DISRUPTIONS).items
@@ -115,9 +115,9 @@ def test_a_command_that_no_longer_holds_after_the_delay_is_dropped():
         async with running() as cluster:
             (before,) = cluster.list(kinds.NODES)
             cluster.scale(1)
-            await cluster.sleep(14)
+            await cluster.env.clock.sleep(14)
             cluster.scale(6)
-            await cluster.sleep(90)
+            await cluster.env.clock.sleep(90)
             assert [node.uid for node in cluster.list(kinds.NODES)] == [before.uid]
 
     run(scenario())
@@ -131,7 +131,7 @@ def test_a_protected_pod_keeps_its_node(protection):
             if protection == "pdb":
                 cluster.server.create(*fixtures.pdb("web", "default", "web", maxUnavailable=0))
             cluster.scale(1)
-            await cluster.sleep(120)
+            await cluster.env.clock.sleep(120)
             assert (cluster.types, cluster.tainted) == (["m5.2xlarge"], [])
 
     run(scenario())
@@ -144,7 +144,7 @@ def test_it_only_marks_drift_in_an_adopted_pool_and_replaces_within_budget_after
             assert len(old) == 3
             cluster.adopt()
             cluster.server.patch(POOL, NEW_LABEL)
-            await cluster.sleep(120)
+            await cluster.env.clock.sleep(120)
             assert {c.uid for c in cluster.list(kinds.NODE_CLAIMS) if c.has("Drifted")} == old
             cluster.server.patch(POOL, handover.release_patch(cluster.server.get(POOL)))
 
@@ -177,7 +177,7 @@ def test_a_restart_forgets_the_command_and_removes_its_taint():
             await cluster.karpenter.kill()
             cluster.adopt()
             await cluster.karpenter.start()
-            await cluster.sleep(90)
+            await cluster.env.clock.sleep(90)
             assert (cluster.types, cluster.tainted) == (["m5.2xlarge", "m5.large"], [])
 
     run(scenario())

@@ -33,6 +33,10 @@ from unmoor.sim.karpenter.provisioning import SYNC_RETRY_S, is_synced
 POLL_S = 10.0
 QUEUE_POLL_S = 1.0
 VALIDATION_DELAY_S = 15.0
+SEARCH_S = 4.0
+"""The time from one command to the next proposal. On a cluster of 100 nodes, real Karpenter ran
+60 commands in 20 minutes.
+"""
 NOMINATION_S = 20.0
 COMMAND_TIMEOUT_S = 10 * MINUTE
 
@@ -141,6 +145,7 @@ def _start(ctx: KarpenterPass, removal: Removal, memory: Memory) -> Step[Memory]
         ),
         memory=replace(
             memory,
+            search_at=moment.after(SEARCH_S),
             queue=(*memory.queue, command),
             nominated_until={**memory.nominated_until, **nominated},
         ),
