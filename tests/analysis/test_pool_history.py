@@ -8,9 +8,18 @@ from tests.support.builders import at, disruption, replace_fields
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.policy.priced_cluster import SMALL, consolidating_pool, node
 from unmoor.analysis import history, pool_history
+from unmoor.analysis.kept_nodes import group_kept_nodes
 from unmoor.app.render.history_text import format_history
 from unmoor.model import names
-from unmoor.model.disruption import ActualCosts, DisruptionPhase, PoolShare, PricedNode
+from unmoor.model.disruption import (
+    ActualCosts,
+    DisruptionPhase,
+    PoolShare,
+    PricedNode,
+    ReplacementSpec,
+)
+from unmoor.model.kinds import NODES
+from unmoor.policy.verdict import Method, Reason, Verdict
 
 HOUR = 3600
 
@@ -27,8 +36,8 @@ def command(name, pools, *, start, phase=DisruptionPhase.OBSERVED, saving="1", *
     )
 
 
-def succeeded(name, price, end):
-    actual = ActualCosts((PricedNode(name, price),))
+def succeeded(name, price, end, launched=-1000 * HOUR):
+    actual = ActualCosts((PricedNode(name, price, launched_at=launched and at(launched)),))
     phase = DisruptionPhase.SUCCEEDED
     return command(
         name,
@@ -46,7 +55,7 @@ def report(*objects, since=None):
     pools = pool_history.summarize(env.view, commands, env.moment, since)
     pools = pool_history.add_blockers(pools, env.view, env.moment)
     entries = history.list_entries(env.view, since)
-    lines = format_history(entries, history.sum_entries(entries), pools)
+    lines = format_history(entries, history.sum_entries(entries, pools.undone_per_hour), pools)
     return pools, " ".join(" ".join(lines).split())
 
 
@@ -107,6 +116,28 @@ def test_observed_pool_without_commands_shows_its_blockers():
 
     assert [(group.reason, group.nodes) for group in pools.observed[0].blockers] == [("paused", 1)]
     assert "In pool default, unmoor has found no node to remove." in text
+    assert "1 node stays because disruption is paused: a." in text
+
+
+def test_a_kept_node_has_one_reason_and_a_node_that_would_go_has_none():
+    def verdict(name, method, reason):
+        subject, is_blocking = NODES.ref(name), reason is not Reason.DRIFTED
+        return Verdict(
+            subject=subject, method=method, reason=reason, message="", is_blocking=is_blocking
+        )
+
+    observed = command("open", {"default": ("a", "1")}, start=-HOUR)
+    view = FakeEnvironment(observed, *(obj for name in "abcd" for obj in node(name, SMALL))).view
+    verdicts = (
+        *(verdict(name, Method.CONSOLIDATION, Reason.NOT_CONFIGURED) for name in "abcd"),
+        verdict("b", Method.DRIFT, Reason.DRIFTED),
+        verdict("c", Method.DRIFT, Reason.BUDGET_EXHAUSTED),
+        verdict("c", Method.EMPTINESS, Reason.TTL_NOT_EXPIRED),
+    )
+
+    groups = {g.reason: g.node_names for g in group_kept_nodes(view, verdicts)["default"]}
+
+    assert groups == {Reason.BUDGET_EXHAUSTED: ("c",), Reason.NOT_CONFIGURED: ("d",)}
 
 
 def test_savings_add_up_over_time():
@@ -116,6 +147,34 @@ def test_savings_add_up_over_time():
     rows = [(p.nodes_removed, p.saving_per_hour, p.total_per_hour) for p in pool.periods]
     assert rows == [(2, 1.5, 1.5), (1, 2, 3.5)]
     assert pool.saved_usd == 1.5 * 120 + 2 * 24
+
+
+def test_capacity_that_is_launched_and_removed_again_is_saved_once():
+    cycles = (succeeded(f"n{h}", "1", -h * HOUR, launched=-(h + 1) * HOUR) for h in (5, 3, 1))
+
+    pools, text = report(*cycles)
+
+    [pool] = pools.savings
+    assert [period.total_per_hour for period in pool.periods] == [1, 0, 1, 0, 1]
+    assert (pool.saved_usd, pool.undone_per_hour) == (3, 2)
+    assert "Actual saving: 1 USD/h" in text
+    assert "pool web: n5" in text
+
+
+@pytest.mark.parametrize(("is_replacement", "total"), [(False, 5), (True, 6)])
+def test_a_launch_undoes_at_most_what_was_saved_and_a_replacement_nothing(is_replacement, total):
+    second = succeeded("b", "5", -HOUR, launched=-2 * HOUR - 30)
+    planned = (ReplacementSpec(second.nodes[0].node_claim, "web"),) if is_replacement else ()
+    first = replace_fields(succeeded("a", "1", -2 * HOUR), spec__replacements=planned)
+
+    [pool] = report(first, second)[0].savings
+
+    assert pool.periods[-1].total_per_hour == total
+
+
+def test_a_launch_time_that_was_not_recorded_is_pointed_out():
+    assert "may be lower" in report(succeeded("a", "1", -HOUR, launched=None))[1]
+    assert "may be lower" not in report(succeeded("a", "1", -HOUR))[1]
 
 
 def test_running_command_is_not_counted_as_failed():

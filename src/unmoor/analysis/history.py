@@ -45,13 +45,14 @@ class HistoryEntry(ReportStruct):
     message: str
     stalled: Stall | None = None
     outcome: str = ""
+    pools: tuple[str, ...] = ()
     list_saving_per_hour: float | UnsetType = UNSET
     unused_commitment_per_hour: float | UnsetType | None = UNSET
 
 
 class HistoryTotals(ReportStruct):
     """Totals over the commands that succeeded. ``compared`` counts those whose predicted and actual
-    savings are both known.
+    savings are both known. ``real_saving_per_hour`` leaves out what scaling has since undone.
     """
 
     succeeded: int
@@ -75,7 +76,7 @@ def list_commands(view: View, since: datetime | None = None) -> list[Disruption]
     return [c for c in ordered if since is None or (c.status.finished_at or since) >= since]
 
 
-def sum_entries(entries: Iterable[HistoryEntry]) -> HistoryTotals:
+def sum_entries(entries: Iterable[HistoryEntry], undone_per_hour: float = 0.0) -> HistoryTotals:
     succeeded = [entry for entry in entries if entry.phase == DisruptionPhase.SUCCEEDED]
     with_actual = [entry for entry in succeeded if entry.real_saving_per_hour is not None]
     comparable = [entry for entry in with_actual if entry.predicted_saving_per_hour is not None]
@@ -83,7 +84,9 @@ def sum_entries(entries: Iterable[HistoryEntry]) -> HistoryTotals:
         succeeded=len(succeeded),
         nodes_removed=sum(len(entry.nodes) - len(entry.left_out) for entry in succeeded),
         pods_moved=sum(entry.pods_moved or 0 for entry in succeeded),
-        real_saving_per_hour=_sum_usd(entry.real_saving_per_hour for entry in with_actual),
+        real_saving_per_hour=_sum_usd(
+            (*(entry.real_saving_per_hour for entry in with_actual), -undone_per_hour)
+        ),
         without_real_saving=len(succeeded) - len(with_actual),
         compared=len(comparable),
         compared_predicted_per_hour=_sum_usd(e.predicted_saving_per_hour for e in comparable),
@@ -92,7 +95,7 @@ def sum_entries(entries: Iterable[HistoryEntry]) -> HistoryTotals:
 
 
 def _sum_usd(amounts: Iterable[float | None]) -> float:
-    return round(sum_usd(amounts) or 0.0, USD_DIGITS)
+    return round(sum_usd(amounts) or 0.0, USD_DIGITS) or 0.0  # The result is never -0.0.
 
 
 def build_entry(command: Disruption) -> HistoryEntry:
@@ -119,6 +122,7 @@ def build_entry(command: Disruption) -> HistoryEntry:
         message=status.message,
         stalled=command.stall,
         outcome=command.status.outcome,
+        pools=tuple(sorted(spec.node_pools)),
     )
     if saving is None or status.actual is None or (bill := status.actual.bill) is None:
         return entry

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.model.kinds import NODES
 from unmoor.model.state.snapshot import View
+from unmoor.policy.observe_mode import get_assumed_removed
 from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Method, Reason, Verdict
 
 NOT_BLOCKERS = frozenset(
@@ -24,17 +25,18 @@ NOT_BLOCKERS = frozenset(
 
 
 class KeptNodes(ReportStruct):
-    """The number of nodes that are kept for one reason, and the verdict for one of them."""
+    """The nodes that are kept for one reason, and the verdict for one of them."""
 
     reason: str
     nodes: int
     example: str
+    node_names: tuple[str, ...] = ()
 
 
 def group_kept_nodes(view: View, verdicts: Iterable[Verdict]) -> dict[str, list[KeptNodes]]:
-    """Return the groups of each pool, largest first. A node counts for each of its reasons."""
+    """Return the groups of each pool, largest first. No node is in two of them."""
     groups: dict[tuple[str, Reason], dict[str, Verdict]] = {}
-    for verdict in filter(_is_blocker, verdicts):
+    for verdict in _select_blockers(view, verdicts):
         if (node := view.node(verdict.subject.name)) is not None and node.node_pool_name:
             groups.setdefault((node.node_pool_name, verdict.reason), {})[node.name] = verdict
     by_pool: dict[str, list[KeptNodes]] = {}
@@ -42,13 +44,23 @@ def group_kept_nodes(view: View, verdicts: Iterable[Verdict]) -> dict[str, list[
         name = min(by_node := groups[pool, reason])
         text = by_node[name].cause or by_node[name].message
         example = text if name in text else f"node {name}: {text}"
-        by_pool.setdefault(pool, []).append(KeptNodes(str(reason), len(by_node), example))
+        group = KeptNodes(str(reason), len(by_node), example, tuple(sorted(by_node)))
+        by_pool.setdefault(pool, []).append(group)
     return by_pool
 
 
-def _is_blocker(verdict: Verdict) -> bool:
-    if verdict.subject.kind != NODES.kind or not verdict.is_blocking:
-        return False
-    # Of all methods that are turned off, only consolidation explains why nothing is saved.
-    is_off = verdict.reason is Reason.NOT_CONFIGURED and verdict.method is Method.CONSOLIDATION
-    return is_off or verdict.reason not in NOT_BLOCKERS
+def _select_blockers(view: View, verdicts: Iterable[Verdict]) -> list[Verdict]:
+    """Return, for each node that no method would remove, the first verdict that keeps it."""
+    leaving = set(get_assumed_removed(view))
+    blocked: dict[str, Verdict] = {}
+    turned_off: dict[str, Verdict] = {}
+    for verdict in (v for v in verdicts if v.subject.kind == NODES.kind):
+        name = verdict.subject.name
+        if not verdict.is_blocking or verdict.reason is Reason.AWAITING_NEXT_COMMAND:
+            leaving.add(name)
+        elif verdict.reason not in NOT_BLOCKERS:
+            blocked.setdefault(name, verdict)
+        elif verdict.reason is Reason.NOT_CONFIGURED and verdict.method is Method.CONSOLIDATION:
+            # Of all methods that are turned off, only consolidation explains why nothing is saved.
+            turned_off[name] = verdict
+    return [verdict for name, verdict in (turned_off | blocked).items() if name not in leaving]

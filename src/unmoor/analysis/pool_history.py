@@ -7,14 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
+from itertools import pairwise
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.analysis import lasting_savings
 from unmoor.analysis.history import USD_DIGITS, HistoryEntry, build_entry
 from unmoor.analysis.kept_nodes import KeptNodes, group_kept_nodes
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.lifecycle.provisioning import exclusions
+from unmoor.model import names
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment
@@ -58,7 +61,10 @@ class ObservedPool(ReportStruct, kw_only=True):
 
 
 class SavingsPeriod(ReportStruct):
-    """The commands that succeeded in one period. ``total_per_hour`` includes earlier periods."""
+    """The commands that succeeded in one period.
+
+    ``total_per_hour`` is what was left, at its end, of their savings and all earlier ones.
+    """
 
     start: datetime
     label: str
@@ -68,15 +74,18 @@ class SavingsPeriod(ReportStruct):
 
 
 class PoolSavings(ReportStruct):
-    """The actual savings in one pool. Periods in which no command succeeded are left out.
+    """The actual savings in one pool. Periods in which they did not change are left out.
 
-    ``saved_usd`` assumes that each saving has lasted until now, which growth of the pool can undo.
+    Nodes that were launched later have undone ``undone_per_hour`` of them, and ``saved_usd`` counts
+    each saving until then. ``unknown_launches`` nodes lack the time or price to be subtracted.
     """
 
     pool: str
     commands: int
     saved_usd: float
     periods: tuple[SavingsPeriod, ...]
+    undone_per_hour: float = 0.0
+    unknown_launches: int = 0
 
 
 class PoolHistory(ReportStruct):
@@ -85,6 +94,10 @@ class PoolHistory(ReportStruct):
     observed: tuple[ObservedPool, ...] = ()
     savings: tuple[PoolSavings, ...] = ()
     is_truncated: bool = False
+
+    @property
+    def undone_per_hour(self) -> float:
+        return _sum_usd(pool.undone_per_hour for pool in self.savings)
 
 
 class _Part(NamedTuple):
@@ -116,13 +129,17 @@ def summarize(
                 (observed if command.is_observed else succeeded).setdefault(pool, []).append(part)
     finished = [c.is_observed for c in view.all(DISRUPTIONS).values() if c.is_finished]
     kept = max(finished.count(True), finished.count(False))
+    launched = lasting_savings.list_scale_up_nodes(view) if succeeded else []
     return PoolHistory(
         observed=tuple(
             _sum_observed(view, pool, observed[pool], moment.wall, since)
             for pool in sorted(observed)
         ),
         savings=tuple(
-            _sum_savings(pool, succeeded[pool], moment.wall) for pool in sorted(succeeded)
+            _sum_savings(
+                pool, succeeded[pool], [n for n in launched if n.pool == pool], moment.wall
+            )
+            for pool in sorted(succeeded)
         ),
         is_truncated=kept > 0 and kept >= view.settings.disruption_history_limit,
     )
@@ -136,10 +153,12 @@ def add_blockers(history: PoolHistory, view: View, moment: Moment) -> PoolHistor
     by_name = {summary.pool: summary for summary in history.observed}
     pools = view.sorted(NODE_POOLS)
     observed = {pool.name for pool in pools if observe_mode.has_observe_annotation(pool)}
-    if by_name and not observed:
-        # No annotation explains the commands, so every pool that is not acted on is observed.
+    adopted = {pool.name for pool in pools if is_handed_over(pool)} - observed
+    has_observer = any(names.OBSERVER in c.metadata.labels for c in view.all(DISRUPTIONS).values())
+    if by_name and (has_observer or not observed):
+        # A process observes, and not just an annotation, so it covers all that is not acted on.
         acted_on = {summary.pool for summary in history.savings}
-        observed = {pool.name for pool in pools if not is_handed_over(pool)} - acted_on
+        observed |= {pool.name for pool in pools} - adopted - acted_on
     if not (observed or by_name):
         return history
     observer = view.freeze()
@@ -224,25 +243,47 @@ def _list_matched(view: View, part: _Part) -> list[str]:
     return [name for name in part.nodes if (name in recorded if recorded else not view.node(name))]
 
 
-def _sum_savings(pool: str, parts: Sequence[_Part], now: datetime) -> PoolSavings:
-    ends = [part.entry.finished_at or now for part in parts]
-    span_s = _count_seconds(min(ends), max(ends))
-    period_s = next((s for s in PERIODS_S if span_s <= s * (MAX_PERIODS - 1)), PERIODS_S[-1])
-    by_period: dict[float, list[_Part]] = {}
-    for part, end in zip(parts, ends, strict=True):
-        by_period.setdefault(max(end.timestamp(), 0) // period_s * period_s, []).append(part)
-    periods, total = [], 0.0
-    for timestamp, group in sorted(by_period.items()):
-        start = datetime.fromtimestamp(timestamp, UTC)
-        label = f"{start:%Y-%m-%d %H:%M}" if period_s < DAY_S else f"{start:%Y-%m-%d}"
-        saving = _sum_usd(part.actual_per_h for part in group)
-        total = _sum_usd((total, saving))
-        periods.append(SavingsPeriod(start, label, sum(len(p.nodes) for p in group), saving, total))
-    saved_usd = _sum_usd(
-        part.actual_per_h * _count_seconds(end, now) / HOUR_S
-        for part, end in zip(parts, ends, strict=True)
+def _sum_savings(
+    pool: str, parts: Sequence[_Part], nodes: Sequence[lasting_savings.ScaleUpNode], now: datetime
+) -> PoolSavings:
+    savings = [
+        lasting_savings.CommandSaving(
+            part.entry.started_at or now, part.entry.finished_at or now, part.actual_per_h
+        )
+        for part in parts
+    ]
+    totals = lasting_savings.compute_totals(savings, nodes)
+    return PoolSavings(
+        pool=pool,
+        commands=len(parts),
+        saved_usd=_sum_usd(
+            total * _count_seconds(start, end) / HOUR_S
+            for (start, total), (end, _) in pairwise([*totals, (now, 0.0)])
+        ),
+        periods=tuple(_group_by_period(parts, totals, now)),
+        undone_per_hour=_sum_usd((*(saving.usd_per_h for saving in savings), -totals[-1][1])),
+        unknown_launches=lasting_savings.count_unknown(savings, nodes),
     )
-    return PoolSavings(pool, len(parts), saved_usd, tuple(periods))
+
+
+def _group_by_period(
+    parts: Sequence[_Part], totals: Sequence[tuple[datetime, float]], now: datetime
+) -> Iterator[SavingsPeriod]:
+    span_s = _count_seconds(totals[0][0], totals[-1][0])
+    period_s = next((s for s in PERIODS_S if span_s <= s * (MAX_PERIODS - 1)), PERIODS_S[-1])
+
+    def get_start(at: datetime) -> datetime:
+        return datetime.fromtimestamp(max(at.timestamp(), 0) // period_s * period_s, UTC)
+
+    for start, total in {get_start(at): total for at, total in totals}.items():
+        group = [part for part in parts if get_start(part.entry.finished_at or now) == start]
+        yield SavingsPeriod(
+            start=start,
+            label=f"{start:%Y-%m-%d %H:%M}" if period_s < DAY_S else f"{start:%Y-%m-%d}",
+            nodes_removed=sum(len(part.nodes) for part in group),
+            saving_per_hour=_sum_usd(part.actual_per_h for part in group),
+            total_per_hour=round(total, USD_DIGITS),
+        )
 
 
 def _count_seconds(start: datetime, end: datetime) -> float:
@@ -250,4 +291,4 @@ def _count_seconds(start: datetime, end: datetime) -> float:
 
 
 def _sum_usd(amounts: Iterable[float]) -> float:
-    return round(sum(amounts, 0.0), USD_DIGITS)
+    return round(sum(amounts, 0.0), USD_DIGITS) + 0.0  # Adding zero turns -0.0 into 0.0.

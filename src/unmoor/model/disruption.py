@@ -165,11 +165,15 @@ class NodeExclusion(Struct):
 
 
 class PricedNode(Struct):
-    """A node or NodeClaim with its price ("" if unknown) and its number of pods to evict."""
+    """A node or NodeClaim with its price ("" if unknown) and its number of pods to evict.
+
+    ``launched_at`` is set for a removed node. It shows when the pool grew, once the node is gone.
+    """
 
     name: str
     price_usd_per_hour: str = field(default="", name="priceUSDPerHour")
     pods: int = 0
+    launched_at: datetime | None = None
 
 
 class BillChange(Struct):

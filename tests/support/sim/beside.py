@@ -68,6 +68,7 @@ class BesideCluster:
         self.process = None
         self.crashes = []
         self.verdicts = []
+        self.metrics = []
         self.created = []
         """The NodeClaims that unmoor created, as it sent them."""
         self._types_file = directory / "types.json"
@@ -93,6 +94,7 @@ class BesideCluster:
     def _record(self, record) -> None:
         self.crashes += [record.crash] if record.crash else []
         self.verdicts += record.step.verdicts
+        self.metrics += record.step.metrics
         sent = (outcome.effect for outcome in record.outcomes if outcome.problem is None)
         bodies = (getattr(effect, "body", {}) for effect in sent)
         claims = [body for body in bodies if body.get("kind") == kinds.NODE_CLAIMS.kind]

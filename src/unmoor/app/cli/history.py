@@ -26,8 +26,8 @@ def history(since: float | None, node: str, source: SourceOptions, output: str) 
     """Sum up what unmoor saved, or would have saved, and list its commands.
 
     For each observed pool it shows what unmoor would have saved, which nodes Karpenter removed too,
-    and what blocks the others. For each adopted pool it shows the savings over time. Reads the
-    Disruption objects that the controller keeps. Read-only.
+    and what blocks the others. For each adopted pool it shows the savings over time, less what
+    scaling has undone. Reads the Disruption objects that the controller keeps. Read-only.
     """
     from unmoor.analysis import pool_history  # noqa: PLC0415 - heavy
     from unmoor.analysis.history import build_entry, list_commands, sum_entries  # noqa: PLC0415
@@ -44,8 +44,8 @@ def history(since: float | None, node: str, source: SourceOptions, output: str) 
         if not node or any(n.name == node for n in c.spec.nodes)
     ]
     entries = [build_entry(command) for command in commands]
-    totals = sum_entries(entries)
     pools = pool_history.summarize(view, commands, moment, since=start)
+    totals = sum_entries(entries, pools.undone_per_hour)
     if not node:
         pools = pool_history.add_blockers(pools, view, moment)
     report = {"commands": entries, "totals": totals, "pools": pools}

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from unmoor.analysis.history import HistoryEntry, HistoryTotals
 from unmoor.analysis.plan.schema import PlanCommitments
 from unmoor.analysis.pool_history import ObservedPool, PoolHistory, PoolSavings
+from unmoor.app.render.plan_wording import describe_reason
 from unmoor.app.render.reports import wrap
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.duration import format_duration
@@ -26,7 +27,7 @@ def format_history(
 ) -> Iterator[str]:
     if not entries:
         yield "No commands are recorded. A running unmoor keeps each as a Disruption object."
-    for sentence in _format_totals(entries, totals):
+    for sentence in _format_totals(entries, totals, pools):
         yield from wrap("", sentence)
     if commitments is not None:
         yield (
@@ -43,7 +44,9 @@ def format_history(
         yield from _format_commands(entries)
 
 
-def _format_totals(entries: Sequence[HistoryEntry], totals: HistoryTotals) -> Iterator[str]:
+def _format_totals(
+    entries: Sequence[HistoryEntry], totals: HistoryTotals, pools: PoolHistory
+) -> Iterator[str]:
     observed = sum(entry.phase == DisruptionPhase.OBSERVED for entry in entries)
     finished = sum(DisruptionPhase(entry.phase).is_final for entry in entries)
     if finished:
@@ -58,13 +61,16 @@ def _format_totals(entries: Sequence[HistoryEntry], totals: HistoryTotals) -> It
         yield f"Observe mode recorded {pluralize(observed, 'command')} that did not run."
     if totals.without_real_saving < totals.succeeded:
         yield f"Actual saving: {format_cost(totals.real_saving_per_hour)}."
+    if pools.undone_per_hour:
+        yield "That leaves out what later scale-ups have undone."
+    timing = ", before those scale-ups" if pools.undone_per_hour else ""
     billed = [e for e in entries if e.phase == DisruptionPhase.SUCCEEDED and _has_bill(e)]
     if billed:
         on_bill = sum(entry.real_saving_per_hour or 0.0 for entry in billed)
         listed = sum(entry.list_saving_per_hour or 0.0 for entry in billed)
         yield (
             f"With commitments ({pluralize(len(billed), 'command')}): {format_usd(on_bill)} USD/h "
-            f"saved on the bill, {format_usd(listed)} USD/h at list prices."
+            f"saved on the bill, {format_usd(listed)} USD/h at list prices{timing}."
         )
     if totals.without_real_saving:
         yield (
@@ -74,7 +80,7 @@ def _format_totals(entries: Sequence[HistoryEntry], totals: HistoryTotals) -> It
         yield (
             f"Where a saving was predicted ({pluralize(totals.compared, 'command')}): "
             f"{format_usd(totals.compared_predicted_per_hour)} USD/h predicted, "
-            f"{format_usd(totals.compared_real_per_hour)} USD/h actual."
+            f"{format_usd(totals.compared_real_per_hour)} USD/h actual{timing}."
         )
 
 
@@ -122,8 +128,15 @@ def describe_savings(pool: PoolSavings) -> Iterator[str]:
         f"In {_name_pool(pool.pool)}, {pluralize(pool.commands, 'command')} "
         f"{'lowered' if total >= 0 else 'raised'} the cost by {format_cost(abs(total))}."
     )
+    if pool.undone_per_hour:
+        yield f"Later scale-ups have undone another {format_usd(pool.undone_per_hour)} USD/h."
+    if pool.unknown_launches:
+        yield (
+            "The saving may be lower, because the launch time or price of "
+            f"{pluralize(pool.unknown_launches, 'node')} is unknown."
+        )
     if round(pool.saved_usd, 2) > 0:
-        yield f"That has saved {pool.saved_usd:,.2f} USD so far, if the pool has not grown again."
+        yield f"That has saved {pool.saved_usd:,.2f} USD so far."
 
 
 def _format_observed(pool: ObservedPool) -> Iterator[str]:
@@ -134,10 +147,10 @@ def _format_observed(pool: ObservedPool) -> Iterator[str]:
     if pool.blockers:
         yield "  Why it keeps other nodes now:"
     for group in pool.blockers[:MAX_BLOCKERS]:
-        such_as = ", such as" if group.nodes > 1 else ":"
-        yield from wrap(
-            "  - ", f"{pluralize(group.nodes, 'node')} ({group.reason}){such_as} {group.example}"
-        )
+        subject = f"{pluralize(group.nodes, 'node')} {'stays' if group.nodes == 1 else 'stay'}"
+        reason, node_names = describe_reason(group.reason), format_names(group.node_names)
+        yield from wrap("  - ", f"{subject} because {reason}: {node_names}.")
+        yield from wrap("    ", f"{'For example' if group.nodes > 1 else 'Cause'}: {group.example}")
     if omitted := pool.blockers[MAX_BLOCKERS:]:
         yield f"  - {pluralize(len(omitted), 'more reason')}, which -o json lists"
     if pool.open_nodes and any(group.reason == Reason.BUDGET_EXHAUSTED for group in pool.blockers):
@@ -146,7 +159,7 @@ def _format_observed(pool: ObservedPool) -> Iterator[str]:
 
 def _format_savings(pool: PoolSavings) -> Iterator[str]:
     first, *rest = describe_savings(pool)
-    yield from ("", *wrap("", first), *(f"  {sentence}" for sentence in rest))
+    yield from ("", *wrap("", first), *(line for text in rest for line in wrap("  ", text)))
     highest = max(period.total_per_hour for period in pool.periods)
     rows = [
         (
@@ -164,7 +177,10 @@ def _format_savings(pool: PoolSavings) -> Iterator[str]:
 
 def _format_commands(entries: Sequence[HistoryEntry]) -> Iterator[str]:
     header = ("STARTED", "NAME", "PHASE", "DURATION", "NODES", "PODS", "PREDICTED", "ACTUAL")
-    yield from ("", *_format_table([header, *map(_build_row, entries)]))
+    heading, *rows = _format_table([header, *map(_build_row, entries)])
+    yield from ("", heading)
+    for entry, row in zip(entries, rows, strict=True):
+        yield from (row, *wrap("  ", _name_nodes(entry)))
     yield "PODS: moved (predicted). Savings in USD/h. More: unmoor explain disruption/NAME"
     for entry in entries:
         yield from wrap(f"{entry.name}: ", entry.message)
@@ -176,6 +192,13 @@ def _format_commands(entries: Sequence[HistoryEntry]) -> Iterator[str]:
                 "ACTUAL"
             )
             yield from wrap(f"{entry.name}: ", note)
+
+
+def _name_nodes(entry: HistoryEntry) -> str:
+    if not entry.pools:
+        return format_names(entry.nodes)
+    noun = "pool" if len(entry.pools) == 1 else "pools"
+    return f"{noun} {format_names(entry.pools)}: {format_names(entry.nodes)}"
 
 
 def _build_row(entry: HistoryEntry) -> tuple[str, ...]:

@@ -8,6 +8,7 @@ const COLUMNS = {
   Started: (command) => command.startedAt ?? "-",
   Command: (command) => command.name,
   Phase: (command) => (command.outcome ? `${command.phase}: ${command.outcome}` : command.phase),
+  Pools: (command) => command.pools.join(", "),
   Nodes: (command) => command.nodes.join(", "),
   "Predicted USD/h": (command) => usd(command.predictedSavingPerHour),
   "Actual USD/h": (command) => usd(command.realSavingPerHour),

@@ -237,6 +237,7 @@ def _actual_costs_schema() -> JSON:
         name=schema.string("Name of the node or Machine."),
         priceUSDPerHour=schema.string("Hourly price at that time; absent if unknown."),
         pods=schema.integer("Number of pods to evict from it."),
+        launchedAt=schema.time("When the node was created; absent for a replacement."),
     )
     return schema.object_type(
         "The removed nodes and their replacements, recorded when deletion began.",

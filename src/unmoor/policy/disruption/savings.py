@@ -63,7 +63,8 @@ class NodePricer:
         for ref in command.nodes:
             if (node := view.node(ref.name)) is not None and node.uid == ref.uid:
                 pods = sum(map(is_reschedulable, view.pods_on(ref.name)))
-                nodes.append(_build_price_record(ref.name, self.get_price(node), pods))
+                created_at = node.metadata.creation_timestamp
+                nodes.append(_build_price_record(ref.name, self.get_price(node), pods, created_at))
         for replacement in command.replacements:
             node_claim = view.node_claim(replacement.name)
             price = self._lookup(node_claim.metadata.labels, node_claim) if node_claim else None
@@ -89,10 +90,10 @@ def _record_bill(view: View, command: Disruption, at: datetime) -> BillChange | 
     return BillChange(*(str(round(amount, 6) + 0.0) for amount in amounts))
 
 
-def _build_price_record(name: str, price: float | None, pods: int = 0) -> PricedNode:
-    return PricedNode(
-        name=name, price_usd_per_hour="" if price is None else format_usd(price), pods=pods
-    )
+def _build_price_record(
+    name: str, price: float | None, pods: int = 0, launched_at: datetime | None = None
+) -> PricedNode:
+    return PricedNode(name, "" if price is None else format_usd(price), pods, launched_at)
 
 
 def compute_saving_usd_per_h(

@@ -1,0 +1,83 @@
+"""Computes how much of a pool's savings has lasted, given the nodes that were launched later.
+
+A pool that grows and shrinks all day has the same capacity removed again and again, so the plain
+sum of its commands' savings grows without limit. Here every launch that was no replacement takes
+its price off the savings made until then.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.kinds import DISRUPTIONS, NODES
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.savings import NodePricer, parse_usd
+
+
+class ScaleUpNode(NamedTuple):
+    """A node that was not launched as a replacement. What is unknown is None."""
+
+    pool: str
+    launched_at: datetime | None
+    price_usd_per_h: float | None
+
+
+class CommandSaving(NamedTuple):
+    """What one command saved in a pool, and when it ran."""
+
+    started_at: datetime
+    finished_at: datetime
+    usd_per_h: float
+
+
+def list_scale_up_nodes(view: View) -> list[ScaleUpNode]:
+    """Return those that exist, and those that a recorded command has removed."""
+    commands = [
+        c for c in view.sorted(DISRUPTIONS) if c.is_running or c.phase is DisruptionPhase.SUCCEEDED
+    ]
+    replacements = {new.name for command in commands for new in command.spec.replacements}
+    pricer, by_uid = NodePricer(view), {}
+    for node in view.sorted(NODES):
+        claim, created_at = view.node_claim_for_node(node), node.metadata.creation_timestamp
+        if claim is not None and claim.name not in replacements:
+            by_uid[node.uid] = ScaleUpNode(node.node_pool_name, created_at, pricer.get_price(node))
+    for command in commands:
+        by_uid.update(_list_removed(command, replacements))
+    return list(by_uid.values())
+
+
+def _list_removed(command: Disruption, replacements: set[str]) -> Iterator[tuple[str, ScaleUpNode]]:
+    actual = command.status.actual
+    priced = {node.name: node for node in actual.nodes} if actual else {}
+    pools = {name: pool for pool, share in command.spec.node_pools.items() for name in share.nodes}
+    for ref in command.nodes:
+        if (node := priced.get(ref.name)) and ref.node_claim not in replacements:
+            price = parse_usd(node.price_usd_per_hour)
+            yield ref.uid, ScaleUpNode(pools.get(ref.name, ""), node.launched_at, price)
+
+
+def compute_totals(
+    savings: Sequence[CommandSaving], nodes: Iterable[ScaleUpNode]
+) -> list[tuple[datetime, float]]:
+    """Return each time at which the lasting hourly saving changed, with its new value."""
+    changes = [(saving.finished_at, False, saving.usd_per_h) for saving in savings]
+    for _, at, price in nodes:
+        if at is not None and price is not None:
+            # A node that is launched during a command may be for the pods that it evicts.
+            ends = (s.finished_at for s in savings if s.started_at <= at <= s.finished_at)
+            changes.append((min(ends, default=at), True, price))
+    totals, total = [], 0.0
+    for at, is_launch, amount in sorted(changes):
+        if not is_launch or total > 0:
+            total = max(total - amount, 0.0) if is_launch else total + amount
+            totals.append((at, total))
+    return totals
+
+
+def count_unknown(savings: Sequence[CommandSaving], nodes: Iterable[ScaleUpNode]) -> int:
+    """Count the nodes that may have undone a saving, but lack a launch time or a price."""
+    since = min(saving.started_at for saving in savings)
+    return sum(at is None or (at >= since and price is None) for _, at, price in nodes)
