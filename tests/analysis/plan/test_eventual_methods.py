@@ -14,7 +14,6 @@ from unmoor.analysis.apply import direct_mode, preconditions
 from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.app.replay.run import ReplayScenario, replay
 from unmoor.model import names
-from unmoor.model.handover import ZERO_BUDGET
 from unmoor.policy.verdict import Reason
 from unmoor.sim import virtual_time
 from unmoor.sim.apiserver.json_patch import merge
@@ -96,15 +95,15 @@ def test_the_lower_bound_covers_the_nodes_that_other_methods_remove():
     assert document["bound"]["pricePerHour"] == document["after"]["pricePerHour"]
 
 
-@pytest.mark.parametrize(("is_adopted", "limit"), [(False, "10m"), (True, "1h")])
-def test_only_the_grace_period_limits_a_drain_beside_karpenter(is_adopted, limit):
-    pool = node_pool(disruption={"budgets": [ZERO_BUDGET] * is_adopted})
-    pool["metadata"]["annotations"] = {names.ADOPTED: "true"} if is_adopted else {}
+@pytest.mark.parametrize(("mode", "limit"), [("standalone", "10m"), ("beside", "1h")])
+def test_only_the_grace_period_limits_a_drain_beside_karpenter(mode, limit):
     deadline = {names.DRAIN_DEADLINE: "20m"}
     old = due("a", "drift", terminationGracePeriod="1h", annotations=deadline)
 
     document = plan(
-        [pool, *old, pod("p", "a", PROTECTED)], "--set=settings.unmoor.drainDeadline=10m"
+        [node_pool(), *old, pod("p", "a", PROTECTED)],
+        "--set=settings.unmoor.drainDeadline=10m",
+        f"--mode={mode}",
     )
 
     assert f"waits up to {limit} for it" in str(document["commands"][0]["risks"])

@@ -160,7 +160,7 @@ def test_no_method_waits_for_a_pod_on_a_node_that_is_down(due, status, since, is
     others = [item for name in "bcdef" for item in member(name)]
     items = [drift_pool(), down, due[1], *others, *job("a", backoffLimit=0)]
 
-    assert (["a"] in removed(items, "--wait=1m")) == is_removed
+    assert (["a"] in removed(items, "--wait=1m", "--mode=standalone")) == is_removed
 
 
 def group(api_version, **spec):

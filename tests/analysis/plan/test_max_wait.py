@@ -112,8 +112,8 @@ def test_never_keeps_the_node(cause):
 def test_the_rule_covers_the_other_methods(node):
     items = [drift_pool(), *node, *CAUSES["scheduler"]]
 
-    assert removed([*items, settings(maxWait="1h")]) == [["a"]]
-    assert removed([*items, settings(maxWait="100h")]) == []
+    assert removed([*items, settings(maxWait="1h")], "--mode=standalone") == [["a"]]
+    assert removed([*items, settings(maxWait="100h")], "--mode=standalone") == []
 
 
 CLOSED = {names.MAINTENANCE_WINDOWS: '[{"start": "22:00", "end": "23:00"}]'}

@@ -32,7 +32,9 @@ def test_repack_of_the_recorded_cluster_is_valid_and_cheaper_than_karpenter():
     pool["spec"]["disruption"] |= policy
     edits = (f"--set=nodepool/default.spec.disruption.{key}={to}" for key, to in policy.items())
 
-    plan = run_plan(karpenter_dump.DUMP, f"--prices={karpenter_dump.TYPES}", *edits)
+    plan = run_plan(
+        karpenter_dump.DUMP, f"--prices={karpenter_dump.TYPES}", "--mode=standalone", *edits
+    )
 
     assert plan["after"]["pricePerHour"] <= 21.9  # Karpenter reached 22.32.
     assert sum(len(command["moves"]) for command in plan["commands"]) <= 600

@@ -48,14 +48,12 @@ def test_an_alert_holds_everything_but_the_repair():
 
 
 @pytest.mark.parametrize(
-    ("is_adopted", "age_s", "method"),
-    [(True, 60, "termination"), (True, 300, "repair"), (False, 60, "repair")],
+    ("mode", "age_s", "method"),
+    [("beside", 60, "termination"), ("beside", 300, "repair"), ("standalone", 60, "repair")],
 )
-def test_no_repair_is_promised_if_karpenter_deletes_the_node_first(is_adopted, age_s, method):
-    annotations = {names.REPAIR: "[]", names.ADOPTED: "true" if is_adopted else None}
-    pool = node_pool(
-        disruption={"budgets": [ALL, *[ZERO_BUDGET] * is_adopted], "consolidateAfter": "Never"}
-    )
+def test_no_repair_is_promised_if_karpenter_deletes_the_node_first(mode, age_s, method):
+    annotations, flag = {names.REPAIR: "[]"}, f"--mode={mode}"
+    pool = node_pool(disruption={"budgets": [ALL], "consolidateAfter": "Never"})
     failed = {
         names.STATUS_CHECK_FAILED: (
             datetime.fromisoformat(NOW) - timedelta(seconds=age_s)
@@ -67,8 +65,8 @@ def test_no_repair_is_promised_if_karpenter_deletes_the_node_first(is_adopted, a
         web("a"),
     ]
 
-    assert [command["method"] for command in plan(items)["commands"]] == [method]
-    for command in (["plan"], ["explain", "node/bad"]):
+    assert [command["method"] for command in plan(items, flag)["commands"]] == [method]
+    for command in (["plan", flag], ["explain", "node/bad", flag]):
         assert ("Karpenter 1.12" in read_report(items, *command)) is (method == "termination")
 
 

@@ -89,7 +89,7 @@ def test_the_plan_does_not_wait_for_a_node_that_stays_anyway():
 
 
 @pytest.mark.parametrize(
-    ("window", "hours"), [(None, 46), ('[{"start": "22:00", "end": "23:00"}]', 60)]
+    ("window", "hours"), [(None, 44), ('[{"start": "22:00", "end": "23:00"}]', 36)]
 )
 def test_the_plan_waits_for_a_node_to_expire(window, hours):
     pool = node_pool(disruption={"consolidateAfter": "Never"})

@@ -5,6 +5,7 @@ import json
 import re
 from datetime import UTC, datetime, timedelta
 
+import msgspec
 import pytest
 import yaml
 from click.testing import CliRunner
@@ -12,8 +13,13 @@ from click.testing import CliRunner
 from tests.support.app import kubectl_dumps
 from tests.support.kube.fake_server import FakeServer, ManualClock, respond, status
 from tests.support.model.v1_manifests import node_claim, node_pool
+from unmoor.analysis.apply.next_action import ApplyMode
+from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.app.adoption_check import read_facts
+from unmoor.app.apply.cluster import TargetCluster
+from unmoor.app.apply.runner import PlanRunner
 from unmoor.app.cli import main
+from unmoor.app.snapshot.loader import SnapshotOptions
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
 from unmoor.model.gitops import LAST_APPLIED
@@ -22,6 +28,7 @@ from unmoor.model.moment import rfc3339_micro
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.apiserver.client import DirectApi
+from unmoor.sim.apiserver.json_patch import merge
 from unmoor.sim.apiserver.options import ServerFeatures
 from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.http import HttpApiServer
@@ -48,8 +55,10 @@ class Cluster:
         self.forbidden = lambda _kind: False
 
     async def create(self, *pools):
+        """Create the pools with the annotations that a running Karpenter would add."""
+        hashes = {"metadata": {"annotations": dict.fromkeys(names.KARPENTER_POOL_HASHES, "1")}}
         for pool in pools:
-            await self.api.create(Ref("NodePool", pool["metadata"]["name"]), pool)
+            await self.api.create(Ref("NodePool", pool["metadata"]["name"]), merge(pool, hashes))
 
     async def add_batch_pod(self, pool):
         """Add a node to the pool, with a pod of a scheduler that unmoor does not simulate."""
@@ -372,3 +381,54 @@ async def test_the_crds_of_karpenter_1_0_are_recognized_by_serving_v1beta1(code,
         facts = await read_facts(api, ManualClock(), kubectl_dumps.load_snapshot())
 
     assert facts.serves_v1beta1 is is_served
+
+
+async def test_a_pool_that_the_controller_would_skip_is_refused_and_fails_the_check(cluster):
+    await cluster.api.create(Ref("NodePool", "unknown"), node_pool("unknown"))
+
+    refused = await cluster.run("adopt", "nodepool/unknown")
+    assert refused.exit_code == 1
+    assert names.KARPENTER_POOL_HASH in refused.output
+    assert "annotations" not in (await cluster.get("unknown"))["metadata"]
+
+    await cluster.run("adopt", "nodepool/unknown", "--force")
+    findings = json.loads((await cluster.run("check", "-o", "json")).stdout)["findings"]
+    named = [(f["rule"], f["severity"]) for f in findings if names.KARPENTER_POOL_HASH in f["why"]]
+    assert named == [("handover-unserved", "error")]
+
+
+async def test_a_claim_of_a_standalone_unmoor_does_not_hide_the_other_nodes(cluster):
+    await cluster.add_batch_pod("web")
+    own, (_, launched) = Ref("NodeClaim", "a"), kubectl_dumps.node_with_claim("a")
+    labels = {"metadata": {"labels": {names.NODE_POOL: "web"}}}
+    await cluster.api.create(own, merge(node_claim("a"), labels))
+    provider = {"providerID": launched["status"]["providerID"]}
+    await cluster.api.patch(own, {"status": provider}, subresource="status")
+    metadata = {"name": "other", "annotations": {names.MANAGED_BY: "other"}}
+    await cluster.api.create(Ref("NodeClaim", "other"), node_claim() | {"metadata": metadata})
+
+    result = await cluster.run("adopt", "nodepool/web")
+
+    assert result.exit_code == 1
+    assert "UNSAFE [adopt-pod-keeps-node]" in result.stdout
+
+
+async def test_apply_follows_the_rules_of_the_plan_until_a_pool_is_adopted(cluster):
+    async def is_accepted(document):
+        target = TargetCluster(cluster.api, SystemClock(), SnapshotOptions(), lambda _: None)
+        runner = PlanRunner(target, document, ApplyMode.DIRECT)
+        await runner.preview()
+        return runner.results[0].state == "ready"
+
+    # The node expires in an hour, so it is due only beside Karpenter.
+    lifetime = SystemClock().now().wall - datetime(2026, 1, 1, tzinfo=UTC) + timedelta(hours=1)
+    template = {"spec": node_claim(expireAfter=f"{lifetime.total_seconds():.0f}s")["spec"]}
+    await cluster.create(node_pool("main", template=template))
+    await cluster.api.create(Ref("Node", "a"), kubectl_dumps.node_with_claim("a")[0])
+    output = (await cluster.run("plan", "--method=expiration", "-o", "json")).stdout
+    plan = msgspec.json.decode(output, type=PlanDocument)
+    released = msgspec.structs.replace(plan, mode=msgspec.UNSET)
+
+    assert (await is_accepted(plan), await is_accepted(released)) == (True, False)
+    await cluster.run("adopt", "nodepool/main")
+    assert await is_accepted(released)

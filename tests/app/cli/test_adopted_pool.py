@@ -1,15 +1,19 @@
-"""Reports on an adopted NodePool ignore the budget that stops Karpenter, and no other."""
+"""Reports follow the rules of beside mode before and after an adoption."""
 
+import gzip
 import json
-import re
 
 import pytest
 from click.testing import CliRunner
 
+from tests.support import karpenter_dump
 from tests.support.app.kubectl_dumps import encode_list, node_with_claim, pool
 from tests.support.engine.states import make_state_node
+from unmoor.analysis.plan.planner import Planner, PlanScope
+from unmoor.analysis.plan.projection import Projection
 from unmoor.app.cli import main
-from unmoor.app.snapshot.loader import from_files
+from unmoor.app.snapshot.loader import SnapshotOptions, from_files
+from unmoor.model import names
 from unmoor.model.core.taint import CORDON, DISRUPTED, DRAIN_SIGNAL
 from unmoor.model.handover import ZERO_BUDGET, adopt_patch
 from unmoor.policy.rescheduling.drain_simulation import as_drained
@@ -47,11 +51,6 @@ def test_the_handover_changes_only_a_note_of_a_report(command):
     (added,) = [line for line in after if "handed over" in line]
     assert added.endswith("NodePools handed over to `unmoor run --mode beside`: main")
     notes = (added, "Note: Karpenter manages", "! See ")  # The last one counts the warnings.
-    before = re.sub(r"\nNote: no pool is adopted yet.*(\n {6}.*)*", "", "\n".join(before)).split(
-        "\n"
-    )
-    # unmoor replaces a node of an adopted pool a little before Karpenter would expire it.
-    after = [line.replace("06:00:00Z (in 29d20h)", "08:00:00Z (in 29d22h)") for line in after]
     assert [line for line in after if not line.startswith(notes)] == [
         line for line in before if not line.startswith(notes)
     ]
@@ -84,24 +83,25 @@ def test_the_users_own_budget_applies_also_in_an_anonymized_dump(budget, command
     assert count_commands(report(text, "dump", "-", "--anonymise")) == commands
 
 
-@pytest.mark.parametrize("is_adopted", [False, True])
-def test_a_zero_budget_does_not_stop_karpenter_from_expiring_nodes(is_adopted):
-    own = with_budgets({"nodes": "0"})
-    text = report(dump(adopted(own) if is_adopted else own), "check", "-o", "json")
+@pytest.mark.parametrize("is_beside", [False, True])
+def test_a_zero_budget_does_not_stop_karpenter_from_expiring_nodes(is_beside):
+    flags = () if is_beside else ("--mode=standalone",)
+    text = report(dump(with_budgets({"nodes": "0"})), "check", "-o", "json", *flags)
 
-    assert ("Expired" in text, "Karpenter still deletes" in text) == (not is_adopted, is_adopted)
+    assert ("Expired" in text, "Karpenter still deletes" in text) == (not is_beside, is_beside)
 
 
+@pytest.mark.parametrize("node_pool", [pool(), adopted(pool())])
 @pytest.mark.parametrize(
-    ("node_pool", "marks"), [(pool(), (CORDON,)), (adopted(pool()), (DISRUPTED, DRAIN_SIGNAL))]
+    ("mode", "marks"), [("standalone", (CORDON,)), ("", (DISRUPTED, DRAIN_SIGNAL))]
 )
 def test_a_drain_is_simulated_with_the_mark_that_the_controller_would_set(
-    tmp_path, node_pool, marks
+    tmp_path, node_pool, mode, marks
 ):
     path = tmp_path / "dump.json"
     path.write_bytes(dump(node_pool))
 
-    drained = as_drained(from_files([path]).store, make_state_node("a"))
+    drained = as_drained(from_files([path], SnapshotOptions(mode=mode)).store, make_state_node("a"))
 
     assert (drained.taints, drained.is_cordoned) == (marks, CORDON in marks)
 
@@ -129,15 +129,51 @@ def test_a_claim_without_a_node_shows_why_its_launch_failed():
     assert "no capacity in us-east-1a" in text
 
 
-def test_reports_say_that_nodes_expire_earlier_once_the_pool_is_adopted():
-    own = merge(pool(), {"spec": {"disruption": {"consolidateAfter": "Never"}}})
-    flags = ("plan", "--method=expiration", "--at=+717h")
+@pytest.mark.parametrize(
+    ("flags", "mode", "commands"), [((), "beside", 1), (("--mode=standalone",), "standalone", 0)]
+)
+def test_only_beside_mode_replaces_a_node_before_it_expires(flags, mode, commands):
+    text = dump(pool(consolidateAfter="Never"))
 
-    before, after = (" ".join(report(dump(p), *flags).split()) for p in (own, adopted(own)))
+    plan = json.loads(report(text, "plan", "--method=expiration", "--at=+717h", "-ojson", *flags))
 
-    assert "removes no nodes" in before
-    assert "1 node would expire earlier than this plan assumes, first a at 2026-04-01T06" in before
-    assert "removes 1 node" in after
-    assert "adopted yet" not in after + report(dump(own), "plan")
-    assert "no pool is adopted yet" in report(dump(own), "explain", "node/a")
-    assert "adopted yet" not in report(dump(adopted(own)), "explain", "node/a")
+    assert (plan["mode"], len(plan["commands"])) == (mode, commands)
+
+
+def test_beside_mode_is_refused_without_node_pools():
+    text = encode_list(*node_with_claim("a"))
+
+    result = CliRunner().invoke(main, ["plan", "--mode=beside", "--from=-"], input=text)
+
+    assert result.exit_code == 1
+    assert "the input has no NodePools" in result.stderr
+
+
+@pytest.mark.parametrize("command", [("plan",), ("check",), ("history",)])
+def test_reports_name_a_stored_pool_that_the_controller_would_skip(command):
+    def count_mentions(text):
+        output = report(text, *command)
+        assert output
+        return output.count(f"{names.KARPENTER_POOL_HASH},")
+
+    stored = merge(pool(), {"metadata": {"resourceVersion": "7"}})
+    hashes = dict.fromkeys(names.KARPENTER_POOL_HASHES, "v3")
+    served = dump(merge(stored, {"metadata": {"annotations": hashes}}))
+
+    assert count_mentions(dump(stored)) == 1
+    assert count_mentions(dump(pool())) == 0
+    assert count_mentions(report(served, "dump", "-", "--anonymise", "--verify-steps=0")) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_the_plan_of_a_real_dump_is_the_same_before_and_after_adoption(tmp_path):
+    def list_commands(path):
+        snapshot = karpenter_dump.load_with_consolidation(path)
+        return list(Planner(Projection(snapshot.store, snapshot.moment), PlanScope()))
+
+    items = json.loads(gzip.decompress(karpenter_dump.DUMP.read_bytes()))["items"]
+    path = tmp_path / "adopted.json"
+    path.write_bytes(encode_list(*(adopted(i) if i["kind"] == "NodePool" else i for i in items)))
+
+    assert list_commands(karpenter_dump.DUMP) == list_commands(path) != []

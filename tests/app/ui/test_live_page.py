@@ -67,6 +67,19 @@ def test_plan_of_an_observer_shows_what_it_would_do(*, is_beside: bool) -> None:
     view, moment, _ = worker.decode_input(io.BytesIO(sent))
 
     assert build_plan(view, moment, PlanScope(steps=1)).commands
+    assert worker.describe_skipped_pools(view) == ()
+
+
+def test_page_of_an_observer_names_why_a_pool_is_left_out() -> None:
+    snapshot = from_files([find_example("sample-eks.json.gz")])
+    store = snapshot.store
+    store.identity = replace(store.identity, is_observing=True, is_beside=True)
+    store.node_pool("batch").metadata.annotations.pop(names.KARPENTER_POOL_HASH, None)
+    sent = b"".join(worker.encode_input(store.freeze(), snapshot.moment, "catalog", []))
+
+    cautions = worker.describe_skipped_pools(worker.decode_input(io.BytesIO(sent))[0])
+
+    assert f"NodePool batch lacks the annotation {names.KARPENTER_POOL_HASH}" in " ".join(cautions)
 
 
 @pytest.mark.parametrize(

@@ -187,7 +187,9 @@ def test_karpenter_deletes_the_unready_pods_that_a_pdb_keeps_from_a_repair(karpe
 def test_an_observer_needs_exactly_the_granted_writes(karpenter, beside):
     beside.stop()
     karpenter.create_pool(node_pool("trial", types=["c6a.large"], disruption=ALL_AT_ONCE))
+    # The adoption keeps Karpenter from removing the node, and the annotation has it observed.
     beside.cli("adopt", "nodepool/trial")
+    beside.patch("nodepool", "trial", {"metadata": {"annotations": {names.OBSERVE: "true"}}})
     karpenter.deploy(deployment("trial", pool="trial"))
     claims, kubectl = karpenter.claims("trial"), karpenter.plane.kubectl
     kubectl("scale", "deployment/trial", "--replicas=0")

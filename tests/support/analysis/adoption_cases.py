@@ -72,7 +72,17 @@ def retired(annotations=None, **facts):
 LARGE = pod("large", "a", cpu="6")
 BATCH = pod("job", "a", schedulerName="volcano")
 KEPT = (BATCH, pod("kept", "a", PROTECTED))
+
+
+def stored(*annotations):
+    """Return a cluster whose pool an API server has stored with these annotations."""
+    objects, facts = cluster(annotations=dict.fromkeys(annotations, "1"))
+    objects[0]["metadata"]["resourceVersion"] = "7"
+    return objects, facts
+
+
 CASES = [
+    ("adopt-pool-unserved", stored(), stored(*names.KARPENTER_POOL_HASHES)),
     ("handover-unserved", adopted(has_controller=False), adopted(has_controller=True)),
     ("handover-unserved", adopted(has_controller=False), adopted()),
     ("handover-incomplete", with_budgets(ZERO_BUDGET), with_budgets({"nodes": "0"})),

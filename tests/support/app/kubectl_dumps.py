@@ -98,8 +98,8 @@ def read_inventory(text: bytes) -> Inventory:
     return objects
 
 
-def load_snapshot(*items: Any, prices: str = "") -> ClusterSnapshot:
-    return assemble(read_inventory(encode_list(*items)), PriceSource(prices))
+def load_snapshot(*items: Any, prices: str = "", mode: str = "") -> ClusterSnapshot:
+    return assemble(read_inventory(encode_list(*items)), PriceSource(prices), mode=mode)
 
 
 def propose(snapshot: ClusterSnapshot, after_s: float = 0) -> Proposal:

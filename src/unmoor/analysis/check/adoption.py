@@ -119,7 +119,9 @@ def check_handovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Fin
         for found in list_differences(cluster, facts, name):
             if found.cause in unknown or (is_unserved and found.cause == NO_CONTROLLER):
                 continue
-            yield cluster.make_finding(found.rule, subject, found.cause, found.remedy, found.nodes)
+            is_skipped = found.rule == "adopt-pool-unserved" and permission.is_handed_over(pool)
+            rule = "handover-unserved" if is_skipped else found.rule
+            yield cluster.make_finding(rule, subject, found.cause, found.remedy, found.nodes)
 
 
 def _find_converted(view: View, name: str) -> NodePool | None:
@@ -133,6 +135,8 @@ def _is_adoptable(pool: NodePool) -> bool:
 
 
 def _check_provider(facts: HandoverFacts, pool: NodePool) -> Iterator[Difference]:
+    if unserved := handover_state.describe_unserved(pool):
+        yield make_difference("adopt-pool-unserved", *unserved)
     if names.KUBELET_COMPATIBILITY in pool.metadata.annotations:
         yield make_difference(
             "adopt-karpenter-too-old",

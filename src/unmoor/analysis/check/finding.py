@@ -29,15 +29,16 @@ class Severity(StrEnum):
 
 _DRAIN_HANGS = "nodes with these pods are never removed, and draining them hangs"
 _DRIFT_MAY_STOP = "once the pool is adopted, drifted nodes may never be replaced"
+_NOTHING_DISRUPTS = "once the pool is adopted, nothing consolidates it or replaces drifted nodes"
 UNSAFE_RULES = {
     "adopt-karpenter-too-old": "once the pool is adopted, replacements fail or are misconfigured",
+    "adopt-pool-unserved": _NOTHING_DISRUPTS,
     "adopt-auto-mode": _DRIFT_MAY_STOP,
     "adopt-pool-unsupported": "once the pool is adopted, nodes stay or are replaced wrongly",
     "adopt-pod-keeps-node": "once the pool is adopted, these nodes are replaced late, or never",
     "adopt-limit-reached": _DRIFT_MAY_STOP,
 }
 """The rules for which ``unmoor adopt`` refuses a pool, each with its impact."""
-_NOTHING_DISRUPTS = "once the pool is adopted, nothing consolidates it or replaces drifted nodes"
 RULES: Mapping[str, tuple[Severity, str]] = {
     "pdb-never-allows": (Severity.ERROR, _DRAIN_HANGS),
     "pdb-single-replica": (

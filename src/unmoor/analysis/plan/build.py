@@ -31,6 +31,7 @@ from unmoor.policy.disruption import max_wait
 from unmoor.policy.disruption.bill import BillTotals, has_commitments, read_bill
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.methods.registry import select_methods
+from unmoor.policy.modes import get_mode
 from unmoor.policy.pods import get_workload
 from unmoor.policy.provisioning import pending_pods
 from unmoor.policy.verdict import Reason
@@ -78,6 +79,7 @@ def build_plan(
         end=planner.end_reason + _describe_remaining_rollout(planner, commands),
         scale_ups=tuple(planner.scale_up.scale_ups),
         baseline=baseline or UNSET,
+        mode=get_mode(view.identity).name,
         repack=(repack and repack.describe(commands, after)) or UNSET,
         warnings=tuple(_build_warnings(initial, planner.projection, commands)),
     )

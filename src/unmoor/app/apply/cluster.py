@@ -10,6 +10,7 @@ import msgspec
 
 from unmoor.analysis.apply.next_action import ApplyMode
 from unmoor.analysis.apply.preconditions import PreconditionError
+from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.app.errors import Failure
 from unmoor.app.snapshot.loader import SnapshotOptions, assemble, has_adopted_pool
 from unmoor.app.snapshot.sources import live
@@ -17,6 +18,7 @@ from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model.cluster import Lease
 from unmoor.model.core.meta import Object
 from unmoor.model.kinds import LEASES, Resource
+from unmoor.policy import modes
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
 from unmoor.runtime.ports import Api, ApiError, Clock, Query
 
@@ -49,6 +51,11 @@ class TargetCluster:
         if text != self.last_message:
             self.last_message = text
             self._progress(text)
+
+    def follow_rules_of(self, plan: PlanDocument) -> None:
+        """Use the plan's mode. Up to 0.3.0, a plan named none and followed standalone rules."""
+        mode = "" if plan.mode == modes.BESIDE.name else modes.STANDALONE.name
+        self._options = msgspec.structs.replace(self._options, mode=mode)
 
     async def take_snapshot(self) -> ClusterSnapshot:
         """Read the whole cluster. Raises if missing data could hide a reason to block a command."""

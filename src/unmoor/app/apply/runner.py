@@ -76,6 +76,7 @@ class PlanRunner:
     def __init__(self, target: TargetCluster, plan: PlanDocument, mode: ApplyMode) -> None:
         """``plan`` must come from ``read_plan``."""
         self._target, self._plan, self.mode = target, plan, mode
+        target.follow_rules_of(plan)
         self.results = [ApplyResult(command.method, command.nodes) for command in plan.commands]
         self.warnings: list[str] = []
         self._progress = ApplyProgress(mode=mode)

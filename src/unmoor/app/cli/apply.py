@@ -23,7 +23,6 @@ from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
 from unmoor.app.snapshot.loader import SnapshotOptions
 from unmoor.model.formatting import pluralize
-from unmoor.policy import modes
 from unmoor.runtime.clock import SystemClock
 
 HEADINGS = {
@@ -114,9 +113,7 @@ class _ApplySession:
         book = read_karpenter_prices(
             kwargs.pop("karpenter_metrics"), *self._cluster, has_prices=bool(kwargs["prices"])
         )
-        # Up to 0.3.0, a plan named no mode, and followed standalone rules before an adoption.
-        rules = "" if plan.mode == modes.BESIDE.name else modes.STANDALONE.name
-        self._options = SnapshotOptions(**kwargs, karpenter_book=book, mode=rules)
+        self._options = SnapshotOptions(**kwargs, karpenter_book=book)
         self._active_runner: PlanRunner | None = None
 
     def run(self, *, is_preview: bool) -> PlanRunner:

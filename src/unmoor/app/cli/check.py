@@ -117,7 +117,8 @@ def _without_repeats(snapshot: ClusterSnapshot, findings: Sequence[Finding]) -> 
 
     found = {(f.object, text) for f in findings for text in (f.why, f"{f.why}; {f.fix}")}
     others = (s for s in snapshot.left_out if not s.is_safe or (s.object, s.problem) not in found)
-    return replace(snapshot, left_out=tuple(others))
+    notes = tuple(note for note in snapshot.notes if note not in snapshot.unserved_notes)
+    return replace(snapshot, left_out=tuple(others), notes=notes)
 
 
 def _without_cluster(snapshot: ClusterSnapshot) -> ClusterSnapshot:

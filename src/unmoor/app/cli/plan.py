@@ -32,7 +32,6 @@ from unmoor.model import kinds
 from unmoor.model.duration import format_duration
 from unmoor.policy.disruption import bill
 from unmoor.policy.methods.registry import METHODS
-from unmoor.policy.modes import get_mode
 
 
 class _PlanOptions(NamedTuple):
@@ -187,9 +186,12 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
             projection, projection.moment, scope, progress, _baseline_projection(snapshot, options)
         )
         result = add_comparisons(result, projection, scope, progress)
-    cautions = tuple(bill.describe_ignored(projection, projection.moment.wall))
+    cautions = (
+        *snapshot.unserved_notes,
+        *bill.describe_ignored(projection, projection.moment.wall),
+    )
     # The plan has fields of its own for these notes.
-    redundant = {controller_note(snapshot.controller)}
+    redundant = {controller_note(snapshot.controller), *snapshot.unserved_notes}
     redundant.update(bill.describe_ignored(snapshot.store, snapshot.moment.wall))
     if result.with_consolidation:
         redundant.update(map(consolidation_hint, result.with_consolidation.node_pools))
@@ -201,7 +203,6 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
         what_if=_list_what_if_flags(options),
         source=snapshot.source,
         controller=str(snapshot.controller),
-        mode=get_mode(projection.identity).name,
         prices=snapshot.prices,
         substitute_price_region=snapshot.substitute_price_region or msgspec.UNSET,
         is_safe=snapshot.is_safe,

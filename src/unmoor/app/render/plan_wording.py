@@ -53,7 +53,7 @@ REASON_PHRASES: dict[str, str] = {
     Reason.NOT_DRIFTED: "the node has not drifted",
     Reason.NOT_EMPTY: "the node is not empty",
     Reason.HEALTHY: "the node needs no repair",
-    Reason.NOT_MANAGED: "the node is not managed by a pool",
+    Reason.NOT_MANAGED: "the node is not in a pool that unmoor manages",
     Reason.NO_NODE_CLAIM: "the node has no NodeClaim",
     Reason.NOT_INITIALIZED: "the node is not initialized",
     Reason.BEING_DELETED: "the node is already being deleted",

@@ -37,7 +37,7 @@ from unmoor.model.moment import Moment, to_utc
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy import modes
-from unmoor.policy.beside import permission
+from unmoor.policy.beside import handover_state, permission
 from unmoor.policy.disruption import bill
 from unmoor.policy.managed_by import check_cluster_name, get_scheme
 from unmoor.policy.provisioning import buffers
@@ -145,11 +145,7 @@ def assemble(
     listed = Observation(moment, catalog.types)
     store.record(QueryKind.INSTANCE_TYPES, store.identity.scheme, listed)
     if is_managed:
-        notes = [check_cluster_name(store)]
-        for pool in store.sorted(kinds.NODE_POOLS) if store.identity.scheme == AWS_SCHEME else ():
-            adoption.overwrite(store, node_classes.annotate_unread(found, pool))
-        if found.objects["NodePool"] and store.identity.api is KarpenterApi.V1ALPHA5:
-            notes.append("unmoor manages this cluster and ignores the nodes of its NodePools")
+        notes = _prepare_managed(found, store)
     else:
         notes = [_describe_handover(found) or controller_note(controller)]
         notes += _convert(found, store, catalog.types, has_pools=has_pools)
@@ -158,7 +154,8 @@ def assemble(
         adoption.set_conditions(store, moment)
         revisions.update_converted(found, store)
     _report_ignored_values(found, is_managed=is_managed)
-    notes += _list_notes(found, store, catalog.types, moment)
+    unserved = _describe_unserved(found) if store.identity.reports_beside else ()
+    notes += (*unserved, *_list_notes(found, store, catalog.types, moment))
     skipped = tuple(found.skipped)
     del found.skipped[skipped_before:]
     namespace_warning = completeness.single_namespace_warning(found)
@@ -174,11 +171,22 @@ def assemble(
         unread=completeness.find_missing_kinds(found),
         notes=tuple(filter(None, (namespace_warning, *found.notes, *notes, *price_notes))),
         price_notes=tuple(price_notes),
+        unserved_notes=unserved,
         raw=found.raw,
         unconverted=found if found.objects["NodePool"] and not is_managed else None,
         is_one_namespace=bool(namespace_warning),
         is_manifests=completeness.has_only_manifests(found),
     )
+
+
+def _prepare_managed(inventory: Inventory, store: Store) -> list[str]:
+    """Prepare the pools of a cluster that a standalone unmoor manages, and return the notes."""
+    notes = [check_cluster_name(store)]
+    for pool in store.sorted(kinds.NODE_POOLS) if store.identity.scheme == AWS_SCHEME else ():
+        adoption.overwrite(store, node_classes.annotate_unread(inventory, pool))
+    if inventory.objects["NodePool"] and store.identity.api is KarpenterApi.V1ALPHA5:
+        notes.append("unmoor manages this cluster and ignores the nodes of its NodePools")
+    return notes
 
 
 def has_adopted_pool(inventory: Inventory) -> bool:
@@ -241,6 +249,11 @@ def _describe_handover(inventory: Inventory) -> str:
     if others := [pool.name for pool in pools if not permission.is_handed_over(pool)]:
         note += f"; left to Karpenter, whatever this output shows: {format_names(others)}"
     return note
+
+
+def _describe_unserved(inventory: Inventory) -> tuple[str, ...]:
+    found = filter(None, map(handover_state.describe_unserved, inventory.sorted(kinds.NODE_POOLS)))
+    return tuple(f"{cause}, whatever this output shows: {remedy}" for cause, remedy in found)
 
 
 def consolidation_hint(pool: str) -> str:

@@ -92,6 +92,12 @@ def _stop_observing(store: Store) -> None:
             store.put(NODE_POOLS, with_annotations(adopted, {names.ADOPTED: names.TRUE}))
 
 
+def describe_skipped_pools(view: View) -> tuple[str, ...]:
+    """Return, for each pool that the plan leaves out, the cause and the remedy."""
+    mode = get_mode(view.identity)
+    return tuple(filter(None, (mode.check_disruption(view, p) for p in view.sorted(NODE_POOLS))))
+
+
 def main() -> None:
     """Plan the view on stdin."""
     # The controller imports this module too, and does not need the planner.
@@ -109,6 +115,8 @@ def main() -> None:
         plan = build_plan(view, moment, progress=report)
         plan = add_comparisons(plan, Projection(view, moment), progress=report)
     source = f"cluster {view.identity.cluster}" if view.identity.cluster else "the live cluster"
+    skipped = describe_skipped_pools(view)
+    plan = replace(plan, cautions=skipped, warnings=(*skipped, *plan.warnings))
     sys.stdout.write(render_page(replace(plan, source=source, prices=prices)))
 
 

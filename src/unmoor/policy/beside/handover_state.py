@@ -8,6 +8,7 @@ from unmoor.model import handover, names
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
+from unmoor.policy.beside import permission
 
 State = Literal["served", "observed", "annotation-missing", "budget-missing"]
 
@@ -21,6 +22,15 @@ def get_state(view: View, pool: NodePool) -> State | None:
         return None
     is_observed = view.identity.is_observing or observe_mode.has_observe_annotation(pool)
     return "observed" if is_observed else "served"
+
+
+def describe_unserved(pool: NodePool) -> tuple[str, str] | None:
+    """Return the cause and the remedy if the controller would skip the pool despite an adoption.
+
+    A manifest has no resourceVersion. It is not judged, since Karpenter has not seen it yet.
+    """
+    is_judged = pool.metadata.resource_version and not pool.is_static
+    return permission.describe_missing_hash(pool) if is_judged else None
 
 
 def describe_missing_half(pool: NodePool) -> tuple[str, str] | None:

@@ -69,7 +69,7 @@ def test_min_values_of_an_unknown_label_is_reported() -> None:
 
 
 @pytest.mark.parametrize(
-    ("limit", "is_replaced"), [("2", True), ("1k", True), (1, False), ("some", False)]
+    ("limit", "is_replaced"), [("3", True), ("1k", True), (2, False), ("some", False)]
 )
 def test_node_count_limit(limit: object, *, is_replaced: bool) -> None:
     limited = pool({"requirements": [TYPES]})
@@ -142,7 +142,9 @@ def get_launched_pools(snapshot, **scope):
 )
 def test_every_rule_takes_part_in_choosing_the_pool(rules, expected, condition, deleted):
     items = (*weighted_pools(**rules), *node_with_claim("a", condition), pod("p", "a"))
-    assert get_launched_pools(load_snapshot(*items), deleted=deleted) == [expected]
+    assert get_launched_pools(load_snapshot(*items, mode="standalone"), deleted=deleted) == [
+        expected
+    ]
 
 
 def test_replacements_beyond_the_node_limit_come_from_the_next_pool():
