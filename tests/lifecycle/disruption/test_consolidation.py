@@ -265,5 +265,5 @@ def test_history_records_actual_launches_and_moves() -> None:
     finished = first_command(env)
     assert (finished.spec.saving_per_hour, finished.spec.moved_pods) == ("1.5", 1)
     assert finished.status.actual == ActualCosts(
-        (PricedNode("a", "1.6", 2),), (PricedNode(launched.name, "0.2"),)
+        (PricedNode("a", "1.6", 2, builders.LONG_AGO),), (PricedNode(launched.name, "0.2"),)
     )
