@@ -9,7 +9,9 @@ from typing import Any
 from tests.bench import (
     agent,
     aws_terminations,
+    calibration,
     catalog,
+    day,
     engine,
     feature_cost,
     head_to_head,
@@ -258,6 +260,8 @@ BENCHMARKS = (
         read_recorded,
     ),
     *replay.BENCHMARKS,
+    day.BENCHMARK,
+    calibration.BENCHMARK,
     repack.BENCHMARK,
     trace_head_to_head.BENCHMARK,
     head_to_head.BENCHMARK,
