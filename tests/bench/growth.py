@@ -13,8 +13,7 @@ from typing import Any
 
 from tests.bench.incremental_update import measure_updates
 from tests.bench.instruments import Stopwatch, print_measured
-from tests.bench.removal_pass import build_store, measure_pass
-from unmoor.cloud.catalog.instance_types import ec2_types
+from tests.bench.removal_pass import build_state, build_store, measure_pass
 from unmoor.engine.removal.simulator import RemovalSimulator
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 
@@ -24,7 +23,7 @@ SAMPLE = 100
 def measure(nodes: int, pods: int) -> dict[str, Any]:
     """Return CPU seconds; for simulations and updates, the median."""
     store, builder = build_store(nodes, pods), ClusterStateBuilder()
-    state = builder.build(store.freeze(), ec2_types())
+    state = build_state(builder, store)
     # As the controller does after the initial list.
     gc.collect()
     gc.freeze()

@@ -16,8 +16,7 @@ import msgspec
 
 from tests.bench.cluster_state import CHANGE_ONE_IN, with_metadata
 from tests.bench.instruments import Stopwatch, print_measured
-from tests.bench.removal_pass import build_store
-from unmoor.cloud.catalog.instance_types import ec2_types
+from tests.bench.removal_pass import build_state, build_store
 from unmoor.engine.removal.simulator import RemovalSimulator
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.model.core.pod import Pod
@@ -53,7 +52,7 @@ def measure(nodes: int, pods: int) -> dict[str, Any]:
     """Warm up the caches, then measure updates."""
     store, builder = build_store(nodes, pods), ClusterStateBuilder()
     gc.freeze()  # As the controller does after the initial list.
-    state = builder.build(store.freeze(), ec2_types())
+    state = build_state(builder, store)
     names = [state_node.name for state_node in state.nodes if state_node.is_node]
     what_if = RemovalSimulator(state)
     for name in names[:: max(len(names) // WARMUP_QUERIES, 1)]:
@@ -65,13 +64,12 @@ def measure_updates(
     store: Store, builder: ClusterStateBuilder, what_if: RemovalSimulator, names: list[str]
 ) -> dict[str, Any]:
     """Return the median CPU times over several rounds of changes. ``names`` are node names."""
-    types = ec2_types()
     durations: dict[str, list[float]] = {"state_s": [], "rows_s": [], "both_s": []}
     count = 0
     for round_ in range(ROUNDS):
         count = change_pods(store, names, round_)
         watch = Stopwatch()
-        state = builder.build(store.freeze(), types)
+        state = build_state(builder, store)
         state_s = watch.cpu_s
         what_if.update(state)
         both_s = watch.cpu_s

@@ -16,6 +16,7 @@ import msgspec
 from tests.bench.cluster_state import annotate_pods
 from tests.bench.instruments import Stopwatch, memory_mb, print_measured
 from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.engine.cluster_state import ClusterState
 from unmoor.engine.removal.simulator import RemovalSimulator
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.kube.interning import ObjectInterner
@@ -47,10 +48,15 @@ def build_store(nodes: int, pods: int) -> Store:
     return store
 
 
+def build_state(builder: ClusterStateBuilder, store: Store) -> ClusterState:
+    """Return the state without in-flight NodeClaims, to which a disruption moves no pods."""
+    return msgspec.structs.replace(builder.build(store.freeze(), ec2_types()), in_flight=())
+
+
 def measure(nodes: int, pods: int) -> dict[str, Any]:
     """Return the CPU time of a pass, a repeated pass, and a pass after 1% of pods changed."""
-    store, types, builder = build_store(nodes, pods), ec2_types(), ClusterStateBuilder()
-    state = builder.build(store.freeze(), types)
+    store, builder = build_store(nodes, pods), ClusterStateBuilder()
+    state = build_state(builder, store)
     # As the controller does after the initial list.
     gc.collect()
     gc.freeze()
@@ -62,7 +68,7 @@ def measure(nodes: int, pods: int) -> dict[str, Any]:
         "peak_mb": memory_mb(),
     }
     annotate_pods(store, 0)
-    changed = builder.build(store.freeze(), types)
+    changed = build_state(builder, store)
     watch = Stopwatch()
     what_if.update(changed)
     after = measure_pass(what_if)

@@ -284,8 +284,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 def is_same_state(current: ClusterState, previous: ClusterState) -> bool:
     """Check that a simulation would give the same result for both states."""
     return (
-        len(current.nodes) == len(previous.nodes)
-        and all(map(is_, current.nodes, previous.nodes))
+        current.nodes == previous.nodes
         and current.in_flight == previous.in_flight
         and current.templates == previous.templates
         and current.nominations == previous.nominations
