@@ -65,8 +65,8 @@ def run_quiet(size: BenchSize) -> dict[str, Any]:
 
 
 def read_quiet(raw: dict[str, Any]) -> Iterator[Figure]:
-    """Yield the same figures as for a trace, with a goal for the price."""
-    for key, (name, unit, goal) in TRACE_FIGURES.items():
+    """Yield the figures of a replay, with a goal for the price."""
+    for key, (name, unit, goal) in FIGURES.items():
         is_price = key == "pricePerHourAfter"
         yield Figure(name, raw[key], unit, QUIET_GOAL_USD_PER_H if is_price else goal)
 
