@@ -36,7 +36,7 @@ def pool_of(name, types, budget="100%"):
 
 
 def random_cluster(seed):
-    """Return one or two pools, the second discounted or spot, whose pods are a day old."""
+    """Return one or two pools, the second discounted or spot, whose pods are days old."""
     rng = Random(f"quiet/{seed}")
     rates = {"default": 0.05} | rng.choice(({}, {}, {"discounted": 0.02}, {"spot": 0.02}))
     budget, objects, types = rng.choice(("100%", "30%", "10%")), [], []
@@ -54,7 +54,7 @@ def random_cluster(seed):
             left = size.allocatable["cpu"] * rng.uniform(0.3, 1.0)
             while (left := left - (cpu := rng.choice((250, 500, 1000, 1500, 3000)))) >= 0:
                 objects.append(pod(f"app{len(objects)}-1", name, f"{cpu}m"))
-    return make_context(*objects, types=tuple(types))
+    return make_context(*objects, types=tuple(types), after_s=48 * HOUR)
 
 
 def run(planner_class, ctx):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Iterator
 from math import inf
 
 import numpy as np
@@ -71,11 +71,19 @@ class PodPricer:
                 for column, _ in pod_class.nonzero_requests
                 if types.columns[column] not in SIZE_RESOURCES
             ]
-            req_groups = [req_group for req_group, _ in self._packer.launch_options(pod_class)]
+            req_groups = [*self._list_options(pod_class)]
             if (key := (*req_groups, *devices)) not in self._id_by_options:
                 self._id_by_options[key] = self._intern_price_list(req_groups, devices)
             self._id_by_class[pod_class.number] = self._id_by_options[key]
         return self._id_by_class[pod_class.number]
+
+    def _list_options(self, pod_class: EquivalenceClass) -> Iterator[RequirementGroup]:
+        """A pod gets its node from the first pool that suits it, unless that reaches its limits."""
+        unlimited = [t.requirements for t in self._packer.templates if not t.limits]
+        for req_group, _ in self._packer.launch_options(pod_class):
+            yield req_group
+            if any(req_group.requirements.has_intersection(pool) for pool in unlimited):
+                return
 
     def _intern_price_list(self, req_groups: list[RequirementGroup], devices: list[int]) -> int:
         types = self._packer.types

@@ -66,7 +66,10 @@ def generate_rounds(
     singles += [NodeSet([c], may_launch=False) for c in fixed[:1]]
     # Pending pods need the empty nodes that are left, but a shared replacement may be cheaper.
     needed = [c for c in _select_empty(ctx, billed) if repack.check_allowed(ctx, [c])]
-    others = _merge([_list_sets(ctx, [*needed, *fixed]), _list_sets(ctx, ranked), [singles]])
+    # In a set, spot nodes go last: their pods would take the room that costlier nodes need.
+    orders = [[*needed, *sorted(fixed, key=cooldown.is_spot)], ranked]
+    orders.append([c for c in target.surplus if c.node.name in allowed])
+    others = _merge([*(_list_sets(ctx, order) for order in orders), [singles]])
     yield from chain.from_iterable(zip_longest(waves, others, fillvalue=[]))
 
     yield from ([NodeSet([candidate])] for candidate in fixed)

@@ -51,12 +51,17 @@ class Target:
         """The nodes with pods, the least worth keeping first."""
         return self._estimate[0]
 
+    @property
+    def surplus(self) -> list[Candidate]:
+        """The nodes that a cheap cluster would not have, the largest gain first."""
+        return self._estimate[1]
+
     @cached_property
     def leaving(self) -> list[Candidate]:
-        """The nodes that waves should remove, the largest gain first."""
-        pools = {candidate.node_pool.name: candidate.node_pool for candidate in self._estimate[1]}
+        """The surplus nodes that waves should remove."""
+        pools = {candidate.node_pool.name: candidate.node_pool for candidate in self.surplus}
         active = {name for name, pool in pools.items() if _has_waves(self._ctx, pool)}
-        return [candidate for candidate in self._estimate[1] if candidate.node_pool.name in active]
+        return [candidate for candidate in self.surplus if candidate.node_pool.name in active]
 
     @property
     def running_wave(self) -> Disruption | None:
