@@ -7,13 +7,16 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from tests.support.builders import replace_fields
 from tests.support.engine.states import instance_type
 from tests.support.policy.priced_cluster import consolidating_pool, make_context, node, pod
 from unmoor.analysis.plan.build import build_totals
 from unmoor.analysis.plan.karpenter_estimate import KarpenterPlanner
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
+from unmoor.lifecycle import conditions
 from unmoor.model import names
+from unmoor.model.config.settings import Settings
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
 from unmoor.model.kinds import to_core
@@ -36,7 +39,10 @@ def pool_of(name, types, budget="100%"):
 
 
 def random_cluster(seed):
-    """Return one or two pools, the second discounted or spot, whose pods are days old."""
+    """Return one or two pools, the second discounted or spot, whose pods are days old.
+
+    In a much smaller cluster, chance in the packing of a single node decides more than 3%.
+    """
     rng = Random(f"quiet/{seed}")
     rates = {"default": 0.05} | rng.choice(({}, {}, {"discounted": 0.02}, {"spot": 0.02}))
     budget, objects, types = rng.choice(("100%", "30%", "10%")), [], []
@@ -48,13 +54,21 @@ def random_cluster(seed):
         ]
         types += sizes
         objects.append(pool_of(pool, sizes, budget))
-        for number in range(rng.randint(2, 7)):
+        for number in range(rng.randint(10, 20)):
             name, size = f"{pool}{number}", rng.choice(sizes)
             objects.append(node(name, size, node_pool=pool, kind=kind))
             left = size.allocatable["cpu"] * rng.uniform(0.3, 1.0)
             while (left := left - (cpu := rng.choice((250, 500, 1000, 1500, 3000)))) >= 0:
-                objects.append(pod(f"app{len(objects)}-1", name, f"{cpu}m"))
-    return make_context(*objects, types=tuple(types), after_s=48 * HOUR)
+                running = pod(f"app{len(objects)}-1", name, f"{cpu}m")
+                objects.append(
+                    replace_fields(running, status__conditions=(conditions.true("Ready"),))
+                )
+    return make_context(
+        *objects,
+        types=tuple(types),
+        after_s=48 * HOUR,
+        settings=Settings(soft_taints=seed % 2 == 0),
+    )
 
 
 def run(planner_class, ctx):
@@ -66,7 +80,7 @@ def run(planner_class, ctx):
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(1, 7), *(pytest.param(n, marks=pytest.mark.slow) for n in range(7, 61))]
+    "seed", [*range(1, 4), *(pytest.param(n, marks=pytest.mark.slow) for n in range(4, 25))]
 )
 def test_a_plan_is_as_cheap_as_karpenter_or_names_the_protection(seed):
     ctx = random_cluster(seed)

@@ -183,3 +183,18 @@ def test_a_single_replacement_is_not_pinned_to_the_cheapest_zone():
     [replacement] = command.replacements
     assert replacement.requirements.labels()[names.CAPACITY_TYPE] == names.SPOT
     assert replacement.requirements.get(names.ZONE).allows("test-zone-2")
+
+
+@pytest.mark.parametrize(
+    ("used", "empty", "removed"), [(SMALL, MEDIUM, []), (MEDIUM, SMALL, ["a"])]
+)
+def test_pods_move_to_a_waiting_empty_node_only_if_it_is_the_cheaper_one(used, empty, removed):
+    other = replace(to_core(consolidating_pool("other")), origin=Origin.NODE_POOL)
+    waiting = (
+        with_disruption(other, consolidate_after="9000h"),
+        *node("e", empty, node_pool="other"),
+    )
+
+    proposal = consolidate(POOL, waiting, node("a", used), pod("web-1", "a"))
+
+    assert disrupted_nodes(proposal) == removed

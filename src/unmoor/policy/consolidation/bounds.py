@@ -38,7 +38,8 @@ class Bounds:
 
     def get_max_worth(self, node_set: NodeSet) -> float:
         """Return the bound, which is negative if the set need not be evaluated."""
-        if any(name in self.unremovable for name in node_set.names):
+        ruled_out = self.unremovable if node_set.may_launch else self.stranded
+        if any(name in ruled_out for name in node_set.names):
             return -inf
         nodes = tuple(node_set.nodes)
         price = get_billed_price(self._ctx, nodes)

@@ -15,12 +15,18 @@ from unmoor.engine.results import NewNodeClaim
 from unmoor.model.core.meta import Key
 from unmoor.model.formatting import format_names
 from unmoor.policy.consolidation import repack
+from unmoor.policy.consolidation.target import find_soon_deleted
 from unmoor.policy.disruption import pdb_deadlock
 from unmoor.policy.disruption.backoff import check_backoff
 from unmoor.policy.disruption.causes import list_stranded_pods
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.objective import MIN_WORTH_USD, Objective, applies_to
-from unmoor.policy.disruption.removal import Removal, evaluate_outcome, reject_unschedulable
+from unmoor.policy.disruption.removal import (
+    Removal,
+    evaluate_outcome,
+    get_billed_price,
+    reject_unschedulable,
+)
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.work import PREDICTION_COST
 from unmoor.policy.pods import tolerates_cordon
@@ -130,7 +136,9 @@ def check_drain(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | 
         cause = pdb_deadlock.describe_returning_pods(pdb_key, needed)
         message = f"the drain might never finish: {cause}"
         return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb_key)})
-    if rejection := check_backoff(ctx, removal, Method.CONSOLIDATION):
+    if rejection := check_backoff(ctx, removal, Method.CONSOLIDATION) or _check_targets(
+        ctx, removal
+    ):
         return rejection
     node_names = [candidate.node.name for candidate in removal.nodes]
     drain = Drain(node_names, removal.plan, is_cost_driven=True, is_repack=removal.is_repack)
@@ -139,6 +147,18 @@ def check_drain(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | 
         return None
     ctx.work.search -= PREDICTION_COST * len(removal.plan.placements)
     return replace(rejection, nodes=frozenset(prediction.nodes_to_omit))
+
+
+def _check_targets(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
+    """An empty node that would soon be deleted costs as much as a replacement if it gets pods."""
+    targets = sorted(set(removal.plan.placements.values()))
+    empty = [candidate for name in targets if (candidate := find_soon_deleted(ctx, name))]
+    if not (price := get_billed_price(ctx, empty)) or removal.saving_usd_per_h is None:
+        return None
+    if get_worth(ctx, replace(removal, saving_usd_per_h=removal.saving_usd_per_h - price)) > 0:
+        return None
+    message = f"its pods would move to the empty node {empty[0].node.name}, which should go first"
+    return RemovalRejection(Reason.NOT_CHEAPER, message)
 
 
 def get_worth(ctx: DisruptionContext, removal: Removal) -> float:

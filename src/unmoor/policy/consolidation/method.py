@@ -84,7 +84,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
     if isinstance(found, Removal):
         return _propose_removal(ctx, scan, found)
     if wave := target.running_wave:
-        scan = _wait_for(scan, wave, target.waiting)
+        scan = _wait_for(scan, wave, [*filter(target.is_waiting, ordered)])
     return build_proposal(explain_kept(ctx, scan, found), (), "")
 
 

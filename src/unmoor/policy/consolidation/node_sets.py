@@ -1,8 +1,9 @@
 """Proposes the sets of nodes that the search tries, in rounds.
 
 1. The empty nodes go together, or else one by one.
-2. A *wave* takes nodes that should leave, and steers their pods to nodes that stay if it can.
-3. The nodes that are least worth keeping may move their pods anywhere, and so may each node alone.
+2. Where soft taints can steer pods, a *wave* moves those of surplus nodes only to nodes that stay.
+3. Pods may move anywhere. The sets start with the nodes that have the largest gain, are least worth
+   keeping, or come first in a fixed order. They compete with each node alone.
 4. Rounds 2 and 3 are repeated with the following nodes, for as long as the pass has work left.
 5. Nodes that have a fixed order, such as those of a Provisioner, are tried alone in that order.
 6. Empty prepaid nodes go last, since they can take the pods of nodes that cost money.
@@ -34,7 +35,6 @@ from unmoor.policy.disruption import (
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate, CandidateScan
 from unmoor.policy.disruption.work import SCORE_COST, SEARCH_BUDGET
-from unmoor.policy.modes import uses_soft_taints
 from unmoor.policy.verdict import Method
 
 Round: TypeAlias = list[NodeSet]
@@ -57,20 +57,20 @@ def generate_rounds(
     yield from _list_empty(ctx, billed)
 
     allowed = {c.node.name for c in ordered if c.pods} - ctx.get_cached(Bounds).unremovable.keys()
-    waves = _list_waves(ctx, target.leaving, allowed)
-    allowed -= {candidate.node.name for candidate in target.waiting}
-    ranked = [c for c in target.ranked if c.node.name in allowed]
-    fixed = [c for c in ordered if c.node.name in allowed and _has_fixed_order(ctx, c)]
-    singles = [NodeSet([c]) for c in ranked if not _has_fixed_order(ctx, c)]
-    # No node is launched to save less than the deletion of the first node in a fixed order would.
-    singles += [NodeSet([c], may_launch=False) for c in fixed[:1]]
+    due = allowed - {c.node.name for c in ordered if target.is_waiting(c)}
+    ranked = [c for c in target.ranked if c.node.name in due]
+    surplus = [c for c in target.surplus if c.node.name in due]
+    fixed = [c for c in ordered if c.node.name in due and _has_fixed_order(ctx, c)]
+    singles = [c for c in ranked if not _has_fixed_order(ctx, c)]
     # Pending pods need the empty nodes that are left, but a shared replacement may be cheaper.
     needed = [c for c in _select_empty(ctx, billed) if repack.check_allowed(ctx, [c])]
-    # In a set, spot nodes go last: their pods would take the room that costlier nodes need.
-    orders = [[*needed, *sorted(fixed, key=cooldown.is_spot)], ranked]
-    orders.append([c for c in target.surplus if c.node.name in allowed])
-    others = _merge([*(_list_sets(ctx, order) for order in orders), [singles]])
-    yield from chain.from_iterable(zip_longest(waves, others, fillvalue=[]))
+    # No node is launched to save less than deleting the first node of a fixed order would.
+    deletions = [NodeSet([c], may_launch=False) for c in fixed[:1]]
+
+    sets = (_list_sets(ctx, order) for order in ([*needed, *fixed], surplus, ranked))
+    others = _merge([*sets, [deletions + [NodeSet([c]) for c in singles]]])
+    waves = _list_waves(ctx, target.leaving, allowed, singles)
+    yield from chain.from_iterable(zip_longest(waves, others, fillvalue=Round()))
 
     yield from ([NodeSet([candidate])] for candidate in fixed)
     yield from _list_empty(ctx, empty)
@@ -99,16 +99,20 @@ def _list_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[
 
 
 def _list_waves(
-    ctx: DisruptionContext, leaving: Sequence[Candidate], allowed: set[str]
+    ctx: DisruptionContext,
+    leaving: Sequence[Candidate],
+    allowed: set[str],
+    others: Sequence[Candidate],
 ) -> Iterator[Round]:
+    """A wave must be worth more than deleting one of the ``others``, which it might rule out."""
     node_names = [candidate.node.name for candidate in leaving]
     nodes = [candidate for candidate in leaving if candidate.node.name in allowed]
-    first = next(_split(ctx, nodes), ())
-    # Only soft taints keep pods away from a node. The last wave may keep one of its nodes for the
-    # other pods, instead of launching one.
-    is_steered = uses_soft_taints(ctx.view) and len(first) < len(leaving)
-    closed = frozenset(node_names if is_steered else ())
+    if not (first := next(_split(ctx, nodes), ())):
+        return
+    # The last wave may keep one of its nodes for the other pods, instead of launching one.
+    closed = frozenset(node_names if len(first) < len(leaving) else ())
     singles = [NodeSet([candidate], closed=closed) for candidate in first]
+    singles += [NodeSet([candidate], may_launch=False) for candidate in others]
     for node_sets in _merge([_list_sets(ctx, nodes, closed), [singles]]):
         yield [replace(node_set, leaving=node_names) for node_set in node_sets]
 

@@ -22,7 +22,7 @@ lasts one hour, an eviction costs 0.01 USD, and we ignore that old and new nodes
     b      0.30    one of 1.5 CPUs
     c      0.20    one of 2 CPUs
 
-The target keeps c, which has 2 CPUs free. The first round has these sets:
+The target keeps c, which has 2 CPUs free. The most promising sets are these:
 
     set    CPUs without room   bound
     a, b   1                   0.70 - 0.05 - 0.02 = 0.63
@@ -40,7 +40,7 @@ found nothing is not repeated until the cluster has changed enough (``settled``)
 from __future__ import annotations
 
 from bisect import insort_left
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -63,10 +63,9 @@ class _Entry(NamedTuple):
 class Search:
     """One search. Afterwards, ``rejections`` says by name why nodes cannot go alone."""
 
-    def __init__(self, ctx: DisruptionContext, known: Mapping[str, RemovalRejection]) -> None:
-        """The nodes with a ``known`` rejection are not tried alone again."""
+    def __init__(self, ctx: DisruptionContext) -> None:
         self._ctx = ctx
-        self.rejections = dict(known)
+        self.rejections: dict[str, RemovalRejection] = {}
         self._queue: list[_Entry] = []
         self._found: list[float] = []
         """The worths of the removals in the queue."""
@@ -116,7 +115,7 @@ class Search:
 
     def _add(self, node_set: NodeSet) -> None:
         key = (frozenset(node_set.names), node_set.closed, node_set.may_launch)
-        if key in self._seen or (node_set.is_single and node_set.names[0] in self.rejections):
+        if key in self._seen:
             return
         self._seen.add(key)
         if (bound := self._ctx.get_cached(Bounds).get_max_worth(node_set)) >= 0:

@@ -11,23 +11,25 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from unmoor.model.kinds import CAPACITY_BUFFERS, DISRUPTIONS, NODE_OVERLAYS, NODE_POOLS
+from unmoor.model.moment import rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.bounds import Bounds
+from unmoor.policy.consolidation.evaluation import NodeSet
 from unmoor.policy.consolidation.node_sets import generate_rounds
 from unmoor.policy.consolidation.search import Search
 from unmoor.policy.consolidation.target import Target
+from unmoor.policy.consolidation.verdicts import find_causes
 from unmoor.policy.disruption import cooldown
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.objective import Objective
 from unmoor.policy.disruption.removal import Removal, get_billed_price
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.work import SEARCH_BUDGET
 from unmoor.policy.observe_mode import is_left_to_observer
 
 MAX_SETTLED_S = 300.0
-MIN_WORK = SEARCH_BUDGET / 50
-"""A search that took less is simply repeated."""
-RELEVANT_SHARE = 0.02
+MIN_PODS = 200
+"""With fewer pods to move, a search is quick and is simply repeated."""
+RELEVANT_SHARE = 0.03
 """A gain of less than this share of the price is not noticeable."""
 
 
@@ -36,67 +38,69 @@ class _Prospect(NamedTuple):
 
     usd_per_h: float
     gain_usd_per_h: float
-    restrictions: tuple[bool, ...]
+    restrictions: int
 
     def get_rise(self, earlier: _Prospect | None) -> float:
-        if earlier is None or earlier.restrictions != self.restrictions:
+        if earlier is None or self.restrictions < earlier.restrictions:
             return self.usd_per_h
         return max(self.gain_usd_per_h - earlier.gain_usd_per_h, 0.0)
 
 
 class _Settled(NamedTuple):
-    """The inputs and results of a search that found nothing. ``until`` is a monotonic time."""
+    """A search that found nothing. ``until`` is a monotonic time.
+
+    ``causes`` says why each node stays, and has its prospect at the time when it was last tried.
+    """
 
     until: float
     rules: object
     prospects: Mapping[str, _Prospect]
-    rejections: Mapping[str, RemovalRejection]
+    causes: dict[str, tuple[_Prospect, RemovalRejection]]
 
 
 def search_if_changed(
     ctx: DisruptionContext, nodes: Sequence[Candidate], target: Target
 ) -> Removal | Mapping[str, RemovalRejection]:
-    """Return the best removal, or else the rejections of single nodes by name."""
-    if (known := _recall(ctx, nodes)) is not None:
-        search, ctx.work.search = Search(ctx, known), 0.0
-        if search.run(generate_rounds(ctx, nodes, target)) is None:
-            return search.rejections
-        ctx.work.search = SEARCH_BUDGET  # If one node can go, a larger set may be better.
-    ctx.settled.pop(ctx.is_observing, None)
-    search = Search(ctx, {})
+    """Return the best removal, or else why each node stays, by name."""
+    last = ctx.settled.pop(ctx.is_observing, None)
+    if isinstance(last, _Settled) and _is_still_settled(ctx, last, nodes):
+        ctx.settled[ctx.is_observing] = last
+        return {name: cause for name, (_, cause) in last.causes.items()}
+    search = Search(ctx)
     if removal := search.run(generate_rounds(ctx, nodes, target)):
         return removal
-    if SEARCH_BUDGET - ctx.work.search >= MIN_WORK:
-        lasting = {name: r for name, r in search.rejections.items() if "until" not in r.evidence}
-        ctx.settled[ctx.is_observing] = _Settled(
-            ctx.moment.after(MAX_SETTLED_S),
-            _get_rules(ctx.view),
-            _get_prospects(ctx, nodes),
-            lasting,
-        )
-    return search.rejections
+    causes = find_causes(ctx, [c for c in nodes if not target.is_waiting(c)], search.rejections)
+    if len(causes) == len(nodes) and sum(len(c.pods) for c in nodes) >= MIN_PODS:
+        now, until = _get_prospects(ctx, nodes), ctx.moment.after(MAX_SETTLED_S)
+        # A node that is briefly blocked is not new when it becomes a candidate again.
+        known = last.prospects if isinstance(last, _Settled) else {}
+        prospects = {name: p for name, p in known.items() if ctx.view.node(name)} | now
+        tried = {name: (now[name], cause) for name, cause in causes.items()}
+        ctx.settled[ctx.is_observing] = _Settled(until, _get_rules(ctx.view), prospects, tried)
+    return causes
 
 
-def _recall(
-    ctx: DisruptionContext, nodes: Sequence[Candidate]
-) -> dict[str, RemovalRejection] | None:
-    """Return the rejections that still hold, or None if the cluster is not settled."""
-    last = ctx.settled.get(ctx.is_observing)
-    if not (
-        isinstance(last, _Settled)
-        and ctx.moment.mono < last.until
-        and last.rules == _get_rules(ctx.view)
-    ):
-        return None
+def _is_still_settled(ctx: DisruptionContext, last: _Settled, nodes: Sequence[Candidate]) -> bool:
+    """Try the nodes that have become more promising, and update their causes in ``last``."""
+    if ctx.moment.mono >= last.until or last.rules != _get_rules(ctx.view):
+        return False
     now = _get_prospects(ctx, nodes)
-    rises = {name: prospect.get_rise(last.prospects.get(name)) for name, prospect in now.items()}
-    if sum(rises.values()) >= RELEVANT_SHARE * sum(p.usd_per_h for p in now.values()):
-        return None
-    return {
-        name: rejection
-        for name, rejection in last.rejections.items()
-        if name in now and rises[name] < RELEVANT_SHARE * now[name].usd_per_h
+    rise = sum(prospect.get_rise(last.prospects.get(name)) for name, prospect in now.items())
+    if rise >= RELEVANT_SHARE * sum(prospect.usd_per_h for prospect in now.values()):
+        return False
+    wall = rfc3339(ctx.moment.wall)
+    unchanged = {
+        name
+        for name, (earlier, cause) in last.causes.items()
+        if name in now and now[name].get_rise(earlier) <= RELEVANT_SHARE * earlier.usd_per_h
+        if "until" not in cause.evidence or cause.evidence["until"] > wall
     }
+    search, changed = Search(ctx), [c for c in nodes if c.node.name not in unchanged]
+    if search.run([NodeSet([candidate])] for candidate in changed):
+        return False  # If one node can go, a larger set may be better.
+    for name, cause in find_causes(ctx, changed, search.rejections).items():
+        last.causes[name] = now[name], cause
+    return True
 
 
 def _get_prospects(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> dict[str, _Prospect]:
@@ -107,7 +111,7 @@ def _get_prospects(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> dict[s
         pods_usd_per_h = min(ctx.required_simulation.estimate_pod_cost(name), price)
         gain = objective.get_worth([c], price, pods_usd_per_h) / objective.get_horizon_h([c])
         held = (not cooldown.filter_deletable(ctx, [c]), not cooldown.filter_replaceable(ctx, [c]))
-        prospects[name] = _Prospect(price, gain, (name in stranded, not c.pods, *held))
+        prospects[name] = _Prospect(price, gain, sum((name in stranded, bool(c.pods), *held)))
     return prospects
 
 

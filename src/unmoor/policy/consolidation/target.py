@@ -15,6 +15,7 @@ from unmoor.policy.consolidation.estimate import rank_nodes
 from unmoor.policy.disruption import budgets, do_not_disrupt, objective
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, CandidateScan
+from unmoor.policy.modes import get_mode, uses_soft_taints
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 BRIEF_BLOCKERS = frozenset({Reason.TTL_NOT_EXPIRED, Reason.NOMINATED, Reason.PDB_BLOCKED})
@@ -58,22 +59,37 @@ class Target:
 
     @cached_property
     def leaving(self) -> list[Candidate]:
-        """The surplus nodes that waves should remove."""
+        """The surplus nodes that waves should remove. Only soft taints keep pods away from them."""
+        if not uses_soft_taints(self._ctx.view):
+            return []
         pools = {candidate.node_pool.name: candidate.node_pool for candidate in self.surplus}
         active = {name for name, pool in pools.items() if _has_waves(self._ctx, pool)}
         return [candidate for candidate in self.surplus if candidate.node_pool.name in active]
 
-    @property
+    @cached_property
     def running_wave(self) -> Disruption | None:
         """A running wave, if more are due. Other commands would take their budget and room."""
         running = (c for c in self._ctx.other_commands if c.spec.next_nodes and not c.stall)
         return next((wave for wave in running if self.leaving), None)
 
-    @property
-    def waiting(self) -> list[Candidate]:
-        """The nodes that only a further wave may remove for now."""
-        nodes = self._nodes if self.running_wave else ()
-        return [c for c in nodes if objective.applies_to(self._ctx.view, c.node_pool)]
+    def is_waiting(self, candidate: Candidate) -> bool:
+        """Return whether only a further wave may remove the node for now."""
+        has_waves = candidate.pods and objective.applies_to(self._ctx.view, candidate.node_pool)
+        return bool(has_waves and self.running_wave)
+
+
+def find_soon_deleted(ctx: DisruptionContext, name: str) -> Candidate | None:
+    """Return the node if it is empty, and stays only because it is new or was recently in use."""
+    view, simulation, node = ctx.view, ctx.required_simulation, ctx.view.node(name)
+    if not node or ctx.candidate_cache.get_counted_pods(name) or simulation.get_load(name).used:
+        return None
+    node_claim, pool = ctx.candidate_cache.get_node_claim(node), view.node_pool(node.node_pool_name)
+    if not (node_claim and pool and pool.is_consolidation_enabled and _has_waves(ctx, pool)):
+        return None
+    candidate = Candidate(node, node_claim, pool)
+    is_new = get_mode(view.identity).may_be_nominated(view, node_claim, ctx.moment)
+    waits = do_not_disrupt.check_consolidate_after(candidate, Method.CONSOLIDATION, ctx.moment)
+    return candidate if (is_new or waits) and not _is_protected(ctx, candidate) else None
 
 
 def _is_brief(view: View, verdict: Verdict) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from math import inf
 
 from msgspec.structs import replace
@@ -43,10 +43,10 @@ UNINITIALIZED_HINT = "its pods would fit on a node that is not initialized yet"
 def explain_kept(
     ctx: DisruptionContext, scan: CandidateScan, rejections: Mapping[str, RemovalRejection]
 ) -> CandidateScan:
-    """Give each candidate its verdict. ``rejections`` has those that the search has evaluated."""
+    """Give each candidate its verdict. ``rejections`` has the cause for each, by name."""
     upcoming, verdicts = _get_upcoming_capacity(ctx, scan), {}
     for candidate in scan.candidates:
-        rejection = _find_cause(ctx, candidate, rejections.get(candidate.node.name))
+        rejection = rejections[candidate.node.name]
         used = ctx.required_simulation.get_load(candidate.node.name).used
         if rejection.reason in CAPACITY_REASONS and any(
             resources.fits(used, free) for free in upcoming
@@ -54,6 +54,13 @@ def explain_kept(
             rejection = replace(rejection, message=f"{rejection.message}; {UNINITIALIZED_HINT}")
         verdicts[candidate.node.uid] = to_event_verdict(candidate, rejection)
     return scan.with_verdicts(verdicts)
+
+
+def find_causes(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], rejections: Mapping[str, RemovalRejection]
+) -> dict[str, RemovalRejection]:
+    """Say why each node stays. ``rejections`` has those that the search has evaluated."""
+    return {c.node.name: _find_cause(ctx, c, rejections.get(c.node.name)) for c in nodes}
 
 
 def _find_cause(
