@@ -211,7 +211,7 @@ def read_planning(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("reading", raw["read_s"], "s", goal=15.0)
     yield Figure("time to the first command", raw["first_s"], "s", goal=30.0)
     yield Figure("time to the first command that moves pods", raw["moving_s"], "s")
-    yield Figure("time to the whole plan", raw["whole_s"], "s")
+    yield Figure("time to the whole plan", raw["whole_s"], "s", goal=60.0)
     yield Figure("commands in the plan", raw["commands"], "")
     yield Figure("peak memory", raw["peak_mb"] / GIB, "GiB", goal=3.0)
     yield Figure("explain a protected node, after reading", raw["blocked_s"], "s", goal=1.0)
@@ -222,6 +222,8 @@ def read_small_plans(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield the CPU time of each command."""
     yield Figure("whole `unmoor plan` at 300 nodes", raw["small_s"], "s", goal=3.0)
     yield Figure("whole `unmoor plan` on the recorded cluster", raw["recorded_s"], "s", goal=3.0)
+    if "topology_s" in raw:
+        yield Figure("whole `unmoor plan` on `topology-n150`", raw["topology_s"], "s", goal=20.0)
 
 
 BENCHMARKS = (
@@ -275,14 +277,14 @@ BENCHMARKS = (
     Benchmark(
         "planning",
         "Planning",
-        "A dump of 5,000 nodes and 100,000 pods. CPU time.",
+        "A dump of 5,000 nodes and 100,000 pods. CPU time, including child processes.",
         run_planning,
         read_planning,
     ),
     Benchmark(
         "small-plans",
         "Planning small clusters",
-        "CPU time, including startup and reading.",
+        "CPU time, including startup, reading and child processes.",
         lambda size: planning.measure_small(size.nodes),
         read_small_plans,
     ),

@@ -20,8 +20,10 @@ import msgspec
 from tests.bench.cluster import BenchCluster
 from tests.bench.instruments import Stopwatch, memory_mb, print_measured
 from unmoor.analysis.explain.node import explain_node
-from unmoor.analysis.plan.build import build_plan
+from unmoor.analysis.plan.build import draft_plan
+from unmoor.analysis.plan.planner import PlanScope
 from unmoor.analysis.plan.schema import PlanDocument
+from unmoor.app.plan_estimates import complete_plan
 from unmoor.app.snapshot.loader import from_files, with_rare_gc, without_gc
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.cloud.catalog.instance_types import ec2_types
@@ -65,16 +67,20 @@ def measure(nodes: int, pods: int) -> dict[str, float]:
 
 
 def measure_small(nodes: int) -> dict[str, float]:
-    """Return the CPU seconds of the whole command, on a generated and on the recorded cluster."""
+    """Return the CPU seconds of the whole command, with its child processes, per cluster."""
     with TemporaryDirectory() as directory:
         small = Path(directory, "small.json")
         write_dump(small, min(nodes, SMALL), 0)
         small_s = _measure_cli_s("--from", small)
-    return {"small_s": small_s, "recorded_s": _measure_cli_s(*RECORDED_ARGS)}
+    return {
+        "small_s": small_s,
+        "recorded_s": _measure_cli_s(*RECORDED_ARGS),
+        "topology_s": _measure_cli_s("--from", DATA / "topology-n150.json.gz"),
+    }
 
 
 def _measure_large(file: Path) -> dict[str, float]:
-    watch = Stopwatch()
+    watch, children_s = Stopwatch(), _get_children_cpu_s()
     with without_gc():
         snapshot = from_files([file])
         gc.freeze()
@@ -85,7 +91,8 @@ def _measure_large(file: Path) -> dict[str, float]:
             found_at.append(watch.cpu_s)
 
     with with_rare_gc():
-        plan = build_plan(snapshot.store, snapshot.moment, progress=on_progress)
+        draft = draft_plan(snapshot.store, snapshot.moment, PlanScope(), on_progress)
+        plan = complete_plan(draft, on_progress)
     return {
         "file_mb": file.stat().st_size / 1e6,
         "left_out": len(snapshot.left_out),
@@ -94,7 +101,7 @@ def _measure_large(file: Path) -> dict[str, float]:
         "moving_s": next(
             at for at, command in zip(found_at, plan.commands, strict=True) if command.moves
         ),
-        "whole_s": watch.cpu_s,
+        "whole_s": watch.cpu_s + _get_children_cpu_s() - children_s,
         "commands": len(plan.commands),
         "peak_mb": memory_mb(),
     } | _measure_explain(snapshot, plan)
@@ -121,13 +128,16 @@ def _measure_explain(snapshot: ClusterSnapshot, plan: PlanDocument) -> dict[str,
 
 
 def _measure_cli_s(*args: str | Path) -> float:
-    before = os.times()
+    before_s = _get_children_cpu_s()
     program = Path(sys.executable).with_name("unmoor")
     subprocess.run([program, "plan", *args], check=True, capture_output=True)
-    after = os.times()
-    return (
-        after.children_user + after.children_system - before.children_user - before.children_system
-    )
+    return _get_children_cpu_s() - before_s
+
+
+def _get_children_cpu_s() -> float:
+    """Return the CPU time of the finished children, and of the processes that they waited for."""
+    times = os.times()
+    return times.children_user + times.children_system
 
 
 if __name__ == "__main__":

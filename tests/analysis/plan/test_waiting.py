@@ -4,6 +4,7 @@ import pytest
 
 from tests.support.app.kubectl_dumps import NOW, obj, pod
 from tests.support.app.v1_dumps import member, members, node_pool, plan
+from unmoor.analysis.plan import planner
 from unmoor.model import names
 
 DELETED = {"deletionTimestamp": NOW}
@@ -101,3 +102,24 @@ def test_the_plan_waits_for_a_node_to_expire(window, hours):
     assert (command["method"], round(command["startSeconds"] / 3600)) == ("expiration", hours)
     assert plan(items)["end"] == "no further savings"
     assert "use a longer --wait" in plan(items, "--method=expiration")["end"]
+
+
+@pytest.mark.parametrize(("min_saving", "is_skipped"), [(0.99, True), (0, False)])
+def test_skipping_cooldowns_does_not_change_the_plan(monkeypatch, min_saving, is_skipped):
+    """After four deletions, the last node can be replaced only once their cooldowns have ended."""
+    settings = ("workloadMoveCooldown=30m", f"minSavingsRatio={min_saving}")
+    flags = [f"--set=settings.unmoor.{setting}" for setting in settings]
+    pool = node_pool(disruption={"budgets": [{"nodes": "1"}]})
+    items = [pool, *members(5), *(pod(f"p{n}", f"main-{n}", cpu="500m") for n in range(5))]
+    is_idle_after, answers = planner.Planner._is_idle_after, []
+
+    def look_ahead(*args):
+        answers.append(is_idle_after(*args))
+        return answers[-1]
+
+    monkeypatch.setattr(planner.Planner, "_is_idle_after", look_ahead)
+    skipping = plan(items, "--wait=1h", *flags)
+    monkeypatch.setattr(planner, "MIN_SKIPPED_PASSES", 1_000)
+
+    assert answers[0] is is_skipped
+    assert plan(items, "--wait=1h", *flags) == skipping

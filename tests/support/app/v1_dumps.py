@@ -48,6 +48,7 @@ def overlay(name="overlay", *requirements, **spec):
 def run(items, *command):
     text = items if isinstance(items, str) else encode_list(*items)
     result = CliRunner().invoke(main, [*command, "--from=-"], input=text, catch_exceptions=False)
+    assert "failed with the internal error" not in result.stdout  # A plan survives its estimates.
     return result.stdout
 
 

@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from unmoor.analysis.plan.commands import round_hourly, to_monthly
-from unmoor.analysis.plan.planner import Planner
+from unmoor.analysis.plan.planner import Planner, count_affordable_passes
 from unmoor.analysis.plan.projection import TIME_BASED_CONDITIONS, Projection
 from unmoor.analysis.plan.schema import PlanBlocker, PlanDocument
 from unmoor.model import kinds, names
@@ -55,10 +55,8 @@ from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.termination import drain, pdb_advice, surge_eligibility
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-MAX_NODE_PASSES = 4_000
-"""Limits the work for all blockers together: by default, planning passes times nodes stays below
-this.
-"""
+WORK_BUDGET = 50_000
+"""Limits the simulations for all blockers together, unless ``price_all_blockers`` is set."""
 MAX_FULLY_ESTIMATED_NODES = 50
 """If a plan ends with more nodes, the savings of blockers are approximated, not simulated."""
 BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
@@ -107,8 +105,30 @@ class _Cause(NamedTuple):
 _Edit = Callable[[Projection], None]
 
 
+def can_simulate(planner: Planner) -> bool:
+    """Return whether the budget of work allows simulating any blocker of a finished plan."""
+    passes = count_affordable_passes(planner.projection, WORK_BUDGET)
+    return passes > 1 or planner.scope.price_all_blockers
+
+
+def list_disabled_pools(planner: Planner) -> list[str]:
+    """Return the pools that are blockers because their consolidation is off."""
+    view = planner.projection
+    kept = {v.subject.name for v in planner.verdicts if v.reason is Reason.NOT_CONFIGURED}
+    in_use = {node.node_pool_name for node in filter(None, map(view.node, kept))}
+    return [p.name for p in view.sorted(kinds.NODE_POOLS) if p.name in in_use and _is_disabled(p)]
+
+
+def _is_disabled(pool: NodePool) -> bool:
+    return not (pool.is_consolidation_enabled or pool.is_static)
+
+
 def rank_blockers(
-    initial: Projection, planner: Planner, progress: Callable[[str], None]
+    initial: Projection,
+    planner: Planner,
+    progress: Callable[[str], None],
+    *,
+    may_simulate: bool = True,
 ) -> tuple[PlanBlocker, ...]:
     """Return the blockers of a plan that began at ``initial``.
 
@@ -122,8 +142,9 @@ def rank_blockers(
     if bill := read_bill(projection, projection.moment.wall):
         for cause in (cause for cause in unblocked if upper[cause]):
             upper[cause] = bill.get_saving(filter(None, map(projection.node, unblocked[cause])))
-    passes, blockers = MAX_NODE_PASSES // max(len(prices), 1), list[PlanBlocker]()
-    is_large = len(prices) > MAX_FULLY_ESTIMATED_NODES and not planner.scope.price_all_blockers
+    passes = count_affordable_passes(projection, WORK_BUDGET) if may_simulate else 0
+    prices_all, blockers = may_simulate and planner.scope.price_all_blockers, list[PlanBlocker]()
+    is_large = len(prices) > MAX_FULLY_ESTIMATED_NODES and not prices_all
     excess = _estimate_excess_costs(planner, unblocked.values(), prices) if is_large else {}
     # Settings block many nodes and need many passes, so they are evaluated last.
     for cause in sorted(blocked, key=lambda c: (c.kind == SETTING_KIND, -(upper[c] or 0), c)):
@@ -132,14 +153,15 @@ def rank_blockers(
             f"estimating the saving of blocker {len(blockers) + 1} of {len(blocked)}: {cause.kind} "
             f"{cause.name}"
         )
-        exact = None if saving is None else _get_replanned_saving(initial, planner, edits[cause])
+        can_replan = prices_all and planner.is_complete and saving is not None
+        exact = _get_replanned_saving(initial, planner, edits[cause]) if can_replan else None
         obstacle, is_approximate = "", bool(saving and excess)
         if is_approximate:
             saving = min(sum(excess[name] for name in unblocked[cause]), saving or 0.0)
         # Prices do not show whether the rules for spot allow any replacement, but one pass does.
         can_skip = is_approximate and cause.name != removal.SPOT_TO_SPOT_SETTING
-        if saving and not (exact or can_skip) and (passes > 1 or planner.scope.price_all_blockers):
-            steps = len(unblocked[cause]) + 1 if planner.scope.price_all_blockers else passes
+        if saving and not (exact or can_skip) and (passes > 1 or prices_all):
+            steps = len(unblocked[cause]) + 1 if prices_all else passes
             scope = replace(planner.scope, deleted=(), steps=1 if is_approximate else steps)
             # The workload cooldown ends for all nodes, so search them all. Searching only the
             # blocked nodes would find different commands than the controller does.
@@ -149,7 +171,7 @@ def rank_blockers(
             edited = _apply_edits(projection, [no_cooldown, *edits[cause]])
             continuation = Planner(edited, scope, planner.caches, is_scored=is_cooling)
             savings, is_complete = _collect_savings(continuation)
-            passes -= len(savings) + continuation.is_complete
+            passes -= continuation.passes
             if is_complete:
                 saving, is_simulated, is_approximate = sum_usd(savings), True, False
             if continuation.is_final and not savings and unblocked[cause] == [*blocked[cause]]:
@@ -258,9 +280,7 @@ def _apply_edits(original: Projection, edits: list[_Edit]) -> Projection:
 def _get_replanned_saving(
     initial: Projection, planner: Planner, edits: list[_Edit]
 ) -> float | None:
-    """Return the extra USD/h that a full replan saves, or None if disabled or incomplete."""
-    if not (planner.scope.price_all_blockers and planner.is_complete):
-        return None
+    """Return the extra USD/h that a full replan saves, or None if it is cut short."""
     replanner = Planner(_apply_edits(initial, edits), planner.scope)
     replanner.projection.update_conditions(TIME_BASED_CONDITIONS)
     list(replanner)
@@ -429,7 +449,7 @@ def _pool_limit_causes(view: Projection, verdicts: list[Verdict]) -> Iterator[tu
 
 
 def _setting_causes(pool: NodePool, verdicts: list[Verdict]) -> Iterator[tuple[_Cause, _Edit]]:
-    if not (pool.is_consolidation_enabled or pool.is_static):
+    if _is_disabled(pool):
         remedy = _describe_consolidation_remedy(pool)
         cause = _Cause(pool.terms.kind, pool.name, Reason.NOT_CONFIGURED, remedy)
         yield cause, _edit_pool(pool, node_pool.with_consolidation)

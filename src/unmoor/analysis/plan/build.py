@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 from math import ceil
 from statistics import mean
+from typing import NamedTuple
 
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
@@ -37,18 +38,37 @@ from unmoor.policy.provisioning import pending_pods
 from unmoor.policy.verdict import Reason
 
 
+class PlanDraft(NamedTuple):
+    """A plan's own result. Its ``document`` has no lower bound, blockers or comparisons yet."""
+
+    document: schema.PlanDocument
+    initial: Projection
+    planner: Planner
+
+
 def build_plan(
     view: View,
     moment: Moment,
     scope: PlanScope = PlanScope(),
     progress: Callable[[str], None] = lambda _: None,
-    without_what_if: Projection | None = None,
 ) -> schema.PlanDocument:
     """Return what unmoor would do from ``moment`` on, reporting each stage to ``progress``.
 
-    The view must contain the instance types, and is not modified. If it has what-if edits,
-    ``without_what_if`` is the original cluster, which is also planned for comparison.
+    The view must contain the instance types, and is not modified.
     """
+    draft = draft_plan(view, moment, scope, progress)
+    progress("computing the lower bound")
+    return replace(
+        draft.document,
+        bound=build_bound(draft),
+        blockers=blockers.rank_blockers(draft.initial, draft.planner, progress),
+    )
+
+
+def draft_plan(
+    view: View, moment: Moment, scope: PlanScope, progress: Callable[[str], None]
+) -> PlanDraft:
+    """Plan the commands, and leave out everything that needs further simulations."""
     initial = Projection(view, moment)
     planner = Planner(Projection(initial, moment), scope)
     consolidates = includes_consolidation(scope)
@@ -61,28 +81,23 @@ def build_plan(
             f"planned command {len(commands)}: {command.method} of "
             f"{pluralize(len(command.nodes), 'node')}"
         )
-    baseline = None
-    if without_what_if is not None and planner.is_complete:
-        progress("planning without the what-if")
-        baseline = _build_baseline(without_what_if, planner, commands)
-    progress("computing the lower bound")
     before, after = build_totals(initial), build_totals(planner.projection)
-    return schema.PlanDocument(
+    document = schema.PlanDocument(
         at=moment.wall,
         commands=tuple(commands),
         before=before,
         after=after,
-        bound=_build_bound(initial, commands) if before.price_per_hour else None,
-        blockers=blockers.rank_blockers(initial, planner, progress),
+        bound=None,
+        blockers=(),
         nodes=tuple(_build_nodes(initial, planner, commands)),
         is_complete=planner.is_complete,
         end=planner.end_reason + _describe_remaining_rollout(planner, commands),
         scale_ups=tuple(planner.scale_up.scale_ups),
-        baseline=baseline or UNSET,
         mode=get_mode(view.identity).name,
         repack=(repack and repack.describe(commands, after)) or UNSET,
         warnings=tuple(_build_warnings(initial, planner.projection, commands)),
     )
+    return PlanDraft(document, initial, planner)
 
 
 def name_workloads(initial: View, command: schema.PlanCommand) -> schema.PlanCommand:
@@ -95,28 +110,6 @@ def name_workloads(initial: View, command: schema.PlanCommand) -> schema.PlanCom
         for risk in command.risks
     )
     return replace(command, risks=tuple(risks))
-
-
-def _build_baseline(
-    without_what_if: Projection, what_if: Planner, commands: list[schema.PlanCommand]
-) -> schema.PlanBaseline | None:
-    baseline = Planner(without_what_if, replace(what_if.scope, deleted=()))
-    extra_pods = _count_unscheduled_pods(what_if, commands) - _count_unscheduled_pods(
-        baseline, list(baseline)
-    )
-    if not baseline.is_complete:
-        return None
-    return schema.PlanBaseline(
-        build_totals(baseline.projection), extra_pods, baseline.is_final and what_if.is_final
-    )
-
-
-def _count_unscheduled_pods(planner: Planner, commands: list[schema.PlanCommand]) -> int:
-    """Count pods that are still pending or were evicted without a destination."""
-    lost = sum(risk.kind is schema.RiskKind.UNSCHEDULABLE for c in commands for risk in c.risks)
-    return lost + len(
-        pending_pods.get_pending_pods(planner.projection, planner.projection.moment).unschedulable
-    )
 
 
 def build_totals(projection: Projection) -> schema.PlanTotals:
@@ -146,9 +139,10 @@ def _is_cost_driven(command: schema.PlanCommand) -> bool:
     return any(method_spec.is_cost_driven for method_spec in select_methods({command.method}))
 
 
-def _build_bound(
-    projection: Projection, commands: list[schema.PlanCommand]
-) -> schema.PlanLowerBound | None:
+def build_bound(draft: PlanDraft) -> schema.PlanLowerBound | None:
+    projection, commands = draft.initial, draft.document.commands
+    if not draft.document.before.price_per_hour:
+        return None
     if has_commitments(projection, projection.moment.wall):
         return None  # The bound is at list prices, which says nothing about the bill.
     removed = {name for c in commands if not _is_cost_driven(c) for name in c.nodes}

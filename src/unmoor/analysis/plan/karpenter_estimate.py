@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from unmoor.analysis.plan.planner import Planner, PlanScope
+from unmoor.analysis.plan.planner import Planner, PlanScope, count_affordable_passes
 from unmoor.analysis.plan.projection import Projection
 from unmoor.model import kinds, names
 from unmoor.model.karpenter import unknown_values
@@ -22,8 +22,10 @@ from unmoor.policy.disruption.removal import Removal, try_removal
 from unmoor.policy.disruption.types import Candidate, Proposal, build_proposal
 from unmoor.policy.methods import registry
 
-MAX_NODE_STEPS = 30_000
-"""The estimate stops after this many commands, divided by the number of nodes."""
+WORK_BUDGET = 400_000
+"""Karpenter needs many small commands, and an estimate that is cut short understates its saving.
+So this budget is larger than that of a what-if.
+"""
 PREFIX_RETRY_COMMANDS = 10
 """A prefix search that found nothing is repeated after this many commands, and at the end."""
 NODES_PER_BATCHED_DELETION = 25
@@ -34,10 +36,9 @@ class KarpenterPlanner(Planner):
     """A planner that consolidates as Karpenter does."""
 
     def __init__(self, initial: Projection, scope: PlanScope) -> None:
-        steps = MAX_NODE_STEPS // max(len(initial.all(kinds.NODES)), 1)
-        super().__init__(
-            _without_own_controls(initial), replace(scope, steps=max(steps, 1)), is_scored=False
-        )
+        passes = max(count_affordable_passes(initial, WORK_BUDGET), scope.steps or 1)
+        cluster, scope = _without_own_controls(initial), replace(scope, steps=passes)
+        super().__init__(cluster, scope, is_scored=False, max_passes=passes)
         self._rejected: set[str] = set()
         self._commands_until_prefix = 0
 

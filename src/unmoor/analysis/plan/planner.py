@@ -24,7 +24,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.disruption import DisruptedNode
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
-from unmoor.model.kinds import NODES
+from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.policy.disruption import (
     budget_accounting,
@@ -46,9 +46,12 @@ MAX_NODE_STEPS = 50_000
 Finding each command requires evaluating all nodes.
 """
 MIN_STEPS = 10
+MIN_SKIPPED_PASSES = 2
+"""Looking ahead to the end of a wait costs one pass, so it must be able to save more."""
 DEFAULT_WAIT_S = 900.0
 ROUNDING_S = 0.05
 """Allows for the rounding in verdicts, which give the time left to a tenth of a second."""
+SCHEDULED_REASONS = frozenset({Reason.BUDGET_EXHAUSTED, Reason.OUTSIDE_WINDOW})
 
 
 class PlanScope(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,6 +77,11 @@ class PlanScope(msgspec.Struct, frozen=True, kw_only=True):
         return is_named and (not self.node_pools or node.node_pool_name in self.node_pools)
 
 
+def count_affordable_passes(cluster: Projection, work: int) -> int:
+    """Return how many passes fit into a budget of work. A pass costs one unit per node and pod."""
+    return work // max(len(cluster.all(NODES)) + len(cluster.all(PODS)), 1)
+
+
 class Planner:
     """Produces the commands of a plan. Iterate over it once.
 
@@ -88,13 +96,15 @@ class Planner:
         caches: PlanCaches | None = None,
         *,
         is_scored: bool = True,
+        max_passes: float = inf,
     ) -> None:
         """``caches`` may come from a planner for a similar cluster.
 
         With ``is_scored``, moved pods are placed by kube-scheduler's default scoring; otherwise
-        they are bin packed.
+        they are bin packed. The plan is cut short after ``max_passes`` searches for a command.
         """
         self.projection, self.scope = projection, scope
+        self.passes, self._max_passes = 0, max_passes
         self.end_reason = ""
         self.is_complete = False
         """Planning ended because no method had another command, and was not cut short."""
@@ -146,8 +156,9 @@ class Planner:
             f"stopped after {pluralize(steps, 'command')}; raise --steps to look for more savings"
         )
 
-    def new_context(self) -> DisruptionContext:
-        view, moment = self.projection.freeze(), self.projection.moment
+    def new_context(self, delay_s: float = 0.0) -> DisruptionContext:
+        view, now = self.projection.freeze(), self.projection.moment
+        moment = Moment(now.plus(delay_s), now.after(delay_s))
         ctx = DisruptionContext(
             view, moment, self.caches.simulator, exclusions.find_exclusions(view, {}, moment)
         )
@@ -166,6 +177,7 @@ class Planner:
 
     def _run_pass(self) -> tuple[DisruptionContext, Proposal]:
         """Search for a command, and search again if that has started the waits of some nodes."""
+        self.passes += 1
         while True:
             ctx = self._start_pass()
             proposal = self._propose(ctx)
@@ -194,8 +206,11 @@ class Planner:
         return None
 
     def _search(self, index: int, methods: frozenset[str]) -> Command | None:
-        self._methods, idle_s = methods, 0.0
+        self._methods, idle_s, may_skip = methods, 0.0, True
         while True:
+            if self.passes >= self._max_passes:
+                self._stop("its budget of work is spent")
+                return None
             # As in the controller, the first search for a command runs before any scale-up changes
             # the cluster.
             is_first = not (index or idle_s)
@@ -215,15 +230,25 @@ class Planner:
             next_ready_s = min(next_ready_s, *waits_s.values(), inf)
             window_end = _find_window_end(ctx, proposal.verdicts)
             window_s = (window_end - ctx.moment.wall).total_seconds() if window_end else inf
-            wait_s = _get_next_pass_s(
-                ctx, proposal.verdicts, min(next_ready_s, window_s + ROUNDING_S)
-            )
+            change_s = min(next_ready_s, window_s + ROUNDING_S)
+            wait_s = _get_next_pass_s(ctx, proposal.verdicts, change_s)
             wait_s = self._include_expiry(ctx, proposal.verdicts, wait_s, idle_s)
+            ends_s = self._list_cooldown_passes_s(ctx, proposal.verdicts, change_s, idle_s)
+            if may_skip and len(ends_s) > MIN_SKIPPED_PASSES:
+                # The end of a cooldown only allows more. If nothing can be done after the last
+                # one, the passes before it would find nothing either.
+                may_skip = self._is_idle_after(ends_s[-1], proposal.verdicts)
+                wait_s = ends_s[-1] if may_skip else wait_s
             if (idle_s := idle_s + wait_s) > self.scope.wait_s:
                 break
             self.projection.advance_time(wait_s)
+        self._finish(ctx, proposal.verdicts, idle_s)
+        return None
+
+    def _finish(self, ctx: DisruptionContext, verdicts: tuple[Verdict, ...], idle_s: float) -> None:
+        """End a plan in which nothing more can happen for ``idle_s``."""
         self.is_complete = True
-        self.verdicts = proposal.verdicts
+        self.verdicts = verdicts
         self.end_reason = "no further savings"
         for rejection in filter(None, (state.rejection for state in ctx.rollouts.values())):
             self.end_reason += f" ({rejection.message})"
@@ -231,12 +256,35 @@ class Planner:
         if not self.is_final:
             minutes = format_duration(-(-idle_s // 60) * 60)
             self.end_reason += f" in the next {minutes}"
-            if window_end:
-                is_closed = any(v.reason is Reason.OUTSIDE_WINDOW for v in proposal.verdicts)
+            if window_end := _find_window_end(ctx, verdicts):
+                is_closed = any(v.reason is Reason.OUTSIDE_WINDOW for v in verdicts)
                 change = "a node may next go" if is_closed else "a disruption budget's window ends"
                 self.end_reason += f" ({change} at {rfc3339(window_end)})"
             self.end_reason += "; use a longer --wait to plan further"
-        return None
+
+    def _list_cooldown_passes_s(
+        self, ctx: DisruptionContext, verdicts: tuple[Verdict, ...], change_s: float, idle_s: float
+    ) -> list[float]:
+        """Return the delays of the next passes before which nothing but a cooldown ends."""
+        ends_s = {_get_next_pass_s(ctx, (), end_s) for end_s in _get_cooldowns_s(ctx, verdicts)}
+        others = tuple(v for v in verdicts if v.reason is not Reason.LOW_SAVINGS_OR_COOLDOWN)
+        other_s = self._include_expiry(ctx, others, _get_next_pass_s(ctx, others, change_s), idle_s)
+        return sorted(s for s in ends_s if s < other_s and idle_s + s <= self.scope.wait_s)
+
+    def _is_idle_after(self, delay_s: float, verdicts: tuple[Verdict, ...]) -> bool:
+        """Return whether a pass after this delay would do nothing, with no window closed since."""
+        later = self.new_context(delay_s)
+        settled = dict(later.settled)
+        proposal = self._propose(later)
+        if (
+            proposal.command is None
+            and _list_scheduled(proposal.verdicts) <= _list_scheduled(verdicts)
+            and not deadlines.find_started(later, proposal.verdicts)
+        ):
+            return True
+        later.settled.clear()  # The earlier passes must not remember a search from their future.
+        later.settled.update(settled)
+        return False
 
     def _include_expiry(
         self, ctx: DisruptionContext, verdicts: tuple[Verdict, ...], wait_s: float, idle_s: float
@@ -339,12 +387,16 @@ def _build_reservations(
     )
 
 
+def _list_scheduled(verdicts: tuple[Verdict, ...]) -> set[tuple[str, Method]]:
+    """Return the nodes that a budget or a maintenance window blocks, each with the method."""
+    return {(v.subject.name, v.method) for v in verdicts if v.reason in SCHEDULED_REASONS}
+
+
 def _find_window_end(ctx: DisruptionContext, verdicts: tuple[Verdict, ...]) -> datetime | None:
     """Return when a budget or maintenance window first lets a node go that it blocks now."""
     specs = {spec.method: spec for spec in methods_registry.METHODS}
     examples = {}
-    scheduled = {Reason.BUDGET_EXHAUSTED, Reason.OUTSIDE_WINDOW}
-    for verdict in (v for v in verdicts if v.reason in scheduled):
+    for verdict in (v for v in verdicts if v.reason in SCHEDULED_REASONS):
         candidate = ctx.candidate_cache.candidates[verdict.subject.name]
         reason = specs[verdict.method].budget_reason(candidate)
         is_exempt = budget_accounting.is_exempt(candidate, ctx.moment)
@@ -364,11 +416,7 @@ def _get_next_pass_s(
     Return infinity if none is in progress.
     """
     delays = [float(v.evidence["left_s"]) for v in verdicts if v.reason is Reason.TTL_NOT_EXPIRED]
-    if any(verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN for verdict in verdicts):
-        cooldowns = (
-            c for recent in ctx.get_cached(find_workload_cooldowns).values() for c in recent
-        )
-        delays += [(cooldown.until - ctx.moment.wall).total_seconds() for cooldown in cooldowns]
+    delays += _get_cooldowns_s(ctx, verdicts)
     held = (state.rejection for state in ctx.rollouts.values() if state.rejection)
     bake_ends = (rejection.evidence.get("until") for rejection in held)
     delays += [_get_left_s(ctx.moment, end) for end in bake_ends]
@@ -377,6 +425,14 @@ def _get_next_pass_s(
     poll_s = max(ctx.view.settings.timing.disruption_interval_s, 1.0)
     delay_s = min(delays, default=inf)
     return ctx.moment.until_tick_s(poll_s, delay_s - ROUNDING_S) if delay_s < inf else inf
+
+
+def _get_cooldowns_s(ctx: DisruptionContext, verdicts: tuple[Verdict, ...]) -> set[float]:
+    """Return the seconds until each workload cooldown ends, if that might let a node go."""
+    if not any(verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN for verdict in verdicts):
+        return set()
+    cooldowns = (c for recent in ctx.get_cached(find_workload_cooldowns).values() for c in recent)
+    return {(cooldown.until - ctx.moment.wall).total_seconds() for cooldown in cooldowns}
 
 
 def _list_blocked_times_s(moment: Moment, verdicts: tuple[Verdict, ...]) -> list[float]:

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import gc
+import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Any, NamedTuple
 
 import click
 import msgspec
 
 from unmoor.analysis.plan import what_if
-from unmoor.analysis.plan.build import build_plan
-from unmoor.analysis.plan.comparisons import add_comparisons
+from unmoor.analysis.plan.build import draft_plan
 from unmoor.analysis.plan.planner import DEFAULT_WAIT_S, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanDocument, PlanIgnoredInput, with_digest
@@ -25,6 +25,7 @@ from unmoor.app.cli.source_options import (
     source_options,
     status_line,
 )
+from unmoor.app.plan_estimates import complete_plan
 from unmoor.app.snapshot import overrides
 from unmoor.app.snapshot.loader import consolidation_hint, controller_note, with_rare_gc, without_gc
 from unmoor.app.snapshot.types import ClusterSnapshot
@@ -141,7 +142,12 @@ def plan(source: SourceOptions, output: str, *, verbose: bool, **kwargs: Any) ->
         snapshot = read_snapshot(source)
         gc.freeze()  # The snapshot lives until exit, so the garbage collector can skip it.
     with with_rare_gc(), reporting_damage(snapshot):
-        result = _build_plan(snapshot, _PlanOptions(**kwargs))
+        result = _build_plan(
+            snapshot,
+            _PlanOptions(**kwargs),
+            shows_draft=output == "text" and sys.stdout.isatty(),
+            shows_bound=verbose or output in {"json", "html"},
+        )
         gc.freeze()  # This avoids a full garbage collection just before exit.
     if output == "json":
         click.echo(msgspec.json.encode(with_digest(result)))
@@ -167,7 +173,9 @@ def _as_bad_parameter(flag: str) -> Iterator[None]:
         raise click.BadParameter(str(error), param_hint=flag) from None
 
 
-def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocument:
+def _build_plan(
+    snapshot: ClusterSnapshot, options: _PlanOptions, *, shows_draft: bool, shows_bound: bool
+) -> PlanDocument:
     projection = Projection(snapshot.store, snapshot.moment)
     with _as_bad_parameter("--set"):
         overrides.set_fields(projection, snapshot, options.edits)
@@ -182,10 +190,24 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
         with _as_bad_parameter("--at"):
             what_if.advance_to(projection, options.at)
     with status_line() as progress:
-        result = build_plan(
-            projection, projection.moment, scope, progress, _baseline_projection(snapshot, options)
-        )
-        result = add_comparisons(result, projection, scope, progress)
+        draft = draft_plan(projection, projection.moment, scope, progress)
+    gc.freeze()  # A collection in a forked process would copy every page that it visits.
+    with ExitStack() as screen, status_line() as progress:
+        if shows_draft:
+            from unmoor.app.render import plan_text  # noqa: PLC0415 - rich is slow to import
+
+            described = _describe_input(draft.document, snapshot, projection, warnings)
+            screen.enter_context(plan_text.showing_draft(described))
+        original = _baseline_projection(snapshot, options)
+        result = complete_plan(draft, progress, original, with_bound=shows_bound)
+    result = _describe_input(result, snapshot, projection, warnings)
+    return msgspec.structs.replace(result, what_if=_list_what_if_flags(options))
+
+
+def _describe_input(
+    result: PlanDocument, snapshot: ClusterSnapshot, projection: Projection, warnings: list[str]
+) -> PlanDocument:
+    """Return the plan with its source, its prices and the warnings about its input."""
     cautions = (
         *snapshot.unserved_notes,
         *bill.describe_ignored(projection, projection.moment.wall),
@@ -200,7 +222,6 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
     input_warnings = msgspec.structs.replace(snapshot, notes=kept).warnings(with_skipped=False)
     return msgspec.structs.replace(
         result,
-        what_if=_list_what_if_flags(options),
         source=snapshot.source,
         controller=str(snapshot.controller),
         prices=snapshot.prices,
@@ -208,7 +229,7 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
         is_safe=snapshot.is_safe,
         unsafe_cause=snapshot.unsafe_cause,
         warnings=(*input_warnings, *cautions, *warnings, *result.warnings),
-        cautions=cautions or msgspec.UNSET,
+        cautions=(*cautions, *(result.cautions or ())) or msgspec.UNSET,
         left_out=tuple(
             PlanIgnoredInput(skipped.file, skipped.position, skipped.object, skipped.problem)
             for skipped in snapshot.left_out

@@ -32,7 +32,19 @@ def list_cautions(plan: PlanDocument, limit: int | None = None) -> list[str]:
     if not plan.is_complete:
         messages.append(f"The plan is cut short: {plan.end}.")
     messages += (plan.cautions or ())[:limit]
+    messages += _describe_short_estimates(plan)
     return [*messages, *[*_describe_blocked_drains(plan), *_describe_large_commands(plan)][:limit]]
+
+
+def _describe_short_estimates(plan: PlanDocument) -> Iterator[str]:
+    enabled = plan.with_consolidation or None
+    karpenter = plan.karpenter_estimate or (enabled.karpenter_estimate if enabled else None)
+    for name, outcome in (
+        ("estimate for Karpenter", karpenter),
+        ("plan with consolidation on", enabled.outcome if enabled else None),
+    ):
+        if outcome and not outcome.is_complete:
+            yield f"The {name} is cut short, so it may understate the saving; raise --steps."
 
 
 def _describe_blocked_drains(plan: PlanDocument) -> Iterator[str]:

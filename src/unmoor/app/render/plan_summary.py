@@ -290,7 +290,8 @@ def describe_what_if(plan: PlanDocument, limit: int | None = None) -> str:
 
 def _describe_effect(plan: PlanDocument) -> str:
     if not (base := plan.baseline):
-        return "The effect of the edit is unknown, because a plan is cut short."
+        cause = "the plan without it did not finish" if plan.is_complete else "a plan is cut short"
+        return f"The effect of the edit is unknown, because {cause}."
     old, new = base.after.price_per_hour, plan.after.price_per_hour
     if old is None or new is None or base.after.unpriced_nodes != plan.after.unpriced_nodes:
         baseline_end, change = pluralize(base.after.nodes, "node"), None
@@ -441,14 +442,16 @@ def _list_workloads(risks: Iterable[PlanRisk], kind: str) -> list[str]:
 
 def _build_fixes(plan: PlanDocument, max_fixes: int) -> Section:
     """List the blockers whose removal saves most. A cooldown ends by itself, so it needs no fix."""
+    enabled, saving = plan.with_consolidation, _format_consolidation_saving(plan)
+    is_replanned = bool(saving or (enabled and enabled.outcome.is_complete))
     fixes = [
         (blocker.saving_per_hour or 0.0, _describe_fix(plan, blocker))
         for blocker in plan.blockers
         if (blocker.saving_per_month is None or blocker.saving_per_month > 0)
         and not is_cooldown(blocker)
-        and not (plan.with_consolidation and blocker.reason == Reason.NOT_CONFIGURED)
+        and not (is_replanned and blocker.reason == Reason.NOT_CONFIGURED)
     ]
-    if saving := _format_consolidation_saving(plan):
+    if saving:
         pools = [blocker for blocker in plan.blockers if blocker.reason == Reason.NOT_CONFIGURED]
         text = (
             f"Consolidation is off in {format_names([name_blocker(pool) for pool in pools])}. "

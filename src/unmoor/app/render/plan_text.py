@@ -9,6 +9,7 @@ from __future__ import annotations
 import textwrap
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from math import ceil
 from typing import NamedTuple
 
@@ -104,6 +105,27 @@ def print_plan(plan: PlanDocument, *, is_verbose: bool, console: Console | None 
     for line in lines:
         line.rstrip()
         console.print(line, soft_wrap=True)
+
+
+@contextmanager
+def showing_draft(plan: PlanDocument, console: Console | None = None) -> Iterator[None]:
+    """Show a plan without its estimates on a terminal, and erase it when the block ends.
+
+    After an error or Ctrl-C it stays, since no whole plan will take its place.
+    """
+    console = console or Console(highlight=False)
+    layout = _Layout(min(console.width, MAX_COLUMNS), console.encoding)
+    screen = layout._replace(width=console.width)
+    lines = [*_lay_out_summary(layout, plan, _shorten_summary(plan, SUMMARY_LIMITS[0]))]
+    lines += layout.paragraph("The comparisons and fixes are still being computed.", style="dim")
+    # Lines that have scrolled off the screen could not be erased.
+    while len(lines) > 1 and screen.count_lines(lines) >= console.height:
+        del lines[-2]
+    for line in lines:
+        console.print(line, soft_wrap=True)
+    yield
+    erase = f"\r\x1b[{screen.count_lines(lines)}A\x1b[J"
+    console.file.write("\n" if console.is_dumb_terminal else erase)
 
 
 class _Layout(NamedTuple):

@@ -101,9 +101,9 @@ def describe_skipped_pools(view: View) -> tuple[str, ...]:
 def main() -> None:
     """Plan the view on stdin."""
     # The controller imports this module too, and does not need the planner.
-    from unmoor.analysis.plan.build import build_plan  # noqa: PLC0415
-    from unmoor.analysis.plan.comparisons import add_comparisons  # noqa: PLC0415
-    from unmoor.analysis.plan.projection import Projection  # noqa: PLC0415
+    from unmoor.analysis.plan.build import draft_plan  # noqa: PLC0415
+    from unmoor.analysis.plan.planner import PlanScope  # noqa: PLC0415
+    from unmoor.app.plan_estimates import complete_plan  # noqa: PLC0415
     from unmoor.app.render.page import render_page  # noqa: PLC0415
     from unmoor.app.snapshot.loader import with_rare_gc  # noqa: PLC0415
 
@@ -112,11 +112,12 @@ def main() -> None:
 
     with with_rare_gc():
         view, moment, prices = decode_input(sys.stdin.buffer)
-        plan = build_plan(view, moment, progress=report)
-        plan = add_comparisons(plan, Projection(view, moment), progress=report)
+        # Further copies of the cluster would count against the controller's memory limit.
+        plan = complete_plan(draft_plan(view, moment, PlanScope(), report), report, may_fork=False)
     source = f"cluster {view.identity.cluster}" if view.identity.cluster else "the live cluster"
     skipped = describe_skipped_pools(view)
-    plan = replace(plan, cautions=skipped, warnings=(*skipped, *plan.warnings))
+    cautions = (*skipped, *(plan.cautions or ()))
+    plan = replace(plan, cautions=cautions, warnings=(*skipped, *plan.warnings))
     sys.stdout.write(render_page(replace(plan, source=source, prices=prices)))
 
 
