@@ -27,7 +27,7 @@ from unmoor.policy.disruption import candidates
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.verdict import Method, Reason
+from unmoor.policy.verdict import Method
 from unmoor.runtime.gc_tuning import GcTuner
 from unmoor.runtime.reconcile.executor import ThreadExecutor
 from unmoor.sim.clusters.profile import ClusterProfile
@@ -133,7 +133,7 @@ def measure_pass(cluster: ProjectedCluster) -> dict[str, Any]:
     rejected = {
         verdict.subject.name
         for verdict in proposal.verdicts
-        if verdict.method is Method.CONSOLIDATION and verdict.reason is Reason.PODS_UNSCHEDULABLE
+        if verdict.method is Method.CONSOLIDATION and verdict.event
     }
     return {
         "s": cpu_s,

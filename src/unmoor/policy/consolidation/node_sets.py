@@ -112,7 +112,7 @@ def _list_waves(
     # The last wave may keep one of its nodes for the other pods, instead of launching one.
     closed = frozenset(node_names if len(first) < len(leaving) else ())
     singles = [NodeSet([candidate], closed=closed) for candidate in first]
-    singles += [NodeSet([candidate], may_launch=False) for candidate in others]
+    singles += [NodeSet([c], may_launch=False) for c in others if c.node.name not in closed]
     for node_sets in _merge([_list_sets(ctx, nodes, closed), [singles]]):
         yield [replace(node_set, leaving=node_names) for node_set in node_sets]
 
