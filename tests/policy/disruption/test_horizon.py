@@ -23,7 +23,14 @@ from unmoor.model import names
 from unmoor.model.cluster import Lease, LeaseSpec
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import ObjectMeta, with_meta
-from unmoor.model.disruption import DisruptionPhase, MovedOwner, PoolShare
+from unmoor.model.disruption import (
+    ActualCosts,
+    DisruptedNode,
+    DisruptionPhase,
+    MovedOwner,
+    PoolShare,
+    PricedNode,
+)
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
 from unmoor.model.kinds import NODES, PODS, to_core
@@ -118,6 +125,29 @@ def test_the_sooner_the_pool_launched_again_the_shorter_the_estimate():
 )
 def test_other_launches_do_not_shorten_the_estimate(history):
     assert estimate(web(8), *history) == 8
+
+
+def test_a_launch_still_counts_after_its_node_was_removed():
+    later = removal(
+        0.1,
+        spec__saving_per_hour="",
+        spec__nodes=(DisruptedNode(name="new", uid="new"),),
+        spec__node_pools={"default": PoolShare(nodes=("new",))},
+        status__actual=ActualCosts(
+            nodes=(PricedNode(name="new", price_usd_per_hour="0.2", launched_at=at(-HOUR / 2)),)
+        ),
+    )
+
+    assert estimate(web(3), removal(1), later) == 1.5
+
+
+@pytest.mark.parametrize(("moved_h", "removed"), [(1, []), (6, ["a"])])
+def test_a_quiet_pool_waits_before_it_moves_a_pod_again_for_a_small_saving(moved_h, removed):
+    kept = pod("api-1", "b", "4", annotations={names.DO_NOT_DISRUPT: "true"})
+    objects = (node("a", MEDIUM), node("b", MEDIUM), kept, removal(moved_h, spec__moved=(WEB,)))
+    types = (MEDIUM, instance_type("similar", cpu=4, memory_gib=16, pods=100, price=0.19))
+
+    assert disrupted_nodes(consolidate(POOL, *objects, web(moved_h), types=types)) == removed
 
 
 def test_explain_states_the_estimate_and_its_evidence():

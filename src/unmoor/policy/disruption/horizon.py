@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import parse_usd
 from unmoor.model.kinds import DISRUPTIONS, LEASES
 from unmoor.model.moment import HOUR, MAX_TIME, add_seconds
@@ -124,22 +124,39 @@ class HorizonEstimator:
 
     def _follow_savings(self, pool: str) -> Iterator[tuple[float, bool]]:
         """Yield for how many hours each recent saving has lasted, and whether it has ended."""
-        view, get_price = self._ctx.view, self._ctx.required_simulation.get_price
-        launches = sorted(
-            (claim.created_at, get_price(claim.metadata.labels) or 0.0)
-            for claim in view.node_claims_launched_by(pool)
-            if 0 <= self._get_age_h(claim.created_at) < HISTORY_H and not claim.replacement_since
-        )
+        commands = [
+            command
+            for command in self._ctx.view.sorted(DISRUPTIONS)
+            if command.phase is DisruptionPhase.SUCCEEDED and not command.is_observed
+            if pool in command.spec.node_pools and self._is_recent(command.created_at)
+        ]
+        launches = sorted(self._list_launches(pool, commands))
         times, totals = [at for at, _ in launches], [0.0, *accumulate(usd for _, usd in launches)]
-        for command in view.sorted(DISRUPTIONS):
-            spec, age_h = command.spec, self._get_age_h(command.created_at)
-            saving = parse_usd(spec.saving_per_hour) or 0.0
-            is_done = command.phase is DisruptionPhase.SUCCEEDED and not command.is_observed
-            if is_done and pool in spec.node_pools and saving > 0 and 0 <= age_h < HISTORY_H:
+        for command in commands:
+            if (saving := parse_usd(command.spec.saving_per_hour) or 0.0) > 0:
                 first = bisect_right(times, command.created_at)
                 last = bisect_left(totals, totals[first] + saving / 2, first + 1) - 1
-                is_undone = last < len(times)
-                yield age_h - (self._get_age_h(times[last]) if is_undone else 0.0), is_undone
+                end = times[last] if last < len(times) else self._now
+                yield (end - command.created_at).total_seconds() / HOUR, last < len(times)
+
+    def _list_launches(
+        self, pool: str, commands: list[Disruption]
+    ) -> Iterator[tuple[datetime, float]]:
+        """Yield the time and price of the recent launches for pending pods, even if since gone."""
+        get_price = self._ctx.required_simulation.get_price
+        for claim in self._ctx.view.node_claims_launched_by(pool):
+            if self._is_recent(claim.created_at) and not claim.replacement_since:
+                yield claim.created_at, get_price(claim.metadata.labels) or 0.0
+        replacements = {new.name for command in commands for new in command.replacements}
+        for command in commands:
+            counted = {node.name for node in command.nodes if node.node_claim not in replacements}
+            counted &= set(command.spec.node_pools[pool].nodes)
+            for node in command.status.actual.nodes if command.status.actual else ():
+                if node.name in counted and node.launched_at and self._is_recent(node.launched_at):
+                    yield node.launched_at, parse_usd(node.price_usd_per_hour) or 0.0
+
+    def _is_recent(self, at: datetime) -> bool:
+        return 0 <= self._get_age_h(at) < HISTORY_H
 
 
 def _get_typical_h(ages_h: list[float]) -> float:

@@ -37,6 +37,10 @@ OVERLAP_H = 0.05
 """A replacement is paid for about this long before the nodes that it replaces are gone."""
 RECENT_MOVE_FACTOR = 3.0
 """Moving a pod costs this many times as much if a recent command has already moved it."""
+SECOND_MOVE_REPAYMENT_H = 2.0
+"""Moving a pod again must be repaid within this time plus the time since its last move. Otherwise a
+quiet pool would move the same pods several times in a row for ever smaller savings.
+"""
 MIN_WORTH_USD = 1e-6
 """Anything less is a rounding error."""
 
@@ -104,7 +108,8 @@ class Objective:
         for candidate in nodes:
             if candidate.node.name not in self._move_costs:
                 usd_per_move = self.usd_per_move.get(candidate.node_pool.name, 0.0)
-                usd = usd_per_move * sum(map(self._get_weight, candidate.pods))
+                hours = self.get_horizon_h([candidate])
+                usd = usd_per_move * sum(self._get_weight(pod, hours) for pod in candidate.pods)
                 self._move_costs[candidate.node.name] = usd + self._get_restart_cost(candidate)
         return sum(self._move_costs[candidate.node.name] for candidate in nodes)
 
@@ -113,8 +118,11 @@ class Objective:
         usd = sum(usd for usd, _ in restart_cost.list_costs(self._ctx, candidate))
         return usd and usd * max(self.get_horizon_h([candidate]), 1.0)
 
-    def _get_weight(self, pod: Pod) -> float:
-        factor = RECENT_MOVE_FACTOR if self._was_moved(pod) else 1.0
+    def _get_weight(self, pod: Pod, horizon_h: float) -> float:
+        factor, moved_at = 1.0, self._estimator.get_move_end(pod)
+        if moved_at and cooldown.get_workload_cooldown_s(self._ctx.view.settings):
+            within_h = SECOND_MOVE_REPAYMENT_H + self._ctx.moment.since_s(moved_at) / HOUR
+            factor = max(horizon_h / within_h, RECENT_MOVE_FACTOR if self._was_moved(pod) else 1.0)
         return factor * max(cost.get_eviction_cost(pod), 0.0)
 
     def _was_moved(self, pod: Pod) -> bool:
