@@ -16,6 +16,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -80,15 +81,15 @@ def measure(trace: str, seed: int, hours: float, deployments: int) -> dict[str, 
     return result
 
 
-def run(size: BenchSize) -> dict[str, Any]:
+def run(size: BenchSize, directory: Path = DIRECTORY) -> dict[str, Any]:
     """Measure the selected traces, and return them with the saved results of the others."""
     sizes = {"seed": size.day_seed, "hours": size.day_hours, "deployments": size.day_deployments}
     args = [str(value) for value in sizes.values()]
-    files = {trace: DIRECTORY / f"{trace}-{'-'.join(args)}.json" for trace in PROFILES}
+    files = {trace: directory / f"{trace}-{'-'.join(args)}.json" for trace in PROFILES}
     selected = [trace for trace in size.day_traces.split(",") if trace]
     if unknown := [trace for trace in selected if trace not in files]:
         sys.exit(f"--day-traces has {unknown[0]!r}: choose from {', '.join(files)}")
-    DIRECTORY.mkdir(parents=True, exist_ok=True)
+    directory.mkdir(parents=True, exist_ok=True)
 
     def save(trace: str) -> None:
         files[trace].write_text(json.dumps(run_client(__name__, trace, *args, limit_s=LIMIT_S)))

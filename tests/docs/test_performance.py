@@ -183,11 +183,10 @@ def test_trace_head_to_head_is_published_with_its_spread_and_chart(tmp_path: Pat
 
 
 @pytest.mark.slow
-def test_day_is_continued_trace_by_trace_and_published(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(day, "DIRECTORY", tmp_path)
+def test_day_is_continued_trace_by_trace_and_published(tmp_path: Path) -> None:
     size = BenchSize(day_seed=1, day_hours=0.02, day_deployments=3)
-    day.run(size._replace(day_traces="openb"))
-    record = make_record(*day.read(day.run(size._replace(day_traces="quiet"))))
+    day.run(size._replace(day_traces="openb"), tmp_path)
+    record = make_record(*day.read(day.run(size._replace(day_traces="quiet"), tmp_path)))
     (tmp_path / "measured.json").write_text(json.dumps({day.NAME: record}))
     (tmp_path / "page.json").write_text(json.dumps({"sync": PUBLISHED["sync"]}))
 

@@ -16,18 +16,8 @@ from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.sim import fixtures
 from unmoor.sim.fixtures import Manifest
 
-CLASS_REF = {"group": names.AWS_GROUP, "kind": kinds.NODE_CLASSES.kind, "name": "default"}
-_DISCOVERY = [{"tags": {"karpenter.sh/discovery": "swarm"}}]
-NODE_CLASS = fixtures.manifest(
-    kinds.NODE_CLASSES,
-    "default",
-    {
-        "role": "node",
-        "amiSelectorTerms": [{"alias": "al2023@latest"}],
-        "subnetSelectorTerms": _DISCOVERY,
-        "securityGroupSelectorTerms": _DISCOVERY,
-    },
-)
+CLASS_REF = fixtures.NODE_CLASS_REF
+NODE_CLASS = fixtures.node_class("swarm")
 _ON_DEMAND = {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND]}
 """A Provisioner has this requirement by default, and a NodePool does not."""
 
