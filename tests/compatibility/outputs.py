@@ -15,7 +15,7 @@ from click.testing import CliRunner
 
 from tests.compatibility.record import new_section
 from tests.support.app import loopback_cluster
-from tests.support.model.v1_manifests import node_pool
+from tests.support.model.v1_manifests import hashed_node_pool
 from unmoor.app.cli import main
 from unmoor.model.core.meta import Ref
 
@@ -136,7 +136,7 @@ async def _live(release, directory):
 async def _add_handover(section, directory):
     directory.mkdir()
     async with loopback_cluster.serve_cluster(directory, api="v1") as cluster:
-        await cluster.api.create(Ref("NodePool", "default"), node_pool())
+        await cluster.api.create(Ref("NodePool", "default"), hashed_node_pool())
         for command in ("adopt --all", "uninstall --dry-run", "release --all"):
             async with _start(directory, *command.split()) as process:
                 add_output(section, command, (await process.stdout.read()).decode())

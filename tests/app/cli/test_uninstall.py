@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.app.loopback_cluster import UNMOOR
-from tests.support.model.v1_manifests import ec2_node_class, node_claim, node_pool
+from tests.support.model.v1_manifests import ec2_node_class, hashed_node_pool, node_claim
 from unmoor.app.cli import main
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
@@ -124,7 +124,7 @@ async def test_cleans_up_a_running_command_and_can_be_repeated(cluster):
 
 
 async def test_beside_karpenter_releases_pools_and_keeps_its_finalizers(cluster):
-    pool = await cluster.api.create(Ref("NodePool", "web"), node_pool("web"))
+    pool = await cluster.api.create(Ref("NodePool", "web"), hashed_node_pool("web"))
     records = {names.REPLACEMENT: "true", names.REPLACED_TYPES: "m5.large"}
     copied = records | {names.REPLACEMENT_FOR: "c1"}
     await cluster.add_node("a", managed=False, claim=records, annotations=copied, taints=OWN_TAINTS)
@@ -144,7 +144,7 @@ async def test_beside_karpenter_releases_pools_and_keeps_its_finalizers(cluster)
 
 
 async def test_a_pool_that_gitops_may_hand_over_again_is_listed(cluster):
-    pool = node_pool("web")
+    pool = hashed_node_pool("web")
     pool["metadata"]["labels"] = {"kustomize.toolkit.fluxcd.io/name": "pools"}
     await cluster.api.create(Ref("NodePool", "web"), pool)
     await cluster.run("adopt", "web")

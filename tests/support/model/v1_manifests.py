@@ -31,6 +31,14 @@ def node_pool(name="default", **spec):
     return _manifest("karpenter.sh", "NodePool", name, spec)
 
 
+def hashed_node_pool(name="default"):
+    """A pool with the annotations that a running Karpenter adds, which ``adopt`` requires."""
+    pool = node_pool(name)
+    hashes = {"karpenter.sh/nodepool-hash": "1", "karpenter.sh/nodepool-hash-version": "v3"}
+    pool["metadata"]["annotations"] = hashes
+    return pool
+
+
 def ec2_node_class(name="default", **spec):
     """A field that is None is left out."""
     defaults = {
