@@ -1,8 +1,8 @@
 """Computes how much of a pool's savings has lasted, given the nodes that were launched later.
 
 A pool that grows and shrinks all day has the same capacity removed again and again, so the plain
-sum of its commands' savings grows without limit. Here every launch that was no replacement takes
-its price off the savings made until then.
+sum of its commands' savings grows without limit. So the price of each new node, other than a
+replacement, is subtracted from the savings made before its launch.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from unmoor.policy.disruption.savings import NodePricer, parse_usd
 
 
 class ScaleUpNode(NamedTuple):
-    """A node that was not launched as a replacement. What is unknown is None."""
+    """A node that was not launched as a replacement. An unknown time or price is None."""
 
     pool: str
     launched_at: datetime | None
@@ -34,7 +34,7 @@ class CommandSaving(NamedTuple):
 
 
 def list_scale_up_nodes(view: View) -> list[ScaleUpNode]:
-    """Return those that exist, and those that a recorded command has removed."""
+    """Return the scale-up nodes that exist, and those that a recorded command has removed."""
     commands = [
         c for c in view.sorted(DISRUPTIONS) if c.is_running or c.phase is DisruptionPhase.SUCCEEDED
     ]

@@ -156,7 +156,7 @@ def add_blockers(history: PoolHistory, view: View, moment: Moment) -> PoolHistor
     adopted = {pool.name for pool in pools if is_handed_over(pool)} - observed
     has_observer = any(names.OBSERVER in c.metadata.labels for c in view.all(DISRUPTIONS).values())
     if by_name and (has_observer or not observed):
-        # A process observes, and not just an annotation, so it covers all that is not acted on.
+        # A process with --observe covers every pool that no controller acts on.
         acted_on = {summary.pool for summary in history.savings}
         observed |= {pool.name for pool in pools} - adopted - acted_on
     if not (observed or by_name):

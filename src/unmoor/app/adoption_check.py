@@ -82,7 +82,7 @@ async def check_pools(
 
 
 def _drop_managed_by(inventory: Inventory) -> None:
-    """One node of a standalone unmoor would make the snapshot skip all nodes of Karpenter's."""
+    """Remove the annotation, since even one makes the snapshot skip all of Karpenter's nodes."""
     for objects in (inventory.objects[NODES.kind], inventory.objects[NODE_CLAIMS.kind]):
         for key, obj in objects.items():
             if names.MANAGED_BY in (annotations := obj.metadata.annotations):

@@ -23,9 +23,7 @@ from unmoor.app.cli.source_options import (
 from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
 from unmoor.model.config import aliases, settings
-from unmoor.model.formatting import (
-    pluralize,
-)
+from unmoor.model.formatting import pluralize
 
 if TYPE_CHECKING:
     from unmoor.app.replay.comparison import ReplayComparison

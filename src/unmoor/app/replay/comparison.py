@@ -26,7 +26,7 @@ from unmoor.policy.observe_mode import has_observe_annotation
 from unmoor.sim import virtual_time
 
 MODEL_NOTE = (
-    "Karpenter is a model here, built from its documented and measured behavior. A small "
+    "Karpenter is a model here, built from its documented and measured behaviour. A small "
     "difference may be an error of the model, or may change with the seed."
 )
 _FIGURES = (
@@ -146,7 +146,7 @@ def _summarize(measures: Sequence[ComparedMeasure]) -> Iterator[str]:
 
 
 def _describe_pauses(snapshot: ClusterSnapshot, scenario: ReplayScenario) -> Iterator[str]:
-    """A pause or observe mode stops only unmoor, which would otherwise seem to find no savings."""
+    """Name each pause and observe mode, so that they are not mistaken for a lack of savings."""
     view, moment = snapshot.store.freeze(), snapshot.moment
     view.settings, _ = settings.read(merge_settings(view, scenario.settings))
     for pool in view.sorted(kinds.NODE_POOLS):

@@ -30,7 +30,7 @@ _MODEL_HASHES = (
     HASHED_TEMPLATE,
     *(STORED_KEYS[k] for k in (names.NODE_POOL_HASH, names.NODE_CLASS_HASH, names.STATIC_FIELDS)),
 )
-"""If the model launched the nodes, it would take the conversion of their templates for drift."""
+"""These are dropped, because the model would mistake the conversion of a template for drift."""
 
 
 def check_provisioners(view: View) -> str:

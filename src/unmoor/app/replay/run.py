@@ -12,10 +12,7 @@ from unmoor.app.errors import Failure
 from unmoor.app.replay.churn import Churn
 from unmoor.app.replay.karpenter_objects import check_provisioners
 from unmoor.app.replay.recorder import ReplayRecorder
-from unmoor.app.replay.report import (
-    ReplayReport,
-    ReplayScenario,
-)
+from unmoor.app.replay.report import ReplayReport, ReplayScenario
 from unmoor.app.replay.trace_cluster import TraceCluster
 from unmoor.app.replay.world import Restored
 from unmoor.app.snapshot.types import ClusterSnapshot

@@ -41,7 +41,7 @@ def check_karpenter(view: View, moment: Moment) -> str:
 
 
 def is_left_to_controller(view: View, pool: NodePool) -> bool:
-    """Return whether this process only observes, and the pool is adopted for another to act on."""
+    """Return whether this process is an observer that skips the pool because it is adopted."""
     is_acted_on = view.identity.is_observing and is_handed_over(pool)
     return is_acted_on and not observe_mode.has_observe_annotation(pool)
 

@@ -68,7 +68,7 @@ class KarpenterPass(DisruptionContext):
         view, found = self.view, list[Candidate]()
         condition = CLAIM_DRIFTED if self.reason == budgets.DRIFTED else CLAIM_CONSOLIDATABLE
         for pool in view.sorted(kinds.NODE_POOLS):
-            # One node stands for any size here: only a budget of zero allows none of it.
+            # Percentages round up, so only a budget of zero allows nothing in a pool of one node.
             if budgets.get_allowed(pool, self.reason, 1, self.moment.wall).max_nodes == 0:
                 continue
             found += (
