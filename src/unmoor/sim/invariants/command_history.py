@@ -17,6 +17,7 @@ from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     InvariantTolerances,
+    created_at,
     get_annotations,
     get_status,
     is_active,
@@ -29,6 +30,9 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 from unmoor.sim.invariants.methods import is_eventual
+
+EXPIRY_LEAD_S = 600.0
+"""Beside Karpenter, a wait ends this long before the node expires, so that it is replaced first."""
 
 
 class CommandHistory:
@@ -109,7 +113,19 @@ class CommandHistory:
         return self.tolerances.max_wait_s if period_s is None else period_s
 
     def wait_end_s(self, node: JSON) -> float | None:
-        """Return when the wait that unmoor has announced for the node ends, if there is one."""
+        """Return when the node's wait ends, if it has an end. Karpenter's expiry limits it too."""
+        truth, ends = self.truth, [self._get_announced_end_s(node)]
+        for claim in (
+            truth.node_claims_for(node["spec"].get("providerID", "")) if truth.is_beside else ()
+        ):
+            if (lifetime := claim["spec"]["expireAfter"]) != "Never":
+                left_s = (
+                    duration.parse(lifetime) - (truth.now() - created_at(claim)).total_seconds()
+                )
+                ends.append(truth.time_s() + left_s - EXPIRY_LEAD_S)
+        return min((end_s for end_s in ends if end_s is not None), default=None)
+
+    def _get_announced_end_s(self, node: JSON) -> float | None:
         starts = [get_annotations(node).get(names.WAITING_SINCE)]
         if self.grace_period_s(node) is not None:
             taints = node["spec"].get("taints") or ()

@@ -18,6 +18,7 @@ from unmoor.sim.invariants.ground_truth import (
     get_status,
     is_deleting,
     name_of,
+    pool_name,
     uid_of,
 )
 from unmoor.sim.invariants.holds import REPORT_INTERVAL_S
@@ -35,8 +36,8 @@ class DeadlineTracker:
     def __init__(self, history: CommandHistory) -> None:
         self._history, self._truth = history, history.truth
         self._is_stopped = False
-        self._started_s: dict[tuple[str, str], float] = {}
-        """By node UID and the time of its drift: when it was first seen waiting."""
+        self._started_s: dict[tuple[str, str, float | None], float] = {}
+        """By node UID, time of drift and time of release: when it was first seen waiting."""
         self._excused_s: dict[str, float] = {}
         """By name: when a node, or the settings for all nodes, last had another reason to stay."""
 
@@ -66,8 +67,9 @@ class DeadlineTracker:
         ]
 
     def _is_late(self, node: JSON) -> bool:
-        """The first mark counts, so a wait that starts again is late too."""
-        key, now_s = (uid_of(node), self._get_drift_time(node)), self._truth.time_s()
+        """The first mark counts, so a wait that starts again without a release is late too."""
+        released_s = self._truth.released_at.get(pool_name(node))
+        key, now_s = (uid_of(node), self._get_drift_time(node), released_s), self._truth.time_s()
         if key[1] and names.WAITING_SINCE in get_annotations(node):
             self._started_s.setdefault(key, now_s)
         tolerances = self._history.tolerances

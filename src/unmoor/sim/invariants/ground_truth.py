@@ -155,8 +155,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     """By node or NodeClaim name: when capacity was last freed, other than by unmoor creating the
     NodeClaim.
     """
-    adopted_until: dict[str, float] = {}
-    """By NodePool name: the last write before which it was adopted."""
+    released_at: dict[str, float] = {}
+    """By NodePool name: when it last ceased to be adopted."""
     pools_deleted_at: dict[str, float] = {}
     """By NodePool name: when it was last removed."""
     devices: dict[tuple[str, str], int] = {}
@@ -295,8 +295,9 @@ class GroundTruth(msgspec.Struct, eq=False):
             obj = entry.obj
             target = obj["spec"]["nodeName"] if obj["kind"] == "Pod" else name_of(obj)
             self.capacity_changed_at[target] = self.time_s()
-        if kind == "NodePool" and is_adopted(entry.old):
-            self.adopted_until[name_of(entry.obj)] = self.time_s()
+        was_adopted = kind == "NodePool" and is_adopted(entry.old)
+        if was_adopted and (entry.type == "DELETED" or not is_adopted(entry.obj)):
+            self.released_at[name_of(entry.obj)] = self.time_s()
         if kind == "Pod":
             self._record_pod(entry)
         elif kind == "Node":

@@ -108,7 +108,7 @@ def _check_adopted(
         yield Check.APPLIES
         if (
             not is_adopted(truth.get("NodePool", name))
-            and truth.adopted_until.get(name, -inf) <= cutoff_s
+            and truth.released_at.get(name, -inf) <= cutoff_s
         ):
             yield f"nodepool {name} is not adopted"
 

@@ -2,7 +2,9 @@
 
 After the run has converged, every pool is adopted and then edited, so that its nodes drift. Each
 drifted or expired node must go by its deadline, unless ``adopt`` named it in an unsafe difference.
-Karpenter keeps some such nodes too. To tell which, the pools are released again, and a node that
+``adopt`` describes the cluster as it is, and pods move, so it runs again when no more nodes go.
+
+Karpenter keeps some drifted nodes too. To tell which, the pools are released again, and a node that
 the model of Karpenter then removes is a violation.
 """
 
@@ -48,17 +50,16 @@ class AdoptionCheck:
         setting = {MAX_WAIT_SETTING: f"{tolerances.max_wait_s:.0f}s"}
         await user.api.patch(kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, NAMESPACE), {"data": setting})
         pools = [name_of(pool) for pool in self._truth.all("NodePool") if not is_deleting(pool)]
-        named = await self._wiring.adopt(user.api, user.clock, pools)
+        named = set(await self._wiring.adopt(user.api, user.clock, pools))
         for name in pools:
             await user.patch_pool(name, {"annotations": {"example.org/edition": "adopted"}})
         await user.clock.sleep(DETECTION_S)
         due = self._list_due()
-        await self._await_deadline(named)
+        await self._await_deadline(pools, named)
         kept, late = self._list_due(), self._list_due(named)
         self._truth.tally.count(INVARIANT, len({*due, *kept}), excused=len(kept))
         await self._wiring.release(user.api, pools)
-        if late:
-            await self._await_removal(late, TURN_S)
+        await self._await_removal(late, TURN_S)
         for name in filter(self._is_removed, late):
             message = (
                 f"node {name} outlasted its deadline in an adopted pool, adopt did not name it, "
@@ -66,17 +67,20 @@ class AdoptionCheck:
             )
             self._checker.report(INVARIANT, message, kinds.NODES.ref(name))
 
-    async def _await_deadline(self, named: Collection[str]) -> None:
+    async def _await_deadline(self, pools: list[str], named: set[str]) -> None:
         """Wait while nodes keep going, or while a hold lasts that only time ends."""
         end_s = self._truth.time_s() + holds.MAX_HOLD_S
         while (due := self._list_due(named)) and self._truth.time_s() < end_s:
-            has_progress = await self._await_removal(due, MAX_WAIT_S + TURN_S)
+            if await self._await_removal(due, MAX_WAIT_S):
+                continue
+            named.update(await self._wiring.adopt(self._user.api, self._user.clock, pools))
+            has_progress = await self._await_removal(self._list_due(named), TURN_S)
             if self._checker.violations or not (has_progress or self._holds.find_without_cause()):
                 return
 
     async def _await_removal(self, nodes: Collection[str], limit_s: float) -> bool:
         end_s = self._truth.time_s() + limit_s
-        while self._truth.time_s() < end_s and not self._checker.violations:
+        while nodes and self._truth.time_s() < end_s and not self._checker.violations:
             await self._user.clock.sleep(POLL_S)
             if any(map(self._is_removed, nodes)):
                 return True

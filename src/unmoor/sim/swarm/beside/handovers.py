@@ -53,6 +53,9 @@ class HandoverUser:
             if rng.randrange(4):
                 self.counts[RELEASED_IN_USE if pool in self._list_busy() else RELEASED] += 1
                 await self._wiring.release(user.api, [name_of(pool)])
+                if rng.randrange(2):  # Karpenter may still be busy with this at the next adoption.
+                    edition = {"example.org/handover": str(self.counts.total())}
+                    await user.patch_pool(name_of(pool), {"annotations": edition})
                 await user.clock.sleep(rng.uniform(0.0, rng.choice((20.0, 600.0))))
             else:
                 await self._revert_half(pool)
