@@ -12,12 +12,19 @@ from pathlib import Path
 import pytest
 
 from tests.support.engine import mutants
-from tests.support.sim import disruption_bugs, planted_bugs, provisioning_bugs, replacement_bugs
+from tests.support.sim import (
+    disruption_bugs,
+    handover_bugs,
+    planted_bugs,
+    provisioning_bugs,
+    replacement_bugs,
+)
 from tests.support.sim.engine_bugs import BuggyEngine
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.sim.invariants import deadlines, holds
+from unmoor.sim.invariants import deadlines, handover, holds
 from unmoor.sim.invariants.surge_undo import SurgeUndoInvariant
 from unmoor.sim.swarm import claims, stalls, surges, work
+from unmoor.sim.swarm.beside import adoption
 from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.sim.swarm.runner import SeedResult
 
@@ -181,3 +188,26 @@ def test_an_undo_that_costs_the_last_ready_pod_is_found() -> None:
 
     assert failure is not None
     assert _failure_without_bug(failure, 0.2) == ""
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(
+    ("bug", "invariant", "first_seed", "hours"),
+    [
+        (handover_bugs.ReleaseMissed, handover.ONLY_ADOPTED, 4, 0.5),
+        (handover_bugs.DriftLeftToKarpenter, adoption.INVARIANT, 24, 0.02),
+    ],
+)
+def test_a_bug_in_the_handover_is_found(
+    bug: type[Interceptor], invariant: str, first_seed: int, hours: float
+) -> None:
+    results = (
+        handover_bugs.run_seed(seed, hours, bug()) for seed in range(first_seed, MAX_SEED + 1)
+    )
+    failure = next((result for result in results if result.invariant == invariant), None)
+
+    assert failure is not None
+    without_bug = handover_bugs.run_seed(failure.seed, hours)
+    assert without_bug.ok, without_bug.summary
+    assert without_bug.tally[invariant].checked > without_bug.tally[invariant].excused

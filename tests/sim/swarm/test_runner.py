@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from tests.support.sim import planted_bugs
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.policy.methods.registry import METHODS
 from unmoor.sim.invariants import methods
+from unmoor.sim.swarm.beside.runner import is_beside
 from unmoor.sim.swarm.chaos import CHAOS_HANDLERS
 from unmoor.sim.swarm.provisioning_scenario import (
     BOOT_TIMES_S,
@@ -26,6 +28,7 @@ from unmoor.sim.swarm.scenario import (
     generate_scenario,
 )
 from unmoor.sim.swarm.user_actions import ACTION_HANDLERS
+from unmoor.sim.swarm.versions import draw_api
 
 
 def test_different_seeds_give_different_scenarios() -> None:
@@ -92,6 +95,14 @@ def test_a_third_of_seeds_cover_every_provisioning_variant() -> None:
     assert {scenario.provisioning.boot_s for scenario in provisioning} == set(BOOT_TIMES_S)
     assert LOGS in apps
     assert GREEN in owners
+
+
+def test_half_of_the_seeds_on_v1_run_beside_karpenter() -> None:
+    on_v1 = {seed for seed in range(2000) if draw_api(seed) is KarpenterApi.V1}
+    beside = set(filter(is_beside, range(2000)))
+
+    assert beside < on_v1
+    assert len(beside) / len(on_v1) == pytest.approx(0.5, abs=0.05)
 
 
 def test_every_action_and_chaos_event_has_a_handler() -> None:

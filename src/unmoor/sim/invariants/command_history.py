@@ -32,7 +32,7 @@ from unmoor.sim.invariants.ground_truth import (
 from unmoor.sim.invariants.methods import is_eventual
 
 EXPIRY_LEAD_S = 600.0
-"""Beside Karpenter, a wait ends this long before the node expires, so that it is replaced first."""
+"""Beside Karpenter, a wait ends this long before the node expires, to replace it first."""
 
 
 class CommandHistory:

@@ -155,6 +155,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     """By node or NodeClaim name: when capacity was last freed, other than by unmoor creating the
     NodeClaim.
     """
+    observer_renewals: list[float] = []
+    """Each time at which the Lease of the observer was written."""
     released_at: dict[str, float] = {}
     """By NodePool name: when it last ceased to be adopted."""
     pools_deleted_at: dict[str, float] = {}
@@ -308,6 +310,8 @@ class GroundTruth(msgspec.Struct, eq=False):
             self.pools_deleted_at[name_of(entry.obj)] = self.time_s()
         elif kind == "Disruption" and not is_observed(entry.obj):
             self._record_command(entry, writer)
+        elif kind == "Lease" and name_of(entry.obj) == names.OBSERVER_LEASE:
+            self.observer_renewals.append(self.time_s())
         elif kind in {"ResourceSlice", "ResourceClaim", "ResourceClaimTemplate"}:
             self._record_devices(entry)
 

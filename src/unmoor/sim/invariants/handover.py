@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import datetime
+from itertools import pairwise
 from math import inf
 
-from unmoor.model.config.settings import NAMESPACE
+from unmoor.model import names
 from unmoor.model.core.meta import JSON
-from unmoor.runtime.leader_election import OBSERVER_LEASE_NAME
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants import repair, replacements, surge
 from unmoor.sim.invariants.audit import AuditedWrite, AuditLog
@@ -30,6 +29,7 @@ from unmoor.sim.invariants.tally import Check
 OBSERVER = "unmoor-observer"
 """The process that runs with ``--observe``."""
 OBSERVER_TIMEOUT_S = 600.0
+LEASE_READ_INTERVAL_S = 60.0
 ONLY_ADOPTED = "only-adopted-pools-are-disrupted"
 OBSERVER_CHANGES_NOTHING = "an-observer-changes-nothing"
 OBSERVED_COMMANDS_STAY = "observed-commands-are-left-alone"
@@ -60,7 +60,7 @@ def _check_observer(
     """An observer writes only events, its own Lease and observed commands."""
     obj = entry.old or entry.obj
     yield Check.APPLIES
-    is_own_lease = (obj["kind"], name_of(obj)) == ("Lease", OBSERVER_LEASE_NAME)
+    is_own_lease = (obj["kind"], name_of(obj)) == ("Lease", names.OBSERVER_LEASE)
     if not (is_own_lease or obj["kind"] == "Event" or is_observed(obj)):
         yield "the process only observes"
 
@@ -91,11 +91,13 @@ def _check_observed_command(
 
 
 def _is_observer_gone(checker: InvariantChecker) -> bool:
-    lease = checker.truth.get("Lease", OBSERVER_LEASE_NAME, NAMESPACE)
-    if lease is None:
-        return True
-    silence = checker.truth.now() - datetime.fromisoformat(lease["spec"]["renewTime"])
-    return silence.total_seconds() + checker.tolerances.skew_s >= OBSERVER_TIMEOUT_S
+    """A controller reads the observer's Lease only once a minute, so it may miss a return."""
+    now_s, tolerances = checker.truth.time_s(), checker.tolerances
+    read_s = now_s - LEASE_READ_INTERVAL_S - tolerances.staleness_s
+    # The Lease's time comes from one wrong clock before a slow request, and another one reads it.
+    limit_s = OBSERVER_TIMEOUT_S - 2 * tolerances.skew_s - tolerances.watch_lag_s
+    gaps = pairwise((*checker.truth.observer_renewals, now_s))
+    return any(end_s >= read_s and end_s - start_s >= limit_s for start_s, end_s in gaps)
 
 
 def _check_adopted(

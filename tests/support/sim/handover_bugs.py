@@ -1,0 +1,53 @@
+"""Planted bugs in the handover of a NodePool, and the swarm run that finds them."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from tests.support.sim.planted_bugs import TYPES, PatchedView, ReconcilerBug
+from unmoor.app.swarm_wiring import ProductionWiring
+from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.model import kinds, names
+from unmoor.runtime.middleware import ApiMiddleware
+from unmoor.runtime.ports import ALL, ObjectChange
+from unmoor.sim.swarm.beside.runner import run_beside_seed
+from unmoor.sim.swarm.chaos import Interceptor
+from unmoor.sim.swarm.scenario import SWARM_INSTANCE_TYPES
+
+
+def run_seed(seed, hours, bug=None):
+    types = {it.name: it for it in TYPES if it.name in SWARM_INSTANCE_TYPES}
+    return run_beside_seed(
+        seed,
+        hours,
+        cloud=lambda api: SimulatedCloud(api, tuple(types.values())),
+        types=types,
+        wiring=ProductionWiring(),
+        interceptor=bug,
+    )
+
+
+class ReleaseMissed(Interceptor):
+    """Follows a pool only while it is adopted, and so never sees its release."""
+
+    def wrap_api(self, api):
+        class OnlyAdoptedPools(ApiMiddleware):
+            async def watch(self, resource, query=ALL, *, since):
+                async for event in api.watch(resource, query, since=since):
+                    is_pool = resource.kind == kinds.NODE_POOLS.kind and isinstance(
+                        event, ObjectChange
+                    )
+                    if not is_pool or names.ADOPTED in event.object.metadata.annotations:
+                        yield event
+
+        return OnlyAdoptedPools(api)
+
+
+class DriftLeftToKarpenter(ReconcilerBug):
+    """Replaces no drifted node, although the adoption has stopped Karpenter from doing so."""
+
+    reconciler_names = ("deprovisioning",)
+
+    def step(self, step, view, key, memory, moment):
+        settings = replace(view.settings, drift_enabled=False)
+        return step(PatchedView(view, settings=settings), key, memory, moment)
