@@ -70,6 +70,7 @@ def retired(annotations=None, **facts):
 
 
 LARGE = pod("large", "a", cpu="6")
+WITHOUT_CLAIM = node_with_claim("b")[0]
 BATCH = pod("job", "a", schedulerName="volcano")
 KEPT = (BATCH, pod("kept", "a", PROTECTED))
 
@@ -127,6 +128,11 @@ CASES = [
         "adopt-limit-reached",
         cluster(spec={"limits": {"cpu": "8"}}),
         cluster(spec={"limits": {"cpu": "12"}}),
+    ),
+    (
+        "adopt-limit-reached",
+        cluster(LARGE, WITHOUT_CLAIM, pod("full", "b", cpu="6"), spec={"limits": {"cpu": "16"}}),
+        cluster(LARGE, WITHOUT_CLAIM, pod("full", "b", cpu="6"), spec={"limits": {"cpu": "24"}}),
     ),
     ("adopt-limit-reached", retired(), retired(ADOPTED)),
     ("adopt-limit-reached", retired(), retired(adopting=frozenset({"main", "new"}))),

@@ -16,6 +16,7 @@ from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.disruption import ReplacementSpec
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NODES_LIMIT, NodePool
+from unmoor.model.kinds import NODES
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.policy.provisioning import offerings
@@ -64,7 +65,14 @@ def find_over_limits(
 
 def _get_room(view: View, pool: NodePool, types: Mapping[str, InstanceType]) -> Resources:
     claims = [claim for claim in view.node_claims_launched_by(pool.name) if not claim.is_deleting]
-    used = resources.total(_get_capacity(view, claim, types) for claim in claims)
+    capacities = [_get_capacity(view, claim, types) for claim in claims]
+    capacities += (  # As in the simulation, a node counts even if it has lost its claim.
+        effective_capacity(node, None)
+        for node in view.all(NODES).values()
+        if node.node_pool_name == pool.name and not node.is_deleting
+        if not view.node_claims_by_provider_id(node.provider_id)
+    )
+    used = resources.total(capacities)
     nodes = {} if pool.max_nodes is None else {NODES_LIMIT: pool.max_nodes - len(claims)}
     return {**compute_remaining(pool, used).amounts, **nodes}
 
