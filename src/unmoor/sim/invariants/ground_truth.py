@@ -155,8 +155,10 @@ class GroundTruth(msgspec.Struct, eq=False):
     """By node or NodeClaim name: when capacity was last freed, other than by unmoor creating the
     NodeClaim.
     """
-    adopted_until: dict[str, float] = {}
-    """By NodePool name: the last write before which it was adopted."""
+    observer_renewals: list[float] = []
+    """Each time at which the Lease of the observer was written."""
+    released_at: dict[str, float] = {}
+    """By NodePool name: when it last ceased to be adopted."""
     pools_deleted_at: dict[str, float] = {}
     """By NodePool name: when it was last removed."""
     devices: dict[tuple[str, str], int] = {}
@@ -295,8 +297,9 @@ class GroundTruth(msgspec.Struct, eq=False):
             obj = entry.obj
             target = obj["spec"]["nodeName"] if obj["kind"] == "Pod" else name_of(obj)
             self.capacity_changed_at[target] = self.time_s()
-        if kind == "NodePool" and is_adopted(entry.old):
-            self.adopted_until[name_of(entry.obj)] = self.time_s()
+        was_adopted = kind == "NodePool" and is_adopted(entry.old)
+        if was_adopted and (entry.type == "DELETED" or not is_adopted(entry.obj)):
+            self.released_at[name_of(entry.obj)] = self.time_s()
         if kind == "Pod":
             self._record_pod(entry)
         elif kind == "Node":
@@ -307,6 +310,8 @@ class GroundTruth(msgspec.Struct, eq=False):
             self.pools_deleted_at[name_of(entry.obj)] = self.time_s()
         elif kind == "Disruption" and not is_observed(entry.obj):
             self._record_command(entry, writer)
+        elif kind == "Lease" and name_of(entry.obj) == names.OBSERVER_LEASE:
+            self.observer_renewals.append(self.time_s())
         elif kind in {"ResourceSlice", "ResourceClaim", "ResourceClaimTemplate"}:
             self._record_devices(entry)
 
