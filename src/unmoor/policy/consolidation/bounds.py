@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 from math import inf
+from typing import TYPE_CHECKING
 
 from unmoor.engine.results import SchedulingResult
 from unmoor.model import resources
@@ -20,6 +21,9 @@ from unmoor.policy.disruption.removal import Removal, get_billed_price
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Reason
 
+if TYPE_CHECKING:
+    from unmoor.engine.removal.single_nodes import BlockingPod
+
 
 class Bounds:
     """The bounds of one pass, which must have a simulation."""
@@ -27,14 +31,19 @@ class Bounds:
     def __init__(self, ctx: DisruptionContext) -> None:
         self._ctx, self._simulation = ctx, ctx.required_simulation
         self._rooms: dict[frozenset[str], Resources] = {}
-        node_names = list(ctx.candidate_cache.candidates)
-        self.unremovable = self._simulation.find_unremovable(node_names)
-        self.stranded = self._simulation.find_stranded(node_names)
+        self.unremovable: dict[str, BlockingPod] = {}
+        self.stranded: dict[str, float] = {}
         """The nodes that cannot go without a launch, each with the least that it would cost."""
         offerings = (
             o for t in self._simulation.state.templates for it in t.types for o in it.offerings
         )
         self._may_launch_free = ctx.bill is not None or any(o.size for o in offerings)
+
+    def screen(self, nodes: Iterable[Candidate]) -> None:
+        """Tighten the bounds of these nodes by trying each alone, all in one matrix."""
+        node_names = [candidate.node.name for candidate in nodes]
+        self.unremovable = self._simulation.find_unremovable(node_names)
+        self.stranded = self._simulation.find_stranded(node_names)
 
     def get_max_worth(self, node_set: NodeSet) -> float:
         """Return the bound, which is negative if the set need not be evaluated."""

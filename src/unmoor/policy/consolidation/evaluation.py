@@ -28,7 +28,7 @@ from unmoor.policy.disruption.removal import (
     reject_unschedulable,
 )
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.work import PREDICTION_COST
+from unmoor.policy.disruption.work import REJECTED_DRAIN_COST
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason
@@ -145,7 +145,7 @@ def check_drain(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | 
     prediction = predict_drain(ctx, drain)
     if (rejection := prediction.rejection) is None:
         return None
-    ctx.work.search -= PREDICTION_COST * len(removal.plan.placements)
+    ctx.work.search -= REJECTED_DRAIN_COST
     return replace(rejection, nodes=frozenset(prediction.nodes_to_omit))
 
 

@@ -98,6 +98,11 @@ class Search:
         """Evaluate a set if there is work left for it. Return whether it has a removal."""
         if self._ctx.work.search <= 0 and (self._found or not node_set.is_single):
             return False
+        half = node_set.nodes[: (len(node_set.nodes) + 1) // 2]
+        if len(half) > 1 and self._ctx.work.is_too_large(node_set.pod_count):
+            # Otherwise large sets that fail could use up the work before a smaller one is tried.
+            self._add(replace(node_set, nodes=half))
+            return False
         result = evaluate(self._ctx, node_set, worth_to_beat=max(self._found, default=0.0))
         if isinstance(result, RemovalRejection):
             self._reject(node_set, result)

@@ -62,6 +62,7 @@ def search_if_changed(
     ctx: DisruptionContext, nodes: Sequence[Candidate], target: Target
 ) -> Removal | Mapping[str, RemovalRejection]:
     """Return the best removal, or else why each node stays, by name."""
+    ctx.get_cached(Bounds).screen(nodes)
     last = ctx.settled.pop(ctx.is_observing, None)
     if isinstance(last, _Settled) and _is_still_settled(ctx, last, nodes):
         ctx.settled[ctx.is_observing] = last

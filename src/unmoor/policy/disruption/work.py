@@ -16,8 +16,8 @@ SCORE_COST = 0.1
 """The cost of filtering and scoring one node for one pod, as kube-scheduler does."""
 FILTER_COST = 0.02
 """The cost of only filtering it."""
-PREDICTION_COST = 20
-"""What the search pays for each pod of a drain that the prediction rejects."""
+REJECTED_DRAIN_COST = SEARCH_BUDGET / 12
+"""What the search pays for a drain that the prediction rejects."""
 DIAGNOSIS_COST = 5
 """The cost of finding out why one node refuses an unschedulable pod."""
 EXPLANATION_COST = 50
@@ -34,6 +34,10 @@ class WorkBudget:
         self.search = SEARCH_BUDGET
         self.prediction = PREDICTION_BUDGET
         self.explanation = EXPLANATION_BUDGET
+
+    def is_too_large(self, pods: int) -> bool:
+        """Return whether placing these pods once would take over a quarter of the search's rest."""
+        return pods * self.placement_cost > self.search / 4
 
     def charge_placements(self, pods: int) -> None:
         self.search -= pods * self.placement_cost
