@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.analysis.adoption_cases import CASES, cluster
+from tests.support.analysis.adoption_cases import CASES, cluster, with_outgrown_node
 from tests.support.app.kubectl_dumps import load_snapshot
 from unmoor.analysis.check.adoption import HandoverFacts, check_handovers, list_differences
 from unmoor.analysis.check.finding import CheckContext
@@ -43,3 +43,13 @@ def test_an_invalid_annotation_is_unsafe_if_it_blocks_disruption(key, value, blo
 
     assert any(difference.unsafe and key in difference.cause for difference in found) is blocks
     assert {impact.startswith("nothing is disrupted") for impact in impacts} == {blocks}
+
+
+@pytest.mark.parametrize(("cpu_limit", "named"), [("12", [("a", "b")]), ("18", [])])
+def test_a_node_is_named_if_its_own_type_fits_the_limits_but_no_replacement_does(cpu_limit, named):
+    snapshot = load_snapshot(*with_outgrown_node(cpu_limit)[0])
+    context = CheckContext(snapshot.store, snapshot.moment, lambda _: None)
+
+    found = list_differences(context, HandoverFacts(pools=snapshot.karpenter_pools), "main")
+
+    assert [d.nodes for d in found if d.rule == "adopt-limit-reached"] == named

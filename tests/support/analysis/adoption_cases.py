@@ -69,6 +69,18 @@ def retired(annotations=None, **facts):
     return cluster(new, spec={"limits": {"nodes": "0"}, "weight": 50}, **facts)
 
 
+def with_outgrown_node(cpu_limit):
+    """Node b has 2 cores, but the pool now allows only types with 8."""
+    small = node_with_claim("b")
+    for item in small:
+        item["metadata"]["labels"] = item["metadata"]["labels"] | {names.INSTANCE_TYPE: "m5.large"}
+    for field in ("capacity", "allocatable"):
+        small[0]["status"][field] = small[0]["status"][field] | {"cpu": "2"}
+    only_large = {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["m5.2xlarge"]}
+    template = {"requirements": [only_large]}
+    return cluster(*small, pod("api", "b"), template=template, spec={"limits": {"cpu": cpu_limit}})
+
+
 LARGE = pod("large", "a", cpu="6")
 WITHOUT_CLAIM = node_with_claim("b")[0]
 BATCH = pod("job", "a", schedulerName="volcano")

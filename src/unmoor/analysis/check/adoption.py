@@ -243,7 +243,8 @@ def _check_limits(
         for name in offerings.get_types_by_name(view).keys() & types.values()
         if limits.find_over_limits(view, [ReplacementSpec(name, pool.name, instance_types=(name,))])
     }
-    tight = [name for name, instance_type in types.items() if instance_type in full]
+    # A smaller node may be stuck too, if its pods need a larger replacement or one in each zone.
+    tight = list(types) if full else []
     stuck, unadopted = [], set[str]()
     for name, pools in _find_replacement_pools(cluster, nodes, tight):
         missing = [p.display_ref for p in pools or () if not _will_be_adopted(facts, pool, p)]
@@ -251,7 +252,7 @@ def _check_limits(
         if pools is None or missing:
             stuck.append(name)
     if stuck:
-        too_large = format_names(sorted({types[name] for name in stuck}))
+        too_large = format_names(sorted(full.intersection(map(types.get, stuck)) or full))
         remedy = "raise spec.limits by at least the largest node"
         if unadopted:
             remedy += f", or first adopt {format_names(sorted(unadopted))}, which has room"
