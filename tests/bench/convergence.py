@@ -20,10 +20,11 @@ from unmoor.model import kinds
 from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation import karpenter_rules
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.disruption import candidates, cost
+from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal, try_removal
 from unmoor.policy.disruption.types import Command, build_proposal
+from unmoor.policy.disruption.worth import cost
+from unmoor.policy.disruption.worth.removal import Removal, try_removal
 from unmoor.policy.verdict import Method
 from unmoor.sim.clusters.profile import REALISTIC, ClusterFeature, ClusterProfile
 
@@ -63,7 +64,7 @@ def unmoor_strategy(ctx: DisruptionContext) -> Command | None:
 
 def baseline_strategy(ctx: DisruptionContext) -> Command | None:
     """Try the empty nodes, then a prefix of the candidates, then a single node."""
-    scan = candidates.scan_nodes(
+    scan = eligibility.scan_nodes(
         ctx.view, Method.CONSOLIDATION, consolidation_method.should_disrupt, ctx.moment
     )
     order = ctx.view.settings.consolidation_order or "fewest-pods"

@@ -23,9 +23,9 @@ from unmoor.model import kinds
 from unmoor.model.moment import Moment
 from unmoor.policy.consolidation.method import propose, should_disrupt
 from unmoor.policy.consolidation.settled import MAX_SETTLED_S
-from unmoor.policy.disruption import candidates
+from unmoor.policy.disruption.candidates import eligibility
+from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Method
 from unmoor.runtime.gc_tuning import GcTuner
@@ -144,7 +144,7 @@ def measure_pass(cluster: ProjectedCluster) -> dict[str, Any]:
 
 
 def _get_eligible_nodes(ctx: DisruptionContext) -> set[str]:
-    scan = candidates.scan_nodes(ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment)
+    scan = eligibility.scan_nodes(ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment)
     return {candidate.node.name for candidate in scan.candidates}
 
 

@@ -34,8 +34,9 @@ from unmoor.model.config import settings
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
-from unmoor.policy.disruption import alerts, expiry, windows
+from unmoor.policy.disruption.candidates import expiry
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.limits import alerts, windows
 from unmoor.policy.disruption.types import Proposal
 from unmoor.policy.methods import registry
 from unmoor.policy.termination import surge_eligibility

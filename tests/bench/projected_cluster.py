@@ -26,8 +26,8 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
+from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.disruption.types import Command
 from unmoor.runtime.cache.store import Store
 from unmoor.sim.clusters import generator

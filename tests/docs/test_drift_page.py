@@ -15,7 +15,7 @@ from unmoor.model.karpenter.drift_fields import NODE_TEMPLATE, PROVISIONER, Drif
 from unmoor.model.karpenter.hash import DIGITS, MAX_SHOWN_CHARS
 from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.kinds import KINDS, to_core
-from unmoor.policy.disruption import budgets
+from unmoor.policy.disruption.limits import budgets
 
 GUIDE = (tree.ROOT / "docs/drift.md").read_text().partition("## Try it")[0]
 TEXT = GUIDE + (tree.ROOT / "docs/details/drift.md").read_text()

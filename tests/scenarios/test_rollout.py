@@ -13,8 +13,8 @@ from unmoor.app.snapshot.sources import files
 from unmoor.lifecycle.disruption import rollout as rollout_controller
 from unmoor.model import kinds, names
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
-from unmoor.policy.disruption import rollout
-from unmoor.policy.disruption.rollout import Stage
+from unmoor.policy.disruption.limits import rollout
+from unmoor.policy.disruption.limits.rollout import Stage
 from unmoor.sim.virtual_time import run
 
 pytestmark = pytest.mark.slow

@@ -16,7 +16,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, Stall
 from unmoor.model.formatting import parse_usd
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.savings import sum_usd
+from unmoor.policy.disruption.worth.savings import sum_usd
 
 USD_DIGITS = 6
 

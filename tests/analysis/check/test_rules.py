@@ -31,7 +31,7 @@ from unmoor.model.core.taint import Taint
 from unmoor.model.core.workload import DaemonSet, Job
 from unmoor.model.disruption import Health, HealthResult, ReplacementSpec
 from unmoor.model.karpenter.api import Origin
-from unmoor.policy.disruption.rollout import get_revision
+from unmoor.policy.disruption.limits.rollout import get_revision
 from unmoor.policy.shutdown.out_of_service_taint import TAINT
 from unmoor.policy.shutdown.status import TERMINATED_MESSAGE
 

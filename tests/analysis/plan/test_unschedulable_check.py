@@ -23,9 +23,9 @@ from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.disruption import candidates
+from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal, try_removal
+from unmoor.policy.disruption.worth.removal import Removal, try_removal
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason
 from unmoor.sim.fixtures import settings_config_map
@@ -54,7 +54,7 @@ def test_affinity_peer_moves_to_node_too_small_for_both(
     ]
     snapshot = load_snapshot(tmp_path, *nodes, *pods)
     ctx = DisruptionContext(snapshot.store, snapshot.moment)
-    scan = candidates.scan_nodes(
+    scan = eligibility.scan_nodes(
         ctx.view, Method.CONSOLIDATION, consolidation_method.should_disrupt, ctx.moment
     )
     removal = try_removal(

@@ -35,7 +35,7 @@ from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.karpenter.hash import node_class_hash
-from unmoor.policy.disruption import alerts
+from unmoor.policy.disruption.limits import alerts
 from unmoor.policy.drift.static import diff_template
 from unmoor.policy.provisioning import offerings
 from unmoor.runtime.operator import WATCHED_KINDS, OperatorOptions

@@ -25,7 +25,8 @@ from unmoor.model import kinds, names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptedNode
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import job_failure, unsimulated, workload_recovery
+from unmoor.policy.disruption.candidates import job_failure, unsimulated
+from unmoor.policy.disruption.progress import workload_recovery
 
 KRUISE = "apps.kruise.io/v1beta1"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"

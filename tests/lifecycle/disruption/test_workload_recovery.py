@@ -22,7 +22,7 @@ from tests.support.lifecycle.workload_recovery import recovering_env, web
 from tests.support.policy import priced_cluster
 from unmoor.lifecycle.disruption import record
 from unmoor.model.disruption import DisruptedNode, DisruptionPhase
-from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.disruption.progress import workload_recovery
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.verdict import Method, Reason
 

@@ -30,7 +30,7 @@ from unmoor.model.config.settings import LEAST_COST, Settings
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation import validation, verdicts
-from unmoor.policy.disruption import candidates
+from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.verdict import Method, Reason
 
 # Replacement.
@@ -445,7 +445,7 @@ def test_validation_fails_after_new_pods_arrive() -> None:
     assert disrupted_nodes(consolidation_method.propose(before)) == ["a"]
 
     after = make_context(*nodes, pod("web-1", "a"), pod("api-1", "b", "1800m"))
-    scan = candidates.scan_nodes(
+    scan = eligibility.scan_nodes(
         after.view, Method.CONSOLIDATION, consolidation_method.should_disrupt, after.moment
     )
     selected = [candidate for candidate in scan.candidates if candidate.node.name == "a"]

@@ -28,8 +28,8 @@ from unmoor.model import names
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.worth.removal import Removal
 
 SEEDS = range(12)
 

@@ -25,8 +25,9 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import KINDS
 from unmoor.policy.consolidation import method, search
-from unmoor.policy.disruption import candidates, objective
+from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.disruption.types import RemovalRejection
+from unmoor.policy.disruption.worth import objective
 from unmoor.policy.orchestration.validation import validate_command
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.verdict import Reason
@@ -210,7 +211,7 @@ def test_validation_rechecks_every_replacement(change, expected):
     effect = build_create_effect(before.view, method.propose(before).command, before.moment)
     options |= change
     ctx = make_context(*full_nodes(), options.pop("pods", ()), **options)
-    nodes = candidates.scan_pass(ctx, method.METHOD, method.should_disrupt).candidates
+    nodes = eligibility.scan_pass(ctx, method.METHOD, method.should_disrupt).candidates
 
     verdict = validate_command(ctx, msgspec.convert(effect.body, Disruption), nodes)
 

@@ -20,8 +20,8 @@ from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation import search
 from unmoor.policy.consolidation.evaluation import evaluate
+from unmoor.policy.disruption.capacity.simulation import MAX_VIEW_LAG, SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import MAX_VIEW_LAG, SimulationCache
 
 TOGETHER = (node("a", MEDIUM), node("b", MEDIUM), pod("x-1", "a", "3"), pod("y-1", "b", "3"))
 

@@ -25,8 +25,9 @@ from unmoor.model import names
 from unmoor.model.config.settings import FEWEST_PODS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.method import should_disrupt
-from unmoor.policy.disruption import candidates, cost
+from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.worth import cost
 from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Method, Reason
 
@@ -187,7 +188,7 @@ def test_node_with_fewer_pods_is_ordered_first() -> None:
 
 def _sorted_candidates(*objects: Any) -> list[Candidate]:
     ctx = make_context(*objects)
-    scan = candidates.scan_nodes(ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment)
+    scan = eligibility.scan_nodes(ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment)
     return cost.sort_candidates(scan.candidates, FEWEST_PODS, ctx.moment)
 
 

@@ -31,8 +31,8 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings, observes_everything
 from unmoor.model.disruption import DisruptionPhase, PoolShare
 from unmoor.model.moment import rfc3339
-from unmoor.policy.disruption import repair_holds
-from unmoor.policy.disruption.annotation_errors import validate_annotations
+from unmoor.policy.disruption.limits import repair_holds
+from unmoor.policy.disruption.limits.annotation_errors import validate_annotations
 from unmoor.policy.methods import registry, repair, waiting
 from unmoor.policy.verdict import Reason
 

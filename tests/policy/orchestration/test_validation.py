@@ -9,7 +9,7 @@ from tests.support.policy.priced_cluster import MEDIUM, make_context, node, pod
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase, MovedOwner, ReplacementSpec
 from unmoor.policy.consolidation import method as consolidation
-from unmoor.policy.disruption import candidates
+from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.orchestration.validation import find_nodes_to_exclude, validate_command
 
@@ -54,7 +54,7 @@ def test_cooldown_applies_to_a_pod_that_arrived_during_the_launch(
     finished_at = builders.at(0) if phase.is_final else None
     other = builders.disruption("other", nodes=("gone",), phase=phase, finished_at=finished_at)
     objects = (node("a"), node("new"), pod("web-1", "a"))
-    scan = candidates.scan_pass(
+    scan = eligibility.scan_pass(
         make_context(*objects), consolidation.METHOD, consolidation.should_disrupt
     )
     nodes = [candidate for candidate in scan.candidates if candidate.node.name == "a"]

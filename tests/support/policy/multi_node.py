@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from unmoor.policy.consolidation.method import should_disrupt
-from unmoor.policy.disruption import candidates, cost
+from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.worth import cost
 from unmoor.policy.verdict import Method
 
 
 def sorted_candidates(ctx: DisruptionContext) -> list[Candidate]:
-    scan = candidates.scan_nodes(ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment)
+    scan = eligibility.scan_nodes(ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment)
     order = ctx.view.settings.consolidation_order or "fewest-pods"
     eligible = (candidate for candidate in scan.candidates if candidate.pods)
     return cost.sort_candidates(eligible, order, ctx.moment)

@@ -22,8 +22,9 @@ from unmoor.model.disruption import MovedOwner
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import do_not_disrupt, workload_recovery
+from unmoor.policy.disruption.candidates import do_not_disrupt
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.progress import workload_recovery
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 
 CORDON_OWNER = "apply"

@@ -26,15 +26,10 @@ from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.beside import handover_state, limits, permission
-from unmoor.policy.disruption import (
-    circuit_breakers,
-    do_not_disrupt,
-    max_wait,
-    running_work,
-    unsimulated,
-)
-from unmoor.policy.disruption.savings import NodePricer
+from unmoor.policy.disruption.candidates import do_not_disrupt, max_wait, running_work, unsimulated
+from unmoor.policy.disruption.limits import circuit_breakers
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.karpenter_lease import KarpenterStatus
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.verdict import Method

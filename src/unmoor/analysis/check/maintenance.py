@@ -16,7 +16,8 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import lifetime
-from unmoor.policy.disruption import alerts, budgets, concurrency, expiry, rollout, windows
+from unmoor.policy.disruption.candidates import expiry
+from unmoor.policy.disruption.limits import alerts, budgets, concurrency, rollout, windows
 from unmoor.policy.disruption.types import Candidate
 
 

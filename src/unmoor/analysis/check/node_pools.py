@@ -24,11 +24,11 @@ from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
 from unmoor.model.validation import FieldError
 from unmoor.policy import lifetime
-from unmoor.policy.disruption import (
+from unmoor.policy.disruption.candidates import node_health
+from unmoor.policy.disruption.limits import (
     annotation_errors,
     budget_accounting,
     budgets,
-    node_health,
     rollout,
     windows,
 )

@@ -23,7 +23,13 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.kinds import DAEMON_SETS, NODES, PODS
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption import cost, do_not_disrupt, job_failure, running_work, unsimulated
+from unmoor.policy.disruption.candidates import (
+    do_not_disrupt,
+    job_failure,
+    running_work,
+    unsimulated,
+)
+from unmoor.policy.disruption.worth import cost
 from unmoor.policy.methods import static_replacement
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.prediction import Drain, may_deadlock, predict_drain

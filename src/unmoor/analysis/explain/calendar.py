@@ -8,8 +8,8 @@ from datetime import date, datetime, timedelta
 from unmoor.analysis.explain.schema import GateCheck, GateResult, GateSection
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import add_seconds, rfc3339
-from unmoor.policy.disruption import windows
-from unmoor.policy.disruption.windows import Window
+from unmoor.policy.disruption.limits import windows
+from unmoor.policy.disruption.limits.windows import Window
 
 
 def build_calendar(pool: NodePool, now: datetime) -> tuple[GateSection, ...]:

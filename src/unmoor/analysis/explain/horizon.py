@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from unmoor.model.duration import format_hours
 from unmoor.model.formatting import pluralize
-from unmoor.policy.disruption import horizon, objective
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.worth import horizon, objective
 
 
 def describe_horizon(ctx: DisruptionContext, candidate: Candidate) -> str:

@@ -31,11 +31,11 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import budget_accounting, candidates, causes, max_wait, windows
-from unmoor.policy.disruption.bill import read_bill
-from unmoor.policy.disruption.concurrency import CommandLocks
+from unmoor.policy.disruption.candidates import eligibility, max_wait
+from unmoor.policy.disruption.capacity import causes
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.savings import NodePricer
+from unmoor.policy.disruption.limits import budget_accounting, windows
+from unmoor.policy.disruption.limits.concurrency import CommandLocks
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,
@@ -43,6 +43,8 @@ from unmoor.policy.disruption.types import (
     Proposal,
     accept_candidate,
 )
+from unmoor.policy.disruption.worth.bill import read_bill
+from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import repair, waiting
 from unmoor.policy.modes import get_mode
@@ -96,7 +98,7 @@ def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
     specs = (
         s
         for s in methods_registry.METHODS
-        if candidates.select_nodes(ctx.candidate_cache, s.method)
+        if eligibility.select_nodes(ctx.candidate_cache, s.method)
     )
     proposals = [(spec, spec.propose(ctx)) for spec in specs]
     sections = [_build_method_section(ctx, candidate, spec, p) for spec, p in proposals]
@@ -138,9 +140,9 @@ def _list_placement_notes(
 
 
 def _evaluate_node(
-    ctx: DisruptionContext, node: Node, method: Method, should_disrupt: candidates.ShouldDisrupt
+    ctx: DisruptionContext, node: Node, method: Method, should_disrupt: eligibility.ShouldDisrupt
 ) -> CandidateResult:
-    scan = candidates.scan_nodes(ctx.view, method, should_disrupt, ctx.moment, ctx.candidate_cache)
+    scan = eligibility.scan_nodes(ctx.view, method, should_disrupt, ctx.moment, ctx.candidate_cache)
     return next(result for result in scan.results if result.verdict.subject.name == node.name)
 
 

@@ -26,9 +26,10 @@ from unmoor.model.kinds import NODES
 from unmoor.model.moment import MAX_TIME, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pause
-from unmoor.policy.disruption import annotation_errors, budgets, candidates, windows
+from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.savings import NodePricer
+from unmoor.policy.disruption.limits import annotation_errors, budgets, windows
+from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Reason
 
@@ -47,7 +48,7 @@ def explain_node_pool(view: View, moment: Moment, node_pool: NodePool) -> Explan
     method_sections = [
         _build_method_section(ctx, nodes, spec)
         for spec in methods_registry.METHODS
-        if not nodes or candidates.select_nodes(ctx.candidate_cache, spec.method)
+        if not nodes or eligibility.select_nodes(ctx.candidate_cache, spec.method)
     ]
     eligible = join_limited(
         f"{gate.evidence['nodes']} for {section.method}"
@@ -186,7 +187,7 @@ def _build_method_section(
     """
     nodes_by_name = {node.name: node for node in nodes}
     groups: dict[Reason, dict[str, GateCheck]] = {}
-    for result in candidates.scan_nodes(
+    for result in eligibility.scan_nodes(
         ctx.view, spec.method, spec.should_disrupt, ctx.moment, ctx.candidate_cache
     ).results:
         for verdict in result.verdicts:

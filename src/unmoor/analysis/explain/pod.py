@@ -25,14 +25,14 @@ from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.disruption import (
-    candidates,
-    causes,
+from unmoor.policy.disruption.candidates import (
     do_not_disrupt,
+    eligibility,
     job_failure,
     running_work,
     waiting_taint,
 )
+from unmoor.policy.disruption.capacity import causes
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import block_candidate
 from unmoor.policy.methods import static_replacement
@@ -130,7 +130,7 @@ def _build_annotation_gate(
 
 def _work_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCheck]:
     if (candidate := ctx.candidate_cache.candidates.get(node.name)) is not None:
-        for hold in candidates.check_work(ctx.candidate_cache, candidate, Method.LIFECYCLE, pod):
+        for hold in eligibility.check_work(ctx.candidate_cache, candidate, Method.LIFECYCLE, pod):
             verdict = block_candidate(candidate, Method.LIFECYCLE, hold)
             yield gates.build_gate(ctx, node, gates.WORK, verdict)
     if problem := running_work.describe_malformed_cost(pod):
@@ -145,8 +145,8 @@ def _workload_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[Ga
     if (candidate := ctx.candidate_cache.candidates.get(node.name)) is None:
         return
     for rejection in (
-        *candidates.check_schedulers(ctx.view, [pod]),
-        *candidates.check_lost_replicas(ctx.candidate_cache, replace(candidate, pods=(pod,))),
+        *eligibility.check_schedulers(ctx.view, [pod]),
+        *eligibility.check_lost_replicas(ctx.candidate_cache, replace(candidate, pods=(pod,))),
     ):
         verdict = block_candidate(candidate, Method.LIFECYCLE, rejection)
         yield gates.build_gate(ctx, node, gates.WORKLOADS, verdict)

@@ -21,10 +21,11 @@ from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
-from unmoor.policy.disruption import causes, cooldown, objective, removal
+from unmoor.policy.disruption.capacity import causes
+from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.worth import cooldown, objective, removal
 
 MAX_PODS = 3
 """A remedy covers this many pods, and counts the others."""

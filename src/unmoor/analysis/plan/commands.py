@@ -25,20 +25,19 @@ from unmoor.model.formatting import HOURS_PER_MONTH
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.policy import pods
-from unmoor.policy.disruption import (
-    budget_accounting,
+from unmoor.policy.disruption.candidates import (
     job_failure,
     pdb_deadlock,
     pod_progress,
-    rollout,
     running_work,
     unsimulated,
 )
-from unmoor.policy.disruption.bill import Bill, read_bill
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.cost import get_disruption_cost
-from unmoor.policy.disruption.savings import compute_saving_usd_per_h, sum_usd
+from unmoor.policy.disruption.limits import budget_accounting, rollout
 from unmoor.policy.disruption.types import Candidate, Command
+from unmoor.policy.disruption.worth.bill import Bill, read_bill
+from unmoor.policy.disruption.worth.cost import get_disruption_cost
+from unmoor.policy.disruption.worth.savings import compute_saving_usd_per_h, sum_usd
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.rescheduling.eviction_order import is_stateful
 from unmoor.policy.termination import drain, last_replica, surge_eligibility

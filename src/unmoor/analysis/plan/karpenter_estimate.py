@@ -16,10 +16,11 @@ from unmoor.model import kinds, names
 from unmoor.model.karpenter import unknown_values
 from unmoor.policy.consolidation import karpenter_rules as rules
 from unmoor.policy.consolidation.method import METHOD, get_budget_reason, should_disrupt
-from unmoor.policy.disruption import budget_accounting, candidates
+from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal, try_removal
+from unmoor.policy.disruption.limits import budget_accounting
 from unmoor.policy.disruption.types import Candidate, Proposal, build_proposal
+from unmoor.policy.disruption.worth.removal import Removal, try_removal
 from unmoor.policy.methods import registry
 
 WORK_BUDGET = 400_000
@@ -49,7 +50,7 @@ class KarpenterPlanner(Planner):
         proposal = registry.propose(ctx, others) if others else Proposal()
         if proposal.command is not None:
             return proposal
-        scan = candidates.scan_pass(ctx, METHOD, should_disrupt)
+        scan = eligibility.scan_pass(ctx, METHOD, should_disrupt)
         if scan.candidates and ctx.simulation is not None:
             ordered = rules.sort_candidates(ctx, scan.candidates)
             scan, allowed = budget_accounting.filter_individually_allowed(

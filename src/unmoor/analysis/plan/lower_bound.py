@@ -28,9 +28,9 @@ from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.policy.consolidation.method import METHOD, should_disrupt
-from unmoor.policy.disruption import candidates
+from unmoor.policy.disruption.candidates import eligibility
+from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.verdict import Reason
 
@@ -135,7 +135,7 @@ def _classify_nodes(
     ctx: DisruptionContext, state: ClusterState, instance_types: Iterable[InstanceType]
 ) -> dict[str, NodeOptions]:
     prices = NodePrices(ctx.view, {it.name: it for it in instance_types})
-    scan = candidates.scan_nodes(ctx.view, METHOD, should_disrupt, ctx.moment)
+    scan = eligibility.scan_nodes(ctx.view, METHOD, should_disrupt, ctx.moment)
     unremovable = {
         verdict.subject.name
         for result in scan.results

@@ -26,16 +26,11 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment, rfc3339
-from unmoor.policy.disruption import (
-    budget_accounting,
-    candidates,
-    circuit_breakers,
-    expiry,
-    node_health,
-)
+from unmoor.policy.disruption.candidates import eligibility, expiry, node_health
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.cooldown import find_workload_cooldowns
+from unmoor.policy.disruption.limits import budget_accounting, circuit_breakers
 from unmoor.policy.disruption.types import Command, Proposal
+from unmoor.policy.disruption.worth.cooldown import find_workload_cooldowns
 from unmoor.policy.methods import deadlines, waiting
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -329,7 +324,7 @@ class Planner:
         """
         ctx = self.new_context()
         scans = (
-            spec.screen(ctx, candidates.scan_pass(ctx, spec.method, spec.should_disrupt))
+            spec.screen(ctx, eligibility.scan_pass(ctx, spec.method, spec.should_disrupt))
             for spec in methods_registry.select_methods(self.scope.methods)
         )
         self.verdicts = tuple(v for scan in scans for r in scan.results for v in r.verdicts)

@@ -49,8 +49,9 @@ from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import alerts, job_failure, rollout
-from unmoor.policy.disruption.simulation import SimulationCache
+from unmoor.policy.disruption.candidates import job_failure
+from unmoor.policy.disruption.capacity.simulation import SimulationCache
+from unmoor.policy.disruption.limits import alerts, rollout
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
 from unmoor.policy.modes import get_mode

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from unmoor.analysis.plan import schema
 from unmoor.model.kinds import NODE_POOLS
-from unmoor.policy.disruption import objective
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.worth import objective
 
 
 class RepackSettings(NamedTuple):

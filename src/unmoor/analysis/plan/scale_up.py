@@ -36,7 +36,7 @@ from unmoor.model.kinds import NODE_CLAIMS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError, Requirements
-from unmoor.policy.disruption import pending_claims
+from unmoor.policy.disruption.capacity import pending_claims
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings, pending_pods
 

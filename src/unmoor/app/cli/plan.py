@@ -31,7 +31,7 @@ from unmoor.app.snapshot.loader import consolidation_hint, controller_note, with
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds
 from unmoor.model.duration import format_duration
-from unmoor.policy.disruption import bill
+from unmoor.policy.disruption.worth import bill
 from unmoor.policy.methods.registry import METHODS
 
 

@@ -32,8 +32,8 @@ from unmoor.model.kinds import NODES, PDBS, PODS, Resource, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.disruption import pdb_deadlock
-from unmoor.policy.disruption.job_failure import describe_job_failure
+from unmoor.policy.disruption.candidates import pdb_deadlock
+from unmoor.policy.disruption.candidates.job_failure import describe_job_failure
 from unmoor.policy.rescheduling.prediction import may_deadlock
 from unmoor.policy.termination import drain, drain_warnings, surge_eligibility
 from unmoor.runtime.ports import Api, ApiError, Query, Undecodable, build_eviction_body

@@ -13,7 +13,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.surge_undo import UndoAction
+from unmoor.policy.disruption.progress.surge_undo import UndoAction
 from unmoor.policy.termination import surge
 from unmoor.runtime.errors import to_problem
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError

@@ -45,7 +45,8 @@ from unmoor.model.label_aliases import find_aliases
 from unmoor.model.moment import rfc3339
 from unmoor.model.validation import ONE_INTEGER
 from unmoor.policy import pause
-from unmoor.policy.disruption import alerts, expiry, node_health
+from unmoor.policy.disruption.candidates import expiry, node_health
+from unmoor.policy.disruption.limits import alerts
 from unmoor.policy.shutdown import agent_annotation, out_of_service_taint, status
 from unmoor.policy.shutdown.attach_detach import from_unique_name
 from unmoor.policy.shutdown.out_of_service_taint import TAINT

@@ -47,8 +47,8 @@ from unmoor.model.formatting import (
     format_price_book,
     pluralize,
 )
-from unmoor.policy.disruption.node_health import DELETED_BY_KARPENTER
-from unmoor.policy.disruption.savings import sum_usd
+from unmoor.policy.disruption.candidates.node_health import DELETED_BY_KARPENTER
+from unmoor.policy.disruption.worth.savings import sum_usd
 from unmoor.policy.verdict import Reason
 
 MAX_FIXES = 3

@@ -27,7 +27,7 @@ from unmoor.model.config import settings as config_settings
 from unmoor.model.config.commitments import Charge
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.policy.disruption.bill import has_commitments
+from unmoor.policy.disruption.worth.bill import has_commitments
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
 

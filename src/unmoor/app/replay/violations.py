@@ -22,7 +22,7 @@ from unmoor.model.core.pod_spec import Affinity, PodAffinityTerm
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import do_not_disrupt
+from unmoor.policy.disruption.candidates import do_not_disrupt
 from unmoor.policy.termination import drain, last_replica, surge
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.controller import Key

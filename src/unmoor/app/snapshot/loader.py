@@ -38,7 +38,7 @@ from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy import modes
 from unmoor.policy.beside import handover_state, permission
-from unmoor.policy.disruption import bill
+from unmoor.policy.disruption.worth import bill
 from unmoor.policy.managed_by import check_cluster_name, get_scheme
 from unmoor.policy.provisioning import buffers
 from unmoor.runtime.cache.store import Store

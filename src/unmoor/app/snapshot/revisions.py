@@ -14,7 +14,7 @@ from unmoor.app.snapshot.types import Inventory
 from unmoor.model import kinds
 from unmoor.model.core.meta import Object
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.rollout import get_revision
+from unmoor.policy.disruption.limits.rollout import get_revision
 from unmoor.runtime.cache.store import Store
 
 _TEMPLATE_KINDS = (kinds.PROVISIONERS, kinds.NODE_POOLS, kinds.NODE_TEMPLATES, kinds.NODE_CLASSES)

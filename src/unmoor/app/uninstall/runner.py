@@ -17,7 +17,7 @@ from unmoor.model.cluster import Lease
 from unmoor.model.core.meta import JSON
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import Resource
-from unmoor.policy.disruption.surge_undo import UndoAction
+from unmoor.policy.disruption.progress.surge_undo import UndoAction
 from unmoor.policy.karpenter_lease import judge_leases
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
 from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions, Query

@@ -22,8 +22,8 @@ from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pause
-from unmoor.policy.disruption import concurrency, pool_breaker
-from unmoor.policy.disruption.simulation import SimulationCache
+from unmoor.policy.disruption.capacity.simulation import SimulationCache
+from unmoor.policy.disruption.limits import concurrency, pool_breaker
 from unmoor.policy.methods import registry as methods_registry
 
 

@@ -46,8 +46,8 @@ from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
+from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.modes import get_mode

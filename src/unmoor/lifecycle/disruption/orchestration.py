@@ -74,8 +74,8 @@ from unmoor.model.disruption import (
 from unmoor.model.formatting import parse_usd
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import workload_recovery
-from unmoor.policy.disruption.savings import NodePricer
+from unmoor.policy.disruption.progress import workload_recovery
+from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.verdict import Verdict
 
 MAX_NODE_EVENTS = 20

@@ -12,7 +12,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import rfc3339
 from unmoor.policy import pods
-from unmoor.policy.disruption import running_work
+from unmoor.policy.disruption.candidates import running_work
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.methods import deadlines, waiting
 from unmoor.policy.methods.waiting import WaitingNode

@@ -23,7 +23,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import concurrency
+from unmoor.policy.disruption.limits import concurrency
 from unmoor.policy.modes import get_mode
 from unmoor.policy.orchestration import placement_accuracy, soft_taint
 from unmoor.policy.orchestration.placement_accuracy import ExpectedPlacements

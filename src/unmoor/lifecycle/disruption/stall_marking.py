@@ -15,7 +15,7 @@ from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.disruption import Disruption, Stall
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import stall
+from unmoor.policy.disruption.progress import stall
 
 
 def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -> Step[Memory]:

@@ -16,9 +16,9 @@ from unmoor.model.resources import Resources
 from unmoor.policy.consolidation.estimate import SIZE_RESOURCES
 from unmoor.policy.consolidation.evaluation import NodeSet, get_worth
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.objective import SETTING
-from unmoor.policy.disruption.removal import Removal, get_billed_price
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.disruption.worth.objective import SETTING
+from unmoor.policy.disruption.worth.removal import Removal, get_billed_price
 from unmoor.policy.verdict import Reason
 
 if TYPE_CHECKING:

@@ -16,11 +16,11 @@ from statistics import fmean
 from typing import NamedTuple
 
 from unmoor.model import names, resources
-from unmoor.policy.disruption import cooldown
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.objective import OVERLAP_H, Objective, allows_repack
-from unmoor.policy.disruption.removal import get_billed_price
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.worth import cooldown
+from unmoor.policy.disruption.worth.objective import OVERLAP_H, Objective, allows_repack
+from unmoor.policy.disruption.worth.removal import get_billed_price
 
 FILL = 0.9
 """The share of a node that pods can be expected to use."""

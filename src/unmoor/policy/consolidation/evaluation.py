@@ -16,19 +16,19 @@ from unmoor.model.core.meta import Key
 from unmoor.model.formatting import format_names
 from unmoor.policy.consolidation import repack
 from unmoor.policy.consolidation.target import find_soon_deleted
-from unmoor.policy.disruption import pdb_deadlock
-from unmoor.policy.disruption.backoff import check_backoff
-from unmoor.policy.disruption.causes import list_stranded_pods
+from unmoor.policy.disruption.candidates import pdb_deadlock
+from unmoor.policy.disruption.capacity.causes import list_stranded_pods
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.objective import MIN_WORTH_USD, Objective, applies_to
-from unmoor.policy.disruption.removal import (
+from unmoor.policy.disruption.limits.backoff import check_backoff
+from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.disruption.work import REJECTED_DRAIN_COST
+from unmoor.policy.disruption.worth.objective import MIN_WORTH_USD, Objective, applies_to
+from unmoor.policy.disruption.worth.removal import (
     Removal,
     evaluate_outcome,
     get_billed_price,
     reject_unschedulable,
 )
-from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.work import REJECTED_DRAIN_COST
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason

@@ -13,11 +13,13 @@ from msgspec.structs import replace
 
 from unmoor.model.config.settings import DEFAULTS, EVICT, Settings
 from unmoor.policy.consolidation.node_sets import select_within_budgets
-from unmoor.policy.disruption import budgets, buffer_room, cost
+from unmoor.policy.disruption.capacity import buffer_room
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.objective import Objective
-from unmoor.policy.disruption.removal import Removal, get_total_price, try_removal
+from unmoor.policy.disruption.limits import budgets
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.worth import cost
+from unmoor.policy.disruption.worth.objective import Objective
+from unmoor.policy.disruption.worth.removal import Removal, get_total_price, try_removal
 
 MAX_PREFIX_NODES = 100
 """Karpenter's multi-node search considers no more candidates than this."""

@@ -14,16 +14,10 @@ from unmoor.model.moment import Moment
 from unmoor.policy.consolidation.settled import search_if_changed
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.consolidation.verdicts import explain_kept, relabel_result, to_event_verdict
-from unmoor.policy.disruption import (
-    budget_accounting,
-    budgets,
-    buffer_room,
-    candidates,
-    cost,
-    do_not_disrupt,
-)
+from unmoor.policy.disruption.candidates import do_not_disrupt, eligibility
+from unmoor.policy.disruption.capacity import buffer_room
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal
+from unmoor.policy.disruption.limits import budget_accounting, budgets
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateScan,
@@ -33,6 +27,8 @@ from unmoor.policy.disruption.types import (
     build_proposal,
     reject_candidate,
 )
+from unmoor.policy.disruption.worth import cost
+from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 METHOD = Method.CONSOLIDATION
@@ -66,7 +62,7 @@ def get_budget_reason(candidate: Candidate) -> str:
 
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return the command that the search finds, or a verdict for each node."""
-    results = candidates.scan_pass(ctx, METHOD, should_disrupt).results
+    results = eligibility.scan_pass(ctx, METHOD, should_disrupt).results
     scan = buffer_room.keep_for_unreadable(
         ctx, CandidateScan(METHOD, tuple(map(relabel_result, results)))
     )

@@ -24,17 +24,13 @@ from unmoor.policy.consolidation import repack
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import NodeSet
 from unmoor.policy.consolidation.target import Target
-from unmoor.policy.disruption import (
-    budget_accounting,
-    budgets,
-    buffer_room,
-    cooldown,
-    objective,
-    pdb_deadlock,
-)
+from unmoor.policy.disruption.candidates import pdb_deadlock
+from unmoor.policy.disruption.capacity import buffer_room
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.limits import budget_accounting, budgets
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate, CandidateScan
 from unmoor.policy.disruption.work import SCORE_COST, SEARCH_BUDGET
+from unmoor.policy.disruption.worth import cooldown, objective
 from unmoor.policy.verdict import Method
 
 Round: TypeAlias = list[NodeSet]

@@ -48,8 +48,8 @@ from msgspec.structs import replace
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import NodeSet, check_drain, evaluate, get_worth
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal
 from unmoor.policy.disruption.types import RemovalRejection
+from unmoor.policy.disruption.worth.removal import Removal
 
 
 class _Entry(NamedTuple):

@@ -19,11 +19,11 @@ from unmoor.policy.consolidation.node_sets import generate_rounds
 from unmoor.policy.consolidation.search import Search
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.consolidation.verdicts import find_causes
-from unmoor.policy.disruption import cooldown
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.objective import Objective
-from unmoor.policy.disruption.removal import Removal, get_billed_price
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.disruption.worth import cooldown
+from unmoor.policy.disruption.worth.objective import Objective
+from unmoor.policy.disruption.worth.removal import Removal, get_billed_price
 from unmoor.policy.observe_mode import is_left_to_observer
 
 MAX_SETTLED_S = 300.0

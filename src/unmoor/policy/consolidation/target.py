@@ -12,9 +12,11 @@ from unmoor.model.kinds import PDBS
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.consolidation.estimate import rank_nodes
-from unmoor.policy.disruption import budgets, do_not_disrupt, objective
+from unmoor.policy.disruption.candidates import do_not_disrupt
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.limits import budgets
 from unmoor.policy.disruption.types import Candidate, CandidateScan
+from unmoor.policy.disruption.worth import objective
 from unmoor.policy.modes import get_mode, uses_soft_taints
 from unmoor.policy.verdict import Method, Reason, Verdict
 

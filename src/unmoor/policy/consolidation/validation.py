@@ -11,10 +11,10 @@ from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.consolidation.verdicts import to_event_verdict
-from unmoor.policy.disruption import committed_capacity
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal, get_total_price
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.disruption.worth import committed_capacity
+from unmoor.policy.disruption.worth.removal import Removal, get_total_price
 from unmoor.policy.verdict import Reason, Verdict
 
 

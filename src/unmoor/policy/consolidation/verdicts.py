@@ -12,9 +12,8 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.resources import Resources
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
-from unmoor.policy.disruption import causes
+from unmoor.policy.disruption.capacity import causes
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal, reject_infeasible
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,
@@ -22,6 +21,7 @@ from unmoor.policy.disruption.types import (
     RemovalRejection,
     reject_candidate,
 )
+from unmoor.policy.disruption.worth.removal import Removal, reject_infeasible
 from unmoor.policy.provisioning import nomination
 from unmoor.policy.verdict import Method, Reason, Verdict
 

@@ -14,7 +14,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.moment import HOUR, Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption import max_wait
+from unmoor.policy.disruption.candidates import max_wait
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, CandidateResult
 from unmoor.policy.methods import registry as methods_registry

@@ -23,9 +23,10 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy.disruption import budgets, candidates, rollout
-from unmoor.policy.disruption.candidate_cache import CandidateCache
+from unmoor.policy.disruption.candidates import eligibility
+from unmoor.policy.disruption.candidates.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.limits import budgets, rollout
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateScan,
@@ -44,7 +45,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return a command for all empty drifted nodes, else for those drifted longest."""
-    scan = screen(ctx, candidates.scan_pass(ctx, Method.DRIFT, should_disrupt))
+    scan = screen(ctx, eligibility.scan_pass(ctx, Method.DRIFT, should_disrupt))
     return rolling_replacement.propose(ctx, ROLLING_METHOD, scan, _get_reasons(scan))
 
 
@@ -156,7 +157,7 @@ def _find_drifted_candidates(ctx: DisruptionContext, node_claims: Iterable[str])
     existing = filter(None, map(view.node_claim, node_claims))
     nodes = {node.name: node for m in existing for node in view.nodes_by_provider_id(m.provider_id)}
     results = (
-        candidates.evaluate_node(cache, nodes[name], Method.DRIFT, should_disrupt)
+        eligibility.evaluate_node(cache, nodes[name], Method.DRIFT, should_disrupt)
         for name in sorted(nodes)
     )
     return [result.candidate for result in results if result.candidate is not None]

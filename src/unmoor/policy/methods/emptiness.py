@@ -10,8 +10,10 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.moment import Moment, add_seconds
-from unmoor.policy.disruption import budget_accounting, budgets, buffer_room, candidates
+from unmoor.policy.disruption.candidates import eligibility
+from unmoor.policy.disruption.capacity import buffer_room
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.limits import budget_accounting, budgets
 from unmoor.policy.disruption.types import (
     Candidate,
     Proposal,
@@ -24,7 +26,9 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return one command for all nodes whose TTL has expired, and verdicts for the others."""
-    scan = buffer_room.keep_needed(ctx, candidates.scan_pass(ctx, Method.EMPTINESS, should_disrupt))
+    scan = buffer_room.keep_needed(
+        ctx, eligibility.scan_pass(ctx, Method.EMPTINESS, should_disrupt)
+    )
     scan, chosen = budget_accounting.select_within_budgets(
         ctx, scan, scan.candidates, budgets.EMPTY
     )

@@ -11,9 +11,10 @@ from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.model.moment import Moment
 from unmoor.policy import lifetime
-from unmoor.policy.disruption import budgets, candidates
+from unmoor.policy.disruption.candidates import eligibility
+from unmoor.policy.disruption.candidates.expiry import EXPIRES_SOON
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.expiry import EXPIRES_SOON
+from unmoor.policy.disruption.limits import budgets
 from unmoor.policy.disruption.types import Candidate, Proposal, accept_candidate, reject_candidate
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.rolling_replacement import RollingMethod
@@ -22,7 +23,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return a command for all empty expired nodes, else for those expired longest."""
-    scan = candidates.scan_pass(ctx, Method.EXPIRATION, should_disrupt)
+    scan = eligibility.scan_pass(ctx, Method.EXPIRATION, should_disrupt)
     reasons = {candidate.node.uid: _get_reason(candidate) for candidate in scan.candidates}
     return rolling_replacement.propose(ctx, ROLLING_METHOD, scan, reasons)
 

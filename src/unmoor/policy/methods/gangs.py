@@ -5,14 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from unmoor.model.formatting import format_names
-from unmoor.policy.disruption import (
-    budget_accounting,
-    candidates,
-    max_wait,
-    pdb_deadlock,
-    running_work,
-)
+from unmoor.policy.disruption.candidates import eligibility, max_wait, pdb_deadlock, running_work
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.limits import budget_accounting
 from unmoor.policy.disruption.types import (
     MAX_BATCH_NODES,
     Candidate,
@@ -38,7 +33,7 @@ def select_group(
     first: Candidate,
     allowed: Sequence[Candidate],
     budget_reason: str,
-    should_disrupt: candidates.ShouldDisrupt,
+    should_disrupt: eligibility.ShouldDisrupt,
 ) -> Sequence[Candidate] | RemovalRejection:
     """Return ``first`` and the due nodes that its gangs connect it to, if budgets and PDBs allow.
 
@@ -52,7 +47,7 @@ def select_group(
     def is_blocked(name: str) -> bool:
         if (node := ctx.view.node(name)) is None:
             return False
-        result = candidates.evaluate_node(ctx.candidate_cache, node, scan.method, should_disrupt)
+        result = eligibility.evaluate_node(ctx.candidate_cache, node, scan.method, should_disrupt)
         # A report on some nodes does not scan the others, which is no reason to keep the gang.
         return name in scanned if result.candidate else bool(result.verdict.event)
 

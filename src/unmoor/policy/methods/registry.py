@@ -22,18 +22,17 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation import validation as consolidation_validation
-from unmoor.policy.disruption import (
+from unmoor.policy.disruption.candidates import eligibility
+from unmoor.policy.disruption.candidates.candidate_cache import CandidateCache
+from unmoor.policy.disruption.candidates.eligibility import ShouldDisrupt
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.limits import (
     budget_accounting,
     budgets,
-    candidates,
     rollout,
-    savings,
     windows,
     zonal_shift,
 )
-from unmoor.policy.disruption.candidate_cache import CandidateCache
-from unmoor.policy.disruption.candidates import ShouldDisrupt
-from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,
@@ -41,6 +40,7 @@ from unmoor.policy.disruption.types import (
     Proposal,
     reject_candidate,
 )
+from unmoor.policy.disruption.worth import savings
 from unmoor.policy.methods import drift, emptiness, expiration, repair
 from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -171,7 +171,7 @@ def revalidate_node(
     if spec.is_cost_driven and disruption.phase is DisruptionPhase.LAUNCHING:
         should_disrupt = partial(_ignore_pod_events, should_disrupt)
     cache = CandidateCache(view, moment)
-    result = candidates.evaluate_node(cache, node, spec.method, should_disrupt, disruption.name)
+    result = eligibility.evaluate_node(cache, node, spec.method, should_disrupt, disruption.name)
     if spec.is_screened_again:
         ctx = DisruptionContext(view, moment).for_command(disruption)
         (result,) = spec.screen(ctx, CandidateScan(spec.method, (result,))).results

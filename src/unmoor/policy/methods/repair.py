@@ -13,8 +13,9 @@ from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption import budgets, candidates, node_health, repair_holds, unready_pods
+from unmoor.policy.disruption.candidates import eligibility, node_health, unready_pods
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.limits import budgets, repair_holds
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,
@@ -34,7 +35,7 @@ _NO_ROOM = frozenset({Reason.NODE_POOL_CONSTRAINT, Reason.PODS_UNSCHEDULABLE})
 
 
 def propose(ctx: DisruptionContext) -> Proposal:
-    scan = screen(ctx, candidates.scan_pass(ctx, Method.REPAIR, should_disrupt))
+    scan = screen(ctx, eligibility.scan_pass(ctx, Method.REPAIR, should_disrupt))
     reasons = {r.candidate.node.uid: r.verdict.cause for r in scan.results if r.candidate}
     proposal = rolling_replacement.propose(ctx, ROLLING_METHOD, scan, reasons)
     if proposal.command is None and (found := _find_held_by_limits(ctx, scan, proposal)):

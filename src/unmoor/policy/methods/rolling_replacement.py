@@ -26,23 +26,16 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption import (
-    budget_accounting,
+from unmoor.policy.disruption.candidates import eligibility, max_wait, pdb_deadlock, unsimulated
+from unmoor.policy.disruption.capacity import (
     buffer_room,
-    candidates,
     capacity_reservations,
     causes,
-    committed_capacity,
-    concurrency,
-    max_wait,
-    pdb_deadlock,
     pool_limits,
-    rollout,
-    unsimulated,
 )
-from unmoor.policy.disruption.backoff import check_backoff
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal, reject_infeasible, reject_unschedulable
+from unmoor.policy.disruption.limits import budget_accounting, concurrency, rollout
+from unmoor.policy.disruption.limits.backoff import check_backoff
 from unmoor.policy.disruption.types import (
     MAX_BATCH_NODES,
     Candidate,
@@ -52,6 +45,8 @@ from unmoor.policy.disruption.types import (
     block_candidate,
     build_proposal,
 )
+from unmoor.policy.disruption.worth import committed_capacity
+from unmoor.policy.disruption.worth.removal import Removal, reject_infeasible, reject_unschedulable
 from unmoor.policy.methods import gangs, static_replacement
 from unmoor.policy.modes import uses_soft_taints
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
@@ -73,7 +68,7 @@ class RollingMethod(msgspec.Struct, frozen=True):
     """
 
     method: Method
-    should_disrupt: candidates.ShouldDisrupt
+    should_disrupt: eligibility.ShouldDisrupt
     condition: str
     annotation_value: str
     budget_reason: str
@@ -84,7 +79,7 @@ class RollingMethod(msgspec.Struct, frozen=True):
 def find_due_nodes(ctx: DisruptionContext, spec: RollingMethod) -> list[Node]:
     """Return the nodes that a method should disrupt and that are at most briefly blocked."""
     view, nodes = ctx.view, []
-    for result in candidates.scan_pass(ctx, spec.method, spec.should_disrupt).results:
+    for result in eligibility.scan_pass(ctx, spec.method, spec.should_disrupt).results:
         if result.candidate is None and any(
             verdict.reason not in TRANSIENT_BLOCKERS for verdict in result.verdicts
         ):
@@ -232,7 +227,7 @@ def _sort_candidates(
     """
     unsorted = scan.candidates
     held = {
-        r.verdict.subject.name for r in scan.results if candidates.OVERRIDES in r.verdict.evidence
+        r.verdict.subject.name for r in scan.results if eligibility.OVERRIDES in r.verdict.evidence
     }
     pools = {candidate.node_pool.name: candidate.node_pool for candidate in unsorted}
     bad_since = {name: rollout.get_bad_template_time(ctx.view, p) for name, p in pools.items()}

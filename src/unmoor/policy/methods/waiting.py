@@ -29,15 +29,9 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption import (
-    budgets,
-    candidates,
-    do_not_disrupt,
-    max_wait,
-    rollout,
-    running_work,
-)
+from unmoor.policy.disruption.candidates import do_not_disrupt, eligibility, max_wait, running_work
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.limits import budgets, rollout
 from unmoor.policy.disruption.types import Candidate, CandidateResult, CandidateScan
 from unmoor.policy.methods import gangs, rolling_replacement
 from unmoor.policy.methods import registry as methods_registry
@@ -134,11 +128,11 @@ def _find_waiting(ctx: DisruptionContext, spec: MethodSpec) -> Iterator[WaitingN
     assert spec.rolling_method is not None, spec.method
     cache, found, results = ctx.candidate_cache, dict[str, WaitingNode](), []
     condition = spec.rolling_method.condition
-    for node in candidates.select_nodes(cache, spec.method):
+    for node in eligibility.select_nodes(cache, spec.method):
         claim = cache.get_node_claim(node)
         if claim is None or (condition and not claim.has(condition)):
             continue
-        result = candidates.evaluate_node(cache, node, spec.method, spec.should_disrupt)
+        result = eligibility.evaluate_node(cache, node, spec.method, spec.should_disrupt)
         blockers = [verdict for verdict in result.verdicts if verdict.is_blocking]
         awaited = tuple(verdict for verdict in blockers if verdict.reason in AWAITED_REASONS)
         is_tolerated = all(

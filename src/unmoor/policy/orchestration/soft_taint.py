@@ -21,10 +21,12 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
 from unmoor.policy.consolidation.target import BRIEF_BLOCKERS
-from unmoor.policy.disruption import candidates, concurrency, objective
-from unmoor.policy.disruption.candidate_cache import CandidateCache
+from unmoor.policy.disruption.candidates import eligibility
+from unmoor.policy.disruption.candidates.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.limits import concurrency
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.worth import objective
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.registry import MethodSpec
@@ -79,7 +81,7 @@ def _list_rolling_nodes(ctx: DisruptionContext, rolling: RollingMethod) -> list[
 def _list_likely_nodes(
     ctx: DisruptionContext, spec: MethodSpec, disrupting: set[str], excluded: set[str]
 ) -> list[Node]:
-    scan = candidates.scan_pass(ctx, spec.method, spec.should_disrupt)
+    scan = eligibility.scan_pass(ctx, spec.method, spec.should_disrupt)
     eligible = [
         candidate
         for candidate in scan.candidates
@@ -98,7 +100,7 @@ def should_keep_taint(view: View, node: Node, moment: Moment) -> bool:
         return False
     for spec in methods_registry.METHODS:
         cache = CandidateCache(view, moment)
-        result = candidates.evaluate_node(cache, node, spec.method, spec.should_disrupt)
+        result = eligibility.evaluate_node(cache, node, spec.method, spec.should_disrupt)
         brief = BRIEF_BLOCKERS if spec.is_cost_driven else rolling_replacement.TRANSIENT_BLOCKERS
         if all(verdict.reason in brief for verdict in result.verdicts):
             return True

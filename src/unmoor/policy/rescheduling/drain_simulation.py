@@ -40,8 +40,8 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.label_aliases import add_aliases
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.work import PREDICTION_BUDGET, SCORE_COST
 from unmoor.policy.modes import get_mode
 from unmoor.policy.pods import tolerates_cordon

@@ -40,7 +40,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriorit
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.simulation import SchedulingSimulation
+from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
 from unmoor.policy.rescheduling.remaining_pods import (
     RemainingPods,

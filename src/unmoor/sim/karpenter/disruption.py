@@ -24,9 +24,9 @@ from unmoor.model.core.meta import Ref
 from unmoor.model.core.node import Node
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import budgets
-from unmoor.policy.disruption.removal import Removal
-from unmoor.policy.disruption.simulation import SimulationCache
+from unmoor.policy.disruption.capacity.simulation import SimulationCache
+from unmoor.policy.disruption.limits import budgets
+from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.sim.karpenter.methods import METHODS, KarpenterPass, validate
 from unmoor.sim.karpenter.provisioning import SYNC_RETRY_S, is_synced
 

@@ -14,12 +14,15 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation import karpenter_rules as rules
 from unmoor.policy.consolidation.node_sets import select_within_budgets
-from unmoor.policy.disruption import budget_accounting, budgets
+from unmoor.policy.disruption.candidates.do_not_disrupt import (
+    check_do_not_disrupt,
+    get_node_protection,
+)
+from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.do_not_disrupt import check_do_not_disrupt, get_node_protection
-from unmoor.policy.disruption.removal import Removal
-from unmoor.policy.disruption.simulation import SchedulingSimulation, SimulationCache
+from unmoor.policy.disruption.limits import budget_accounting, budgets
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.methods import static_replacement
 from unmoor.policy.provisioning import nomination, offerings
 from unmoor.policy.provisioning.reservations import PendingMoves

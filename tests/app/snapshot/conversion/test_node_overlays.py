@@ -23,7 +23,7 @@ from unmoor.app.karpenter import PRICE_METRIC, parse_metrics
 from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.loader import assemble
 from unmoor.model import names
-from unmoor.policy.disruption.savings import NodePricer
+from unmoor.policy.disruption.worth.savings import NodePricer
 
 LIST_PRICE = 0.384
 CLUSTER = [node_pool(), *member("a"), pod("p", "a")]

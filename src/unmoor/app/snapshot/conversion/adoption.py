@@ -30,7 +30,7 @@ from unmoor.model.karpenter.node_claim import (
 )
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
-from unmoor.policy.disruption import do_not_disrupt, expiry
+from unmoor.policy.disruption.candidates import do_not_disrupt, expiry
 from unmoor.policy.managed_by import get_scheme
 from unmoor.runtime.cache.store import Store
 

@@ -36,7 +36,7 @@ from unmoor.model.requirement import IN
 from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import ErrorList, truncate_text
-from unmoor.policy.disruption.node_health import is_broken
+from unmoor.policy.disruption.candidates.node_health import is_broken
 
 AUTO_MODE_DISK_BYTES = 80 * GIB
 _AWS_ZONE = re.compile(

@@ -1,0 +1,59 @@
+"""Validates unmoor's annotations on a NodePool.
+
+| annotation | effect of an invalid value |
+|---|---|
+| ``unmoor.dev/budgets`` | no node is disrupted |
+| ``unmoor.dev/windows`` | no node is disrupted |
+| ``unmoor.dev/repair`` | no node is repaired |
+| ``unmoor.dev/observe`` | treated as ``true`` |
+| ``unmoor.dev/paused`` | paused indefinitely |
+| a misspelled key | none |
+
+Errors are reported on the NodePool. They never block provisioning.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from unmoor.model import names
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.validation import FieldError, truncate_text
+from unmoor.policy import pause
+from unmoor.policy.disruption.candidates import node_health
+from unmoor.policy.disruption.limits import budgets, windows
+
+_ANNOTATION_PREFIX = "unmoor.dev/"
+KNOWN_ANNOTATIONS = (
+    names.BUDGETS,
+    names.REPAIR,
+    names.MAINTENANCE_WINDOWS,
+    names.OBSERVE,
+    names.PAUSED,
+    names.RESUME_ROLLOUT,
+)
+
+
+def validate_annotations(node_pool: NodePool) -> tuple[FieldError, ...]:
+    """Return the errors in these annotations, in the order of the table."""
+    errors = budgets.parse_budgets(node_pool)[1] + windows.parse_windows(node_pool)[1]
+    errors += node_health.parse_rules(node_pool)[1]
+    subject = node_pool.display_ref
+    return errors + tuple(
+        FieldError(subject, f"metadata.annotations[{key}]", truncate_text(value), problem, remedy)
+        for key, value, problem, remedy in _find_problems(node_pool.metadata.annotations)
+    )
+
+
+def _find_problems(annotations: Mapping[str, str]) -> Iterator[tuple[str, str, str, str]]:
+    value = annotations.get(names.OBSERVE, "")
+    if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
+        remedy = f"use {names.TRUE}, or {names.FALSE} to allow disruption"
+        yield names.OBSERVE, value, f"it is treated as {names.TRUE}", remedy
+    value = annotations.get(names.PAUSED, "")
+    if (parsed := pause.parse_pause(value)) is not None and parsed.parse_error:
+        yield names.PAUSED, value, parsed.parse_error, pause.INVALID_TIME_REMEDY
+    for key, value in sorted(annotations.items()):
+        is_unknown = key.startswith(_ANNOTATION_PREFIX) and key not in KNOWN_ANNOTATIONS
+        if is_unknown and (suggestion := names.closest_match(key, KNOWN_ANNOTATIONS)):
+            yield key, value, "unknown annotation", f"did you mean {suggestion}?"

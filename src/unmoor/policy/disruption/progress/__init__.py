@@ -1,0 +1,1 @@
+"""How a running command is doing, and how it is undone."""

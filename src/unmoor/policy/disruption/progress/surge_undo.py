@@ -1,0 +1,163 @@
+"""Chooses the next step in undoing a surge, so that the workload keeps the pods that it needs.
+
+A ReplicaSet that adopts a restored pod deletes its surplus pods without regard to PDBs. So a pod is
+restored only once it is known which pods those are. If that would cost a ready pod that the
+Deployment needs, or a protected one, the pod stays released, and is evicted once it is replaced.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import NamedTuple
+
+from unmoor.model import names
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import ReplicaSet
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.candidates.do_not_disrupt import get_pod_protection
+from unmoor.policy.termination import drain, surge
+
+LOWEST_DELETION_COST = str(-(2**31))
+
+
+class UndoAction(Enum):
+    """The steps of an undo. The first four follow each other."""
+
+    MARK_SURPLUS = auto()
+    """Give the pod that the ReplicaSet should delete the lowest deletion cost."""
+    RESTORE = auto()
+    AWAIT_ADOPTION = auto()
+    REMOVE_MARKS = auto()
+    EVICT = auto()
+    KEEP = auto()
+
+
+class UndoStep(NamedTuple):
+    """An action and the pod to apply it to. ``cause`` says why the usual steps are not taken."""
+
+    action: UndoAction
+    pod: Pod
+    cause: str = ""
+
+
+def decide(view: View, pod: Pod, moment: Moment) -> UndoStep:
+    """Return the next step for a pod that has the marks of a surge."""
+    if not pod.is_released or names.SURGE_HASH not in pod.metadata.annotations:
+        refusal = _describe_refusal(view, pod, pod, moment)
+        cause = refusal and f"the marks of its surge cannot be removed {refusal}"
+        return UndoStep(UndoAction.KEEP if cause else UndoAction.REMOVE_MARKS, pod, cause)
+    adopter = surge.find_adopter(view, pod)
+    if adopter is None or pod.is_terminal:
+        cause = "it has finished" if adopter else "its ReplicaSet was deleted"
+        return _evict_once_replaced(view, pod, moment, cause)
+    if is_being_adopted(view, pod, moment):
+        return UndoStep(UndoAction.AWAIT_ADOPTION, pod)
+    if surge.is_restored(pod):
+        cause = f"ReplicaSet {adopter.name} has not adopted it; check kube-controller-manager"
+        return UndoStep(UndoAction.KEEP, pod, cause)
+    if refusal := _describe_refusal(view, pod, pod, moment):
+        return _evict_once_replaced(view, pod, moment, f"it cannot be restored {refusal}")
+    if not surge.get_desired(view, pod) and is_blocked_by_pdbs(view, pod):
+        # The ReplicaSet deletes it, as it would have without the surge.
+        return UndoStep(UndoAction.RESTORE, pod)
+    return _restore_if_safe(view, pod, adopter, moment)
+
+
+def is_being_adopted(view: View, pod: Pod, moment: Moment) -> bool:
+    """An eviction now could remove this pod while its ReplicaSet deletes the other one."""
+    is_waiting = pod.is_released and surge.is_restored(pod)
+    return is_waiting and not surge.has_timed_out(view, pod, moment)
+
+
+def is_blocked_by_pdbs(view: View, pod: Pod) -> bool:
+    return drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+
+
+def _restore_if_safe(view: View, pod: Pod, adopter: ReplicaSet, moment: Moment) -> UndoStep:
+    pods = _sort_for_deletion(view, pod, adopter, moment)
+    surplus = pods[: max(len(pods) - adopter.spec.desired, 0)]
+    if cause := _describe_loss(view, pod, adopter, surplus, moment):
+        return _evict_once_replaced(view, pod, moment, cause)
+    # Among ready pods, a ReplicaSet would first delete one that shares its node with another. An
+    # unready pod goes first by itself, but it may become ready at any time.
+    has_protected = any(get_pod_protection(other, moment) for other in pods)
+    for other in surplus:
+        is_marked = other.metadata.annotations.get(names.POD_DELETION_COST) == LOWEST_DELETION_COST
+        if is_marked or other.is_released or not (other.is_ready or has_protected):
+            continue
+        if not (refusal := _describe_refusal(view, pod, other, moment)):
+            return UndoStep(UndoAction.MARK_SURPLUS, other)
+        if other.is_ready:
+            cause = f"the deletion cost of the surplus pod {other.name} cannot be set {refusal}"
+            return _evict_once_replaced(view, pod, moment, cause)
+    return UndoStep(UndoAction.RESTORE, pod)
+
+
+def _sort_for_deletion(view: View, pod: Pod, adopter: ReplicaSet, moment: Moment) -> list[Pod]:
+    """Return the pods that the ReplicaSet would have with this one, the most expendable first.
+
+    Its released pods may be restored at the same time, so each counts those that come before it.
+    """
+
+    def get_turn(released: Pod) -> tuple[bool, bool, bool, str]:
+        is_protected = get_pod_protection(released, moment) is not None
+        return (
+            not surge.is_restored(released),
+            not released.is_ready,
+            not is_protected,
+            released.name,
+        )
+
+    def get_value(other: Pod) -> tuple[bool, bool, bool, bool, float, str]:
+        is_protected = get_pod_protection(other, moment) is not None
+        age_s = (moment.wall - other.created_at).total_seconds()
+        is_bound = bool(other.node_name)
+        return is_bound, other.is_ready, is_protected, other.is_released, age_s, other.name
+
+    revision = pod.metadata.annotations[names.SURGE_HASH]
+    earlier = [
+        other
+        for owner in adopter.metadata.owner_references
+        for other in view.pods_owned_by(owner.uid)
+        if other.is_released and not (other.is_deleting or other.is_terminal)
+        if other.metadata.annotations.get(names.SURGE_HASH) == revision
+        if get_turn(other) < get_turn(pod)
+    ]
+    return sorted((*surge.list_replicas(view, [adopter]), *earlier, pod), key=get_value)
+
+
+def _describe_loss(
+    view: View, pod: Pod, adopter: ReplicaSet, surplus: list[Pod], moment: Moment
+) -> str:
+    """Return why the ReplicaSet must not delete the ``surplus`` pods, or ""."""
+    if any(other.is_released for other in surplus):
+        return f"ReplicaSet {adopter.name} would delete it if it were restored"
+    for other in surplus:
+        if other.created_at < surge.get_since(pod) and get_pod_protection(other, moment):
+            return f"ReplicaSet {adopter.name} would delete the protected pod {other.name}"
+    others = (rs for rs in surge.list_replica_sets(view, pod) if rs is not adopter)
+    left = adopter.spec.desired + surge.count_available(view, pod, others)
+    if left < surge.get_needed(view, pod) and any(other.is_ready for other in surplus):
+        return (
+            f"a rollout has scaled down ReplicaSet {adopter.name}, which would delete a ready pod"
+        )
+    return ""
+
+
+def _evict_once_replaced(view: View, pod: Pod, moment: Moment, cause: str) -> UndoStep:
+    if not pod.is_terminal and (protection := get_pod_protection(pod, moment)):
+        remedy = f"it is not evicted while it has the annotation {protection.annotation}"
+    elif pod.is_ready and not surge.is_replaced(view, pod):
+        remedy = "it keeps serving until its Deployment is available without it"
+    else:
+        return UndoStep(UndoAction.EVICT, pod, cause)
+    return UndoStep(UndoAction.KEEP, pod, f"{cause}; {remedy}")
+
+
+def _describe_refusal(view: View, pod: Pod, patched: Pod, moment: Moment) -> str:
+    """Describe a rejected patch of the undo. A server error is waited out for another timeout."""
+    problem = surge.find_rejection(view, patched, moment)
+    is_late = surge.has_timed_out(view, pod, moment, view.settings.timing.surge_timeout_s)
+    is_final = problem is not None and (is_late or surge.is_denial(problem))
+    return surge.describe_rejection(problem) if problem and is_final else ""

@@ -1,0 +1,1 @@
+"""What a removal saves, and what its evictions cost."""

@@ -1,0 +1,185 @@
+"""Computes what a consolidation command is worth, in USD.
+
+A command is worth its saving for as long as the saving is likely to last, less a cost for each pod
+that it moves and for running its replacements while the old nodes still exist. Only commands that
+are worth something run.
+
+Commands cannot oscillate, however the estimate of that time changes between them. One positive time
+multiplies the whole difference in price, and no cost is negative, so a command that is worth
+something lowers the price. No sequence of commands can therefore return to an earlier set of nodes.
+
+Provisioners follow fixed thresholds instead, unless ``unmoor.repack`` is on.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from functools import cached_property
+from operator import itemgetter
+
+from unmoor.model.core.pod import Pod
+from unmoor.model.duration import format_hours
+from unmoor.model.formatting import format_usd_per_h, pluralize
+from unmoor.model.karpenter.api import Origin
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.moment import HOUR
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.disruption.worth import cooldown, cost, restart_cost
+from unmoor.policy.disruption.worth.horizon import DEFAULT_H, HorizonEstimator
+from unmoor.policy.verdict import Reason
+
+SETTING = "unmoor.evictionCost"
+PROVISIONER_MIN_SAVINGS_RATIO = 0.1
+OVERLAP_H = 0.05
+"""A replacement is paid for about this long before the nodes that it replaces are gone."""
+RECENT_MOVE_FACTOR = 3.0
+"""Moving a pod costs this many times as much if a recent command has already moved it."""
+SECOND_MOVE_REPAYMENT_H = 2.0
+"""Moving a pod again must be repaid within this time plus the time since its last move. Otherwise a
+quiet pool would move the same pods several times in a row for ever smaller savings.
+"""
+MIN_WORTH_USD = 1e-6
+"""Anything less is a rounding error."""
+
+
+def applies_to(view: View, pool: NodePool) -> bool:
+    return pool.origin is not Origin.PROVISIONER or bool(view.settings.repack)
+
+
+def allows_repack(view: View, pool: NodePool) -> bool:
+    """Return whether a command may replace nodes of the pool by more than one node."""
+    override = view.settings.repack
+    return pool.origin is Origin.NODE_POOL if override is None else override
+
+
+def get_min_savings_ratio(view: View, nodes: Sequence[Candidate]) -> float:
+    if (ratio := view.settings.min_savings_ratio) is not None:
+        return ratio
+    return PROVISIONER_MIN_SAVINGS_RATIO if any(map(cooldown.has_thresholds, nodes)) else 0.0
+
+
+class Objective:
+    """Values removals in one pass, which must have a simulation."""
+
+    def __init__(self, ctx: DisruptionContext) -> None:
+        self._ctx, self._simulation = ctx, ctx.required_simulation
+        self._move_costs: dict[str, float] = {}
+        self._horizons: dict[str, tuple[float, float]] = {}
+        self._estimator = ctx.get_cached(HorizonEstimator)
+
+    @cached_property
+    def usd_per_move(self) -> dict[str, float]:
+        """What it costs to move an ordinary pod, by pool. It scales with the pool's price per pod,
+        so that a pool of GPU nodes does not make every other move look expensive.
+        """
+        simulation, cache = self._simulation, self._ctx.candidate_cache
+        prices, pods = defaultdict[str, float](float), Counter[str]()
+        for node in simulation.state.nodes:
+            count = len(cache.get_counted_pods(node.name))
+            if count and (price := simulation.get_price(node.labels)):
+                prices[node.node_pool] += price
+                pods[node.node_pool] += count
+        hours = self._ctx.view.settings.eviction_cost_s / HOUR
+        return {pool: hours * price / pods[pool] for pool, price in prices.items()}
+
+    def get_horizon_h(self, nodes: Sequence[Candidate]) -> float:
+        """Return how long a saving on these nodes is expected to last: their mean, by price."""
+        usd = usd_per_h = 0.0
+        for candidate in nodes:
+            if (name := candidate.node.name) not in self._horizons:
+                self._horizons[name] = (
+                    self._estimator.estimate(name, candidate.node_pool.name).hours,
+                    self._simulation.get_price(candidate.node.metadata.labels) or 0.0,
+                )
+            hours, price = self._horizons[name]
+            usd, usd_per_h = usd + hours * price, usd_per_h + price
+        return usd / usd_per_h if usd_per_h else DEFAULT_H
+
+    def get_move_cost(self, nodes: Sequence[Candidate], *, is_repack: bool = False) -> float:
+        per_pod = self._ctx.view.settings.repack_min_saving_per_pod
+        if is_repack and per_pod is not None:
+            pods = sum(len(candidate.pods) for candidate in nodes)
+            usd = per_pod * pods * self.get_horizon_h(nodes)
+            return usd + sum(map(self._get_restart_cost, nodes))
+        nodes = [c for c in nodes if applies_to(self._ctx.view, c.node_pool)]
+        for candidate in nodes:
+            if candidate.node.name not in self._move_costs:
+                usd_per_move = self.usd_per_move.get(candidate.node_pool.name, 0.0)
+                hours = self.get_horizon_h([candidate])
+                usd = usd_per_move * sum(self._get_weight(pod, hours) for pod in candidate.pods)
+                self._move_costs[candidate.node.name] = usd + self._get_restart_cost(candidate)
+        return sum(self._move_costs[candidate.node.name] for candidate in nodes)
+
+    def _get_restart_cost(self, candidate: Candidate) -> float:
+        """Lost work must be repaid within an hour, or a Job's age would justify its eviction."""
+        usd = sum(usd for usd, _ in restart_cost.list_costs(self._ctx, candidate))
+        return usd and usd * max(self.get_horizon_h([candidate]), 1.0)
+
+    def _get_weight(self, pod: Pod, horizon_h: float) -> float:
+        factor, moved_at = 1.0, self._estimator.get_move_end(pod)
+        if moved_at and cooldown.get_workload_cooldown_s(self._ctx.view.settings):
+            within_h = SECOND_MOVE_REPAYMENT_H + self._ctx.moment.since_s(moved_at) / HOUR
+            factor = max(horizon_h / within_h, RECENT_MOVE_FACTOR if self._was_moved(pod) else 1.0)
+        return factor * max(cost.get_eviction_cost(pod), 0.0)
+
+    def _was_moved(self, pod: Pod) -> bool:
+        if (end := self._estimator.get_move_end(pod)) is None:
+            return False
+        recent_s = cooldown.get_workload_cooldown_s(self._ctx.view.settings)
+        return self._ctx.moment.since_s(end) < recent_s
+
+    def get_worth(
+        self,
+        nodes: Sequence[Candidate],
+        price_usd_per_h: float,
+        replacements_usd_per_h: float,
+        *,
+        is_repack: bool = False,
+    ) -> float:
+        saving = (price_usd_per_h - replacements_usd_per_h) * self.get_horizon_h(nodes)
+        overlap = replacements_usd_per_h * self._get_overlap_h(is_repack=is_repack)
+        return saving - overlap - self.get_move_cost(nodes, is_repack=is_repack)
+
+    def _get_overlap_h(self, *, is_repack: bool) -> float:
+        """A minimum saving per pod that a user has set is all that a repack must reach."""
+        is_set = self._ctx.view.settings.repack_min_saving_per_pod is not None
+        return 0.0 if is_repack and is_set else OVERLAP_H
+
+    def get_max_repack_price(
+        self, nodes: Sequence[Candidate], price_usd_per_h: float, worth_to_beat: float = 0.0
+    ) -> float:
+        """Return the most that replacements may cost per hour for a repack to be worth running."""
+        spare_usd = self.get_worth(nodes, price_usd_per_h, 0.0, is_repack=True) - MIN_WORTH_USD
+        by_ratio = price_usd_per_h * (1.0 - get_min_savings_ratio(self._ctx.view, nodes))
+        paid_h = self.get_horizon_h(nodes) + self._get_overlap_h(is_repack=True)
+        return min((spare_usd - worth_to_beat) / paid_h, by_ratio)
+
+    def check(
+        self, nodes: Sequence[Candidate], price_usd_per_h: float, saving_usd_per_h: float
+    ) -> RemovalRejection | None:
+        """Return why a removal with at most one replacement is not worth its evictions."""
+        if not any(c.pods and applies_to(self._ctx.view, c.node_pool) for c in nodes):
+            return None
+        replacements_usd_per_h = price_usd_per_h - saving_usd_per_h
+        worth = self.get_worth(nodes, price_usd_per_h, replacements_usd_per_h)
+        if worth >= MIN_WORTH_USD:
+            return None
+        restarts = [found for c in nodes for found in restart_cost.list_costs(self._ctx, c)]
+        if restarts and worth + sum(map(self._get_restart_cost, nodes)) >= MIN_WORTH_USD:
+            message = (
+                f"removing it would save {format_usd_per_h(saving_usd_per_h)}, which does not "
+                f"repay its evictions: {restart_cost.describe(*max(restarts, key=itemgetter(0)))}"
+            )
+            return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message)
+        pods = [pod for candidate in nodes for pod in candidate.pods]
+        moved, hours = sum(map(self._was_moved, pods)), self.get_horizon_h(nodes)
+        message = (
+            f"removing it would save {format_usd_per_h(saving_usd_per_h)}, but moving "
+            f"{pluralize(len(pods), 'pod')}{f' ({moved} moved recently)' if moved else ''} must "
+            f"save {format_usd_per_h(saving_usd_per_h - worth / hours)} if the saving lasts "
+            f"{format_hours(hours)}; lower {SETTING} to accept smaller savings"
+        )
+        return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, {"setting": SETTING})
