@@ -1,8 +1,8 @@
 """The controller in beside mode, in virtual time, next to a stand-in for Karpenter.
 
 The stand-in renews its Lease, launches NodeClaims and removes deleted ones, and a test can make
-each of these fail. Unlike ``SimKarpenter``, it decides nothing, so the nodes and their conditions are
-exactly those that the test sets. The tests in ``tests/e2e/karpenter`` use the real one.
+each of these fail. Unlike ``SimKarpenter``, it decides nothing, so the nodes and their conditions
+are exactly those that the test sets. The tests in ``tests/e2e/karpenter`` use the real one.
 """
 
 import asyncio
