@@ -12,8 +12,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from unmoor.model.config.settings import DEFAULTS, EVICT, Settings
-from unmoor.policy.consolidation.node_sets import select_within_budgets
-from unmoor.policy.disruption.capacity import buffer_room
+from unmoor.policy.consolidation.node_sets import filter_within_budgets, select_empty
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.limits import budgets
 from unmoor.policy.disruption.types import Candidate
@@ -72,17 +71,14 @@ def sort_candidates(ctx: DisruptionContext, candidates: Iterable[Candidate]) -> 
 
 
 def find_empty(ctx: DisruptionContext, ordered: Sequence[Candidate]) -> Removal | None:
-    empty = [candidate for candidate in ordered if not candidate.pods]
-    needed = buffer_room.find_needed(ctx, empty)
-    spare = [candidate for candidate in empty if candidate.node.uid not in needed]
-    selected = select_within_budgets(ctx, spare, budgets.EMPTY)
+    selected = select_empty(ctx, [candidate for candidate in ordered if not candidate.pods])
     return try_removal(ctx, selected[:MAX_PREFIX_NODES]) if selected else None
 
 
 def find_prefix(ctx: DisruptionContext, ordered: Sequence[Candidate]) -> Removal | None:
     """Find a long removable prefix by binary search, without the checks that unmoor adds."""
     in_use = [candidate for candidate in ordered if candidate.pods]
-    selected = select_within_budgets(ctx, in_use, budgets.UNDERUTILIZED)
+    selected = filter_within_budgets(ctx, in_use, budgets.UNDERUTILIZED)
     best, low, high = None, 2, min(len(selected), MAX_PREFIX_NODES)
     while low <= high:
         size = (low + high) // 2

@@ -59,7 +59,7 @@ def generate_rounds(
     fixed = [c for c in ordered if c.node.name in due and _has_fixed_order(ctx, c)]
     singles = [c for c in ranked if not _has_fixed_order(ctx, c)]
     # Pending pods need the empty nodes that are left, but a shared replacement may be cheaper.
-    needed = [c for c in _select_empty(ctx, billed) if repack.check_allowed(ctx, [c])]
+    needed = [c for c in select_empty(ctx, billed) if repack.check_allowed(ctx, [c])]
     # No node is launched to save less than deleting the first node of a fixed order would.
     deletions = [NodeSet([c], may_launch=False) for c in fixed[:1]]
 
@@ -82,14 +82,14 @@ def _is_prepaid(ctx: DisruptionContext, candidate: Candidate) -> bool:
     return is_covered or names.is_reserved(candidate.node.metadata.labels)
 
 
-def _select_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Sequence[Candidate]:
+def select_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Sequence[Candidate]:
     needed = buffer_room.find_needed(ctx, nodes)
     spare = [candidate for candidate in nodes if candidate.node.uid not in needed]
-    return select_within_budgets(ctx, spare, budgets.EMPTY)[:MAX_COMMAND_NODES]
+    return filter_within_budgets(ctx, spare, budgets.EMPTY)[:MAX_COMMAND_NODES]
 
 
 def _list_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Round]:
-    if together := _select_empty(ctx, nodes):
+    if together := select_empty(ctx, nodes):
         yield [NodeSet(together, may_launch=False)]
     yield from ([NodeSet([candidate])] for candidate in nodes)
 
@@ -146,14 +146,14 @@ def _split(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Seque
     while nodes and ctx.work.search > 0:
         pod_counts = list(accumulate(len(candidate.pods) for candidate in nodes[:max_nodes]))
         first = nodes[: max(bisect_right(pod_counts, max_pods), 1)]
-        group = select_within_budgets(ctx, first, budgets.UNDERUTILIZED)
+        group = filter_within_budgets(ctx, first, budgets.UNDERUTILIZED)
         ctx.work.search -= size * SCORE_COST  # The budgets have counted every node.
         yield pdb_deadlock.filter_drainable(group, ctx.candidate_cache.get_pdbs)
         taken = {candidate.node.name for candidate in (group if len(group) > 1 else first)}
         nodes = [candidate for candidate in nodes if candidate.node.name not in taken]
 
 
-def select_within_budgets(
+def filter_within_budgets(
     ctx: DisruptionContext, ordered: Sequence[Candidate], reason: str
 ) -> tuple[Candidate, ...]:
     scan = CandidateScan(Method.CONSOLIDATION, ())

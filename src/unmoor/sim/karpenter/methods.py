@@ -13,7 +13,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_CONSOLIDATABLE, CLAIM_DRIFTE
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation import karpenter_rules as rules
-from unmoor.policy.consolidation.node_sets import select_within_budgets
+from unmoor.policy.consolidation.node_sets import filter_within_budgets
 from unmoor.policy.disruption.candidates.do_not_disrupt import (
     check_do_not_disrupt,
     get_node_protection,
@@ -146,7 +146,7 @@ def validate(ctx: KarpenterPass, removal: Removal) -> Removal | None:
     current = [candidate for candidate in ctx.candidates if candidate.node.uid in uids]
     if ctx.reason == budgets.EMPTY:
         return rules.find_empty(ctx, current)
-    if len(nodes := select_within_budgets(ctx, current, ctx.reason)) < len(uids):
+    if len(nodes := filter_within_budgets(ctx, current, ctx.reason)) < len(uids):
         return None
     plan = ctx.required_simulation.simulate_removal([candidate.node.name for candidate in nodes])
     planned, needed = removal.plan.node_claims, plan.node_claims
