@@ -98,7 +98,7 @@ def _evaluate_ordinary(ctx: DisruptionContext, node_set: NodeSet) -> Removal | R
         return _reject_pods(nodes, [*packed.unschedulable, *surplus])
     if packed.unschedulable:
         return _reject_pods(nodes, [*packed.unschedulable])
-    result = evaluate_outcome(ctx, nodes, packed)
+    result = evaluate_outcome(ctx, simulation, nodes, packed)
     if isinstance(result, RemovalRejection):
         is_limited_to_one = surplus and repack.check_allowed(ctx, nodes)
         return replace(result, nodes=_select_to_keep(nodes, surplus if is_limited_to_one else ()))

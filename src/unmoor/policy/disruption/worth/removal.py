@@ -78,16 +78,20 @@ def try_removal(ctx: DisruptionContext, nodes: Collection[Candidate]) -> Removal
     outcome = simulation.simulate_removal([candidate.node.name for candidate in nodes])
     if not outcome.is_feasible:
         return None
-    removal = evaluate_outcome(ctx, tuple(nodes), outcome)
+    removal = evaluate_outcome(ctx, simulation, tuple(nodes), outcome)
     return removal if isinstance(removal, Removal) else None
 
 
 def evaluate_outcome(
-    ctx: DisruptionContext, nodes: tuple[Candidate, ...], outcome: SchedulingResult
+    ctx: DisruptionContext,
+    simulation: SchedulingSimulation,
+    nodes: tuple[Candidate, ...],
+    outcome: SchedulingResult,
 ) -> Removal | RemovalRejection:
     """Apply the rules on prices, cooldowns and limits to an outcome that places every pod."""
-    usual = _evaluate_feasible(ctx, nodes, outcome)
-    if ctx.bill is None or (price := get_billed_price(ctx, nodes)) is None:
+    price = get_billed_price(ctx, nodes)
+    usual = _evaluate_feasible(ctx, simulation, nodes, outcome, price)
+    if ctx.bill is None or price is None:
         return usual
     if len(outcome.node_claims) == 1:
         capacity = committed_capacity.CommittedCapacity(ctx, ctx.bill, nodes)
@@ -103,10 +107,13 @@ def evaluate_outcome(
 
 
 def _evaluate_feasible(
-    ctx: DisruptionContext, nodes: tuple[Candidate, ...], outcome: SchedulingResult
+    ctx: DisruptionContext,
+    simulation: SchedulingSimulation,
+    nodes: tuple[Candidate, ...],
+    outcome: SchedulingResult,
+    price: float | None,
 ) -> Removal | RemovalRejection:
     """Evaluate a removal whose replacement, if it has one, is paid at its list price."""
-    simulation, price = ctx.required_simulation, get_billed_price(ctx, nodes)
     if not outcome.node_claims:
         if rejection := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=True):
             return rejection
@@ -124,7 +131,7 @@ def _evaluate_feasible(
         if reserved
         and (price or not ctx.bill)
         and not pool_limits.check_launch_limits(ctx, nodes, [reserved])
-        else _filter_cheaper_types(ctx, nodes, planned, price)
+        else _filter_cheaper_types(simulation, nodes, planned, price, ctx)
     )
     if isinstance(cheaper, RemovalRejection):
         return cheaper
@@ -198,10 +205,13 @@ def get_worst_launch_price(instance_type: InstanceType, requirements: Requiremen
 
 
 def _filter_cheaper_types(
-    ctx: DisruptionContext, nodes: tuple[Candidate, ...], planned: NewNodeClaim, price: float
+    simulation: SchedulingSimulation,
+    nodes: tuple[Candidate, ...],
+    planned: NewNodeClaim,
+    price: float,
+    ctx: DisruptionContext,
 ) -> NewNodeClaim | RemovalRejection:
     """Restrict the planned NodeClaim to instance types that are cheaper than the nodes."""
-    simulation = ctx.required_simulation
     requirements, types = planned.requirements, simulation.get_instance_types(planned.node_pool)
     is_spot = (all if ctx.replaces_mixed_capacity else any)(map(cooldown.is_spot, nodes))
     # Types without a cheaper spot offering may fill the launch request, so all types are counted.
