@@ -117,11 +117,11 @@ MISS_REASONS = {
     (
         "consolidation",
         "first pass without a command",
-    ): "a thousand candidates each need a simulation",
+    ): "not traced",
     (
         "consolidation",
         "pass after 1 % of the pods changed",
-    ): "moved pods invalidate about half of the cached results",
+    ): "not traced",
     ("consolidation", "multi-node search"): "each subset tried places thousands of pods",
     ("consolidation", "longest event loop pause"): _SHARED_CORES,
     (

@@ -262,12 +262,10 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         Their capacity is returned to the NodePools' limits.
         """
         freed: dict[str, list[Resources]] = {}
-        for node in self.nodes:
-            if node.name in removed:
-                freed.setdefault(node.node_pool, []).append(node.capacity)
-        for node_claim in self.in_flight:
-            if node_claim.name in removed:
-                freed.setdefault(node_claim.node_pool, []).append(node_claim.capacity)
+        holders: list[StateNode | InFlightNodeClaim] = [*self.nodes, *self.in_flight]
+        for holder in holders:
+            if holder.name in removed:
+                freed.setdefault(holder.node_pool, []).append(holder.capacity)
         return msgspec.structs.replace(
             self,
             nodes=tuple(node for node in self.nodes if node.name not in removed),

@@ -161,14 +161,3 @@ def test_packer_and_prediction_choose_the_same_nodes(
         info = cache.get_pod_info(moved[name])
         assert select_node(info, cache) == target
         cache.assume(target, info)
-
-
-def test_pod_that_needs_a_new_node_is_left_over_without_launches() -> None:
-    source = removed_node(owned("web-1", cpu="1"), owned("api-1", cpu="3"))
-    simulator = RemovalSimulator(make_state(make_state_node("a", cpu="2"), source, template()))
-
-    result = simulator.simulate_removal_with_scoring(["gone"], may_launch=False)
-
-    assert result.placements == {("default", "web-1"): "a"}
-    assert list(result.unschedulable) == [("default", "api-1")]
-    assert simulator.simulate_removal_with_scoring(["gone"]).is_feasible

@@ -32,7 +32,8 @@ def diagnose(pods: list[Pod], max_cost: int) -> LazyFailures:
     packer.begin(pods)
     packer.run()
     plan = reference.solve(state, pods)
-    failures = LazyFailures(plan.unschedulable, Diagnoser(packer).get_self, max_cost)
+    diagnoser = Diagnoser(packer)
+    failures = LazyFailures(plan.unschedulable, lambda: diagnoser, max_cost)
     assert [
         key for key in failures if failures[key] and failures[key] != plan.unschedulable[key]
     ] == []

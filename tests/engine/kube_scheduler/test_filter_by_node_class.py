@@ -123,7 +123,7 @@ def test_cached_spread_domains_depend_on_tolerations() -> None:
     constraint = TopologySpreadConstraint(
         topology_key=names.ZONE, max_skew=1, node_taints_policy="Honor"
     )
-    spread, intolerant = build_spread(pod, constraint, is_hard=True), cache.get_pod_info(pod)
+    spread, intolerant = build_spread(pod, constraint), cache.get_pod_info(pod)
     tolerant = replace(intolerant, tolerations=(Toleration(operator="Exists"),))
 
     assert [cache.domains(info, spread, ()) for info in (intolerant, tolerant)] == [{}, {"n": "a"}]

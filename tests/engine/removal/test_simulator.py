@@ -51,7 +51,7 @@ def snapshot_internals(simulator: RemovalSimulator) -> list[Any]:
             group.total,
             group.is_active,
         )
-        for group in packer.tracker._groups.all
+        for group in packer.tracker._groups
     ]
     node_infos = [
         (
@@ -198,8 +198,6 @@ def test_variants_that_share_a_packer_do_not_affect_each_other(seed: int) -> Non
             assert (
                 variant.simulate_removal_with_scoring([node.name]).placements == scored.placements
             )
-            deletion = variant.simulate_removal_with_scoring([node.name], may_launch=False)
-            assert deletion.is_feasible or not scored.fits_existing_nodes
 
 
 @pytest.mark.parametrize("seed", range(25))

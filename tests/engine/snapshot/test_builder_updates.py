@@ -145,7 +145,7 @@ def test_deleted_node_is_dropped() -> None:
     state.delete(node("a"))
 
     assert list(state.nodes()) == ["b"]
-    assert state.builder.cached_node_count == 1
+    assert len(state.builder._nodes.entries) == 1
 
 
 def test_pod_recreated_on_other_node_moves_its_usage() -> None:

@@ -59,8 +59,8 @@ BIN_PACKER_MUTATIONS: dict[str, tuple[Mutation, ...]] = {
     PORT: (
         Mutation(
             "binpacking.existing_nodes",
-            "not pod_class.pod_info.exclusive_resources or not",
-            "True or not",
+            "find_conflicts(info.exclusive_resources,",
+            "find_conflicts((),",
         ),
         Mutation(
             "binpacking.node_claim_fit",
@@ -76,7 +76,7 @@ BIN_PACKER_MUTATIONS: dict[str, tuple[Mutation, ...]] = {
     VOLUMES: (
         Mutation(
             "binpacking.existing_nodes",
-            "node.attached, node.state_node.volume_limits)",
+            "node.attached, limits)",
             "node.attached, {driver: limit + 1 for driver, limit in limits.items()})",
         ),
     ),

@@ -417,7 +417,7 @@ def _drop_remedies(report: Explanation, message: str) -> Explanation:
 def _summarize(ctx: DisruptionContext, node: Node) -> dict[str, str]:
     labels = map(node.metadata.labels.get, (names.INSTANCE_TYPE, names.CAPACITY_TYPE, names.ZONE))
     node_pods = [pod for pod in ctx.view.pods_on(node.name) if not pod.is_terminal]
-    used = resources.total(usage.used for usage in map(PodUsageCache().for_pod, node_pods))
+    used = resources.total(map(PodUsageCache().for_pod, node_pods))
     try:
         allocatable = resources.parse_resources(node.status.allocatable)
     except QuantityError:

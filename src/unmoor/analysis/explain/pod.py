@@ -214,7 +214,7 @@ def _build_explanation(
 ) -> Explanation:
     name, owner = "/".join(pod.key), pod.metadata.controller
     section = GateSection("Pod", tuple(checks))
-    used = sorted(device_resources.summarize(PodUsageCache().for_pod(pod).used).items())
+    used = sorted(device_resources.summarize(PodUsageCache().for_pod(pod)).items())
     requests = (f"{key} {resources.humanize(key, n)}" for key, n in used if key != resources.PODS)
     return Explanation(
         object=f"pod/{name}",

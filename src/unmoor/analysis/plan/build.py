@@ -221,7 +221,7 @@ def _build_node(
         allocatable = resources.parse_resources(node.status.allocatable)
     except QuantityError:
         allocatable = {}
-    usages = ((pod, usage_cache.for_pod(pod).used) for pod in pods if not pod.is_terminal)
+    usages = ((pod, usage_cache.for_pod(pod)) for pod in pods if not pod.is_terminal)
     return schema.PlanNode(
         name=node.name,
         node_pool=node.node_pool_name,

@@ -5,7 +5,6 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.policy import pods
 from unmoor.policy.disruption.context import DisruptionContext
@@ -51,5 +50,5 @@ def _drop_preferences(pod: Pod) -> Pod:
             pod_anti_affinity=without_pods and replace(without_pods, preferred=()),
         )
     spreads = spec.topology_spread_constraints
-    hard = tuple(spread for spread in spreads if spread.when_unsatisfiable != SCHEDULE_ANYWAY)
+    hard = tuple(spread for spread in spreads if spread.is_hard)
     return replace(pod, spec=replace(spec, affinity=affinity, topology_spread_constraints=hard))

@@ -73,14 +73,13 @@ class BestScore:
 
     def choose(self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter) -> int:
         """Return the index of the node that kube-scheduler would choose, or NO_NODE."""
-        first_fit = self._packer.first_fit
-        if not len(indices := first_fit.find_all(pod_class, topology)):
+        if not len(indices := self._packer.first_fit.find_all(pod_class, topology)):
             return NO_NODE
         (incoming, bound), siblings = self._get_sizes(pod_class), self._get_siblings(pod)
         totals = self._score(incoming, siblings, indices) if len(indices) > 1 else np.zeros(1)
         for _ in range(len(indices)):
             index = indices.item(best := totals.argmax())
-            if first_fit.can_reserve(index, pod_class):
+            if self._packer.existing.can_reserve(index, pod_class):
                 self._nodes[:2, :, index : index + 1] += bound
                 self._chosen.append(index)
                 if siblings is not None:
@@ -135,7 +134,7 @@ class BestScore:
         if owner.uid not in self._bound:
             self._bound[owner.uid] = None
             if constraints := get_default_constraints(pod, packer.state.view):
-                spread = build_spread(pod, constraints[0], is_hard=False)
+                spread = build_spread(pod, constraints[0])
                 self._bound[owner.uid] = packer.tracker.locate_pods(spread).tolist()
         if owner.uid not in self._siblings and (bound := self._bound[owner.uid]) is not None:
             self._siblings[owner.uid] = [i for i in bound if i not in packer.existing.removed]

@@ -217,15 +217,12 @@ class EquivalenceClasses:
                 number=len(self._profiles),
                 base_info=base_info,
                 max_relaxation=max_relaxation(pod, has_soft_taints=self.has_soft_taints),
-                signature=self.get_signature(pod),
+                signature=self.signatures.for_pod(pod, self.view),
                 node_filter_id=self._node_filter_ids.intern(
                     content_key(filters.pod_filter_inputs(base_info))
                 ),
             )
         return profile
-
-    def get_signature(self, pod: Pod) -> PodSignature:
-        return self.signatures.for_pod(pod, self.view)
 
     def get_signature_ids(self, state_node: StateNode) -> list[int]:
         return self.signatures.for_node(state_node, self.view)

@@ -45,8 +45,8 @@ class ExistingNodes:
         checked.
         """
         self._usage_cache = usage_cache
-        self.removed: dict[int, tuple[tuple[PodSignature, int], ...]] = {}
-        """The nodes removed in this simulation, with their signatures and pod counts."""
+        self.removed: dict[int, Counter[int]] = {}
+        """The nodes removed in this simulation, with their pod counts by signature id."""
         self._filled: set[int] = set()
         """The nodes that received pods."""
         self._saved_nodes: dict[int, ExistingNode] = {}
@@ -63,7 +63,6 @@ class ExistingNodes:
         self.free = self.initial_free.copy(order="F")
         self._is_overcommitted: Flags = self._usage.get("overcommitted", self._find_overcommitted)
         self.is_usable: Flags = ~self._is_overcommitted
-        self._signatures_by_node: dict[int, tuple[tuple[PodSignature, int], ...]] = {}
         self._groups: dict[Hashable, tuple[list[StateNode], Counts]] = {}
         self._index_signatures()
 
@@ -118,8 +117,6 @@ class ExistingNodes:
 
     def domain_ids(self, domains: TopologyDomains) -> Counts:
         """Return each node's domain id, -1 if it lacks the label."""
-        if (cached := self._static.arrays.get(domains)) is not None:
-            return cached
 
         def compute(indices: Sequence[int]) -> Counts:
             values = (self.state_nodes[index].labels.get(domains.key) for index in indices)
@@ -129,8 +126,6 @@ class ExistingNodes:
 
     def filter_nodes(self, pod_class: EquivalenceClass) -> Flags:
         """Return which nodes pass the filters that do not depend on other pods."""
-        if (cached := self._static.arrays.get(pod_class.node_filter_id)) is not None:
-            return cached
         info = pod_class.pod_info
         return self.match(
             pod_class.node_filter_id, info, lambda n: not filters.filter_node(info, n)
@@ -189,37 +184,24 @@ class ExistingNodes:
                 return False
         return True
 
-    def has_no_conflicts(self, index: int, pod_class: EquivalenceClass) -> bool:
-        """Check the class against the node's nominated pods and exclusive resources."""
-        if self.state_nodes[index].nominated and filter_nominated(
-            pod_class.pod_info, self.get_node(index)
-        ):
-            return False
-        return not pod_class.pod_info.exclusive_resources or not find_conflicts(
-            pod_class.pod_info.exclusive_resources, self.get_node(index).exclusive_resources
-        )
-
-    def can_attach(self, index: int, pod_class: EquivalenceClass) -> bool:
-        needs, limits = pod_class.pod_info.volumes, self.state_nodes[index].volume_limits
-        if not needs or not limits or not any(need.driver for need in needs):
+    def can_reserve(self, index: int, pod_class: EquivalenceClass) -> bool:
+        """Check the node's nominated pods, exclusive resources and volume limits."""
+        info, state_node = pod_class.pod_info, self.state_nodes[index]
+        limits = state_node.volume_limits
+        if not (state_node.nominated or info.exclusive_resources or (info.volumes and limits)):
             return True
         node = self.get_node(index)
-        return not filters.filter_volume_limits(needs, node.attached, node.state_node.volume_limits)
+        return not (
+            filter_nominated(info, node)
+            or find_conflicts(info.exclusive_resources, node.exclusive_resources)
+            or filters.filter_volume_limits(info.volumes, node.attached, limits)
+        )
 
     def remove(self, indices: Iterable[int]) -> None:
         """Remove these nodes and their pods until ``undo``."""
         for index in indices:
             self.is_usable[index] = False
-            self.removed[index] = self._get_signatures(index)
-
-    def _get_signatures(self, index: int) -> tuple[tuple[PodSignature, int], ...]:
-        cached = self._signatures_by_node.get(index)
-        if cached is None:
-            counts = Counter(self._classes.get_signature_ids(self.state_nodes[index]))
-            signatures = self._classes.signatures.all
-            cached = tuple((signatures[number], count) for number, count in counts.items())
-            self._signatures_by_node[index] = cached
-        return cached
+            self.removed[index] = Counter(self._classes.get_signature_ids(self.state_nodes[index]))
 
     def undo(self) -> None:
         filled = list(self._filled)

@@ -47,22 +47,22 @@ class FirstFit:
             return NO_NODE
         indices = self._existing.find_candidates(pod_class, head[0])
         self._current_heads[size] = indices[:HEAD_SIZE].tolist()
-        return self._first_among(indices, pod_class, topology)
+        for batch in (indices[:FIRST_BATCH_SIZE], indices[FIRST_BATCH_SIZE:]):
+            for index in self._filter_topology(batch, topology).tolist():
+                if self._existing.can_reserve(index, pod_class):
+                    return int(index)
+        return NO_NODE
 
     def find_all(self, pod_class: EquivalenceClass, topology: TopologyFilter) -> Counts:
         """Return all nodes that pass every filter except ``can_reserve``."""
-        indices = self._existing.find_candidates(pod_class, 0)
+        return self._filter_topology(self._existing.find_candidates(pod_class, 0), topology)
+
+    def _filter_topology(self, indices: Counts, topology: TopologyFilter) -> Counts:
         for domains in topology.domains if len(indices) else ():
             indices = indices[
                 topology.filter_domains(domains, self._existing.domain_ids(domains)[indices])
             ]
         return indices
-
-    def can_reserve(self, index: int, pod_class: EquivalenceClass) -> bool:
-        """Check exclusive resources and volume limits on the node."""
-        return self._existing.has_no_conflicts(index, pod_class) and self._existing.can_attach(
-            index, pod_class
-        )
 
     def _get_head(self, pod_class: EquivalenceClass) -> list[int]:
         """Return the first nodes that fit the class before any pod is placed."""
@@ -87,18 +87,4 @@ class FirstFit:
         for domains in topology.domains:
             if not topology.allows_domain(domains, existing.domain_ids(domains).item(index)):
                 return False
-        return self.can_reserve(index, pod_class)
-
-    def _first_among(
-        self, indices: Counts, pod_class: EquivalenceClass, topology: TopologyFilter
-    ) -> int:
-        """Return the first of these nodes, all with capacity, that passes the other filters."""
-        existing = self._existing
-        for batch in (indices[:FIRST_BATCH_SIZE], indices[FIRST_BATCH_SIZE:]):
-            nodes = batch
-            for domains in topology.domains if len(nodes) else ():
-                nodes = nodes[topology.filter_domains(domains, existing.domain_ids(domains)[nodes])]
-            for index in nodes.tolist():
-                if self.can_reserve(index, pod_class):
-                    return int(index)
-        return NO_NODE
+        return self._existing.can_reserve(index, pod_class)

@@ -290,7 +290,7 @@ class RequirementGroups:
         self._by_content: dict[Hashable, RequirementGroup] = {}
         self._intersections: dict[tuple[int, int], RequirementGroup | None] = {}
         self._narrowed: dict[tuple[int, str, tuple[str, ...]], RequirementGroup] = {}
-        self._alternative_ids: dict[Hashable, int] = {}
+        self._alternative_ids: Interner[Hashable] = Interner()
         self._overlaps: dict[tuple[int, int], bool] = {}
 
     def intern(self, requirements: Requirements) -> RequirementGroup:
@@ -303,14 +303,9 @@ class RequirementGroups:
             self.all.append(group)
         return group
 
-    def __len__(self) -> int:
-        return len(self.all)
-
     def intern_alternative(self, alternative: Requirements) -> int:
         """Return the id of one of a pod's requirement sets."""
-        return self._alternative_ids.setdefault(
-            tuple(alternative.by_key.values()), len(self._alternative_ids)
-        )
+        return self._alternative_ids.intern(tuple(alternative.by_key.values()))
 
     def intersect(
         self, group: RequirementGroup, number: int, alternative: Requirements

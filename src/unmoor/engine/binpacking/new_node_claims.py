@@ -172,12 +172,9 @@ class NewNodeClaims:
         """The indices of the NodeClaims removed in this simulation."""
         return [index for index in self._saved if self.all[index].is_removed]
 
-    def changed(self) -> list[tuple[PackedNodeClaim, PackedNodeClaim | None]]:
-        """Return each changed NodeClaim with its original, or None if it is new."""
-        pairs: list[tuple[PackedNodeClaim, PackedNodeClaim | None]] = []
-        pairs += [(self.all[index], before) for index, before in self._saved.items()]
-        pairs += [(node_claim, None) for node_claim in self.all[self.in_flight_count :]]
-        return pairs
+    def changed(self) -> list[PackedNodeClaim]:
+        """Return the NodeClaims that this simulation has modified or added."""
+        return [self.all[index] for index in self._saved] + self.all[self.in_flight_count :]
 
     def undo(self) -> None:
         """Drop the new NodeClaims and restore the in-flight ones."""

@@ -98,7 +98,7 @@ class NodeClaimFitter:
             return True
         key = (base.node_pool, flags.tobytes())
         if key not in self._meets_min_values:
-            types = [self._types.all[index] for index in np.flatnonzero(flags)]
+            types = self._types.select(flags)
             self._meets_min_values[key] = check_min_values(base.min_values, types) is None
         return self._meets_min_values[key]
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from math import inf
 from typing import Protocol
 
@@ -77,12 +78,7 @@ class Diagnoser:
         self._packer = packer
         self._invalid = dict(packer.invalid)
         self._unplaced = {pod.key: (pod, relaxation) for pod, relaxation in packer.queue}
-        self._cached_reference: reference.ReferenceScheduler | None = None
         self._by_class: dict[int, tuple[FilterFailure, ...]] = {}
-
-    def get_self(self) -> Diagnoser:
-        """Return this diagnoser; the bound method serves as a ``get_diagnoser`` callback."""
-        return self
 
     def estimate_cost(self, key: Key) -> int:
         """Return the cost of diagnosing this pod, or 0 if it is cached."""
@@ -114,11 +110,15 @@ class Diagnoser:
     def _get_class(self, key: Key) -> EquivalenceClass:
         return self._packer.classes.get(*self._unplaced[key])
 
-    @property
+    @cached_property
     def _reference(self) -> reference.ReferenceScheduler:
-        if self._cached_reference is None:
-            self._cached_reference = _to_reference(self._packer)
-        return self._cached_reference
+        packer = self._packer
+        nodes = [packer.existing.get_node(index) for index in range(packer.existing.count)]
+        result = reference.ReferenceScheduler(packer.state, nodes)
+        result.node_claims = [m.to_pending_node_claim(packer.types) for m in packer.node_claims.all]
+        result.remaining |= packer.remaining
+        result.watched = packer.watched
+        return result
 
 
 class LazyFailures(Mapping[Key, tuple[FilterFailure, ...]]):
@@ -166,11 +166,6 @@ class LazyFailures(Mapping[Key, tuple[FilterFailure, ...]]):
     def __len__(self) -> int:
         return len(self._keys)
 
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Mapping) and dict(self) == dict(other)
-
-    __hash__ = None  # type: ignore[assignment]
-
 
 def reuse_result(result: SchedulingResult) -> SchedulingResult:
     if isinstance(result.unschedulable, LazyFailures):
@@ -203,22 +198,10 @@ def _estimate_template_cost(template: NodeClaimTemplate, pod_info: PodInfo) -> i
     return NODE_POOL_DIAGNOSIS_COST + alternatives * len(wider.types)
 
 
-def _to_reference(packer: BinPacker) -> reference.ReferenceScheduler:
-    scheduler = reference.ReferenceScheduler(
-        packer.state, [packer.existing.get_node(index) for index in range(packer.existing.count)]
-    )
-    scheduler.node_claims = [m.to_pending_node_claim(packer.types) for m in packer.node_claims.all]
-    scheduler.remaining |= packer.remaining
-    scheduler.watched = packer.watched
-    return scheduler
-
-
 def build_result(
-    packer: BinPacker, prices: PriceIndex, get_diagnoser: Callable[[], Diagnoser] | None = None
+    packer: BinPacker, prices: PriceIndex, get_diagnoser: Callable[[], Diagnoser]
 ) -> SchedulingResult:
-    """Build the result of a finished run. Pass ``get_diagnoser`` if ``packer`` will run again."""
-    if get_diagnoser is None:
-        get_diagnoser = Diagnoser(packer).get_self
+    """Build the result of a finished run. ``get_diagnoser`` is called when a failure is read."""
     unplaced = {pod.key: None for pod, _ in packer.queue}
     invalid = [key for key in packer.invalid if key not in unplaced]
     return SchedulingResult(
@@ -294,7 +277,8 @@ def solve(
         packer.placements = cost_optimizer.optimize_costs(
             packer.node_claims, prices, packer.placements
         )
-    return build_result(packer, prices)
+    diagnoser = Diagnoser(packer)
+    return build_result(packer, prices, lambda: diagnoser)
 
 
 class Scorer(Protocol):
@@ -408,11 +392,8 @@ class BinPacker:
         self.node_claims.undo()
         self.existing.undo()
 
-    def run(self, *, may_launch: bool = True) -> None:
-        """Process the queue; the pods left in it are unschedulable.
-
-        Without ``may_launch``, so are the pods that would get a new NodeClaim.
-        """
+    def run(self) -> None:
+        """Process the queue; the pods left in it are unschedulable."""
         if self.state.nominations:
             self._place_nominated()
         queue, failed = self.queue, 0
@@ -422,14 +403,11 @@ class BinPacker:
             pod_class = self.classes.get(pod, relaxation)
             last_key = failed_at.get(pod_class.number)
             is_unchanged = last_key is not None and last_key == self._retry_key(pod_class)
-            if not is_unchanged and self._place(pod_class, pod, may_launch=may_launch):
+            if not is_unchanged and self._place(pod_class, pod):
                 failed = 0
                 continue
             failed_at[pod_class.number] = self._retry_key(pod_class)
-            # A pod takes a new NodeClaim rather than drop a preference.
-            if relaxation < pod_class.max_relaxation and (
-                may_launch or not self._find_new(pod_class, self.get_topology(pod_class))
-            ):
+            if relaxation < pod_class.max_relaxation:
                 queue.append((pod, relaxation + 1))
                 failed = 0
             else:
@@ -538,8 +516,7 @@ class BinPacker:
         """
         cached = self._node_claim_filters.get(id(topology))
         if cached is None or cached[0] is not topology:
-            watched = self.tracker.get_watched_terms(pod_class)
-            extended = self.tracker.with_watched(topology, watched) if watched else topology
+            extended = self.tracker.with_watched(topology, pod_class.pod_info.pod)
             self.tracker.activate(extended)
             cached = self._node_claim_filters[id(topology)] = (topology, extended)
         return cached[1]
@@ -585,17 +562,19 @@ class BinPacker:
                     if flags.any():
                         yield req_group, flags
 
-    def _place(self, pod_class: EquivalenceClass, pod: Pod, *, may_launch: bool) -> bool:
+    def _place(self, pod_class: EquivalenceClass, pod: Pod) -> bool:
         if pod_class.is_too_large or self._is_claim_in_use(pod_class):
             return False
         topology = self.get_topology(pod_class)
-        if self._place_on_existing(pod_class, pod, topology):
-            return True
-        if not may_launch and not len(self.node_claims):
-            return False
+        if self.scorer is not None:
+            index = self.scorer.choose(pod_class, pod, topology)
+        else:
+            index = self.first_fit.find_first(pod_class, topology)
+        if index != NO_NODE:
+            return self._add_to_node(index, pod_class, pod)
         topology = self._with_watched(pod_class, topology)
         return self._place_on_pending(pod_class, pod, topology) or (
-            may_launch and self._place_on_new(pod_class, pod, topology)
+            self._place_on_new(pod_class, pod, topology)
         )
 
     def _is_claim_in_use(self, pod_class: EquivalenceClass) -> bool:
@@ -613,17 +592,6 @@ class BinPacker:
             )
             for claim in claims
         )
-
-    def _place_on_existing(
-        self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
-    ) -> bool:
-        if self.scorer is not None:
-            index = self.scorer.choose(pod_class, pod, topology)
-        else:
-            index = (
-                self.first_fit.find_first(pod_class, topology) if self.existing.count else NO_NODE
-            )
-        return index != NO_NODE and self._add_to_node(index, pod_class, pod)
 
     def _add_to_node(self, index: int, pod_class: EquivalenceClass, pod: Pod) -> bool:
         self.existing.add_pod(index, pod_class, pod)
@@ -678,10 +646,10 @@ class BinPacker:
             )
         return predicate.test_all(self.node_claims.req_group_ids[: len(self.node_claims)])
 
-    def _find_new(
-        self, pod_class: EquivalenceClass, topology: TopologyFilter
-    ) -> tuple[PackedNodeClaim, tuple[RequirementGroup, Flags]] | None:
-        """Return an empty NodeClaim of the first pool that fits, and what the pod leaves of it."""
+    def _place_on_new(
+        self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
+    ) -> bool:
+        """Place the pod on a new NodeClaim of the first pool that fits."""
         for template in self.templates:
             is_at_max = self._node_claim_counts[template.node_pool] == template.max_node_claims
             if is_at_max or not self.fitter.tolerates(pod_class, template):
@@ -691,15 +659,9 @@ class BinPacker:
             )
             fit = self.fitter.fit(pod_class, topology, node_claim)
             if fit is not None:
-                return node_claim, fit
-        return None
-
-    def _place_on_new(
-        self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
-    ) -> bool:
-        if (found := self._find_new(pod_class, topology)) is None:
+                break
+        else:
             return False
-        node_claim, fit = found
         if self._sizer is not None:
             waiting = (other for other, _ in self.queue)
             fit = fit[0], self._sizer.restrict(node_claim, fit, pod, waiting)

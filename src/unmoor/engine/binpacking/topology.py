@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
+from functools import partial
 
 import msgspec
 import numpy as np
@@ -24,7 +25,6 @@ from unmoor.engine.binpacking.topology_counts import (
     NO_CONTRIBUTION,
     NodeClaimPresence,
     TopologyGroup,
-    TopologyGroups,
     WeightFunc,
 )
 from unmoor.engine.binpacking.topology_filter import AffinityState, SpreadState, TopologyFilter
@@ -36,6 +36,7 @@ from unmoor.engine.scheduling.pod_signatures import PodSignature
 from unmoor.engine.scheduling.topology import is_domain_eligible
 from unmoor.model import names
 from unmoor.model.core import taint
+from unmoor.model.core.pod import Pod
 
 
 class TopologyTracker:
@@ -44,7 +45,8 @@ class TopologyTracker:
     def __init__(self, req_groups: RequirementGroups, node_claims: NewNodeClaims) -> None:
         self._req_groups = req_groups
         self._node_claims = node_claims
-        self._groups = TopologyGroups()
+        self._groups: list[TopologyGroup] = []
+        self._by_content: dict[Hashable, TopologyGroup] = {}
         self._domains: dict[str, TopologyDomains] = {}
         self._specs: dict[int, _GroupSpec] = {}
         self._seen_terms: set[Hashable] = set()
@@ -72,23 +74,22 @@ class TopologyTracker:
     def begin(self, watched: Iterable[AffinityTerm]) -> None:
         """Start a simulation. ``watched`` are the spread selectors of the pods to place."""
         self._watched = SelectorIndex()
-        self._watched_by_profile: dict[int, tuple[AffinityTerm, ...]] = {}
         for term in watched:
             self._watched.add(selector_index_key(term.pod_selector), term)
         self._removed_nodes = np.array(list(self._existing.removed), dtype=np.int64)
         self._removed_pods = {}
         for index, signatures in self._existing.removed.items():
-            for signature, count in signatures:
-                self._removed_pods.setdefault(signature.number, {})[index] = count
+            for number, count in signatures.items():
+                self._removed_pods.setdefault(number, {})[index] = count
         self._placed_on_nodes: dict[int, dict[int, int]] = {}
         self._placed_on_node_claims: dict[int, dict[PackedNodeClaim, int]] = {}
 
     def undo(self) -> None:
-        for node_claim, _ in self._node_claims.changed():
+        for node_claim in self._node_claims.changed():
             for number, contribution in node_claim.contributions.items():
-                self._groups.all[number].replace(contribution, NO_CONTRIBUTION)
+                self._groups[number].replace(contribution, NO_CONTRIBUTION)
         for group in self.active:
-            self._count_placed(group, -1)
+            self._apply_counts(self._placed_on_nodes, group, -1)
             self._count_removed(group, 1)
             group.is_active = False
         self.active = []
@@ -101,25 +102,20 @@ class TopologyTracker:
 
     def register(self, signature: PodSignature) -> None:
         """Start tracking a signature and its anti-affinity terms."""
-        if signature.number not in self._groups_by_signature:
-            self._index_signature(signature)
-            if signature.anti_affinity:
-                self._register_anti_affinity(signature)
-
-    def _index_signature(self, signature: PodSignature) -> None:
+        if signature.number in self._groups_by_signature:
+            return
         self._groups_by_signature[signature.number] = ()
-        for group in (
-            self._group_index.lookup(_signature_index_keys(signature))
-            if len(self._group_index)
-            else ()
-        ):
-            self._add_if_selected(group, signature)
+        if self._groups:
+            term_keys = map(anti_affinity_index_key, signature.anti_affinity_keys)
+            for group in self._group_index.lookup((*pod_index_keys(signature.sample), *term_keys)):
+                self._add_if_selected(group, signature)
         self._signatures.add(signature)
+        self._register_anti_affinity(signature)
 
     def _add_if_selected(self, group: TopologyGroup, signature: PodSignature) -> None:
         weight = group.compute_weight(signature)
         if weight:
-            group.signatures[signature.number] = (signature, weight)
+            group.weights[signature.number] = weight
             self._groups_by_signature[signature.number] += (group,)
 
     def _register_anti_affinity(self, sig: PodSignature) -> None:
@@ -129,7 +125,7 @@ class TopologyTracker:
                 spec = _GroupSpec(
                     ("anti-affinity", content),
                     term.key,
-                    _anti_affinity_weight(content),
+                    partial(_count_term, content),
                     anti_affinity_index_key(content),
                 )
                 self._anti_affinity_terms.add(selector_index_key(term.pod_selector), (term, spec))
@@ -168,22 +164,13 @@ class TopologyTracker:
         ]
         return TopologyFilter(spreads, pod_affinity, pod_anti_affinity)
 
-    def with_watched(
-        self, topology: TopologyFilter, watched: Iterable[AffinityTerm]
-    ) -> TopologyFilter:
-        """Extend a filter with the pending pods' spread selectors, for use on pending claims."""
-        return topology.with_watched(self._affinity_group((term,), term) for term in watched)
-
-    def get_watched_terms(self, pod_class: EquivalenceClass) -> tuple[AffinityTerm, ...]:
-        """Return the pending pods' spread selectors that match this class."""
-        terms = self._watched_by_profile.get(pod_class.profile_id)
-        if terms is None:
-            candidates = self._watched.lookup(pod_index_keys(pod_class.pod_info.pod))
-            terms = tuple(
-                term for term in candidates if term.pod_selector.matches_pod(pod_class.pod_info.pod)
-            )
-            self._watched_by_profile[pod_class.profile_id] = terms
-        return terms
+    def with_watched(self, base: TopologyFilter, pod: Pod) -> TopologyFilter:
+        """Add the pending pods' spread selectors that match this pod. Only NodeClaims need them."""
+        terms = self._watched.lookup(pod_index_keys(pod))
+        watched = [self._affinity_group((t,), t) for t in terms if t.pod_selector.matches_pod(pod)]
+        if not watched:
+            return base
+        return TopologyFilter(base.spreads, base.pod_affinity, base.pod_anti_affinity, watched)
 
     def locate_pods(self, spread: SpreadConstraint) -> Counts:
         """Return the node index of each bound pod that the constraint counts."""
@@ -207,14 +194,11 @@ class TopologyTracker:
             content_key(info.tolerations) if spread.honors_taints else b"",
         )
 
-        def weight(signature: PodSignature) -> int:
-            return int(spread.counts(signature.sample))
-
         return self._get_group(
             _GroupSpec(
                 ("spread", spread.pod_selector.content, eligibility),
                 spread.key,
-                weight,
+                lambda signature: int(spread.counts(signature.sample)),
                 selector_index_key(spread.pod_selector),
                 node_domains=lambda: self._find_eligible_domains(info, spread, keys, eligibility),
                 presence=lambda: self._build_presence(info, spread, keys),
@@ -274,12 +258,11 @@ class TopologyTracker:
         )
 
     def _get_group(self, spec: _GroupSpec) -> TopologyGroup:
-        domains = self.domains(spec.key)
-        group, is_new = self._groups.get_or_create(
-            spec.content,
-            lambda number: TopologyGroup(number, domains, spec.weight, spec.presence()),
-        )
-        if is_new:
+        if (group := self._by_content.get(spec.content)) is None:
+            domains = self.domains(spec.key)
+            group = TopologyGroup(len(self._groups), domains, spec.weight, spec.presence())
+            self._groups.append(group)
+            self._by_content[spec.content] = group
             group.keys = spec.keys or group.keys
             self._group_index.add(spec.index_key, group)
             self._specs[group.number] = spec
@@ -292,7 +275,7 @@ class TopologyTracker:
     def _recount(self, group: TopologyGroup) -> None:
         find_domains, existing = self._specs[group.number].node_domains, self._existing
         domain_ids = find_domains() if find_domains else existing.domain_ids(group.domains)
-        numbers = [n for n, (_, weight) in group.signatures.items() for _ in range(weight)]
+        numbers = [n for n, weight in group.weights.items() for _ in range(weight)]
         group.count_existing(domain_ids, existing.locate_pods(numbers))
         self._node_domains[group.number] = domain_ids
 
@@ -305,24 +288,21 @@ class TopologyTracker:
         if group.presence is not None:
             group.presence.begin(self._node_claims)
         self._count_removed(group, -1)
-        self._count_placed(group, 1)
+        self._apply_counts(self._placed_on_nodes, group, 1)
         node_claims: dict[PackedNodeClaim, None] = {}
         for number in self._filter_counted(self._placed_on_node_claims, group):
             for node_claim, count in self._placed_on_node_claims[number].items():
                 counted = node_claim.pod_counts.get(group.number, 0)
-                node_claim.pod_counts[group.number] = counted + group.signatures[number][1] * count
+                node_claim.pod_counts[group.number] = counted + group.weights[number] * count
                 node_claims[node_claim] = None
         for node_claim in node_claims:
             self._update(node_claim, group)
 
     def _filter_counted(self, signature_ids: Collection[int], group: TopologyGroup) -> list[int]:
         """Return the signature ids that the group counts, iterating over the smaller collection."""
-        if len(signature_ids) < len(group.signatures):
-            return [number for number in signature_ids if number in group.signatures]
-        return [number for number in group.signatures if number in signature_ids]
-
-    def _count_placed(self, group: TopologyGroup, sign: int) -> None:
-        self._apply_counts(self._placed_on_nodes, group, sign)
+        if len(signature_ids) < len(group.weights):
+            return [number for number in signature_ids if number in group.weights]
+        return [number for number in group.weights if number in signature_ids]
 
     def _count_removed(self, group: TopologyGroup, sign: int) -> None:
         if group.presence is not None and len(self._removed_nodes):
@@ -336,7 +316,7 @@ class TopologyTracker:
         """Apply pod counts, keyed by signature id and node index, to the group."""
         domain_ids = self._node_domains[group.number]
         for number in self._filter_counted(counts, group):
-            weight = sign * group.signatures[number][1]
+            weight = sign * group.weights[number]
             for index, count in counts[number].items():
                 if (domain := domain_ids.item(index)) >= 0:
                     group.add(domain, weight * count)
@@ -372,7 +352,7 @@ class TopologyTracker:
         nodes[index] = nodes.get(index, 0) + 1
         for group in self._active_groups(signature):
             if (domain := self._node_domains[group.number].item(index)) >= 0:
-                group.add(domain, group.weight(signature))
+                group.add(domain, group.weights[signature.number])
 
     def record_on_node_claim(
         self,
@@ -392,13 +372,12 @@ class TopologyTracker:
         node_claims[node_claim] = node_claims.get(node_claim, 0) + 1
         for group in self._active_groups(signature):
             counted = node_claim.pod_counts.get(group.number, 0)
-            node_claim.pod_counts[group.number] = counted + group.weight(signature)
+            node_claim.pod_counts[group.number] = counted + group.weights[signature.number]
             self._update(node_claim, group)
         for number in node_claim.pod_counts if narrowed or requirements_changed else ():
-            group = self._groups.all[number]
-            if (
-                requirements_changed and group.depends_on_requirements
-            ) or not group.keys.isdisjoint(narrowed):
+            group = self._groups[number]
+            is_selective = group.presence is not None and group.presence.depends_on_requirements
+            if (requirements_changed and is_selective) or not group.keys.isdisjoint(narrowed):
                 self._update(node_claim, group)
 
     def _active_groups(self, signature: PodSignature) -> Iterable[TopologyGroup]:
@@ -417,12 +396,5 @@ class _GroupSpec(msgspec.Struct, frozen=True):
     keys: frozenset[str] = frozenset()
 
 
-def _signature_index_keys(sig: PodSignature) -> tuple[IndexKey, ...]:
-    return (*pod_index_keys(sig.sample), *map(anti_affinity_index_key, sig.anti_affinity_keys))
-
-
-def _anti_affinity_weight(content: Hashable) -> WeightFunc:
-    def weight(signature: PodSignature) -> int:
-        return signature.anti_affinity_keys.count(content)
-
-    return weight
+def _count_term(content: Hashable, signature: PodSignature) -> int:
+    return signature.anti_affinity_keys.count(content)

@@ -10,7 +10,7 @@ needed: if a NodeClaim could be launched in an empty domain, the global minimum 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Iterable
 
 import numpy as np
 
@@ -141,8 +141,8 @@ class TopologyGroup:
         self.domains = domains
         self.presence = presence
         self.compute_weight = weight
-        self.signatures: dict[int, tuple[PodSignature, int]] = {}
-        """The counted signatures with their weights, by id."""
+        self.weights: dict[int, int] = {}
+        """The weight of each counted signature, by id."""
         self.certain: Counts = np.zeros(domains.capacity, dtype=np.int64)
         self.possible: Counts = _readonly_zeros(domains.capacity)
         """Pods that may be in one of several domains; allocated only once there is such a pod."""
@@ -154,16 +154,6 @@ class TopologyGroup:
         """The labels that decide whether and where a NodeClaim counts."""
         self.is_active = False
         """Whether the running simulation keeps this group current."""
-
-    @property
-    def depends_on_requirements(self) -> bool:
-        """Whether a NodeClaim's eligibility also depends on its other requirements."""
-        return self.presence is not None and self.presence.depends_on_requirements
-
-    def weight(self, signature: PodSignature) -> int:
-        """Return the weight of a registered signature."""
-        entry = self.signatures.get(signature.number)
-        return 0 if entry is None else entry[1]
 
     def grow(self) -> None:
         """Extend the arrays to cover newly added domains."""
@@ -241,23 +231,3 @@ def _readonly_zeros(capacity: int) -> Counts:
 
 def _grow_counts(counts: Counts, capacity: int) -> Counts:
     return pad_zeros(counts, capacity) if counts.flags.writeable else _readonly_zeros(capacity)
-
-
-class TopologyGroups:
-    """The topology groups of one simulation, interned by content."""
-
-    def __init__(self) -> None:
-        self.all: list[TopologyGroup] = []
-        self._by_content: dict[Hashable, TopologyGroup] = {}
-
-    def get_or_create(
-        self, content: Hashable, make: Callable[[int], TopologyGroup]
-    ) -> tuple[TopologyGroup, bool]:
-        """Return the group with this content, and whether it is new and must be filled."""
-        group = self._by_content.get(content)
-        if group is not None:
-            return group, False
-        group = make(len(self.all))
-        self._by_content[content] = group
-        self.all.append(group)
-        return group, True

@@ -82,10 +82,6 @@ class TopologyFilter:
         self._allowed_cache: dict[str, tuple[int, Flags]] = {}
         self._min_count_cache: dict[int, tuple[int, int]] = {}
 
-    def with_watched(self, watched: Iterable[TopologyGroup]) -> TopologyFilter:
-        """Return the filter for pending NodeClaims; ``watched`` does not affect existing nodes."""
-        return TopologyFilter(self.spreads, self.pod_affinity, self.pod_anti_affinity, watched)
-
     @property
     def version(self) -> int:
         """A value that changes whenever a result may have changed."""

@@ -6,9 +6,9 @@ is faster when no reasons are needed, since it intersects sets of nodes instead 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
 from unmoor.engine.kube_scheduler.cache import Cache, NodeInfo
 from unmoor.engine.pods.affinity_terms import AffinityTerm
@@ -24,7 +24,6 @@ from unmoor.engine.scheduling.topology import (
     filter_topology,
 )
 
-T = TypeVar("T")
 NodeColumn: TypeAlias = Sequence[Hashable]
 """One property of each node, in node order."""
 
@@ -53,9 +52,10 @@ def filter_all_nodes(info: PodInfo, cache: Cache) -> list[tuple[FilterFailure, .
     if info.volumes:
         attach = partial(filters.filter_volume_limits, info.volumes)
         columns.append([attach(node.attached, node.state_node.volume_limits) for node in nodes])
-    return evaluate_per_class(
-        nodes, columns, partial(reference.filter_existing_node, info, topology)
-    )
+    classes = list(zip(*columns, strict=True))
+    samples = dict(zip(classes, nodes, strict=True))
+    results = {key: reference.filter_existing_node(info, topology, n) for key, n in samples.items()}
+    return [results[key] for key in classes]
 
 
 def feasible_nodes(info: PodInfo, cache: Cache) -> list[NodeInfo]:
@@ -86,15 +86,6 @@ def filter_one_node(info: PodInfo, cache: Cache, node_name: str) -> tuple[Filter
     return reference.filter_existing_node(
         info, topology_from_cache(info, cache), cache.nodes[node_name]
     )
-
-
-def evaluate_per_class(
-    nodes: Sequence[NodeInfo], columns: Iterable[NodeColumn], evaluate: Callable[[NodeInfo], T]
-) -> list[T]:
-    """Return ``evaluate`` of each node, called once per group of nodes with equal columns."""
-    classes = list(zip(*columns, strict=True))
-    results = {key: evaluate(node) for key, node in dict(zip(classes, nodes, strict=True)).items()}
-    return [results[key] for key in classes]
 
 
 def _list_counts(topology: Topology) -> list[tuple[str, DomainCounts]]:

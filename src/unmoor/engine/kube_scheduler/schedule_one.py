@@ -141,9 +141,9 @@ def _score_topology_spread(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cach
     pod = info.pod
     explicit = pod.spec.topology_spread_constraints
     spreads = [
-        build_spread(pod, spread, is_hard=False)
+        build_spread(pod, spread)
         for spread in explicit or get_default_constraints(pod, cache.view)
-        if spread.when_unsatisfiable == SCHEDULE_ANYWAY and spread.topology_key
+        if not spread.is_hard and spread.topology_key
     ]
     # kube-scheduler ignores a node that lacks a topology key only for the pod's own constraints.
     # With the default constraints, such a node is still scored on the other keys.

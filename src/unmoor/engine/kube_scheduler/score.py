@@ -112,7 +112,8 @@ def normalize_spread(raw_scores: Scores) -> Scores:
     lowest, highest = raw.item(raw.argmin()), raw.item(raw.argmax())
     if not highest:
         return raw + MAX_NODE_SCORE
-    return np.floor(MAX_NODE_SCORE * (highest + lowest - raw) / highest)
+    scores: Scores = np.floor(MAX_NODE_SCORE * (highest + lowest - raw) / highest)
+    return scores
 
 
 def normalize_min_max(values: Scores) -> Scores:

@@ -27,9 +27,8 @@ from unmoor.engine.lower_bound.relaxation import (
 )
 from unmoor.engine.pods.affinity_terms import content_key
 from unmoor.engine.pods.pod_info import PodInfo, build_base_info
-from unmoor.engine.pods.requests import RequestsCache
 from unmoor.engine.scheduling import filters
-from unmoor.engine.scheduling.nodes import available_offerings, filter_compatible
+from unmoor.engine.scheduling.nodes import PodUsageCache, available_offerings, filter_compatible
 from unmoor.model import names, resources
 from unmoor.model.core.node_selector import FIELD_NAME
 from unmoor.model.core.pod import Pod, PodSpec
@@ -98,7 +97,7 @@ def _relax_node(
     used = [state_node.daemon_reserved]
     for pod in state_node.pods:
         if not pod.is_deleting:
-            used.append(pod_groups.get_usage(pod))
+            used.append(pod_groups.usage.for_pod(pod))
         if node_options.is_removable and is_reschedulable(pod):
             group = pod_groups.get_group_id(pod)
             moving[group] = moving.get(group, 0) + 1
@@ -135,7 +134,7 @@ def _relax_in_flight(node_claim: InFlightNodeClaim, node_groups: _NodeGroups) ->
 class _PodGroups:
     def __init__(self, view: View) -> None:
         self._view = view
-        self._requests = RequestsCache()
+        self.usage = PodUsageCache()
         self._constraint_ids: dict[bytes, int] = {}
         self._groups: dict[tuple[int, tuple[tuple[str, int], ...]], int] = {}
         self._by_spec: dict[bytes, int] = {}
@@ -146,7 +145,7 @@ class _PodGroups:
         """Return the pod's group id. Unparsable requests count as zero."""
         constraint_id = self._get_constraint_id(pod)
         try:
-            requests = self._requests.get(pod)
+            requests = self.usage.requests.get(pod)
         except QuantityError:
             requests = {}
         size = tuple(sorted((name, amount) for name, amount in requests.items() if amount > 0))
@@ -154,13 +153,6 @@ class _PodGroups:
         if group_id == len(self.groups):
             self.groups.append(RelaxedPodGroup(constraint_id, dict(size)))
         return group_id
-
-    def get_usage(self, pod: Pod) -> Resources:
-        """Return the pod's usage; with unparsable requests, only a pod slot."""
-        try:
-            return self._requests.get_usage(pod)
-        except QuantityError:
-            return {resources.PODS: 1}
 
     def _get_constraint_id(self, pod: Pod) -> int:
         stripped = _strip_to_node_constraints(pod)

@@ -331,7 +331,7 @@ def _list_preferences(pod: Pod, *, has_soft_taints: bool) -> tuple[_Preference, 
             _Preference(_NODE_AFFINITY, index, f"preferred node affinity {expressions}")
         )
     for index, spread in enumerate(pod.spec.topology_spread_constraints):
-        if spread.when_unsatisfiable == pod_spec.SCHEDULE_ANYWAY:
+        if not spread.is_hard:
             preferences.append(
                 _Preference(_SPREAD, index, f"topology spread on {spread.topology_key}")
             )
@@ -350,8 +350,7 @@ def _build_spreads(
     soft = {preference.index for preference in kept if preference.kind == _SPREAD}
     spreads, problems = [], []
     for index, constraint in enumerate(pod.spec.topology_spread_constraints):
-        is_hard = constraint.when_unsatisfiable != pod_spec.SCHEDULE_ANYWAY
-        if not is_hard and index not in soft:
+        if not constraint.is_hard and index not in soft:
             continue
         if constraint.max_skew < 1 or not constraint.topology_key:
             field, message = (
@@ -362,22 +361,20 @@ def _build_spreads(
             field = f"spec.topologySpreadConstraints[{index}].{field}"
             problems.append(FilterFailure(Constraint.INVALID, field, message))
             continue
-        spread = build_spread(pod, constraint, is_hard=is_hard)
+        spread = build_spread(pod, constraint)
         spreads.append(
             msgspec.structs.replace(spread, key=translate_topology_key(spread.key, aliases))
         )
     return tuple(spreads), problems
 
 
-def build_spread(
-    pod: Pod, constraint: TopologySpreadConstraint, *, is_hard: bool
-) -> SpreadConstraint:
+def build_spread(pod: Pod, constraint: TopologySpreadConstraint) -> SpreadConstraint:
     return SpreadConstraint(
         key=constraint.topology_key,
         pod_selector=build_spread_selector(pod, constraint),
         max_skew=constraint.max_skew,
         min_domains=max(constraint.min_domains or 1, 1),
-        is_hard=is_hard,
+        is_hard=constraint.is_hard,
         honors_affinity=constraint.node_affinity_policy != pod_spec.IGNORE,
         honors_taints=constraint.node_taints_policy == pod_spec.HONOR,
     )

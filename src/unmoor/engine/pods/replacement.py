@@ -21,7 +21,6 @@ from unmoor.model import kinds, names, resources
 from unmoor.model.core.node_selector import FIELD_NAME, NodeSelector, NodeSelectorTerm
 from unmoor.model.core.pod import Pod, PodSpec
 from unmoor.model.core.pod_spec import (
-    SCHEDULE_ANYWAY,
     Affinity,
     Container,
     NodeAffinity,
@@ -102,7 +101,7 @@ def predict_replacement(view: View, pod: Pod) -> Pod:
         affinity=_merge_affinity(spec.affinity, template, is_current=is_current),
         topology_spread_constraints=_add_missing(
             spec.topology_spread_constraints,
-            [*filter(_is_hard, template.topology_spread_constraints)],
+            [spread for spread in template.topology_spread_constraints if spread.is_hard],
             _get_term_identity,
         ),
         volumes=_add_missing(spec.volumes, template.volumes, _get_name),
@@ -144,10 +143,6 @@ def predict_scheduler(view: View, pod: Pod) -> str:
 def _merge_scheduler(running: PodSpec, template: PodSpec) -> str:
     is_default = template.scheduler_name in ("", names.DEFAULT_SCHEDULER)
     return running.scheduler_name if is_default else template.scheduler_name
-
-
-def _is_hard(spread: TopologySpreadConstraint) -> bool:
-    return spread.when_unsatisfiable != SCHEDULE_ANYWAY
 
 
 def _get_term_identity(term: PodAffinityTerm | TopologySpreadConstraint) -> object:

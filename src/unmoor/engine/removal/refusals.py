@@ -26,14 +26,13 @@ _NODE_FILTER_RANK = 100
 
 
 class Refusals(msgspec.Struct, frozen=True):
-    """Why a pod fits on none of the ``node_count`` other nodes.
+    """Why a pod fits on none of the other nodes.
 
     ``closest`` has the failures of the nodes that come closest to fitting it, one node per cause.
     With ``is_after_moves``, the pod would fit if the other pods of its node did not move too.
     """
 
     pod: Key
-    node_count: int
     closest: tuple[FilterFailures, ...]
     is_after_moves: bool = False
 
@@ -57,7 +56,7 @@ def find_refusals(packer: BinPacker, pod: Pod, relaxed: tuple[str, ...] | None) 
         if not any(known <= cause for known in by_cause):
             by_cause[cause] = with_destination(name, failures)
     closest = tuple(by_cause.values())[:MAX_REPORTED_NODES]
-    return Refusals(pod.key, existing.count - len(existing.removed), closest)
+    return Refusals(pod.key, closest)
 
 
 def _sample_nodes(packer: BinPacker, pod_class: EquivalenceClass) -> list[int]:

@@ -65,7 +65,7 @@ class _Compiled:
         self.single_nodes = SingleNodeRemovals(packer, self.prices)
         self.launch_failures: dict[int, FilterFailures] = {}
         self.is_idle = True
-        """False during a query, and for good if that raises."""
+        """False during a query. It stays False if the query raises, so the packer is rebuilt."""
 
 
 def needs_rescheduling(pod: Pod) -> bool:
@@ -98,7 +98,7 @@ class RemovalSimulator:
     def _set_state(self, state: ClusterState) -> None:
         self.state = state
         self._results: dict[frozenset[str], SchedulingResult] = {}
-        self._scored_results: dict[tuple[frozenset[str], bool], SchedulingResult] = {}
+        self._scored_results: dict[frozenset[str], SchedulingResult] = {}
         self._stranded: dict[str, Stranded | None] = {}
         self._blocking: dict[str, BlockingPod | None] = {}
         self._refusals: dict[tuple[frozenset[str], Key], Refusals | None] = {}
@@ -127,12 +127,8 @@ class RemovalSimulator:
         return variant
 
     def _switch_to(self, state: ClusterState) -> None:
-        before, compiled, classes, existing = (
-            self.state,
-            self._compiled,
-            self._classes,
-            self._existing,
-        )
+        before = self.state
+        compiled, classes, existing = self._compiled, self._classes, self._existing
         self._compiled = self._classes = self._existing = None
         self._set_state(state)
         if classes is None or not is_view_unchanged(state.view, before.view):
@@ -190,25 +186,17 @@ class RemovalSimulator:
             packer.undo()
         return placements
 
-    def simulate_removal_with_scoring(
-        self, removed: Collection[str], *, may_launch: bool = True
-    ) -> SchedulingResult:
-        """Like ``simulate_removal``, but choose nodes by default scoring, largest pods first.
-
-        Without ``may_launch``, pods that need a NodeClaim are unschedulable, and have no failures.
-        """
+    def simulate_removal_with_scoring(self, removed: Collection[str]) -> SchedulingResult:
+        """Like ``simulate_removal``, but choose nodes by default scoring, largest pods first."""
         key = self._filter_known(removed)
-        if (key, may_launch) not in self._scored_results:
+        if key not in self._scored_results:
             if len(self._scored_results) >= MAX_CACHED_SCORED_RESULTS:
                 self._scored_results.clear()
             with self._checkout() as compiled:
                 pods, scorer = self.pods_to_reschedule(key), compiled.scorer.begin({}, None)
-                self._begin(compiled.packer, key, pods, scorer).run(may_launch=may_launch)
-                result = self._finish(compiled, key, pods)
-            if not may_launch:
-                result = replace(result, unschedulable=dict.fromkeys(result.unschedulable, ()))
-            self._scored_results[key, may_launch] = result
-        return reuse_result(self._scored_results[key, may_launch])
+                self._begin(compiled.packer, key, pods, scorer).run()
+                self._scored_results[key] = self._finish(compiled, key, pods)
+        return reuse_result(self._scored_results[key])
 
     def simulate_ordered_removal(
         self, removed: Collection[str], batches: Mapping[str, int], seed: int

@@ -8,11 +8,9 @@ certainly in none.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import cached_property
+from functools import cache, cached_property
 from operator import attrgetter
 from typing import Self
-
-import msgspec
 
 from unmoor.engine.cluster_state import InFlightNodeClaim, NodeClaimTemplate, StateNode
 from unmoor.engine.pods import volumes
@@ -41,14 +39,6 @@ NON_TYPE_LABELS = frozenset((names.PROVISIONER_NAME, names.NODE_POOL, names.HOST
 _USAGE_INPUTS = attrgetter("pods", "allocatable", "daemon_reserved", "exclusive_resources")
 
 
-class PodUsage(msgspec.Struct, frozen=True, gc=False):
-    """A bound pod's resource usage and exclusive resources."""
-
-    pod: Pod
-    used: Resources
-    exclusive_resources: tuple[ExclusiveResource, ...]
-
-
 class NodeUsage:
     """A node's used and free resources, including those reserved for DaemonSet pods."""
 
@@ -75,11 +65,10 @@ def has_same_usage(old: StateNode, new: StateNode) -> bool:
 
 
 class PodUsageCache:
-    """Caches the usage of pods and nodes. It keeps every queried pod alive."""
+    """Caches the usage of pods and nodes. It keeps the spec of every queried pod alive."""
 
     def __init__(self) -> None:
         self.requests = RequestsCache()
-        self._by_pod: dict[int, PodUsage] = {}
         self._by_node: dict[str, NodeUsage] = {}
         self._scored: dict[int, Resources] = {}
         self._node_pod_count = 0
@@ -89,9 +78,7 @@ class PodUsageCache:
     @property
     def count(self) -> int:
         """A lower bound on the number of pods kept alive."""
-        return max(
-            len(self._by_pod), len(self._signatures.pods), self.requests.count, self._node_pod_count
-        )
+        return max(len(self._signatures.pods), self.requests.count, self._node_pod_count)
 
     def get_signatures(self, view: View) -> PodSignatures:
         """Return the signature cache.
@@ -103,15 +90,7 @@ class PodUsageCache:
             self._signatures, self._signature_inputs = PodSignatures(), inputs
         return self._signatures
 
-    def for_pod(self, pod: Pod) -> PodUsage:
-        cached = self._by_pod.get(id(pod))
-        if cached is None:
-            cached = self._by_pod[id(pod)] = PodUsage(
-                pod, self._safe_usage(pod), get_exclusive_resources(pod)
-            )
-        return cached
-
-    def _safe_usage(self, pod: Pod) -> Resources:
+    def for_pod(self, pod: Pod) -> Resources:
         """Return the pod's usage; a pod with unparsable requests uses only a pod slot."""
         try:
             return self.requests.get_usage(pod)
@@ -123,17 +102,17 @@ class PodUsageCache:
         cached = self._by_node.get(node.name)
         if cached is None or not has_same_usage(cached.state_node, node):
             self._node_pod_count += len(node.pods) - (len(cached.state_node.pods) if cached else 0)
-            cached = self._by_node[node.name] = NodeUsage(node, map(self._safe_usage, node.pods))
+            cached = self._by_node[node.name] = NodeUsage(node, map(self.for_pod, node.pods))
         return cached
 
     def scoring_requests(self, pod: Pod) -> Resources:
         """Return a bound pod's requests as LeastAllocated counts them."""
         try:
             key = id(self.requests.get(pod))  # Cached, and shared only by pods of one size.
+            if key not in self._scored:
+                self._scored[key] = bound_pod_requests(pod)
         except QuantityError:
-            return _safe_scoring_requests(pod)
-        if key not in self._scored:
-            self._scored[key] = _safe_scoring_requests(pod)
+            return {resources.PODS: 1}
         return self._scored[key]
 
     def incoming_requests(self, pod: Pod) -> Resources:
@@ -150,24 +129,13 @@ class PodUsageCache:
         return usage.used, usage.used_with_defaults, node.allocatable
 
 
-def _safe_scoring_requests(pod: Pod) -> Resources:
-    try:
-        return bound_pod_requests(pod)
-    except QuantityError:
-        return {resources.PODS: 1}
-
-
 class ExistingNode:
     """An existing node with the pods placed on it during a solve."""
 
     def __init__(
-        self,
-        state_node: StateNode,
-        view: View,
-        usage_cache: PodUsageCache | None = None,
-        attached: dict[str, set[str]] | None = None,
+        self, state_node: StateNode, view: View, usage_cache: PodUsageCache | None = None
     ) -> None:
-        """Start with the bound pods. ``attached`` (handles by driver) is computed if None."""
+        """Start with the bound pods. ``attached`` has their volume handles by driver."""
         usage = (usage_cache or PodUsageCache()).for_node(state_node)
         self.state_node = state_node
         self.name = state_node.name
@@ -176,8 +144,8 @@ class ExistingNode:
         self.exclusive_resources = list(usage.exclusive_resources)
         self.attached = (
             volumes.get_attached_volumes(state_node.name, state_node.pods, view)
-            if attached is None and state_node.volume_limits
-            else attached or {}
+            if state_node.volume_limits
+            else {}
         )
         self.nominated = [build_required_pod_info(pod, view) for pod in state_node.nominated]
 
@@ -355,21 +323,12 @@ def filter_available(
     types: Iterable[InstanceType], requirements: Requirements
 ) -> tuple[InstanceType, ...]:
     """Return the types with :func:`available_offerings`, checking each offering key once."""
-    allows = offering_filter(requirements)
-    allowed: dict[tuple[str, str, str], bool] = {}
-    remaining = []
-    for instance_type in types:
-        for offering in instance_type.offerings:
-            if not offering.is_available:
-                continue
-            key = (offering.zone, offering.capacity_type, offering.zone_id)
-            is_allowed = allowed.get(key)
-            if is_allowed is None:
-                is_allowed = allowed[key] = allows(*key)
-            if is_allowed:
-                remaining.append(instance_type)
-                break
-    return tuple(remaining)
+    allows = cache(offering_filter(requirements))
+    return tuple(
+        it
+        for it in types
+        if any(o.is_available and allows(o.zone, o.capacity_type, o.zone_id) for o in it.offerings)
+    )
 
 
 def _type_satisfies(instance_type: InstanceType, requirement: Requirement) -> bool:

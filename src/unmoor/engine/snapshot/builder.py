@@ -80,10 +80,6 @@ class ClusterStateBuilder:
         self._nodes = StateNodeCache()
         self._templates = TemplateBuilder()
 
-    @property
-    def cached_node_count(self) -> int:
-        return len(self._nodes.entries)
-
     def release_view(self) -> None:
         """Drop the cached view before an idle period.
 

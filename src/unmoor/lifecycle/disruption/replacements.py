@@ -26,7 +26,6 @@ from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model import device_resources, names, resources
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
 from unmoor.model.disruption import Disruption, ExclusionReason, ReplacementSpec
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, LIFECYCLE_CONDITIONS, NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, validate
@@ -310,7 +309,7 @@ def _list_topology_keys(pod: Pod) -> set[str]:
     """Return the labels without which the pod's spread constraints or affinity reject a node."""
     spreads, affinity = pod.spec.topology_spread_constraints, pod.spec.affinity
     terms = affinity.pod_affinity.required if affinity and affinity.pod_affinity else ()
-    hard = {s.topology_key for s in spreads if s.when_unsatisfiable != SCHEDULE_ANYWAY}
+    hard = {s.topology_key for s in spreads if s.is_hard}
     return hard | {term.topology_key for term in terms}
 
 

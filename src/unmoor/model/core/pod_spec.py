@@ -152,6 +152,10 @@ class TopologySpreadConstraint(Struct):
     node_affinity_policy: str | None = None
     node_taints_policy: str | None = None
 
+    @property
+    def is_hard(self) -> bool:
+        return self.when_unsatisfiable != SCHEDULE_ANYWAY
+
 
 class SchedulingGate(Struct):
     """API reference: v1.PodSchedulingGate."""

@@ -36,7 +36,7 @@ class WorkBudget:
         self.explanation = EXPLANATION_BUDGET
 
     def is_too_large(self, pods: int) -> bool:
-        """Return whether placing these pods once would take over a quarter of the search's rest."""
+        """Return whether placing these pods once would take over a quarter of the work left."""
         return pods * self.placement_cost > self.search / 4
 
     def charge_placements(self, pods: int) -> None:

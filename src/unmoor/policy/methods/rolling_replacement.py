@@ -383,7 +383,7 @@ def _check_blocked(
 def _find_unremovable(
     ctx: DisruptionContext, spec: RollingMethod, allowed: Sequence[Candidate]
 ) -> dict[str, Verdict]:
-    """Return the nodes that certainly cannot be emptied, by UID, without simulating."""
+    """Return the nodes that certainly cannot be emptied, by UID, from a quick check."""
     if not allowed or ctx.simulation is None:
         return {}
     reasons = ctx.simulation.find_unremovable([candidate.node.name for candidate in allowed])

@@ -134,7 +134,7 @@ def _get_utilization(candidate: Candidate, usage_cache: PodUsageCache) -> float:
         allocatable = resources.parse_resources(candidate.node.status.allocatable)
     except QuantityError:
         return 1.0
-    used = resources.total(usage_cache.for_pod(pod).used for pod in candidate.pods)
+    used = resources.total(usage_cache.for_pod(pod) for pod in candidate.pods)
     shares = (
         used.get(name, 0) / allocatable[name]
         for name in (resources.CPU, resources.MEMORY)

@@ -141,7 +141,7 @@ def describe_consolidation_hindrance(pod: Pod) -> str:
     if anti_affinity is not None and anti_affinity.preferred:
         return "has preferred pod anti-affinity"
     for constraint in pod.spec.topology_spread_constraints:
-        if constraint.when_unsatisfiable == SCHEDULE_ANYWAY:
+        if not constraint.is_hard:
             return (
                 f"has a preferred topology spread over {constraint.topology_key} "
                 f"(whenUnsatisfiable: {SCHEDULE_ANYWAY})"

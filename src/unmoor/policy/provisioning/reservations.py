@@ -25,7 +25,6 @@ from unmoor.engine.solver import Solver
 from unmoor.model import names, resources
 from unmoor.model.core.meta import Key, parse_key, with_meta
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.pod_spec import DO_NOT_SCHEDULE
 from unmoor.model.disruption import Disruption, DisruptionPhase, ReplacementSpec
 from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
 from unmoor.model.moment import Moment
@@ -242,8 +241,7 @@ class PendingMoves(msgspec.Struct, frozen=True):
 
 
 def _has_hard_spread(pod: Pod) -> bool:
-    constraints = pod.spec.topology_spread_constraints
-    return any(constraint.when_unsatisfiable == DO_NOT_SCHEDULE for constraint in constraints)
+    return any(spread.is_hard for spread in pod.spec.topology_spread_constraints)
 
 
 def _resolve_targets(view: View, state: ClusterState, targets: Mapping[Key, str]) -> dict[Key, str]:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support import builders
 from tests.support.builders import IDENTITY, moment
@@ -17,6 +19,7 @@ from tests.support.policy.priced_cluster import (
     node,
     pod,
 )
+from unmoor.engine.cluster_state import NodePoolHold
 from unmoor.engine.results import SchedulingResult
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.capacity.simulation import (
@@ -47,6 +50,15 @@ def test_pods_move_to_node_with_capacity() -> None:
     assert outcome.node_claims == ()
     assert outcome.placements == {("shop", "web-1"): "b"}
     assert diagnose(outcome) == ""
+
+
+def test_pods_are_priced_again_when_the_hold_on_their_pool_ends() -> None:
+    simulation = make_simulation(*NODES, pod("web-1", "a"))
+    templates = simulation.state.templates
+    held = simulation.with_templates(replace(t, hold=NodePoolHold("failing")) for t in templates)
+
+    assert held.estimate_pod_cost("a") == inf
+    assert held.with_templates(templates).estimate_pod_cost("a") < inf
 
 
 def test_pending_pods_are_placed_first() -> None:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from functools import lru_cache
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 
@@ -23,11 +23,10 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import Moment, add_seconds, to_utc
 from unmoor.model.state.snapshot import View
-from unmoor.model.validation import FieldError, truncate_text
+from unmoor.model.validation import FieldError, FieldProblem, parse_json_list, truncate_text
 from unmoor.policy.modes import get_mode
 
 FIELD = f"metadata.annotations[{names.REPAIR}]"
-MAX_RULES = 50
 INITIALIZATION_TIMEOUT_S = 1800.0
 STATUS_CHECK_TIMEOUT_S = 300.0
 """A reboot, or the cloud's own recovery of the instance, fails the checks for a few minutes."""
@@ -39,9 +38,6 @@ DELETED_BY_KARPENTER = (
 _STATUSES = ("True", "False", "Unknown")
 _CONDITION_TYPE = re.compile(r"[A-Za-z0-9][A-Za-z0-9_./-]{0,315}")
 _EXAMPLE = '[{"type": "Ready", "status": "Unknown", "for": "30m"}]'
-
-_Problem: TypeAlias = tuple[str, str, str, str]
-"""The field, value, problem and remedy of an error."""
 
 
 class _RuleSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -170,25 +166,12 @@ def _list_faults(node: Node, rules: tuple[Rule, ...]) -> Iterator[Fault]:
 
 
 @lru_cache(maxsize=1024)
-def _parse(text: str) -> tuple[tuple[Rule, ...], tuple[_Problem, ...]]:
-    try:
-        specs = msgspec.json.decode(text, type=tuple[_RuleSpec, ...])
-    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
-        problem = f"it cannot be parsed ({truncate_text(str(error))})"
-        return (), (("", text, problem, f"use a JSON list such as {_EXAMPLE}"),)
-    if len(specs) > MAX_RULES:
-        return (), (("", str(len(specs)), "there are too many", f"use at most {MAX_RULES} rules"),)
-    problems = tuple(
-        (f"[{index}].{field}", value, problem, remedy)
-        for index, spec in enumerate(specs)
-        for field, value, problem, remedy in _validate(spec)
-    )
-    if problems:
-        return (), problems
-    return tuple(Rule(spec.type, spec.status, duration.parse(spec.length)) for spec in specs), ()
+def _parse(text: str) -> tuple[tuple[Rule, ...], tuple[FieldProblem, ...]]:
+    specs, problems = parse_json_list(text, tuple[_RuleSpec, ...], _validate, "rules", _EXAMPLE)
+    return tuple(Rule(s.type, s.status, duration.parse(s.length)) for s in specs), problems
 
 
-def _validate(spec: _RuleSpec) -> Iterator[_Problem]:
+def _validate(spec: _RuleSpec) -> Iterator[FieldProblem]:
     if not _CONDITION_TYPE.fullmatch(spec.type):
         yield "type", spec.type, "it is not a condition type", 'use one such as "Ready"'
     for known in HEALTHY_STATUS:

@@ -8,7 +8,7 @@ from unmoor.engine.pods.affinity_terms import PodSelector, build_spread_selector
 from unmoor.engine.pods.pod_info import required_anti_affinity
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY, PodAffinityTerm
+from unmoor.model.core.pod_spec import PodAffinityTerm
 from unmoor.model.state.snapshot import View
 
 
@@ -27,8 +27,7 @@ def list_selectors(view: View, pod: Pod) -> list[PodSelector]:
     """Return the selectors of the pods that can make other nodes than their own infeasible."""
     if not (pod.spec.affinity or pod.spec.topology_spread_constraints):
         return []
-    spreads = pod.spec.topology_spread_constraints
-    hard = (spread for spread in spreads if spread.when_unsatisfiable != SCHEDULE_ANYWAY)
+    hard = (spread for spread in pod.spec.topology_spread_constraints if spread.is_hard)
     return [
         *list_repelled(view, pod),
         *(build_spread_selector(pod, spread) for spread in hard),

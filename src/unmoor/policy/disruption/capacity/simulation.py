@@ -221,17 +221,9 @@ class SchedulingSimulation:
     def _separate(self, plan: SchedulingResult) -> SchedulingResult:
         return buffer_placement.separate_placements(plan) if self.virtual_pods else plan
 
-    def simulate_spread_removal(
-        self, nodes: Collection[str], *, may_launch: bool = True
-    ) -> SchedulingResult:
-        """Simulate the removal with each pod, largest first, on the node with the best score.
-
-        Without ``may_launch``, pods that need a NodeClaim are unschedulable, which is faster.
-        """
-        removed = self._removed.union(nodes)
-        return self._separate(
-            self._what_if.simulate_removal_with_scoring(removed, may_launch=may_launch)
-        )
+    def simulate_spread_removal(self, nodes: Collection[str]) -> SchedulingResult:
+        """Simulate the removal with each pod, largest first, on the node with the best score."""
+        return self._separate(self._what_if.simulate_removal_with_scoring([*nodes, *self._removed]))
 
     def simulate_ordered_removal(
         self, nodes: Collection[str], evict_first: Iterable[EvictionPriority], seed: int = 0
@@ -246,7 +238,8 @@ class SchedulingSimulation:
 
     @cached_property
     def _launch_options(self) -> object:
-        return [(t.requirements, t.taints, t.types) for t in self._what_if.state.templates]
+        usable = (t for t in self._what_if.state.templates if t.max_node_claims != 0)
+        return [(t.requirements, t.taints, t.types, t.daemon_overhead, t.limits) for t in usable]
 
     def list_pod_groups(self, node: str) -> tuple[PodGroup, ...]:
         """Return the node's displaced pods, with what they would cost on perfectly filled nodes."""
@@ -327,7 +320,7 @@ class SchedulingSimulation:
 
     def get_requests(self, pod: Pod) -> Resources:
         """Return a pod's effective requests, with CPU in millicores."""
-        return self._usage_cache.for_pod(pod).used
+        return self._usage_cache.for_pod(pod)
 
     def _compute_load(self, node: StateNode) -> NodeLoad:
         used = resources.total(

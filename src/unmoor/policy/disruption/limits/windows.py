@@ -14,7 +14,7 @@ import re
 from collections.abc import Iterable, Iterator
 from datetime import UTC, date, datetime, time, timedelta
 from functools import lru_cache
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import msgspec
@@ -22,12 +22,11 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import add_seconds, rfc3339
-from unmoor.model.validation import FieldError, truncate_text
+from unmoor.model.validation import FieldError, FieldProblem, parse_json_list, truncate_text
 
 REASONS = ("Underutilized", "Empty", "Drifted", "Expired")
 """The reasons of budgets."""
 FIELD = f"metadata.annotations[{names.MAINTENANCE_WINDOWS}]"
-MAX_WINDOWS = 50
 HORIZON_DAYS = 14
 HORIZON_S = HORIZON_DAYS * 24 * 3600.0
 """Every window opens within this time, even if a clock change skips it once."""
@@ -43,9 +42,6 @@ _EXAMPLE = (
     '[{"reasons": ["Drifted"], "days": ["sat"], "start": "22:00", "end": "04:00", '
     '"timeZone": "Europe/Berlin"}]'
 )
-
-_Problem: TypeAlias = tuple[str, str, str, str]
-"""The field, value, problem and remedy of an error."""
 
 
 class _WindowSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
@@ -168,21 +164,9 @@ def _resolve(local: datetime) -> datetime:
 
 
 @lru_cache(maxsize=1024)
-def _parse(text: str) -> tuple[tuple[Window, ...], tuple[_Problem, ...]]:
-    try:
-        specs = msgspec.json.decode(text, type=tuple[_WindowSpec, ...])
-    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
-        problem = f"it cannot be parsed ({truncate_text(str(error))})"
-        return (), (("", text, problem, f"use a JSON list such as {_EXAMPLE}"),)
-    if len(specs) > MAX_WINDOWS:
-        remedy = f"use at most {MAX_WINDOWS} windows"
-        return (), (("", str(len(specs)), "there are too many", remedy),)
-    problems = tuple(
-        (f"[{index}].{field}", value, problem, remedy)
-        for index, spec in enumerate(specs)
-        for field, value, problem, remedy in _validate(spec)
-    )
-    return () if problems else tuple(map(_build_window, specs)), problems
+def _parse(text: str) -> tuple[tuple[Window, ...], tuple[FieldProblem, ...]]:
+    specs, problems = parse_json_list(text, tuple[_WindowSpec, ...], _validate, "windows", _EXAMPLE)
+    return tuple(map(_build_window, specs)), problems
 
 
 def _build_window(spec: _WindowSpec) -> Window:
@@ -201,7 +185,7 @@ def _parse_time(text: str) -> timedelta:
     return timedelta(hours=int(hours), minutes=int(minutes))
 
 
-def _validate(spec: _WindowSpec) -> Iterator[_Problem]:
+def _validate(spec: _WindowSpec) -> Iterator[FieldProblem]:
     for field, values in (("reasons", spec.reasons), ("days", spec.days)):
         if not values:
             yield field, "[]", "the list is empty", f"leave it out to mean all {field}"
