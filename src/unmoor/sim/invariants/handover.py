@@ -132,6 +132,8 @@ def _list_disrupted(
         case "Pod", dict(old) if not surge.is_released(old):
             if write.call.subresource == "eviction" or surge.is_release(entry):
                 yield truth.get("Node", old["spec"].get("nodeName", ""))
+        case _:
+            pass
 
 
 def _check_drained_first(

@@ -118,6 +118,9 @@ class NominationChecker:
         self._cached_result: list[InfeasibleNomination] = []
         self._validated_at: dict[str, float] = {}
         """By command name: when it left Pending, after which its cordons are final."""
+        truth.tally.declare(
+            (NOMINATION_IS_FEASIBLE, NODE_CLAIM_FITS_ITS_PODS, ONE_NODE_CLAIM_PER_POD)
+        )
         truth.server.observers.append(self._observe)
 
     def _observe(self, _resource: Resource[Any], entry: WriteRecord) -> None:

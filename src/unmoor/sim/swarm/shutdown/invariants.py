@@ -159,6 +159,18 @@ and writing the taint cannot be one atomic step.
 SHUTDOWN_MESSAGES = ("imminent node shutdown.", "the node is shutting down.")
 
 
+INVARIANTS = (
+    "a-taint-needs-proof",
+    "a-taint-of-a-person-stays",
+    "a-volume-has-one-live-node",
+    "dead-nodes-are-tainted",
+    "lower-priorities-stop-first",
+    "no-live-pod-is-force-deleted",
+    "stateful-pods-leave-dead-nodes",
+)
+"""A run may end without having checked these."""
+
+
 class ShutdownInvariantChecker(InvariantChecker):
     """Checks the safety invariants during one shutdown run."""
 
@@ -171,6 +183,7 @@ class ShutdownInvariantChecker(InvariantChecker):
     ) -> None:
         """``settings`` is unmoor's ConfigMap, which these runs never edit."""
         super().__init__(truth, audit_log, tolerances)
+        truth.tally.declare(INVARIANTS)
         self.machines = MachineGroundTruth(truth)
         self.user_force_deleted: set[str] = set()
         """UIDs of the pods that a user force deletes."""
