@@ -45,6 +45,7 @@ KEY_FIGURES = {
     ),
     "head-to-head": ("spend / Karpenter's",),
     "recorded-budget": ("price before", "price after", "evictions", "unplanned nodes"),
+    "recorded-quiet": ("price before", "price after", "evictions"),
     "recorded-surge": (
         "with surges: workloads down",
         "with surges: single-replica downtime",
