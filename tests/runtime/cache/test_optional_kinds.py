@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.capacity_buffers import capacity_buffer
 from tests.support.sim.beside import in_virtual_time
@@ -28,8 +29,10 @@ class BufferGate:
         cluster.server.create(CAPACITY_BUFFERS.ref("spare", "default"), body)
 
     async def list(self, resource, *args, **options):
-        if resource.kind == CAPACITY_BUFFERS.kind and resource.version != self.version:
-            raise ApiError(self.code, "", "refused")
+        if resource.kind == CAPACITY_BUFFERS.kind:
+            if resource.version != self.version:
+                raise ApiError(self.code, "", "refused")
+            resource = replace(resource, version=CAPACITY_BUFFERS.version)
         return await self._api.list(resource, *args, **options)
 
 

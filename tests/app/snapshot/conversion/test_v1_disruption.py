@@ -159,7 +159,7 @@ def test_a_drifted_empty_node_is_deleted_as_drifted():
 def test_a_node_that_is_not_consolidatable_receives_pods(after):
     # V160, V161, V162
     other = [node_pool("other", disruption={"consolidateAfter": after})]
-    other += member("b", pool_name="other")
+    other += [*member("b", pool_name="other"), pod("q", "b")]
 
     snapshot = load_snapshot(node_pool(), *member("a"), pod("p", "a"), *other)
 
