@@ -192,6 +192,7 @@ def test_the_estimate_for_karpenter_is_labelled_whoever_is_cheaper(price, expect
     output = render_flat(replace(halving_plan(4), karpenter_estimate=estimate))
 
     assert expected in output
+    assert ("might leave one of its pods Pending" in output) == expected.endswith("less")
     assert f"With Karpenter's rules (estimate) 3 {price * 730:.0f} 7" in output
 
 

@@ -56,8 +56,8 @@ def test_the_verdict_names_the_setting_and_the_saving_that_is_needed():
 @pytest.mark.parametrize(
     ("created_s", "settings", "removed"),
     [
-        (-3600, {}, ["a"]),
-        (-30, {}, []),
+        (-3600, {"eviction_cost_s": 1500}, ["a"]),
+        (-30, {"eviction_cost_s": 1500}, []),
         (-30, {"eviction_cost_s": 300}, ["a"]),
         (-3600, {"workload_move_cooldown_s": 1800}, []),
     ],
@@ -75,6 +75,24 @@ def test_a_moved_pod_needs_a_larger_saving_while_workloads_scale(other_created_s
     proposal = shrink(MOVE, node("b", MEDIUM), other, created_s=-30, eviction_cost_s=360)
 
     assert disrupted_nodes(proposal) == removed
+
+
+@pytest.mark.parametrize(
+    ("pod_node", "limit", "waits"), [("a", None, True), ("c", None, False), ("a", 2, False)]
+)
+def test_without_soft_taints_a_wave_waits_for_the_pods_of_the_previous_one(pod_node, limit, waits):
+    proposal = consolidate(
+        with_disruption(POOL, budgets=(Budget(nodes="100%"),)),
+        disruption("first", method="consolidation", phase=DisruptionPhase.DELETING),
+        node("a", MEDIUM, disruption="first"),
+        node("b", MEDIUM),
+        node("c", MEDIUM),
+        (pod("web-1", "b"), pod("api-1", pod_node), pod("db-1", "c")),
+        settings=Settings(soft_taints=False, max_concurrent_commands=limit),
+    )
+
+    assert (proposal.command is None) == waits
+    assert (get_verdict(proposal, "b").reason is Reason.COMMAND_RUNNING) == waits
 
 
 def test_a_workload_that_found_no_room_is_left_alone():

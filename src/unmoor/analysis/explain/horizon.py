@@ -27,7 +27,7 @@ def _describe_pods(found: horizon.Horizon) -> str:
     typical = f"have typically run for {age}{limits.get(age, '')}"
     if found.dated_pods:
         return f"the node's pods {typical}"
-    if found.pool.pod_age_h == horizon.DEFAULT_H:
+    if not found.pool.dated_pods:
         return "the ages of the pods do not show yet how often they change"
     return f"the pool's other pods {typical}"
 

@@ -204,8 +204,13 @@ def _compare_with_karpenter(after: PlanTotals, estimate: PlanOutcome | None) -> 
     if abs(other - own) <= SIMILAR_PRICE_SHARE * own:
         return "Under Karpenter's own rules the cluster would cost about the same (an estimate)."
     amount = format_monthly(abs(subtract_prices(other, own)) * HOURS_PER_MONTH)
-    direction = "more" if other > own else "less"
-    return f"Under Karpenter's own rules the cluster would cost an estimated {amount} {direction}."
+    start = f"Under Karpenter's own rules the cluster would cost an estimated {amount}"
+    if other > own:
+        return f"{start} more."
+    return (
+        f"{start} less. That estimate packs pods tightly, whereas unmoor keeps a node if "
+        "kube-scheduler might leave one of its pods Pending."
+    )
 
 
 def _format_consolidation_saving(plan: PlanDocument, total: float | None = None) -> str:

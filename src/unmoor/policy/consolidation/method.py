@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from msgspec.structs import replace
 
 from unmoor.model import names
 from unmoor.model.config.settings import FEWEST_PODS
-from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.moment import Moment
 from unmoor.policy.consolidation.settled import search_if_changed
@@ -80,19 +77,14 @@ def propose(ctx: DisruptionContext) -> Proposal:
     if isinstance(found, Removal):
         return _propose_removal(ctx, scan, found)
     if wave := target.running_wave:
-        scan = _wait_for(scan, wave, [*filter(target.is_waiting, ordered)])
-    return build_proposal(explain_kept(ctx, scan, found), (), "")
-
-
-def _wait_for(scan: CandidateScan, wave: Disruption, nodes: Sequence[Candidate]) -> CandidateScan:
-    message = f"it waits for the running disruption {wave.name}, whose pods may move to it"
-    reason = Reason.COMMAND_RUNNING
-    return scan.with_verdicts(
-        {
+        message = f"it waits for the running disruption {wave.name}, whose pods may move to it"
+        reason = Reason.COMMAND_RUNNING
+        waiting = {
             c.node.uid: reject_candidate(c, METHOD, reason, message, disruption=wave.name)
-            for c in nodes
+            for c in filter(target.is_waiting, ordered)
         }
-    )
+        scan = scan.with_verdicts(waiting)
+    return build_proposal(explain_kept(ctx, scan, found), (), "")
 
 
 def _propose_removal(ctx: DisruptionContext, scan: CandidateScan, removal: Removal) -> Proposal:

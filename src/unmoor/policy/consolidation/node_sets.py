@@ -54,8 +54,8 @@ def generate_rounds(
 
     allowed = {c.node.name for c in ordered if c.pods} - ctx.get_cached(Bounds).unremovable.keys()
     due = allowed - {c.node.name for c in ordered if target.is_waiting(c)}
-    ranked = [c for c in target.ranked if c.node.name in due]
-    surplus = [c for c in target.surplus if c.node.name in due]
+    ranked = [c for c in target.ranked if c.node.name in due] if due else []
+    surplus = [c for c in target.surplus if c.node.name in due] if due else []
     fixed = [c for c in ordered if c.node.name in due and _has_fixed_order(ctx, c)]
     singles = [c for c in ranked if not _has_fixed_order(ctx, c)]
     # Pending pods need the empty nodes that are left, but a shared replacement may be cheaper.

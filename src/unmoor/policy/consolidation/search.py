@@ -85,7 +85,9 @@ class Search:
             worth, node_set, removal = entry = self._queue.pop()
             if removal is not None:
                 if (rejection := check_drain(self._ctx, removal)) is None:
-                    return _with_next_nodes(removal, node_set)
+                    used = {*node_set.names, *removal.plan.placements.values()}
+                    next_nodes = tuple(name for name in node_set.leaving if name not in used)
+                    return replace(removal, next_nodes=next_nodes)
                 self._found.remove(worth)
                 self._reject(node_set, rejection)
                 while outbid:  # These may have lost only to that removal.
@@ -129,8 +131,3 @@ class Search:
     def _push(self, entry: _Entry) -> None:
         """Keep the best entry last. In a tie, a removal is better, and then the earlier entry."""
         insort_left(self._queue, entry, key=lambda e: (round(e.worth, 9), e.removal is not None))
-
-
-def _with_next_nodes(removal: Removal, node_set: NodeSet) -> Removal:
-    used = {*node_set.names, *removal.plan.placements.values()}
-    return replace(removal, next_nodes=tuple(n for n in node_set.leaving if n not in used))

@@ -18,6 +18,7 @@ from unmoor.policy.disruption.limits import budgets
 from unmoor.policy.disruption.types import Candidate, CandidateScan
 from unmoor.policy.disruption.worth import objective
 from unmoor.policy.modes import get_mode, uses_soft_taints
+from unmoor.policy.provisioning.reservations import find_pending_moves
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 BRIEF_BLOCKERS = frozenset({Reason.TTL_NOT_EXPIRED, Reason.NOMINATED, Reason.PDB_BLOCKED})
@@ -70,9 +71,16 @@ class Target:
 
     @cached_property
     def running_wave(self) -> Disruption | None:
-        """A running wave, if more are due. Other commands would take their budget and room."""
-        running = (c for c in self._ctx.other_commands if c.spec.next_nodes and not c.stall)
-        return next((wave for wave in running if self.leaving), None)
+        """A running wave whose budget and room other commands would take.
+
+        Without soft taints, kube-scheduler may put its pods on any node, so the free room is not
+        known until they have moved. A command that counted on that room would be cancelled.
+        """
+        view, running = self._ctx.view, (c for c in self._ctx.other_commands if not c.stall)
+        if uses_soft_taints(view) or view.settings.max_concurrent_commands:
+            return next((c for c in running if c.spec.next_nodes and self.leaving), None)
+        waves = (c for c in running if c.spec.method == Method.CONSOLIDATION)
+        return next((c for c in waves if find_pending_moves(view, [c]).pods), None)
 
     def is_waiting(self, candidate: Candidate) -> bool:
         """Return whether only a further wave may remove the node for now."""

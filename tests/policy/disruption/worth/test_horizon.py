@@ -83,6 +83,10 @@ def test_the_pods_of_a_new_pool_are_no_evidence_of_churn():
     assert estimate(web(0.05), pool_age_h=0.1) == DEFAULT_H
 
 
+def test_without_the_ages_of_pods_an_undone_saving_decides_alone():
+    assert estimate(web(None), removal(1), launch(0.5)) == 0.75
+
+
 @pytest.mark.parametrize("age_h", [None, -1, -1e6])
 def test_a_missing_or_future_timestamp_is_no_evidence(age_h):
     assert estimate(web(age_h)) == DEFAULT_H

@@ -28,7 +28,7 @@ from unmoor.policy import karpenter_lease
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.progress import workload_recovery
 
-DEFAULT_H = 1.0
+DEFAULT_H = 2.0
 """The estimate without evidence. It lets clear savings through, and leaves marginal ones."""
 MIN_H, MAX_H = 0.25, 24.0
 """The range of each piece of evidence, and so of the estimate."""
@@ -47,6 +47,7 @@ class PoolEvidence(NamedTuple):
     """
 
     pod_age_h: float
+    dated_pods: int
     removals: int
     undone: int
     lasted_h: float
@@ -115,12 +116,13 @@ class HorizonEstimator:
         nodes = [n.name for n in ctx.required_simulation.state.nodes if n.node_pool == pool]
         sample = sorted(nodes)[:: max(len(nodes) // SAMPLED_NODES, 1)]
         pods = (pod for node in sample for pod in ctx.candidate_cache.get_counted_pods(node))
-        age_h = _get_typical_h([*self._list_ages_h(pods, set_up_at)])
+        ages = [*self._list_ages_h(pods, set_up_at)]
         savings = [*self._follow_savings(pool)]
         undone = sum(is_undone for _, is_undone in savings)
-        # Savings that still last add their time so far. One assumed removal tempers a single case.
-        lasted_h = (DEFAULT_H + sum(h for h, _ in savings)) / (undone + 1) if undone else MAX_H
-        return set_up_at, PoolEvidence(age_h, len(savings), undone, max(lasted_h, MIN_H))
+        # Savings that still last add their time so far. An assumed one of 1h tempers a single case.
+        lasted_h = max((1 + sum(h for h, _ in savings)) / (undone + 1), MIN_H) if undone else MAX_H
+        age_h = _get_typical_h(ages) if ages else min(DEFAULT_H, lasted_h)
+        return set_up_at, PoolEvidence(age_h, len(ages), len(savings), undone, lasted_h)
 
     def _follow_savings(self, pool: str) -> Iterator[tuple[float, bool]]:
         """Yield for how many hours each recent saving has lasted, and whether it has ended."""
