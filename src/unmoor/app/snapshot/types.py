@@ -15,11 +15,13 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
+from unmoor.app.snapshot.dump_time import DumpTime
 from unmoor.kube.codec import Codec
 from unmoor.model import karpenter_v1, kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config import settings
 from unmoor.model.core.meta import JSON, Key, Object, Ref, with_meta
+from unmoor.model.core.node import Node
 from unmoor.model.formatting import escape_unprintable, format_names
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.ignored_fields import (
@@ -179,8 +181,6 @@ INPUT_KINDS: dict[str, Resource[Any]] = {
 DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 AUTOSCALER_STATUS = "cluster-autoscaler-status"
 PROGRESS_OBJECTS = 2_000
-PLAUSIBLE_YEARS = range(2000, 2200)
-"""A timestamp outside these years is a placeholder, and is not used to infer a dump's time."""
 _KIND_BY_TYPE = {resource.type: kind for kind, resource in INPUT_KINDS.items()}
 _KIND_BY_LOWER = {kind.lower(): kind for kind in INPUT_KINDS}
 _NON_OBJECT_KINDS = {"Status", "Table", "List", *(f"{kind}List" for kind in INPUT_KINDS)}
@@ -256,7 +256,7 @@ class Inventory:
         """The first version of each object that a later path has replaced."""
         self._from_earlier_paths: set[tuple[str, Key]] = set()
         self.taken_at: datetime | None = None
-        self.newest: datetime | None = None
+        self._time = DumpTime()
         self._keeps_raw = keeps_raw
         self._claim_problems: set[str] = set()
         """The problems that were reported for one NodeClaim, and are not repeated for others."""
@@ -266,6 +266,11 @@ class Inventory:
     def __len__(self) -> int:
         """The number of usable objects."""
         return len(self._locations)
+
+    @property
+    def newest(self) -> datetime | None:
+        """The newest credible timestamp of any object."""
+        return self._time.infer()
 
     def start_path(self) -> None:
         """Let the objects that are added from now on replace those that were added before."""
@@ -335,6 +340,8 @@ class Inventory:
         elif (obj := self._decode(resource, text, location)) is not None:
             self._store(resource.kind, obj, raw, location)
             self._report_unknown_fields(obj)
+            if isinstance(obj, Node) and obj.is_ready:
+                self._time.add_heartbeat(text)
 
     def _report_unknown_fields(self, obj: Object) -> None:
         """Report them while reading, since a dump keeps these reports but not the fields."""
@@ -386,8 +393,8 @@ class Inventory:
             node = getattr(getattr(obj, "spec", None), "node_name", "")
             ref = resource.ref(meta.name, meta.namespace, meta.uid)
             return Undecodable(ref, meta.resource_version, problem, node=node)
-        if times and (newest := max(times)).year in PLAUSIBLE_YEARS:
-            self.newest = max(self.newest or newest, newest)
+        if times:
+            self._time.add(obj, max(times))
         if meta.uid and namespace == meta.namespace:
             return obj
         uid = meta.uid or make_uid(resource.kind, namespace, meta.name)
