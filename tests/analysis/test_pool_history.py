@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import json
+
+import msgspec
 import pytest
 
+from tests.support.app import v1_dumps
 from tests.support.builders import at, disruption, replace_fields
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.policy.priced_cluster import SMALL, consolidating_pool, node
@@ -18,7 +22,7 @@ from unmoor.model.disruption import (
     PricedNode,
     ReplacementSpec,
 )
-from unmoor.model.kinds import NODES
+from unmoor.model.kinds import DISRUPTIONS, NODES
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 HOUR = 3600
@@ -205,3 +209,22 @@ def test_totals_fit_the_terminal(monkeypatch):
 
     assert "predicted" in text
     assert max(map(len, text.splitlines())) <= 80
+
+
+@pytest.mark.parametrize(("name", "saving"), [("a", 0.5), ("b", 1.5), ("c", 2), ("", 4), ("x", 0)])
+def test_one_node_bears_only_its_share_of_later_launches(name, saving):
+    commands = (
+        succeeded("a", "1", -5 * HOUR),
+        succeeded("b", "3", -4 * HOUR),
+        succeeded("c", "2", -HOUR, launched=-2 * HOUR),
+    )
+    kind = {"apiVersion": DISRUPTIONS.api_version, "kind": DISRUPTIONS.kind}
+    items = [
+        v1_dumps.node_pool(),
+        *v1_dumps.members(1),
+        *(msgspec.to_builtins(c) | kind for c in commands),
+    ]
+
+    result = json.loads(v1_dumps.run(items, "history", f"--node={name}", "-o", "json"))
+
+    assert result["totals"]["realSavingPerHour"] == saving

@@ -32,6 +32,7 @@ class CommandSaving(NamedTuple):
     started_at: datetime
     finished_at: datetime
     usd_per_h: float
+    is_selected: bool = True
 
 
 def list_scale_up_nodes(view: View) -> list[ScaleUpNode]:
@@ -63,22 +64,32 @@ def _list_removed(command: Disruption, replacements: set[str]) -> Iterator[tuple
 def compute_totals(
     savings: Sequence[CommandSaving], nodes: Iterable[ScaleUpNode]
 ) -> list[tuple[datetime, float]]:
-    """Return each time at which the lasting hourly saving changed, with its new value."""
-    changes = [(saving.finished_at, False, saving.usd_per_h) for saving in savings]
+    """Return each time at which the selected commands' lasting saving changed, with its new value.
+
+    A launch undoes the same fraction of every earlier saving, whether it is selected or not.
+    """
+    changes = [(s.finished_at, False, s.usd_per_h, s.is_selected) for s in savings]
     for _, at, price in nodes:
         if at is not None and price is not None:
             # A node that is launched during a command may be for the pods that it evicts.
             ends = (s.finished_at for s in savings if s.started_at <= at <= s.finished_at)
-            changes.append((min(ends, default=at), True, price))
-    totals, total = [], 0.0
-    for at, is_launch, amount in sorted(changes):
-        if not is_launch or total > 0:
-            total = max(total - amount, 0.0) if is_launch else total + amount
-            totals.append((at, total))
+            changes.append((min(ends, default=at), True, price, False))
+    totals, total, selected = [], 0.0, 0.0
+    for at, is_launch, amount, is_selected in sorted(changes):
+        if not is_launch:
+            total += amount
+            if is_selected:
+                selected += amount
+                totals.append((at, selected))
+        elif total > 0:
+            share, total = selected / total, max(total - amount, 0.0)
+            if share:
+                selected = share * total
+                totals.append((at, selected))
     return totals
 
 
 def count_unknown(savings: Sequence[CommandSaving], nodes: Iterable[ScaleUpNode]) -> int:
     """Count the nodes that may have undone a saving, but lack a launch time or a price."""
-    since = min(saving.started_at for saving in savings)
+    since = min(saving.started_at for saving in savings if saving.is_selected)
     return sum(at is None or (at >= since and price is None) for _, at, price in nodes)

@@ -118,13 +118,21 @@ class _Part(NamedTuple):
 
 
 def summarize(
-    view: View, commands: Sequence[Disruption], moment: Moment, since: datetime | None = None
+    view: View,
+    commands: Sequence[Disruption],
+    moment: Moment,
+    since: datetime | None = None,
+    node: str = "",
 ) -> PoolHistory:
-    """Sum up ``commands``, which are sorted oldest first. Time before ``since`` is not counted."""
+    """Sum up ``commands``, which are sorted oldest first. Time before ``since`` is not counted.
+
+    With ``node``, only its commands count, and they bear only their share of later launches.
+    """
     observed: dict[str, list[_Part]] = {}
     succeeded: dict[str, list[_Part]] = {}
     for command in commands:
-        if command.is_observed or command.phase is DisruptionPhase.SUCCEEDED:
+        has_succeeded = command.phase is DisruptionPhase.SUCCEEDED
+        if includes_node(command, node) if command.is_observed else has_succeeded:
             for pool, part in _split_by_pool(view, command):
                 (observed if command.is_observed else succeeded).setdefault(pool, []).append(part)
     finished = [c.is_observed for c in view.all(DISRUPTIONS).values() if c.is_finished]
@@ -137,12 +145,18 @@ def summarize(
         ),
         savings=tuple(
             _sum_savings(
-                pool, succeeded[pool], [n for n in launched if n.pool == pool], moment.wall
+                pool, succeeded[pool], [n for n in launched if n.pool == pool], moment.wall, node
             )
             for pool in sorted(succeeded)
+            if any(includes_node(part.command, node) for part in succeeded[pool])
         ),
         is_truncated=kept > 0 and kept >= view.settings.disruption_history_limit,
     )
+
+
+def includes_node(command: Disruption, node: str) -> bool:
+    """Return whether the command includes the named node. An empty name matches every command."""
+    return not node or any(ref.name == node for ref in command.spec.nodes)
 
 
 def add_blockers(history: PoolHistory, view: View, moment: Moment) -> PoolHistory:
@@ -244,15 +258,23 @@ def _list_matched(view: View, part: _Part) -> list[str]:
 
 
 def _sum_savings(
-    pool: str, parts: Sequence[_Part], nodes: Sequence[lasting_savings.ScaleUpNode], now: datetime
+    pool: str,
+    parts: Sequence[_Part],
+    nodes: Sequence[lasting_savings.ScaleUpNode],
+    now: datetime,
+    node: str,
 ) -> PoolSavings:
     savings = [
         lasting_savings.CommandSaving(
-            part.entry.started_at or now, part.entry.finished_at or now, part.actual_per_h
+            part.entry.started_at or now,
+            part.entry.finished_at or now,
+            part.actual_per_h,
+            includes_node(part.command, node),
         )
         for part in parts
     ]
     totals = lasting_savings.compute_totals(savings, nodes)
+    parts = [part for part in parts if includes_node(part.command, node)]
     return PoolSavings(
         pool=pool,
         commands=len(parts),
@@ -261,7 +283,7 @@ def _sum_savings(
             for (start, total), (end, _) in pairwise([*totals, (now, 0.0)])
         ),
         periods=tuple(_group_by_period(parts, totals, now)),
-        undone_per_hour=_sum_usd((*(saving.usd_per_h for saving in savings), -totals[-1][1])),
+        undone_per_hour=_sum_usd((*(part.actual_per_h for part in parts), -totals[-1][1])),
         unknown_launches=lasting_savings.count_unknown(savings, nodes),
     )
 

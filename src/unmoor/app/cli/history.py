@@ -38,13 +38,9 @@ def history(since: float | None, node: str, source: SourceOptions, output: str) 
     snapshot = read_snapshot(source)
     start = None if since is None else snapshot.moment.plus(-since)
     view, moment = snapshot.store, snapshot.moment
-    commands = [
-        c
-        for c in list_commands(view, start)
-        if not node or any(n.name == node for n in c.spec.nodes)
-    ]
-    entries = [build_entry(command) for command in commands]
-    pools = pool_history.summarize(view, commands, moment, since=start)
+    commands = list_commands(view, start)
+    entries = [build_entry(c) for c in commands if pool_history.includes_node(c, node)]
+    pools = pool_history.summarize(view, commands, moment, since=start, node=node)
     totals = sum_entries(entries, pools.undone_per_hour)
     if not node:
         pools = pool_history.add_blockers(pools, view, moment)
