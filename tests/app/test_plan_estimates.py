@@ -1,49 +1,72 @@
 """A plan shows its own result first, and survives an estimate that fails or is cut short."""
 
-import errno
 import io
-import json
 import multiprocessing
 import os
 import pty
+import resource
 import signal
 import subprocess
 import sys
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
+from msgspec import to_builtins
+from msgspec.structs import replace
 from rich.console import Console
 
-from tests.support.app.kubectl_dumps import encode_list, pod
+from tests.support.app.kubectl_dumps import encode_list, load_snapshot, pod
 from tests.support.app.sample_plans import halving_plan
-from tests.support.app.v1_dumps import members, node_pool, plan, read_report
-from unmoor.analysis.plan import comparisons, karpenter_estimate
-from unmoor.app import plan_estimates
-from unmoor.app.cli import main
-from unmoor.app.render.plan_text import showing_draft
+from tests.support.app.v1_dumps import members, node_pool
+from unmoor.analysis.plan.build import draft_plan
+from unmoor.analysis.plan.comparisons import EstimateBudgets, list_estimates
+from unmoor.analysis.plan.planner import PlanScope
+from unmoor.analysis.plan.projection import Projection
+from unmoor.app.plan_estimates import MIN_PARALLEL_NODES, run_estimates
+from unmoor.app.render.plan_text import print_plan, showing_draft
 from unmoor.model import names
 
 NODES = [*members(4), pod("web", "main-0"), pod("kept", "main-1", {names.DO_NOT_DISRUPT: "true"})]
 ON = [node_pool(), *NODES]
 OFF = [node_pool(disruption={"consolidateAfter": "Never"}), *NODES]
 WITH_ENDLESS_ESTIMATE = """
-import os, signal
-from unmoor.analysis.plan import comparisons
-from unmoor.app import cli, plan_estimates
+import os, signal, click
+from tests.app.test_plan_estimates import ON, finish, prepare, showing_draft
 signal.signal(signal.SIGINT, signal.default_int_handler)
-plan_estimates.MIN_PARALLEL_NODES = 0
-comparisons._estimate_karpenter = lambda *_: (os.write(2, b"estimating\\n"), signal.pause())
-cli.main()
+@click.command()
+def main():
+    draft, jobs = prepare(ON)
+    jobs["endless estimate"] = lambda _: (os.write(2, b"estimating\\n"), signal.pause())
+    with showing_draft(draft.document):
+        finish(draft, jobs, is_parallel=True)
+main()
 """
 
 
-@pytest.fixture
-def _forking(monkeypatch):
-    monkeypatch.setattr(plan_estimates, "MIN_PARALLEL_NODES", 0)
+def project(items):
+    snapshot = load_snapshot(*items)
+    return Projection(snapshot.store, snapshot.moment)
+
+
+def prepare(items, original=None, steps=None, **budgets):
+    """Return a draft and its estimates. ``original`` is the cluster before an edit."""
+    cluster = project(items)
+    draft = draft_plan(cluster, cluster.moment, PlanScope(steps=steps), lambda _: None)
+    return draft, list_estimates(draft, original and project(original), EstimateBudgets(**budgets))
+
+
+def finish(draft, jobs, *, is_parallel=False):
     before = multiprocessing.active_children()
-    yield
+    result = run_estimates(draft, jobs, lambda _: None, is_parallel=is_parallel, with_bound=True)
     assert multiprocessing.active_children() == before
+    return result
+
+
+def render(document):
+    screen = io.StringIO()
+    print_plan(document, is_verbose=False, console=Console(file=screen, width=100))
+    return " ".join(screen.getvalue().split())
 
 
 def crash(*_):
@@ -54,79 +77,82 @@ def kill(*_):
     signal.raise_signal(signal.SIGKILL)
 
 
-@pytest.mark.parametrize("flags", [(), ("--consolidate",)])
-def test_the_plan_is_the_same_in_one_process_and_in_several(request, flags):
-    in_one = plan(OFF, *flags)
-    request.getfixturevalue("_forking")
+@pytest.mark.parametrize("clusters", [(OFF,), (ON, OFF)])
+def test_the_plan_is_the_same_in_one_process_and_in_several(clusters):
+    in_one = to_builtins(finish(*prepare(*clusters)))
 
-    assert plan(OFF, *flags) == in_one
+    assert to_builtins(finish(*prepare(*clusters), is_parallel=True)) == in_one
     assert "karpenterEstimate" in in_one.get("withConsolidation", in_one)
 
 
-@pytest.mark.usefixtures("_forking")
 @pytest.mark.parametrize(
-    ("function", "key", "fault", "cause"),
+    ("job", "key", "fault", "cause"),
     [
-        ("_estimate_karpenter", "karpenterEstimate", kill, "Karpenter is missing, because it was"),
-        ("_plan_baseline", "baseline", crash, "ValueError('broken')"),
-        ("_simulate_blockers", "blockers", kill, "enough memory"),
+        (
+            "estimate for Karpenter",
+            "karpenterEstimate",
+            kill,
+            "Karpenter is missing, because it was",
+        ),
+        ("plan without the edit", "baseline", crash, "ValueError('broken')"),
+        ("simulation of the fixes", "blockers", kill, "enough memory"),
     ],
 )
-def test_a_failed_process_costs_only_its_estimate(monkeypatch, function, key, fault, cause):
-    whole = plan(OFF, "--consolidate")
-    monkeypatch.setattr(comparisons, function, fault)
+def test_a_failed_process_costs_only_its_estimate(job, key, fault, cause):
+    draft, jobs = prepare(ON, OFF)
+    whole = to_builtins(finish(draft, jobs, is_parallel=True))
 
-    result = CliRunner().invoke(main, "plan --from=- --consolidate -o json", encode_list(*OFF))
+    document = to_builtins(finish(draft, jobs | {job: fault}, is_parallel=True))
 
-    document = json.loads(result.stdout)
-    assert result.exit_code == 0
-    assert {k for k in whole if whole[k] != document.get(k)} == {key, "warnings", "digest"}
+    assert {k for k in whole if whole[k] != document.get(k)} == {key, "warnings"}
     assert len(document["blockers"]) == len(whole["blockers"])
     assert cause in document["cautions"][0]
 
 
-@pytest.mark.usefixtures("_forking")
-def test_the_plan_is_shown_if_no_process_can_be_started(monkeypatch):
-    def refuse(_):
-        raise OSError(errno.EAGAIN, "too many processes")
+def test_the_plan_is_shown_if_no_process_can_be_started():
+    draft, jobs = prepare(ON)
+    finish(draft, jobs, is_parallel=True)  # No module can be imported under the limit.
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+    try:
+        document = finish(draft, jobs, is_parallel=True)
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
-    monkeypatch.setattr(multiprocessing.get_context("fork").Process, "start", refuse)
-
-    report = read_report(ON, "plan")
-
+    report = render(document)
     assert "After this plan" in report
-    assert "Karpenter is missing, because it could not be started: too many processes" in report
+    assert "Karpenter is missing, because it could not be started: Too many open files" in report
 
 
 @pytest.mark.parametrize(
-    ("items", "flags", "message"),
+    ("items", "original", "message"),
     [
-        (ON, (), "The estimate for Karpenter is cut short"),
-        (OFF, (), "The plan with consolidation on is cut short"),
-        (ON, ("--set=nodepool/main.spec.disruption.consolidateAfter=Never",), "did not finish"),
+        (ON, None, "The estimate for Karpenter is cut short"),
+        (OFF, None, "The plan with consolidation on is cut short"),
+        (OFF, ON, "did not finish"),
     ],
 )
-def test_an_estimate_that_spends_its_budget_says_so(monkeypatch, items, flags, message):
-    monkeypatch.setattr(karpenter_estimate, "WORK_BUDGET", 1)
-    monkeypatch.setattr(comparisons, "WHAT_IF_BUDGET", 1)
+def test_an_estimate_that_spends_its_budget_says_so(items, original, message):
+    def read(steps):
+        document = finish(*prepare(items, original, steps, karpenter=1, what_if=1))
+        return render(replace(document, what_if=("--set",) if original else ()))
 
-    report = read_report(items, "plan", *flags)
+    report = read(steps=None)
 
     assert message in report
     assert "Under Karpenter's own rules" not in report
-    assert message not in read_report(items, "plan", *flags, "--steps=20")
+    assert message not in read(steps=20)
 
 
-def test_a_costly_plan_is_continued_with_the_pools_that_are_off(monkeypatch):
+def test_a_costly_plan_is_continued_with_the_pools_that_are_off():
     batch = node_pool("batch", disruption={"consolidateAfter": "Never"})
     items = [node_pool(), batch, *members(2), *members(2, pool_name="batch")]
-    monkeypatch.setattr(comparisons, "MAX_REPEATED_WORK", 1)
 
-    continued = plan(items)["withConsolidation"]["outcome"]
-    repeated = plan(items, "--steps=20")["withConsolidation"]["outcome"]
+    continued = finish(*prepare(items, repeated=1)).with_consolidation.outcome
+    repeated = finish(*prepare(items, steps=20, repeated=1)).with_consolidation.outcome
 
-    assert (continued["after"]["nodes"], continued["isComplete"]) == (0, False)
-    assert (repeated["after"]["nodes"], repeated["isComplete"]) == (0, True)
+    assert (continued.after.nodes, continued.is_complete) == (0, False)
+    assert (repeated.after.nodes, repeated.is_complete) == (0, True)
 
 
 @pytest.mark.parametrize("height", [8, 50])
@@ -146,13 +172,17 @@ def test_the_draft_fits_the_screen_and_is_erased_exactly(height):
 @pytest.mark.parametrize(
     ("send", "signum"), [(os.killpg, signal.SIGINT), (os.kill, signal.SIGKILL)]
 )
-def test_a_terminal_has_the_result_first_and_no_process_is_left(tmp_path, send, signum):
-    (tmp_path / "dump.json").write_bytes(encode_list(*ON))
-    command = [sys.executable, "-c", WITH_ENDLESS_ESTIMATE, "plan", f"--from={tmp_path}"]
+def test_a_terminal_has_the_result_first_and_no_process_is_left(send, signum):
+    command, root = [sys.executable, "-c", WITH_ENDLESS_ESTIMATE], Path(__file__).parents[2]
     screen, terminal = pty.openpty()
     os.set_blocking(screen, False)
     with subprocess.Popen(
-        command, stdout=terminal, stderr=subprocess.PIPE, text=True, start_new_session=True
+        command,
+        cwd=root,
+        stdout=terminal,
+        stderr=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
     ) as process:
         try:
             assert "estimating\n" in process.stderr
@@ -170,3 +200,29 @@ def test_a_terminal_has_the_result_first_and_no_process_is_left(tmp_path, send, 
     assert "\x1b[J" not in shown
     assert process.returncode != 0
     assert "Traceback" not in errors
+
+
+@pytest.mark.slow
+def test_the_command_replaces_its_draft_with_the_whole_plan(tmp_path):
+    (tmp_path / "dump.json").write_bytes(encode_list(node_pool(), *members(MIN_PARALLEL_NODES)))
+    command = [
+        sys.executable,
+        "-c",
+        "from unmoor.app import cli; cli.main()",
+        "plan",
+        f"--from={tmp_path}",
+    ]
+    screen, terminal = pty.openpty()
+    shown = b""
+    with subprocess.Popen(command, stdout=terminal, env=os.environ | {"TERM": "xterm"}) as process:
+        os.close(terminal)
+        with suppress(OSError):  # Linux reports the end of a terminal's output as an error.
+            while chunk := os.read(screen, 2**16):
+                shown += chunk
+    os.close(screen)
+
+    draft, whole = shown.decode().split("\x1b[J")
+    assert process.returncode == 0
+    assert "After this plan" in draft
+    assert "own rules" not in draft
+    assert "own rules" in whole

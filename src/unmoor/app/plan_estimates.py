@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from msgspec.structs import replace
 
 from unmoor.analysis.plan import comparisons
@@ -23,8 +25,20 @@ def complete_plan(
     with_bound: bool = True,
 ) -> PlanDocument:
     """Return the whole plan. It does not depend on where or in which order the estimates run."""
-    jobs = comparisons.list_estimates(draft, without_what_if)
+    jobs = comparisons.list_estimates(draft, without_what_if, comparisons.EstimateBudgets())
     is_parallel = may_fork and draft.document.before.nodes >= MIN_PARALLEL_NODES
+    return run_estimates(draft, jobs, progress, is_parallel=is_parallel, with_bound=with_bound)
+
+
+def run_estimates(
+    draft: PlanDraft,
+    jobs: Mapping[str, comparisons.Estimate],
+    progress: Progress,
+    *,
+    is_parallel: bool,
+    with_bound: bool,
+) -> PlanDocument:
+    """Return the plan with the results of these jobs, and a caution for each one that failed."""
     fields: comparisons.PlanFields = {}
     with start_jobs(jobs if is_parallel else {}, progress) as finishing:
         if with_bound:

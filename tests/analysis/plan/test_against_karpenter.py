@@ -23,6 +23,8 @@ from unmoor.model.karpenter.node_pool import Budget, with_disruption
 from unmoor.model.kinds import to_core
 from unmoor.model.moment import HOUR
 from unmoor.policy.consolidation import karpenter_rules
+from unmoor.policy.consolidation.node_sets import filter_within_budgets
+from unmoor.policy.disruption.limits.budgets import UNDERUTILIZED
 from unmoor.policy.disruption.worth.removal import try_removal
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Reason
@@ -81,11 +83,22 @@ def run(planner_class, ctx):
 
 
 class SpreadingKarpenterPlanner(KarpenterPlanner):
-    """Places the moved pods as kube-scheduler does, instead of packing them."""
+    """Places the moved pods as kube-scheduler does, and starts no drain that unmoor rejects."""
 
     def __init__(self, initial, scope):
         super().__init__(initial, scope)
         self._predictor = PlacementPredictor(self.projection, self.caches.pod_cache)
+
+    def _find_removal(self, ctx, ordered):
+        if empty := karpenter_rules.find_empty(ctx, ordered):
+            return empty
+        allowed = filter_within_budgets(ctx, [c for c in ordered if c.pods], UNDERUTILIZED)
+        best, sizes = None, range(2, len(allowed) + 1)
+        while sizes:
+            middle = (len(sizes) - 1) // 2
+            found = try_safe_removal(ctx, allowed[: sizes[middle]])
+            best, sizes = (found, sizes[middle + 1 :]) if found else (best, sizes[:middle])
+        return best or next(filter(None, (try_safe_removal(ctx, [c]) for c in ordered)), None)
 
 
 def try_safe_removal(ctx, nodes):
@@ -105,13 +118,12 @@ def list_cases():
 
 
 @pytest.mark.parametrize(("seed", "pool_sizes"), [*list_cases()])
-def test_a_plan_is_as_cheap_as_karpenter_or_names_the_protection(seed, pool_sizes, monkeypatch):
+def test_a_plan_is_as_cheap_as_karpenter_or_names_the_protection(seed, pool_sizes):
     ctx = random_cluster(seed, pool_sizes)
 
     (price, verdicts), (estimate, _) = run(Planner, ctx), run(KarpenterPlanner, ctx)
     if price > 1.03 * estimate:
         # The report then names the protection against Pending pods, which must explain the gap.
-        monkeypatch.setattr(karpenter_rules, "try_removal", try_safe_removal)
         estimate, _ = run(SpreadingKarpenterPlanner, ctx)
 
     protections = {Reason.SPOT_TO_SPOT, Reason.LOW_SAVINGS_OR_COOLDOWN}

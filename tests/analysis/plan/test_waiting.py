@@ -1,10 +1,12 @@
 """A plan goes on once running removals finish and timed protections end."""
 
 import pytest
+from msgspec.structs import replace
 
-from tests.support.app.kubectl_dumps import NOW, obj, pod
+from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj, pod
 from tests.support.app.v1_dumps import member, members, node_pool, plan
-from unmoor.analysis.plan import planner
+from unmoor.analysis.plan.planner import Planner, PlanScope
+from unmoor.analysis.plan.projection import Projection
 from unmoor.model import names
 
 DELETED = {"deletionTimestamp": NOW}
@@ -105,21 +107,21 @@ def test_the_plan_waits_for_a_node_to_expire(window, hours):
 
 
 @pytest.mark.parametrize(("min_saving", "is_skipped"), [(0.99, True), (0, False)])
-def test_skipping_cooldowns_does_not_change_the_plan(monkeypatch, min_saving, is_skipped):
+def test_skipping_cooldowns_does_not_change_the_plan(min_saving, is_skipped):
     """After four deletions, the last node can be replaced only once their cooldowns have ended."""
-    settings = ("workloadMoveCooldown=30m", f"minSavingsRatio={min_saving}")
-    flags = [f"--set=settings.unmoor.{setting}" for setting in settings]
     pool = node_pool(disruption={"budgets": [{"nodes": "1"}]})
     items = [pool, *members(5), *(pod(f"p{n}", f"main-{n}", cpu="500m") for n in range(5))]
-    is_idle_after, answers = planner.Planner._is_idle_after, []
+    snapshot = load_snapshot(*items)
 
-    def look_ahead(*args):
-        answers.append(is_idle_after(*args))
-        return answers[-1]
+    def run(**options):
+        cluster = Projection(snapshot.store, snapshot.moment)
+        cluster.settings = replace(
+            cluster.settings, workload_move_cooldown_s=1800, min_savings_ratio=min_saving
+        )
+        planner = Planner(cluster, PlanScope(wait_s=3600), **options)
+        return ([*planner], planner.end_reason, planner.verdicts), planner.passes
 
-    monkeypatch.setattr(planner.Planner, "_is_idle_after", look_ahead)
-    skipping = plan(items, "--wait=1h", *flags)
-    monkeypatch.setattr(planner, "MIN_SKIPPED_PASSES", 1_000)
+    (skipping, passes), (stepping, all_passes) = run(), run(skips_cooldowns=False)
 
-    assert answers[0] is is_skipped
-    assert plan(items, "--wait=1h", *flags) == skipping
+    assert (passes < all_passes) is is_skipped
+    assert skipping == stepping

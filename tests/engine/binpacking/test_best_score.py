@@ -133,11 +133,8 @@ def test_scoring_sees_pods_added_by_update() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_packer_and_prediction_choose_the_same_nodes(
-    seed: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    if seed % 2:  # As in a large cluster.
-        monkeypatch.setattr(best_score, "MIN_NODES_TO_CACHE", 0)
+def test_packer_and_prediction_choose_the_same_nodes(seed: int) -> None:
+    node_count = best_score.MIN_NODES_TO_CACHE + 5 if seed % 2 else 5
     rng = Random(seed)
 
     def make_pods(node: str, count: int) -> list[Pod]:
@@ -149,7 +146,7 @@ def test_packer_and_prediction_choose_the_same_nodes(
 
     nodes = [
         make_state_node(name, rng.choice([*ZONES, ""]), *make_pods(name, rng.randrange(5)), cpu="8")
-        for name in "abcde"
+        for name in (f"n{number:03}" for number in range(node_count))
     ]
     moved = {moving.name: moving for moving in make_pods("gone", 12)}
     cache = Cache.from_nodes(make_state(objects=[WEB_OWNER]).view, nodes, SchedulerPodCache())

@@ -18,19 +18,18 @@ from tests.support.policy.priced_cluster import (
     pod,
     replacement_types,
 )
+from unmoor.lifecycle import conditions
 from unmoor.lifecycle.disruption.record import build_create_effect
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import KINDS
-from unmoor.policy.consolidation import method, search
+from unmoor.policy.consolidation import method
 from unmoor.policy.disruption.candidates import eligibility
-from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.worth import objective
 from unmoor.policy.orchestration.validation import validate_command
 from unmoor.policy.rescheduling.eviction_order import order_workloads
-from unmoor.policy.verdict import Reason
 
 ON = Settings(repack=True)
 ON_DEMAND = {names.CAPACITY_TYPE: names.ON_DEMAND}
@@ -81,14 +80,35 @@ def test_a_repack_keeps_the_room_of_a_capacity_buffer():
 
 
 @pytest.mark.parametrize(("omitted", "node_claims"), [("a", 8), ("abc", 4)])
-def test_nodes_that_the_drain_prediction_rejects_are_left_out(omitted, node_claims, monkeypatch):
-    def check_drain(_, removal):
-        held = frozenset(c.node.name for c in removal.nodes if c.node.name in omitted)
-        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, "held", nodes=held) if held else None
+def test_nodes_that_the_drain_prediction_rejects_are_left_out(omitted, node_claims):
+    """The pods of such a node must stay together, but their PDB releases only one at a time."""
 
-    monkeypatch.setattr(search, "check_drain", check_drain)
+    def held_node(name):
+        labels = {"app": name}
+        term = {"labelSelector": {"matchLabels": labels}, "topologyKey": names.HOSTNAME}
+        affinity = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+        pods = [
+            pod(f"{name}-{i}", name, "1750m", labels=labels, spec={"affinity": affinity})
+            for i in (1, 2)
+        ]
+        pdb = {
+            "metadata": {"name": name, "namespace": "default", "uid": f"pdb-{name}"},
+            "spec": {"selector": {"matchLabels": labels}, "maxUnavailable": 1},
+            "status": {
+                "disruptionsAllowed": 1,
+                "currentHealthy": 2,
+                "desiredHealthy": 1,
+                "expectedPods": 2,
+            },
+        }
+        return (
+            *node(name, OLD),
+            pod(f"other{name}-1", name, "3500m"),
+            *(replace_fields(p, status__conditions=(conditions.true("Ready"),)) for p in pods),
+            msgspec.convert(pdb, KINDS["PodDisruptionBudget"].type),
+        )
 
-    proposal = propose(*full_nodes("abcde"))
+    proposal = propose(*map(held_node, omitted), *full_nodes("abcde".removeprefix(omitted)))
 
     assert set(disrupted_nodes(proposal)) == set("abcde") - set(omitted)
     assert len(proposal.command.replacements) == node_claims

@@ -18,8 +18,6 @@ from tests.support.policy.priced_cluster import (
 )
 from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.consolidation import search
-from unmoor.policy.consolidation.evaluation import evaluate
 from unmoor.policy.disruption.capacity.simulation import MAX_VIEW_LAG, SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 
@@ -35,21 +33,15 @@ def full_nodes(*, without: str = "") -> list[Any]:
 
 
 @pytest.fixture
-def search_again(monkeypatch):
-    """Search a full cluster. The result searches another, and counts the evaluated sets."""
-    simulator, evaluated = SimulationCache(), []
-
-    def count(ctx, node_set, **options):
-        evaluated.append(node_set)
-        return evaluate(ctx, node_set, **options)
-
-    monkeypatch.setattr(search, "evaluate", count)
+def search_again():
+    """Search a full cluster. The result searches another, and returns the work that this took."""
+    simulator = SimulationCache()
 
     def run(*objects, **overrides):
-        evaluated.clear()
-        ctx = make_context(*objects, **overrides)
-        proposal = consolidation_method.propose(DisruptionContext(ctx.view, ctx.moment, simulator))
-        return proposal, len(evaluated)
+        cluster = make_context(*objects, **overrides)
+        ctx = DisruptionContext(cluster.view, cluster.moment, simulator)
+        budget = ctx.work.search
+        return consolidation_method.propose(ctx), budget - ctx.work.search
 
     assert run(*full_nodes())[0].command is None
     return run

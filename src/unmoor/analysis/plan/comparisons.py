@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from math import inf
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -22,17 +22,12 @@ from unmoor.analysis.plan.build import (
     includes_consolidation,
     name_workloads,
 )
-from unmoor.analysis.plan.karpenter_estimate import KarpenterPlanner
+from unmoor.analysis.plan.karpenter_estimate import WORK_BUDGET, KarpenterPlanner
 from unmoor.analysis.plan.planner import Planner, count_affordable_passes
 from unmoor.analysis.plan.projection import Projection
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.policy.provisioning.pending_pods import get_pending_pods
-
-WHAT_IF_BUDGET = 300_000
-"""The work that a what-if may take, beyond as many passes as the plan itself took."""
-MAX_REPEATED_WORK = 50_000
-"""A plan that took more is not repeated for the sake of further pools, but continued with them."""
 
 _Progress: TypeAlias = Callable[[str], None]
 PlanFields: TypeAlias = dict[str, Any]
@@ -40,7 +35,19 @@ PlanFields: TypeAlias = dict[str, Any]
 Estimate: TypeAlias = Callable[[_Progress], PlanFields]
 
 
-def list_estimates(draft: PlanDraft, without_what_if: Projection | None) -> dict[str, Estimate]:
+class EstimateBudgets(NamedTuple):
+    """The work that the estimates may take, in the units of ``count_affordable_passes``."""
+
+    karpenter: int = WORK_BUDGET
+    what_if: int = 300_000
+    """The work that a what-if may take, beyond as many passes as the plan itself took."""
+    repeated: int = 50_000
+    """A plan that took more is not repeated for further pools, but continued with them."""
+
+
+def list_estimates(
+    draft: PlanDraft, without_what_if: Projection | None, budgets: EstimateBudgets
+) -> dict[str, Estimate]:
     """Return the estimates that apply to a plan, by the names that messages use.
 
     If the plan is for an edited cluster, ``without_what_if`` is the original one.
@@ -50,17 +57,23 @@ def list_estimates(draft: PlanDraft, without_what_if: Projection | None) -> dict
     if blockers.can_simulate(planner):
         estimates["simulation of the fixes"] = partial(_simulate_blockers, draft)
     if plan.is_complete and without_what_if is not None:
-        estimates["plan without the edit"] = partial(_plan_baseline, draft, without_what_if)
+        estimates["plan without the edit"] = partial(
+            _plan_baseline, draft, budgets, without_what_if
+        )
     if plan.is_complete and includes_consolidation(planner.scope):
         compared = initial
         if pools := blockers.list_disabled_pools(planner):
             enabled = Projection(initial, initial.moment)
             what_if.enable_consolidation(enabled, pools)
-            estimates["plan with consolidation on"] = partial(_plan_enabled, draft, enabled, pools)
+            estimates["plan with consolidation on"] = partial(
+                _plan_enabled, draft, budgets, enabled, pools
+            )
             # If some pool consolidates already, the plan itself shows how the controllers compare.
             compared = initial if _consolidates(initial) else enabled
         if _can_estimate_karpenter(compared):
-            estimates["estimate for Karpenter"] = partial(_estimate_karpenter, draft, compared)
+            estimates["estimate for Karpenter"] = partial(
+                _estimate_karpenter, draft, budgets, compared
+            )
     return estimates
 
 
@@ -97,14 +110,18 @@ def _can_estimate_karpenter(cluster: Projection) -> bool:
     )
 
 
-def _estimate_karpenter(draft: PlanDraft, cluster: Projection, progress: _Progress) -> PlanFields:
-    planner = KarpenterPlanner(cluster, draft.planner.scope)
+def _estimate_karpenter(
+    draft: PlanDraft, budgets: EstimateBudgets, cluster: Projection, progress: _Progress
+) -> PlanFields:
+    planner = KarpenterPlanner(cluster, draft.planner.scope, budgets.karpenter)
     return {"karpenter_estimate": _describe_outcome(planner, _run(planner, progress))}
 
 
-def _plan_baseline(draft: PlanDraft, original: Projection, progress: _Progress) -> PlanFields:
+def _plan_baseline(
+    draft: PlanDraft, budgets: EstimateBudgets, original: Projection, progress: _Progress
+) -> PlanFields:
     scope = replace(draft.planner.scope, deleted=())
-    planner = Planner(original, scope, max_passes=_get_max_passes(draft))
+    planner = Planner(original, scope, max_passes=_get_max_passes(draft, budgets.what_if))
     commands = _run(planner, progress)
     if not planner.is_complete:
         return {}
@@ -121,10 +138,14 @@ def _count_unscheduled_pods(planner: Planner, commands: Sequence[schema.PlanComm
 
 
 def _plan_enabled(
-    draft: PlanDraft, enabled: Projection, pools: Collection[str], progress: _Progress
+    draft: PlanDraft,
+    budgets: EstimateBudgets,
+    enabled: Projection,
+    pools: Collection[str],
+    progress: _Progress,
 ) -> PlanFields:
     plan, initial, own = draft
-    is_costly = own.passes > count_affordable_passes(initial, MAX_REPEATED_WORK)
+    is_costly = own.passes > count_affordable_passes(initial, budgets.repeated)
     continues = (
         is_costly and own.scope.steps is None and _consolidates(initial) and bool(plan.commands)
     )
@@ -137,7 +158,7 @@ def _plan_enabled(
         )
     else:
         cluster, scope, commands = Projection(enabled, enabled.moment), own.scope, []
-    planner = Planner(cluster, scope, max_passes=_get_max_passes(draft))
+    planner = Planner(cluster, scope, max_passes=_get_max_passes(draft, budgets.what_if))
     commands += (name_workloads(initial, command) for command in _run(planner, progress))
     outcome = _describe_outcome(planner, commands)
     outcome = replace(outcome, is_complete=outcome.is_complete and not continues)
@@ -145,10 +166,10 @@ def _plan_enabled(
     return {"with_consolidation": schema.PlanWithConsolidation(tuple(pools), outcome, risks)}
 
 
-def _get_max_passes(draft: PlanDraft) -> float:
+def _get_max_passes(draft: PlanDraft, work: int) -> float:
     if draft.planner.scope.steps is not None:
         return inf  # The user has chosen how far to plan.
-    return draft.planner.passes + count_affordable_passes(draft.initial, WHAT_IF_BUDGET)
+    return draft.planner.passes + count_affordable_passes(draft.initial, work)
 
 
 def _run(planner: Planner, progress: _Progress) -> list[schema.PlanCommand]:

@@ -36,8 +36,8 @@ NODES_PER_BATCHED_DELETION = 25
 class KarpenterPlanner(Planner):
     """A planner that consolidates as Karpenter does."""
 
-    def __init__(self, initial: Projection, scope: PlanScope) -> None:
-        passes = max(count_affordable_passes(initial, WORK_BUDGET), scope.steps or 1)
+    def __init__(self, initial: Projection, scope: PlanScope, work: int = WORK_BUDGET) -> None:
+        passes = max(count_affordable_passes(initial, work), scope.steps or 1)
         cluster, scope = _without_own_controls(initial), replace(scope, steps=passes)
         super().__init__(cluster, scope, is_scored=False, max_passes=passes)
         self._rejected: set[str] = set()

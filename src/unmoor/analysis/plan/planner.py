@@ -92,14 +92,17 @@ class Planner:
         *,
         is_scored: bool = True,
         max_passes: float = inf,
+        skips_cooldowns: bool = True,
     ) -> None:
         """``caches`` may come from a planner for a similar cluster.
 
         With ``is_scored``, moved pods are placed by kube-scheduler's default scoring; otherwise
         they are bin packed. The plan is cut short after ``max_passes`` searches for a command.
+        ``skips_cooldowns`` saves the passes that would find nothing, and does not change the plan.
         """
         self.projection, self.scope = projection, scope
         self.passes, self._max_passes = 0, max_passes
+        self._skips_cooldowns = skips_cooldowns
         self.end_reason = ""
         self.is_complete = False
         """Planning ended because no method had another command, and was not cut short."""
@@ -201,7 +204,7 @@ class Planner:
         return None
 
     def _search(self, index: int, methods: frozenset[str]) -> Command | None:
-        self._methods, idle_s, may_skip = methods, 0.0, True
+        self._methods, idle_s, may_skip = methods, 0.0, self._skips_cooldowns
         while True:
             if self.passes >= self._max_passes:
                 self._stop("its budget of work is spent")
