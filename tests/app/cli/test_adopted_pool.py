@@ -62,7 +62,7 @@ def test_a_note_names_the_pools_that_are_left_to_karpenter():
 
     notes = json.loads(report(text, "explain", "node/a", "-o", "json"))["input"]["notes"]
 
-    assert notes[0].endswith(": main; left to Karpenter, whatever this output shows: batch")
+    assert notes[0].endswith(": main; still left to Karpenter in the actual cluster: batch")
 
 
 def test_the_top_blocker_names_the_budgets_and_not_just_the_pool():

@@ -91,6 +91,13 @@ def test_rollout_shows_order_duration_replacements_and_cost() -> None:
     assert "the first 2 nodes" in render_flat(replace(plan, commands=commands, is_complete=False))
 
 
+def test_a_node_is_not_said_to_block_itself() -> None:
+    plan = halving_plan(4)
+    blocker = replace(plan.blockers[0], kind="Node", name="node-3", nodes=("node-3",))
+
+    assert "1. Node node-3 is blocked. The fix" in render_flat(replace(plan, blockers=(blocker,)))
+
+
 def test_a_spot_node_is_marked() -> None:
     plan = halving_plan(2)
     nodes = (replace(plan.nodes[0], capacity_type="spot"), plan.nodes[1])
@@ -192,6 +199,7 @@ def test_the_estimate_for_karpenter_is_labelled_whoever_is_cheaper(price, expect
     output = render_flat(replace(halving_plan(4), karpenter_estimate=estimate))
 
     assert expected in output
+    assert "Under Karpenter's own rules the result would cost" in output
     assert ("might leave one of its pods Pending" in output) == expected.endswith("less")
     assert f"With Karpenter's rules (estimate) 3 {price * 730:.0f} 7" in output
 

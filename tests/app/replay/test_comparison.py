@@ -45,6 +45,16 @@ def test_the_text_says_where_karpenter_wins_and_that_it_is_a_model():
     ) in text
     assert "Caution: unmoor does not act on NodePool main" in text
     assert "Karpenter is a model" in text
+    assert "had no changes in demand" in " ".join(text.split())
+    assert re.search(r"in one zone +n/a +n/a +not compared", text)
+
+
+def test_the_cause_of_a_caution_is_not_repeated_as_a_note():
+    document = compare(OVERSIZED, "-ojson", "--hours=0.001")
+
+    cause = "the input has no PodDisruptionBudget"
+    assert cause in document["cautions"][0]
+    assert not any(cause in note for note in document["notes"])
 
 
 @pytest.mark.slow

@@ -158,8 +158,9 @@ def _get_verdict_remedy(ctx: DisruptionContext, node: Node, verdict: Verdict) ->
     if verdict.reason is Reason.OUTSIDE_WINDOW and pool is not None:
         return _get_window_remedy(pool)
     if verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN:
-        is_minimum = verdict.evidence.get("setting") == MIN_SAVINGS_SETTING
-        return "" if is_minimum else "relax that setting"
+        if not (setting := verdict.evidence.get("setting")):
+            return "relax that setting"
+        return "" if setting == MIN_SAVINGS_SETTING else f"lower {setting}"
     return get_remedy(verdict.reason, get_node_terms(ctx, node))
 
 

@@ -313,7 +313,8 @@ def _add_details(
 ) -> GateCheck:
     """Add the remedies to a gate that the simulation failed, and the prices to a savings gate."""
     options = remedies.list_remedies(ctx, candidate, is_cost_driven=spec.is_cost_driven)
-    gate = replace(gate, remedy="; or ".join(filter(None, (gate.remedy, *options))))
+    distinct = dict.fromkeys(filter(None, (gate.remedy, *options)))
+    gate = replace(gate, remedy="; or ".join(distinct))
     if gate.name != gates.SAVING or ctx.simulation is None:
         return gate
     needed = _describe_plan(ctx.view, ctx.simulation.simulate_removal([candidate.node.name]))

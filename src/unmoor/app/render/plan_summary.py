@@ -202,9 +202,9 @@ def _compare_with_karpenter(after: PlanTotals, estimate: PlanOutcome | None) -> 
     if own is None or other is None or after.unpriced_nodes != estimate.after.unpriced_nodes:
         return ""
     if abs(other - own) <= SIMILAR_PRICE_SHARE * own:
-        return "Under Karpenter's own rules the cluster would cost about the same (an estimate)."
+        return "Under Karpenter's own rules the result would cost about the same (an estimate)."
     amount = format_monthly(abs(subtract_prices(other, own)) * HOURS_PER_MONTH)
-    start = f"Under Karpenter's own rules the cluster would cost an estimated {amount}"
+    start = f"Under Karpenter's own rules the result would cost an estimated {amount}"
     if other > own:
         return f"{start} more."
     return (
@@ -473,7 +473,9 @@ def _build_fixes(plan: PlanDocument, max_fixes: int) -> Section:
 
 
 def _describe_fix(plan: PlanDocument, blocker: PlanBlocker) -> str:
+    is_own = blocker.kind == "Node" and blocker.nodes == (blocker.name,)
+    effect = "is blocked" if is_own else f"blocks {pluralize(len(blocker.nodes), 'node')}"
     return (
-        f"{name_blocker(blocker)} blocks {pluralize(len(blocker.nodes), 'node')}. The fix "
+        f"{name_blocker(blocker)} {effect}. The fix "
         f"{format_blocker_saving(plan, blocker)}: {blocker.remedy}."
     )

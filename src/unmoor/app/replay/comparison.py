@@ -102,11 +102,12 @@ def compare_reports(
     snapshot: ClusterSnapshot, karpenter: ReplayReport, unmoor: ReplayReport
 ) -> ReplayComparison:
     measures = tuple(_list_measures(karpenter, unmoor))
+    notes = dict.fromkeys((*unmoor.warnings, *karpenter.warnings))
     return ReplayComparison(
         summary=tuple(_summarize(measures)),
         measures=measures,
         cautions=tuple(_list_cautions(snapshot, karpenter, unmoor)),
-        notes=tuple(dict.fromkeys((*unmoor.warnings, *karpenter.warnings))),
+        notes=tuple(note for note in notes if note != snapshot.unsafe_cause),  # It is a caution.
         karpenter=karpenter,
         unmoor=unmoor,
     )

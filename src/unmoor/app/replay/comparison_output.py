@@ -101,11 +101,13 @@ def _render_chart(comparison: ReplayComparison) -> str:
 
 def _describe_scenario(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> str:
     scenario, stats = comparison.unmoor.scenario, comparison.unmoor.stats
+    count = stats.churn_events
+    changes = f"the same {pluralize(count, 'change')}" if count else "no changes"
     return (
         f"Both replays ran {snapshot.source} for {scenario.hours:g} h with seed {scenario.seed}. "
         f"They started with {pluralize(stats.nodes_before, 'node')} "
-        f"({format_usd_per_h(stats.price_per_hour_before)}) and had the same "
-        f"{pluralize(stats.churn_events, 'change')} in demand. unmoor ran in {scenario.mode} mode."
+        f"({format_usd_per_h(stats.price_per_hour_before)}) and had {changes} in demand. "
+        f"unmoor ran in {scenario.mode} mode."
     )
 
 
@@ -126,7 +128,8 @@ def _format_row(measure: ComparedMeasure) -> tuple[str, ...]:
 
 def _format_value(value: float | None, unit: str) -> str:
     if value is None:
-        return UNKNOWN
+        # There is no share if no workload has several ready pods.
+        return "n/a" if unit == "share" else UNKNOWN
     if unit == "share":
         return f"{value:.1%}"
     return f"{format_usd(value)} {unit}" if unit.startswith("USD") else f"{value:,} {unit}".strip()

@@ -247,7 +247,7 @@ def _describe_handover(inventory: Inventory) -> str:
         return ""
     note = f"NodePools handed over to `unmoor run --mode beside`: {format_names(adopted)}"
     if others := [pool.name for pool in pools if not permission.is_handed_over(pool)]:
-        note += f"; left to Karpenter, whatever this output shows: {format_names(others)}"
+        note += f"; still left to Karpenter in the actual cluster: {format_names(others)}"
     return note
 
 
