@@ -240,6 +240,10 @@ spec:
                     items:
                       description: A node or a Machine.
                       properties:
+                        launchedAt:
+                          description: When the node was created; absent for a replacement.
+                          format: date-time
+                          type: string
                         name:
                           description: Name of the node or Machine.
                           type: string
@@ -259,6 +263,10 @@ spec:
                     items:
                       description: A node or a Machine.
                       properties:
+                        launchedAt:
+                          description: When the node was created; absent for a replacement.
+                          format: date-time
+                          type: string
                         name:
                           description: Name of the node or Machine.
                           type: string
