@@ -7,7 +7,7 @@ preferences are requirements that are dropped one by one if it does not fit.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from hashlib import sha256
 from math import inf
 from typing import Self
@@ -45,8 +45,10 @@ class BestScore:
         self._sizes: dict[int, tuple[Sizes, Sizes]] = {}
         self._existing: ExistingNodes | None = None
 
-    def begin(self, batches: Mapping[str, int], seed: int | None) -> Self:
-        """``batches`` is keyed by owner UID. Each ``seed`` orders equal pods differently."""
+    def begin(
+        self, batches: Mapping[str, int], seed: int = 0, shuffled: Iterable[Pod] = ()
+    ) -> Self:
+        """``batches`` is keyed by owner UID. Each ``seed`` reorders equal ``shuffled`` pods."""
         existing, tracker = self._packer.existing, self._packer.tracker
         if existing is not self._existing:
             self._existing = existing
@@ -56,7 +58,10 @@ class BestScore:
                 for key, max_skew in DEFAULT_SPREAD_CONSTRAINTS
             ]
             """Each default constraint with the domain of each node, 0 if it lacks the label."""
-        self._batches, self._seed, self._nodes = batches, seed, existing.get_sizes()
+        self._batches, self._nodes = batches, existing.get_sizes()
+        # Only the order of the names counts, so that an anonymized dump gives the same plan.
+        keys = enumerate(sorted(pod.key for pod in shuffled))
+        self._ties = {key: sha256(f"{seed}/{rank}".encode()).digest() for rank, key in keys}
         self._siblings: dict[str, list[int]] = {}
         self._chosen: list[int] = []
         self._by_size: dict[bytes, tuple[int, Scores]] = {}
@@ -68,7 +73,7 @@ class BestScore:
         owner, key = pod.metadata.controller, pod.key
         batch = self._batches.get(owner.uid, inf) if owner is not None else inf
         is_stateful = owner is not None and owner.qualified_kind == STATEFUL_SETS.kind
-        tie = b"" if self._seed is None else sha256(f"{self._seed}/{key}".encode()).digest()
+        tie = self._ties.get(key, b"")
         return (batch, -size_class(pod, pod_info.requests), is_stateful, tie, key)
 
     def choose(self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter) -> int:

@@ -193,7 +193,7 @@ class RemovalSimulator:
             if len(self._scored_results) >= MAX_CACHED_SCORED_RESULTS:
                 self._scored_results.clear()
             with self._checkout() as compiled:
-                pods, scorer = self.pods_to_reschedule(key), compiled.scorer.begin({}, None)
+                pods, scorer = self.pods_to_reschedule(key), compiled.scorer.begin({})
                 self._begin(compiled.packer, key, pods, scorer).run()
                 self._scored_results[key] = self._finish(compiled, key, pods)
         return reuse_result(self._scored_results[key])
@@ -215,7 +215,7 @@ class RemovalSimulator:
                 for pod in pods
             }
             sizer = NodeClaimSizer(packer.types, compiled.prices, priced)
-            self._begin(packer, key, pods, compiled.scorer.begin(batches, seed), sizer).run()
+            self._begin(packer, key, pods, compiled.scorer.begin(batches, seed, pods), sizer).run()
             return self._finish(compiled, key, pods)
 
     @property

@@ -63,8 +63,8 @@ def cluster(*others, spec=None, own=None, conditions=(), **pod_options):
     ]
 
 
-def plan(items):
-    snapshot = load_snapshot(*items)
+def plan(items, mode=""):
+    snapshot = load_snapshot(*items, mode=mode)
     return build_plan(snapshot.store, snapshot.moment)
 
 
@@ -315,7 +315,9 @@ def pending_pod(name, **spec):
 
 
 def list_scale_ups(items):
-    return [new.instance_types for step in plan(items).scale_ups for new in step.launched]
+    """Plan standalone, since Karpenter by default launches no node for a pod with a claim."""
+    steps = plan(items, "standalone").scale_ups
+    return [new.instance_types for step in steps for new in step.launched]
 
 
 def test_pending_pods_share_a_node_whose_devices_all_differ():
