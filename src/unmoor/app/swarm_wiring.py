@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from unmoor.analysis.check.adoption import SURGE_RULE
 from unmoor.app.adoption_check import check_pools
 from unmoor.app.handover import change_pools, select_pools
 from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog
@@ -23,8 +24,9 @@ class ProductionWiring(BesideWiring):
         selected = await select_pools(api, "adopt", pools)
         report = await check_pools(api, clock, Inventory(), selected)
         changes = change_pools(api, "adopt", selected, report.differences, send="yes", force=True)
-        unsafe = [found async for change in changes for found in change.differences if found.unsafe]
-        return {node for found in unsafe for node in found.nodes}
+        differences = [found async for change in changes for found in change.differences]
+        keeping = (found for found in differences if found.unsafe or found.rule == SURGE_RULE)
+        return {node for found in keeping for node in found.nodes}
 
     async def release(self, api: Api, pools: Sequence[str]) -> None:
         selected = await select_pools(api, "release", pools)

@@ -32,10 +32,12 @@ from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.karpenter_lease import KarpenterStatus
 from unmoor.policy.provisioning import offerings
+from unmoor.policy.termination import surge_eligibility
 from unmoor.policy.verdict import Method
 
 NO_CONTROLLER = "no unmoor controller holds a Lease named unmoor"
 START_CONTROLLER = "start `unmoor run --mode beside`, without --observe"
+SURGE_RULE = "adopt-surge-keeps-node"
 CLUSTER_RULES = ("adopt-no-controller", "adopt-no-karpenter-lease")
 """The rules whose differences are the same for every pool."""
 
@@ -83,6 +85,7 @@ def list_differences(cluster: CheckContext, facts: HandoverFacts, name: str) -> 
         *_check_provider(facts, written),
         *_check_fields(written, pool),
         *_check_pods(cluster, nodes),
+        *_check_surges(cluster.view, nodes),
         *_check_claims(nodes),
         *_check_limits(cluster, facts, pool, nodes),
         *_check_deletion_costs(cluster.view, written, nodes),
@@ -174,6 +177,24 @@ def _check_pods(cluster: CheckContext, nodes: Iterable[Candidate]) -> Iterator[D
         first = max((kept[pod.key] for pod in members), key=lambda found: found.unsafe)
         held = (pod.node_name for pod in members)
         yield make_difference(first.rule, f"{name}: {first.cause}", first.remedy, held)
+
+
+def _check_surges(view: View, nodes: Iterable[Candidate]) -> Iterator[Difference]:
+    """The user has asked for these surges, so they do not make the adoption unsafe."""
+    if held := [
+        pod.node_name
+        for candidate in nodes
+        if not candidate.node_claim.spec.termination_grace_period
+        for pod in candidate.pods
+        if (decision := surge_eligibility.decide(view, pod))
+        and (decision.keeps_node or surge_eligibility.must_surge(view, pod))
+    ]:
+        cause = "a pod whose surge fails keeps its drifted node, while Karpenter never surges"
+        remedy = (
+            f'set {names.SURGE} to "{surge_eligibility.BEST_EFFORT}", or give the pool a '
+            "terminationGracePeriod"
+        )
+        yield make_difference(SURGE_RULE, cause, remedy, held)
 
 
 def _check_claims(nodes: Iterable[Candidate]) -> Iterator[Difference]:

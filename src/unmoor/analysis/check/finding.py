@@ -120,6 +120,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         "once the pool is adopted, its nodes may stay",
     ),
     "adopt-work-delays-node": (Severity.INFO, "once the pool is adopted, drift waits for the pods"),
+    "adopt-surge-keeps-node": (Severity.INFO, "once the pool is adopted, drift waits for a surge"),
     "adopt-claims-pending": (Severity.INFO, "a pod that loses its device may stay Pending"),
     "adopt-no-prices": (Severity.INFO, "once the pool is adopted, consolidation may save less"),
     "adopt-no-deletion-costs": (
