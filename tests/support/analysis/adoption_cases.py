@@ -55,6 +55,20 @@ def with_template(**pod_spec):
     return cluster(member, obj("ReplicaSet", "db", spec={"template": template}))
 
 
+def with_surge(value, **options):
+    def owned_by(kind):
+        owner = {"apiVersion": "apps/v1", "kind": kind, "name": "api", "uid": f"{kind}-api"}
+        return {"labels": labels, "ownerReferences": [owner | {"controller": True}]}
+
+    labels = {"app": "api", names.POD_TEMPLATE_HASH: "1"}
+    member = pod("api-0", "a", {names.SURGE: value})
+    member["metadata"] |= owned_by("ReplicaSet")
+    spec = {"replicas": 1, "selector": {"matchLabels": labels}}
+    replica_set = obj("ReplicaSet", "api", owned_by("Deployment"), spec=spec)
+    deployment = obj("Deployment", "api", spec=spec | {"selector": {"matchLabels": {"app": "api"}}})
+    return cluster(member, replica_set, deployment, **options)
+
+
 def with_unknown_type():
     objects, facts = cluster()
     for item in objects[1:3]:
@@ -123,6 +137,12 @@ CASES = [
         cluster(pod("new", "a", PROTECTED)),
     ),
     ("adopt-pod-keeps-node", cluster(pod("gpu", "a", resourceClaims=[{"name": "a"}])), cluster()),
+    ("adopt-surge-keeps-node", with_surge("true"), with_surge("best-effort")),
+    (
+        "adopt-surge-keeps-node",
+        with_surge("true"),
+        with_surge("true", claim={"terminationGracePeriod": "1h"}),
+    ),
     ("adopt-work-delays-node", cluster(pod("step", "a", restartPolicy="Never")), cluster()),
     ("adopt-pod-keeps-node", with_template(schedulingGates=[{"name": "a"}]), with_template()),
     ("adopt-pod-keeps-node", with_volume(names.HOSTNAME), with_volume(names.ZONE)),
