@@ -158,14 +158,9 @@ def rank_blockers(
         can_skip = is_approximate and cause.name != removal.SPOT_TO_SPOT_SETTING
         if saving and not (exact or can_skip) and (passes > 1 or prices_all):
             steps = len(unblocked[cause]) + 1 if prices_all else passes
-            scope = replace(planner.scope, deleted=(), steps=1 if is_approximate else steps)
-            # The workload cooldown ends for all nodes, so search them all. Searching only the
-            # blocked nodes would find different commands than the controller does.
-            if not (is_cooling := planner.is_complete and cause.name == cooldown.WORKLOAD_SETTING):
-                scope = replace(scope, nodes=frozenset(unblocked[cause]))
-            no_cooldown = _override_setting(cooldown.WORKLOAD_SETTING, 0.0)
-            edited = _apply_edits(projection, [no_cooldown, *edits[cause]])
-            continuation = Planner(edited, scope, planner.caches, is_scored=is_cooling)
+            continuation = _continue_without(
+                planner, cause, unblocked[cause], edits[cause], 1 if is_approximate else steps
+            )
             savings, is_complete = _collect_savings(continuation)
             passes -= continuation.passes
             if is_complete:
@@ -178,6 +173,22 @@ def rank_blockers(
         flags = is_simulated, exact is not None, is_approximate
         blockers.append(PlanBlocker(*cause, tuple(blocked[cause]), *amounts, *flags, obstacle))
     return tuple(sorted(blockers, key=_sort_key))
+
+
+def _continue_without(
+    planner: Planner, cause: _Cause, nodes: list[str], edits: list[_Edit], steps: int
+) -> Planner:
+    """Return a planner that goes on from the end of the plan, without this blocker."""
+    projection, scope = planner.projection, replace(planner.scope, deleted=(), steps=steps)
+    # The workload cooldown ends by itself, so wait for that and search all nodes. Anything else
+    # would find different commands than the controller does.
+    if is_cooling := planner.is_complete and cause.name == cooldown.WORKLOAD_SETTING:
+        wait_s = scope.wait_s + cooldown.get_workload_cooldown_s(projection.settings)
+        scope, edits = replace(scope, wait_s=wait_s), []
+    else:
+        scope = replace(scope, nodes=frozenset(nodes))
+        edits = [_override_setting(cooldown.WORKLOAD_SETTING, 0.0), *edits]
+    return Planner(_apply_edits(projection, edits), scope, planner.caches, is_scored=is_cooling)
 
 
 def apply_consolidation_saving(plan: PlanDocument, usd_per_h: float) -> tuple[PlanBlocker, ...]:
