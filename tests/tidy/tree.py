@@ -56,6 +56,7 @@ def files() -> tuple[Path, ...]:
     for directory, names, leaves in os.walk(ROOT):
         names[:] = sorted(name for name in names if _is_source_dir(name))
         paths += [Path(directory, leaf) for leaf in sorted(leaves) if leaf != ".git"]
+    paths = [path for path in paths if path.suffix != ".log"]  # The tutorial writes these.
     return tuple(path for path in paths if path.is_file() and not path.is_symlink())
 
 
