@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from random import Random
 
 import pytest
@@ -44,7 +45,7 @@ def pool_of(name, types, budget="100%"):
     return with_disruption(pool, budgets=(Budget(nodes=budget),))
 
 
-def random_cluster(seed, pool_sizes):
+def random_cluster(seed, pool_sizes, **settings):
     """Return one or two pools, the second discounted or spot, whose pods are days old."""
     rng = Random(f"quiet/{seed}")
     rates = {"default": 0.05} | rng.choice(({}, {}, {"discounted": 0.02}, {"spot": 0.02}))
@@ -70,7 +71,7 @@ def random_cluster(seed, pool_sizes):
         *objects,
         types=tuple(types),
         after_s=48 * HOUR,
-        settings=Settings(soft_taints=seed % 2 == 0),
+        settings=Settings(soft_taints=seed % 2 == 0, **settings),
     )
 
 
@@ -85,11 +86,13 @@ def run(planner_class, ctx):
 class SpreadingKarpenterPlanner(KarpenterPlanner):
     """Places the moved pods as kube-scheduler does, and starts no drain that unmoor rejects."""
 
-    def __init__(self, initial, scope):
+    def __init__(self, initial, scope, *, keeps_spot=False):
         super().__init__(initial, scope)
+        self._keeps_spot = keeps_spot
         self._predictor = PlacementPredictor(self.projection, self.caches.pod_cache)
 
     def _find_removal(self, ctx, ordered):
+        ctx.replaces_mixed_capacity = not self._keeps_spot
         if empty := karpenter_rules.find_empty(ctx, ordered):
             return empty
         allowed = filter_within_budgets(ctx, [c for c in ordered if c.pods], UNDERUTILIZED)
@@ -109,11 +112,9 @@ def try_safe_removal(ctx, nodes):
 
 
 def list_cases():
-    greedy = pytest.mark.xfail(strict=True, reason="an early command rules out a better packing")
     for pool_sizes, count in ((2, 7), 60), ((10, 20), 12):
         for seed in range(1, count + 1):
-            marks = [pytest.mark.slow] if seed > count // 6 else []
-            marks += [greedy] if seed in {28, 49, 51} else []
+            marks = [pytest.mark.slow] if seed > count // 12 else []
             yield pytest.param(seed, pool_sizes, marks=marks, id=f"{seed}-up-to-{pool_sizes[1]}")
 
 
@@ -122,12 +123,17 @@ def test_a_plan_is_as_cheap_as_karpenter_or_names_the_protection(seed, pool_size
     ctx = random_cluster(seed, pool_sizes)
 
     (price, verdicts), (estimate, _) = run(Planner, ctx), run(KarpenterPlanner, ctx)
-    if price > 1.03 * estimate:
-        # The report then names the protection against Pending pods, which must explain the gap.
-        estimate, _ = run(SpreadingKarpenterPlanner, ctx)
 
-    protections = {Reason.SPOT_TO_SPOT, Reason.LOW_SAVINGS_OR_COOLDOWN}
-    assert price <= 1.03 * estimate or protections & {verdict.reason for verdict in verdicts}
+    # The report names these protections. Each one counts only if it does explain the gap.
+    reasons = {verdict.reason for verdict in verdicts}
+    if price > 1.03 * estimate:
+        keeps_spot = Reason.SPOT_TO_SPOT in reasons
+        estimate = max(
+            estimate, run(partial(SpreadingKarpenterPlanner, keeps_spot=keeps_spot), ctx)[0]
+        )
+    if price > 1.03 * estimate and Reason.LOW_SAVINGS_OR_COOLDOWN in reasons:
+        price, _ = run(Planner, random_cluster(seed, pool_sizes, eviction_cost_s=0.0))
+    assert price <= 1.03 * estimate
 
 
 @pytest.mark.parametrize("budget", ["100%", "1"])

@@ -9,11 +9,11 @@ import pytest
 from tests.support.analysis.plan_vs_run import PlanTrial
 from tests.support.analysis.random_dumps import random_dump
 from tests.support.app.node_group_dumps import load_snapshot, node, pod, protected_node
+from unmoor.analysis.plan.placements import MAX_PREDICTED_NODES
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanCommand
 from unmoor.model.core.meta import JSON
-from unmoor.policy.rescheduling.drain_simulation import MAX_ORDER_SEARCH_NODES
 
 
 def _plan_deletion(directory: Path, *objects: JSON) -> PlanCommand:
@@ -30,7 +30,7 @@ def _moves(command: PlanCommand) -> dict[str, str]:
 
 
 @pytest.mark.parametrize(
-    ("nodes", "to"), [(MAX_ORDER_SEARCH_NODES, "n001"), (MAX_ORDER_SEARCH_NODES + 1, "n000")]
+    ("nodes", "to"), [(MAX_PREDICTED_NODES, "n001"), (MAX_PREDICTED_NODES + 1, "n000")]
 )
 def test_emptiest_node_wins_when_all_nodes_are_scored(tmp_path: Path, nodes: int, to: str) -> None:
     others = [protected_node(f"n{number:03}") for number in range(nodes - 1)]

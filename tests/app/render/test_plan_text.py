@@ -202,6 +202,17 @@ def test_the_estimate_for_karpenter_is_labelled_whoever_is_cheaper(price, expect
     assert "Under Karpenter's own rules the result would cost" in output
     assert ("might leave one of its pods Pending" in output) == expected.endswith("less")
     assert f"With Karpenter's rules (estimate) 3 {price * 730:.0f} 7" in output
+    assert "to avoid evictions" not in output
+
+
+def test_a_plan_that_costs_more_than_the_estimate_names_its_protections() -> None:
+    plan, estimate = halving_plan(4), PlanOutcome(PlanTotals(3, 0, 0.3, 219), 7, is_complete=True)
+    skip = PlanSkipReason("consolidation", "not-worth-it", "it saves too little")
+    nodes = (*plan.nodes[:-1], replace(plan.nodes[-1], skip_reasons=(skip,)))
+
+    output = render_flat(replace(plan, karpenter_estimate=estimate, nodes=nodes))
+
+    assert "less. unmoor keeps 1 node to avoid evictions that save too little" in output
 
 
 def test_the_lower_bound_is_left_out_if_a_fix_would_end_below_it() -> None:

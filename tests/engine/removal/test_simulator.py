@@ -84,7 +84,7 @@ def make_chooser(seed: int) -> ByteChooser:
 def clear_caches(simulator: RemovalSimulator) -> None:
     """Force every query to be simulated again."""
     simulator._results.clear()
-    simulator._blocking.clear()
+    simulator._skewed.clear()
 
 
 def assert_matches_reference(

@@ -16,6 +16,7 @@ from tests.support.policy.priced_cluster import (
     pod,
 )
 from unmoor.policy.consolidation.method import propose
+from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.verdict import Reason
 
@@ -34,6 +35,21 @@ def test_search_returns_best_result_within_budget(work: int, removed: Container[
     ctx.work.search = work
 
     assert len(disrupted_nodes(propose(ctx))) in removed
+
+
+def test_nodes_take_turns_once_the_budget_is_spent() -> None:
+    """Each pod of a, b and c would fit elsewhere, so only a simulation rejects these nodes."""
+    sizes = {"a": (9, 8, 5), "b": (9, 8, 5), "c": (9, 8, 5), "z": (0.1, 0.1, 0.1, 0.1)}
+    pods = [pod(f"{n}{i}-1", n, str(cpu)) for n in sizes for i, cpu in enumerate(sizes[n])]
+    cluster = make_context(*(node(name, LARGE) for name in "abc"), node("z", SMALL), *pods)
+    cache, proposals = SimulationCache(), []
+    for _ in sizes:
+        ctx = DisruptionContext(cluster.view, cluster.moment, cache)
+        ctx.work.search, ctx.work.reserve = 0, 1
+        proposals.append(propose(ctx))
+
+    assert [disrupted_nodes(proposal) for proposal in proposals] == [[], [], [], ["z"]]
+    assert [v.reason for v in proposals[0].verdicts[1:]] == 3 * [Reason.AWAITING_NEXT_COMMAND]
 
 
 def test_every_node_gets_verdict_when_none_is_removable() -> None:

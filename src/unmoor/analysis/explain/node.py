@@ -369,7 +369,9 @@ def _explain_blocked(
     notes = (g for section in report.sections for g in section.gates if g.name in noted)
     report = replace(report, answer=answer, because=(*report.because, *method_failures, *notes))
     simulation = ctx.simulation
-    blocking = simulation.find_unremovable([node.name]).get(node.name) if simulation else None
+    blocking = (
+        simulation.find_unremovable([node.name], ctx.work).get(node.name) if simulation else None
+    )
     if blocking and not failed_gates & _SIMULATED_GATES:
         cause = causes.reject_blocking_pod(ctx, node.name, blocking).message
         return _drop_remedies(report, f"the node would stay even without that: {cause}")

@@ -219,10 +219,10 @@ def _estimate_excess_costs(
     It is 0 for a node whose pods can run nowhere else. The result is empty without instance types.
     """
     node_names = sorted({name for group in groups for name in group})
-    if not node_names or (simulation := planner.new_context().simulation) is None:
+    if not node_names or (simulation := (ctx := planner.new_context()).simulation) is None:
         return {}
     excess = {n: max((prices[n] or 0.0) - simulation.estimate_pod_cost(n), 0.0) for n in node_names}
-    return excess | dict.fromkeys(simulation.find_unremovable(node_names), 0.0)
+    return excess | dict.fromkeys(simulation.find_unremovable(node_names, ctx.work), 0.0)
 
 
 def _collect_savings(continuation: Planner) -> tuple[list[float | None], bool]:

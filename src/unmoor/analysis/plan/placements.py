@@ -36,9 +36,12 @@ from unmoor.policy.disruption.types import Command, RemovalRejection
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.modes import uses_soft_taints
 from unmoor.policy.orchestration import soft_taint
-from unmoor.policy.rescheduling.prediction import MAX_ORDER_SEARCH_NODES, Drain, predict_drain
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination.forced_drain import are_all_forced
 from unmoor.policy.verdict import Method
+
+MAX_PREDICTED_NODES = 500
+"""In a larger cluster, predicting every move would take longer than the rest of the plan."""
 
 
 class PlacementPredictor:
@@ -66,13 +69,13 @@ class PlacementPredictor:
         """Return the command with its pods placed as the scheduler would place them.
 
         ``ctx`` is the context that proposed it. The command is unchanged in a cluster with more
-        than ``MAX_ORDER_SEARCH_NODES`` nodes, or if a pod is unschedulable in every attempt.
+        than ``MAX_PREDICTED_NODES`` nodes, or if a pod is unschedulable in every attempt.
         """
         self.unschedulable, self.evict_first, self.deadlock = frozenset(), (), None
         self.deadlocked_pdb, self.risks = "", ()
         node_names = [ref.name for ref in command.nodes]
         self._predict_deadlock(command, ctx, node_names)
-        if not self._is_enabled or len(self._projection.all(kinds.NODES)) > MAX_ORDER_SEARCH_NODES:
+        if not self._is_enabled or len(self._projection.all(kinds.NODES)) > MAX_PREDICTED_NODES:
             return command
         projection = Projection(self._projection, self._projection.moment)
         self._apply_soft_taints(projection, command)

@@ -112,6 +112,7 @@ class Planner:
         """The methods' verdicts for the remaining nodes."""
         self.caches = caches or PlanCaches()
         self.caches.simulator.settled.clear()
+        self.caches.simulator.turns.clear()
         self._predictor = PlacementPredictor(
             projection, self.caches.pod_cache, is_enabled=is_scored
         )
@@ -174,11 +175,17 @@ class Planner:
         return self.new_context() if started or stale else ctx
 
     def _run_pass(self) -> tuple[DisruptionContext, Proposal]:
-        """Search for a command, and search again if that has started the waits of some nodes."""
+        """Search for a command, and again if that has deferred nodes or started their waits."""
         self.passes += 1
+        untried = {node.name for node in self.projection.all(NODES).values()}
         while True:
             ctx = self._start_pass()
             proposal = self._propose(ctx)
+            reason = Reason.AWAITING_NEXT_COMMAND
+            deferred = untried & {v.subject.name for v in proposal.verdicts if v.reason is reason}
+            if proposal.command is None and deferred and deferred < untried:
+                untried = deferred
+                continue
             if not (started := deadlines.find_started(ctx, proposal.verdicts)):
                 return ctx, proposal
             for node, _ in started:

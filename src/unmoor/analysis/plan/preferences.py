@@ -8,13 +8,12 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.policy import pods
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.rescheduling.prediction import MAX_ORDER_SEARCH_NODES
 
 
 def describe_extra_nodes(ctx: DisruptionContext, node_names: list[str]) -> tuple[str, str] | None:
     """Return a pod whose preferences add replacements for these nodes, and a message; or None."""
     simulation = ctx.simulation
-    if simulation is None or len(simulation.state.nodes) > MAX_ORDER_SEARCH_NODES:
+    if simulation is None:
         return None
     moved = (pod for name in node_names for pod in simulation.get_displaced_pods(name))
     plain = {pod.key: bare for pod in moved if (bare := _drop_preferences(pod)) != pod}

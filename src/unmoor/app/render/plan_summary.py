@@ -17,6 +17,7 @@ from unmoor.analysis.plan.schema import (
     PlanBlocker,
     PlanCommand,
     PlanDocument,
+    PlanNode,
     PlanOutcome,
     PlanRisk,
     PlanTotals,
@@ -56,6 +57,14 @@ FLAGS_PER_NAME = 3
 """A shortened summary lists this many what-if options for each name that a list may have."""
 SIMILAR_PRICE_SHARE = 0.02
 """A smaller difference from the estimate for Karpenter, as a share of the price, is noise."""
+OWN_PROTECTIONS = {
+    Reason.LOW_SAVINGS_OR_COOLDOWN: "to avoid evictions that save too little or come too soon",
+    Reason.SPOT_TO_SPOT: "on spot capacity, which Karpenter may replace along with on-demand nodes",
+    Reason.RUNNING_WORK: "for running work",
+    Reason.PAUSED: "for a pause",
+    Reason.OUTSIDE_WINDOW: "until a maintenance window opens",
+}
+"""Why a plan keeps nodes that Karpenter's rules may remove."""
 COST_HEADERS = ("", "nodes", "USD a month", "pod moves")
 OUTAGES: dict[str, tuple[str, str]] = {
     RiskKind.BARE_POD: (
@@ -171,7 +180,9 @@ def format_headline(plan: PlanDocument) -> str:
     else:
         added = plan.after.nodes - plan.before.nodes
         sentences = [f"This plan removes no nodes{f' and adds {added:,}' * (added > 0)}."]
-    sentences.append(_compare_with_karpenter(plan.after, plan.karpenter_estimate or None))
+    sentences.append(
+        _compare_with_karpenter(plan.after, plan.karpenter_estimate or None, plan.nodes)
+    )
     if not plan.commands and (enabled := plan.with_consolidation):
         saving = _format_consolidation_saving(plan, plan.before.price_per_hour)
         if saving:
@@ -195,7 +206,9 @@ def _describe_saving(plan: PlanDocument) -> str:
     return f"{text}."
 
 
-def _compare_with_karpenter(after: PlanTotals, estimate: PlanOutcome | None) -> str:
+def _compare_with_karpenter(
+    after: PlanTotals, estimate: PlanOutcome | None, nodes: Sequence[PlanNode] = ()
+) -> str:
     if estimate is None or not estimate.is_complete:
         return ""
     own, other = after.price_per_hour, estimate.after.price_per_hour
@@ -207,9 +220,17 @@ def _compare_with_karpenter(after: PlanTotals, estimate: PlanOutcome | None) -> 
     start = f"Under Karpenter's own rules the result would cost an estimated {amount}"
     if other > own:
         return f"{start} more."
+    kept = Counter(reason for node in nodes for reason in {s.reason for s in node.skip_reasons})
+    causes = [
+        f"{pluralize(kept[reason], 'node')} {cause}"
+        for reason, cause in OWN_PROTECTIONS.items()
+        if kept[reason]
+    ]
+    protections = f" unmoor keeps {', and '.join(causes)}." if causes else ""
     return (
-        f"{start} less. That estimate packs pods tightly, whereas unmoor keeps a node if "
-        "kube-scheduler might leave one of its pods Pending."
+        f"{start} less.{protections} The estimate packs pods tightly, whereas unmoor expects "
+        "kube-scheduler to spread them, and keeps a node if that might leave one of its pods "
+        "Pending."
     )
 
 

@@ -100,7 +100,7 @@ class RemovalSimulator:
         self._results: dict[frozenset[str], SchedulingResult] = {}
         self._scored_results: dict[frozenset[str], SchedulingResult] = {}
         self._stranded: dict[str, Stranded | None] = {}
-        self._blocking: dict[str, BlockingPod | None] = {}
+        self._skewed: dict[str, list[BlockingPod]] = {}
         self._refusals: dict[tuple[frozenset[str], Key], Refusals | None] = {}
         # Dropped because it references the old view.
         self._diagnoser: tuple[list[Pod], Diagnoser] | None = None
@@ -235,21 +235,25 @@ class RemovalSimulator:
             self._stranded |= {self.state.nodes[index].name: found.get(index) for index in nodes}
         return {name: stranded for name in names if (stranded := self._stranded.get(name))}
 
-    def find_unremovable(self, names: Collection[str]) -> dict[str, BlockingPod]:
-        """Return the nodes that certainly cannot even be replaced on their own, with the cause."""
-        self._blocking |= {
-            n: s.blocking for n, s in self.find_stranded(names).items() if s.blocking
-        }
-        if nodes := self._select_single(name for name in names if name not in self._blocking):
+    def find_unremovable(
+        self, names: Collection[str], may_simulate: Callable[[int], bool] = lambda _: True
+    ) -> dict[str, BlockingPod]:
+        """Return the nodes that certainly cannot even be replaced on their own, with the cause.
+
+        ``may_simulate`` is asked before each simulation, with the number of its pods.
+        """
+        found = {n: s.blocking for n, s in self.find_stranded(names).items() if s.blocking}
+        others = [name for name in names if name not in found]
+        if nodes := self._select_single(name for name in others if name not in self._skewed):
             with self._checkout() as compiled:
                 skewed = compiled.single_nodes.find_skewed(nodes)
-            found: dict[int, BlockingPod] = {}
-            for index, suspect in skewed:
-                result = self.simulate_removal([self.state.nodes[index].name])
-                if suspect.pod not in result.placements:
-                    found.setdefault(index, suspect)
-            self._blocking |= {self.state.nodes[index].name: found.get(index) for index in nodes}
-        return {name: blocking for name in names if (blocking := self._blocking.get(name))}
+            self._skewed |= {self.state.nodes[i].name: skewed.get(i, []) for i in nodes}
+        for name in filter(self._skewed.get, others):
+            if may_simulate(len(self.pods_to_reschedule([name]))):
+                placed = self.simulate_removal([name]).placements
+                if blocking := [s for s in self._skewed[name] if s.pod not in placed]:
+                    found[name] = min(blocking)
+        return found
 
     def _select_single(self, names: Iterable[str]) -> dict[int, list[Pod]]:
         """Return the pods to move by node index. The matrix does not cover in-flight NodeClaims."""

@@ -129,12 +129,12 @@ class SingleNodeRemovals:
             self._launch_prices[number] = lowest, shares * pod_class.requests
         return self._launch_prices[number]
 
-    def find_skewed(self, nodes: Mapping[int, Sequence[Pod]]) -> list[tuple[int, BlockingPod]]:
+    def find_skewed(self, nodes: Mapping[int, Sequence[Pod]]) -> dict[int, list[BlockingPod]]:
         """Return the pods that would exceed maxSkew wherever they have room, if they moved first.
 
         The other pods of the node may change that, which only a simulation shows.
         """
-        packer, found = self._packer, []
+        packer, found = self._packer, {}
         groups = {index: self._group_by_class(index, pods) for index, pods in nodes.items()}
         suspects = [*filter(self._is_confined, sorted(set().union(*groups.values())))]
         confined = set(filter(self._is_confined, self._relax(suspects)))
@@ -142,13 +142,13 @@ class SingleNodeRemovals:
             if numbers := by_class.keys() & confined:
                 packer.existing.remove([index])
                 packer.begin(())
-                found += [
-                    (index, BlockingPod(min(by_class[number]), failure))
+                found[index] = [
+                    BlockingPod(min(by_class[number]), failure)
                     for number in sorted(numbers)
                     if (failure := self._check_skew(self._classes[number]))
                 ]
                 packer.undo()
-        return sorted(found)
+        return found
 
     def _is_confined(self, number: int) -> bool:
         """Check whether the class is spread over a domain in which it cannot get a new node."""

@@ -42,7 +42,7 @@ class Bounds:
     def screen(self, nodes: Iterable[Candidate]) -> None:
         """Tighten the bounds of these nodes by trying each alone, all in one matrix."""
         node_names = [candidate.node.name for candidate in nodes]
-        self.unremovable = self._simulation.find_unremovable(node_names)
+        self.unremovable = self._simulation.find_unremovable(node_names, self._ctx.work)
         self.stranded = self._simulation.find_stranded(node_names)
 
     def get_max_worth(self, node_set: NodeSet) -> float:

@@ -29,8 +29,9 @@ from unmoor.policy.disruption.capacity import buffer_room
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.limits import budget_accounting, budgets
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate, CandidateScan
-from unmoor.policy.disruption.work import SCORE_COST, SEARCH_BUDGET
+from unmoor.policy.disruption.work import SCORE_COST
 from unmoor.policy.disruption.worth import cooldown, objective
+from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.verdict import Method
 
 Round: TypeAlias = list[NodeSet]
@@ -40,8 +41,6 @@ MAX_WAVE_SHARE = 0.15
 """A wave pays for its old and new nodes until its pods have moved, so even a large budget is used
 by several waves, each of at most this share of the cluster.
 """
-SIMULATIONS_PER_SET = 10
-"""A set is small enough for a pass to simulate it this often."""
 
 
 def generate_rounds(
@@ -56,8 +55,8 @@ def generate_rounds(
     due = allowed - {c.node.name for c in ordered if target.is_waiting(c)}
     ranked = [c for c in target.ranked if c.node.name in due] if due else []
     surplus = [c for c in target.surplus if c.node.name in due] if due else []
-    fixed = [c for c in ordered if c.node.name in due and _has_fixed_order(ctx, c)]
-    singles = [c for c in ranked if not _has_fixed_order(ctx, c)]
+    fixed = [c for c in ordered if c.node.name in due and has_fixed_order(ctx, c)]
+    singles = [c for c in ranked if not has_fixed_order(ctx, c)]
     # Pending pods need the empty nodes that are left, but a shared replacement may be cheaper.
     needed = [c for c in select_empty(ctx, billed) if repack.check_allowed(ctx, [c])]
     # No node is launched to save less than deleting the first node of a fixed order would.
@@ -72,7 +71,16 @@ def generate_rounds(
     yield from _list_empty(ctx, empty)
 
 
-def _has_fixed_order(ctx: DisruptionContext, candidate: Candidate) -> bool:
+def list_alternatives(
+    ctx: DisruptionContext, winner: Removal, ordered: Sequence[Candidate]
+) -> Round:
+    """Return each node alone, each prefix of the order, and the winner without a repack."""
+    first = next(_split(ctx, ordered), ())
+    sets = [*([c] for c in ordered), *(first[:size] for size in range(2, len(first) + 1))]
+    return [NodeSet(nodes) for nodes in sets + [winner.nodes] * (len(winner.nodes) > 1)]
+
+
+def has_fixed_order(ctx: DisruptionContext, candidate: Candidate) -> bool:
     is_set = bool(ctx.view.settings.consolidation_order)
     return is_set or not objective.applies_to(ctx.view, candidate.node_pool)
 
@@ -142,10 +150,9 @@ def _split(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Seque
     size, max_nodes = len(ctx.required_simulation.state.nodes), MAX_COMMAND_NODES
     if any(objective.applies_to(ctx.view, candidate.node_pool) for candidate in nodes):
         max_nodes = min(max(MIN_WAVE_LIMIT, ceil(MAX_WAVE_SHARE * size)), max_nodes)
-    max_pods = SEARCH_BUDGET / SIMULATIONS_PER_SET / ctx.work.placement_cost
     while nodes and ctx.work.search > 0:
         pod_counts = list(accumulate(len(candidate.pods) for candidate in nodes[:max_nodes]))
-        first = nodes[: max(bisect_right(pod_counts, max_pods), 1)]
+        first = nodes[: max(bisect_right(pod_counts, ctx.work.max_set_pods), 1)]
         group = filter_within_budgets(ctx, first, budgets.UNDERUTILIZED)
         ctx.work.search -= size * SCORE_COST  # The budgets have counted every node.
         yield pdb_deadlock.filter_drainable(group, ctx.candidate_cache.get_pdbs)

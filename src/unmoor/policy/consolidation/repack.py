@@ -26,7 +26,6 @@ from unmoor.policy.disruption.capacity.causes import list_stranded_pods
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.work import SEARCH_BUDGET
 from unmoor.policy.disruption.worth import cooldown, objective
 from unmoor.policy.disruption.worth.removal import (
     Removal,
@@ -128,8 +127,7 @@ class Repack:
         """
         spare, unused = sorted(node_claims, key=repack_types.is_spot), list[NewNodeClaim]()
         count = ceil(len(node_claims) * TRIM_SHARE)
-        # This only improves a result, so it leaves half of the work to other sets.
-        while len(spare) > count and self._ctx.work.search > SEARCH_BUDGET / 2:
+        while len(spare) > count and self._ctx.work.has_spare:
             smaller = self._spread(simulation, [*unused, *spare[-count:]])
             if smaller.fits_existing_nodes:
                 plan, unused, spare = smaller, [*unused, *spare[-count:]], spare[:-count]

@@ -33,8 +33,10 @@ The simulation of a and b moves one pod to c, and needs a whole new node for the
 is worth 0.70 - 0.10 - 0.02 = 0.58. No other bound is as high, so nothing else is simulated.
 
 Every simulation is charged to the budget of the pass (``work``). Once that is spent, the best
-removal so far wins. If there is none, the remaining nodes are still tried alone. A search that
-found nothing is not repeated until the cluster has changed enough (``settled``).
+removal so far wins. If there is none, a reserve pays for trying the remaining nodes alone, and they
+take turns at it from pass to pass. In a small cluster, the winner must also leave room for the best
+removals after it (``lookahead``). A search that found nothing is not repeated until the cluster has
+changed enough (``settled``).
 """
 
 from __future__ import annotations
@@ -50,6 +52,11 @@ from unmoor.policy.consolidation.evaluation import NodeSet, check_drain, evaluat
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.worth.removal import Removal
+from unmoor.policy.verdict import Reason
+
+DEFERRED = RemovalRejection(
+    Reason.AWAITING_NEXT_COMMAND, "this pass has spent its budget of work, so a later one tries it"
+)
 
 
 class _Entry(NamedTuple):
@@ -70,6 +77,7 @@ class Search:
         self._found: list[float] = []
         """The worths of the removals in the queue."""
         self._seen: set[object] = set()
+        self._deferred: dict[str, NodeSet] = {}
 
     def run(self, rounds: Iterable[Iterable[NodeSet]]) -> Removal | None:
         for node_sets in rounds:
@@ -77,6 +85,25 @@ class Search:
                 self._add(node_set)
             if removal := self._find_best():
                 return removal
+        return self._try_deferred()
+
+    def _try_deferred(self) -> Removal | None:
+        """Return the first node that can go alone, starting with those that have waited longest."""
+        ctx, turns = self._ctx, self._ctx.turns
+        for name in [name for name in turns if not ctx.view.node(name)]:
+            del turns[name]
+        turn = max(turns.values(), default=0) + 1
+        for name, node_set in sorted(self._deferred.items(), key=lambda i: turns.get(i[0], 0)):
+            if ctx.work.reserve <= 0:
+                self.rejections.setdefault(name, DEFERRED)
+                continue
+            ctx.work.reserve -= node_set.pod_count * ctx.work.placement_cost
+            if isinstance(result := evaluate(ctx, node_set), Removal):
+                if (rejection := check_drain(ctx, result)) is None:
+                    return result
+                ctx.work.reserve -= len(ctx.required_simulation.state.nodes)
+                result = rejection
+            self.rejections[name], turns[name] = result, turn
         return None
 
     def _find_best(self) -> Removal | None:
@@ -98,7 +125,9 @@ class Search:
 
     def _try(self, node_set: NodeSet) -> bool:
         """Evaluate a set if there is work left for it. Return whether it has a removal."""
-        if self._ctx.work.search <= 0 and (self._found or not node_set.is_single):
+        if self._ctx.work.search <= 0:
+            if node_set.is_single:
+                self._deferred[node_set.names[0]] = node_set
             return False
         half = node_set.nodes[: (len(node_set.nodes) + 1) // 2]
         if len(half) > 1 and self._ctx.work.is_too_large(node_set.pod_count):

@@ -15,8 +15,9 @@ from unmoor.model.moment import rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import NodeSet
+from unmoor.policy.consolidation.lookahead import reconsider
 from unmoor.policy.consolidation.node_sets import generate_rounds
-from unmoor.policy.consolidation.search import Search
+from unmoor.policy.consolidation.search import DEFERRED, Search
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.consolidation.verdicts import find_causes
 from unmoor.policy.disruption.context import DisruptionContext
@@ -64,12 +65,15 @@ def search_if_changed(
     """Return the best removal, or else why each node stays, by name."""
     ctx.get_cached(Bounds).screen(nodes)
     last = ctx.settled.pop(ctx.is_observing, None)
-    if isinstance(last, _Settled) and _is_still_settled(ctx, last, nodes):
-        ctx.settled[ctx.is_observing] = last
-        return {name: cause for name, (_, cause) in last.causes.items()}
-    search = Search(ctx)
-    if removal := search.run(generate_rounds(ctx, nodes, target)):
-        return removal
+    single = None
+    if isinstance(last, _Settled) and (prospects := _get_if_settled(ctx, last, nodes)):
+        single = _try_changed(ctx, last, nodes, prospects)
+        if single is None:
+            ctx.settled[ctx.is_observing] = last
+            return {name: cause for name, (_, cause) in last.causes.items()}
+    search = Search(ctx)  # If one node can go, a larger set may be better.
+    if removal := search.run(generate_rounds(ctx, nodes, target)) or single:
+        return removal if target.running_wave else reconsider(ctx, removal, nodes)
     causes = find_causes(ctx, [c for c in nodes if not target.is_waiting(c)], search.rejections)
     if len(causes) == len(nodes) and sum(len(c.pods) for c in nodes) >= MIN_PODS:
         now, until = _get_prospects(ctx, nodes), ctx.moment.after(MAX_SETTLED_S)
@@ -81,27 +85,35 @@ def search_if_changed(
     return causes
 
 
-def _is_still_settled(ctx: DisruptionContext, last: _Settled, nodes: Sequence[Candidate]) -> bool:
-    """Try the nodes that have become more promising, and update their causes in ``last``."""
+def _get_if_settled(
+    ctx: DisruptionContext, last: _Settled, nodes: Sequence[Candidate]
+) -> dict[str, _Prospect]:
+    """Return the prospects of the nodes, or none if something relevant has changed."""
     if ctx.moment.mono >= last.until or last.rules != _get_rules(ctx.view):
-        return False
+        return {}
     now = _get_prospects(ctx, nodes)
     rise = sum(prospect.get_rise(last.prospects.get(name)) for name, prospect in now.items())
-    if rise >= RELEVANT_SHARE * sum(prospect.usd_per_h for prospect in now.values()):
-        return False
+    return now if rise < RELEVANT_SHARE * sum(p.usd_per_h for p in now.values()) else {}
+
+
+def _try_changed(
+    ctx: DisruptionContext, last: _Settled, nodes: Sequence[Candidate], now: dict[str, _Prospect]
+) -> Removal | None:
+    """Try the nodes that are deferred or more promising, and update their causes in ``last``."""
     wall = rfc3339(ctx.moment.wall)
     unchanged = {
         name
         for name, (earlier, cause) in last.causes.items()
         if name in now and now[name].get_rise(earlier) <= RELEVANT_SHARE * earlier.usd_per_h
+        if cause is not DEFERRED
         if "until" not in cause.evidence or cause.evidence["until"] > wall
     }
     search, changed = Search(ctx), [c for c in nodes if c.node.name not in unchanged]
-    if search.run([NodeSet([candidate])] for candidate in changed):
-        return False  # If one node can go, a larger set may be better.
+    if removal := search.run([NodeSet([candidate])] for candidate in changed):
+        return removal
     for name, cause in find_causes(ctx, changed, search.rejections).items():
         last.causes[name] = now[name], cause
-    return True
+    return None
 
 
 def _get_prospects(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> dict[str, _Prospect]:

@@ -12,6 +12,7 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.resources import Resources
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
+from unmoor.policy.consolidation.search import DEFERRED
 from unmoor.policy.disruption.capacity import causes
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
@@ -69,6 +70,8 @@ def _find_cause(
     name, bounds = candidate.node.name, ctx.get_cached(Bounds)
     if blocking := bounds.unremovable.get(name):
         return causes.reject_blocking_pod(ctx, name, blocking)
+    if rejection is DEFERRED:
+        return DEFERRED
     if ctx.work.explanation <= 0:
         return causes.refer_to_explain(name, rejection or bounds.reject(candidate))
     if not (outcome := ctx.required_simulation.simulate_removal([name])).is_feasible:
@@ -112,8 +115,8 @@ def _relabel_verdict(verdict: Verdict) -> Verdict:
 
 def to_event_verdict(candidate: Candidate, rejection: RemovalRejection) -> Verdict:
     verdict = reject_candidate(candidate, Method.CONSOLIDATION, rejection.reason, rejection.message)
-    if rejection.reason is Reason.TYPES_UNKNOWN:
-        return verdict  # No event: this is brief after startup, and not specific to this node.
+    if rejection.reason in {Reason.TYPES_UNKNOWN, DEFERRED.reason}:
+        return verdict  # No event: this is brief, and not specific to this node.
     return replace(
         verdict,
         event=UNCONSOLIDATABLE,

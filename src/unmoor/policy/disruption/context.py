@@ -69,7 +69,7 @@ class DisruptionContext:
         self.is_simulated = False
         """Whether a method has used the simulation."""
         self.work = WorkBudget(len(view.all(NODES)))
-        self.settled = self._simulator.settled
+        self.settled, self.turns = self._simulator.settled, self._simulator.turns
         self.cached: dict[object, object] = {}
         """The results of ``get_cached``, by the function that built them."""
         self._command: Disruption | None = None
@@ -238,6 +238,6 @@ class DisruptionContext:
 
     def get_simulation(self, closed: frozenset[str]) -> SchedulingSimulation:
         """Return the simulation in which no pod moves to the ``closed`` nodes."""
-        if closed and closed not in self._with_closed:
+        if closed not in self._with_closed:
             self._with_closed[closed] = self.required_simulation.with_cordoned(closed)
-        return self._with_closed[closed] if closed else self.required_simulation
+        return self._with_closed[closed]

@@ -1,16 +1,21 @@
 """The budget of work for one disruption pass.
 
 Work is counted and not timed, so results are deterministic. The unit is the simulated placement of
-one pod. The budget has three shares, so that a long search cannot use up the work that its safety
-checks and its explanations need.
+one pod. The budget has four shares, so that a long search cannot use up the work that its safety
+checks, its explanations and the nodes that it did not reach need.
 """
 
 from __future__ import annotations
 
-PASS_BUDGET = 100_000
-SEARCH_BUDGET = 0.6 * PASS_BUDGET
-PREDICTION_BUDGET = 0.3 * PASS_BUDGET
-EXPLANATION_BUDGET = 0.1 * PASS_BUDGET
+SEARCH_BUDGET = 60_000.0
+PREDICTION_BUDGET = 30_000.0
+EXPLANATION_BUDGET = 10_000.0
+RESERVE_BUDGET = 20_000.0
+"""For trying nodes alone once the search has spent its share."""
+MAX_STEP_SHARE = 0.25
+"""One simulation may take this much of a share."""
+LOOKAHEAD_SHARE = 0.03
+"""The search looks ahead only if that takes at most this share of the work that it has left."""
 
 SCORE_COST = 0.1
 """The cost of filtering and scoring one node for one pod, as kube-scheduler does."""
@@ -34,10 +39,27 @@ class WorkBudget:
         self.search = SEARCH_BUDGET
         self.prediction = PREDICTION_BUDGET
         self.explanation = EXPLANATION_BUDGET
+        self.reserve = RESERVE_BUDGET
+        self.max_set_pods = int(SEARCH_BUDGET / 10 / self.placement_cost)
+        """A set of nodes is small enough for a pass to simulate it ten times."""
+
+    @property
+    def has_spare(self) -> bool:
+        """Whether optional steps may run. They leave half of the search's share to the others."""
+        return self.search > SEARCH_BUDGET / 2
+
+    def charge_if_spare(self, pods: int) -> bool:
+        if has_spare := self.has_spare:
+            self.charge_placements(pods)
+        return has_spare
+
+    def count_variants(self, pods: int) -> int:
+        """Return how many variants of a command take the work of one of the largest size."""
+        return max(self.max_set_pods // max(pods, 1), 1)
 
     def is_too_large(self, pods: int) -> bool:
         """Return whether placing these pods once would take over a quarter of the work left."""
-        return pods * self.placement_cost > self.search / 4
+        return pods * self.placement_cost > MAX_STEP_SHARE * self.search
 
     def charge_placements(self, pods: int) -> None:
         self.search -= pods * self.placement_cost

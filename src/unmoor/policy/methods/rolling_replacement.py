@@ -386,7 +386,7 @@ def _find_unremovable(
     """Return the nodes that certainly cannot be emptied, by UID, from a quick check."""
     if not allowed or ctx.simulation is None:
         return {}
-    reasons = ctx.simulation.find_unremovable([candidate.node.name for candidate in allowed])
+    reasons = ctx.simulation.find_unremovable([c.node.name for c in allowed], ctx.work)
     pairs = ((candidate, reasons.get(candidate.node.name)) for candidate in allowed)
     return {
         candidate.node.uid: _block(

@@ -39,10 +39,6 @@ from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drai
 from unmoor.policy.termination import drain, forced_drain
 from unmoor.policy.verdict import Reason, Verdict
 
-MAX_SINGLE_EXCLUSIONS = 3
-"""How many nodes with a new pod are tried alone, since each try validates the whole command."""
-MAX_SKIP_ATTEMPTS = 3
-"""How many sets of replacements a repack tries to do without, for the same reason."""
 _NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
 
 
@@ -106,7 +102,7 @@ def find_surplus_replacements(
     # Those that lost most pods are skipped first. One stays, or the command would be a deletion.
     ordered = [name for name in sorted(shares, key=shares.__getitem__)[:-1] if shares[name] < 1]
     lost = ceil(sum(1 - share for share in shares.values()))
-    for count in range(min(lost, len(ordered)), 0, -1)[:MAX_SKIP_ATTEMPTS]:
+    for count in range(min(lost, len(ordered)), 0, -1)[: ctx.work.count_variants(len(remaining))]:
         status = replace(command.status, skipped=tuple(ordered[:count]))
         if not check_repack(ctx, replace(command, status=status), nodes):
             return status.skipped
@@ -183,7 +179,8 @@ def find_nodes_to_exclude(
     is_launch_due = command.phase in _NOT_STARTED and command.spec.replacements
     keys = set(outcome.unschedulable) if is_launch_due else unplaced
     blocked = _reject_nodes_with(command, nodes, keys, "would now be unschedulable")
-    options = (*((verdict,) for verdict in gained[:MAX_SINGLE_EXCLUSIONS]), gained, blocked)
+    alone = gained[: ctx.work.count_variants(command.spec.moved_pods)]
+    options = (*((verdict,) for verdict in alone), gained, blocked)
     for verdicts in {tuple(v.subject.name for v in o): o for o in options if o}.values():
         if _is_valid_without(ctx, command, nodes, verdicts):
             return verdicts

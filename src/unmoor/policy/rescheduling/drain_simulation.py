@@ -52,14 +52,10 @@ from unmoor.policy.rescheduling.eviction_order import (
 )
 from unmoor.policy.termination import drain
 
-MAX_ORDER_SEARCH_NODES = 500
-"""Larger clusters get no order search, since scoring every node would take longer than the rest of
-the pass.
-"""
 SETUP_COST_PODS = 10
 """Setting up a simulation costs as much as binding this many pods."""
-MAX_ATTEMPTS = 4
-"""Number of orders simulated, including the default one."""
+SETUP_COST_PER_POD = 0.5
+"""It also costs this much for each pod of the cluster, which only matters in a large one."""
 
 
 class PodBinder:
@@ -496,17 +492,24 @@ def find_best_order(
             unschedulable |= {pod.key: pod for pod in reversed_result.unschedulable}
         tried.append(EvictionOrder(priorities, result, tuple(unschedulable.values())))
         priorities = _promote_owners(priorities, tried[-1].unschedulable)
-        if any(priorities == order.evict_first for order in tried):
+        is_stuck = has_stalled([len(order.unschedulable) for order in tried])
+        if is_stuck or any(priorities == order.evict_first for order in tried):
             break
     return min(tried, key=lambda order: (len(order.result.unschedulable), len(order.unschedulable)))
 
 
+def has_stalled(pending_counts: Sequence[int]) -> bool:
+    """Return whether three orders in a row have left no fewer pods Pending than an earlier one."""
+    return min(pending_counts) in pending_counts[:-3]
+
+
 def get_max_attempts(view: View, pods: int) -> int:
-    """Return how many orders may be simulated for this many pods, at least 1."""
-    nodes = len(view.all(kinds.NODES))
-    if pods <= 1 or nodes > MAX_ORDER_SEARCH_NODES or not view.settings.simulate_drains:
+    """Return how many orders the budget of work allows for this many pods, at least 1."""
+    if pods <= 1 or not view.settings.simulate_drains:
         return 1
-    return min(max(int(PREDICTION_BUDGET / (SCORE_COST * nodes * pods)), 1), MAX_ATTEMPTS)
+    setup_cost = SETUP_COST_PER_POD * len(view.all(kinds.PODS))
+    cost = setup_cost + SCORE_COST * len(view.all(kinds.NODES)) * (pods + SETUP_COST_PODS)
+    return max(int(PREDICTION_BUDGET / cost), 1)
 
 
 def _promote_owners(

@@ -20,7 +20,7 @@ from unmoor.policy.disruption.capacity import buffer_room
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import RemovalRejection
-from unmoor.policy.disruption.work import FILTER_COST, PREDICTION_BUDGET, SCORE_COST
+from unmoor.policy.disruption.work import FILTER_COST, MAX_STEP_SHARE, PREDICTION_BUDGET, SCORE_COST
 from unmoor.policy.provisioning.buffers import list_buffer_names
 from unmoor.policy.rescheduling import (
     deadlock_check,
@@ -30,7 +30,6 @@ from unmoor.policy.rescheduling import (
 )
 from unmoor.policy.rescheduling.device_contention import describe_contention
 from unmoor.policy.rescheduling.drain_simulation import (
-    MAX_ORDER_SEARCH_NODES,
     Drain,
     DrainSimulation,
     SimulationResult,
@@ -43,7 +42,6 @@ from unmoor.policy.verdict import Reason
 
 __all__ = [
     "HELD_NODE",
-    "MAX_ORDER_SEARCH_NODES",
     "Drain",
     "DrainPrediction",
     "build_expected_node",
@@ -234,7 +232,7 @@ class DrainPrediction:
             return ()
         at_risk = (self._waiting_pods if self._request.is_cost_driven else []) or self._pods_at_risk
         pods = at_risk if FILTER_COST * len(at_risk) * size > PREDICTION_BUDGET else []
-        if SCORE_COST * len(self._moved) * size * drain_simulation.MAX_ATTEMPTS > PREDICTION_BUDGET:
+        if SCORE_COST * len(self._moved) * size > MAX_STEP_SHARE * PREDICTION_BUDGET:
             pods = [*pods, *unschedulable_check.list_pods_to_simulate(ctx, self._request)]
         costly, half = {pod.node_name for pod in pods}, len(node_names) // 2
         return costly if len(costly) <= half else node_names[half:]
@@ -249,8 +247,10 @@ class DrainPrediction:
         result = self._order.result
         if not result.binder.is_valid_after_drain:
             result = self._simulation.run(result.waves, is_strict=True)
+        pending_counts = []
         for _ in range(1, self._max_attempts):
-            if not result.unschedulable:
+            pending_counts.append(len(result.unschedulable))
+            if not result.unschedulable or drain_simulation.has_stalled(pending_counts):
                 break
             keys = {pod.key for pod in result.unschedulable}
             others = ([pod for pod in wave if pod.key not in keys] for wave in result.waves)

@@ -39,6 +39,7 @@ from unmoor.policy.disruption.candidates import node_health, unsimulated
 from unmoor.policy.disruption.candidates.candidate_cache import CandidateCache
 from unmoor.policy.disruption.capacity import buffer_placement, pending_claims
 from unmoor.policy.disruption.capacity.buffer_placement import BufferDemand
+from unmoor.policy.disruption.work import WorkBudget
 from unmoor.policy.provisioning import nomination, pool_rules
 from unmoor.policy.provisioning.buffers import is_virtual
 from unmoor.policy.provisioning.pending_pods import PendingPods
@@ -138,6 +139,8 @@ class SchedulingSimulation:
 
     def with_cordoned(self, nodes: Collection[str]) -> SchedulingSimulation:
         """Return a simulation with these nodes cordoned, which changes only the filter masks."""
+        if not nodes:
+            return self
         return self.with_nodes(
             msgspec.structs.replace(n, is_cordoned=True) if n.name in nodes else n
             for n in self.state.nodes
@@ -338,12 +341,12 @@ class SchedulingSimulation:
             return {}
         return {name: s.usd_per_h for name, s in self._what_if.find_stranded([*nodes]).items()}
 
-    def find_unremovable(self, nodes: Iterable[str]) -> dict[str, BlockingPod]:
+    def find_unremovable(self, nodes: Iterable[str], work: WorkBudget) -> dict[str, BlockingPod]:
         """Return the nodes that certainly cannot be removed, even alone, each with a blocking pod.
 
         This is a quick check: other nodes may be unremovable too.
         """
-        found = self._what_if.find_unremovable([*nodes])
+        found = self._what_if.find_unremovable([*nodes], work.charge_if_spare)
         return {node: blocking for node, blocking in found.items() if not is_virtual(blocking.pod)}
 
     def explain_launch(self, pod: Pod) -> FilterFailures:
@@ -371,6 +374,8 @@ class SimulationCache:
         self._candidate_cache: CandidateCache | None = None
         self.settled: dict[bool, object] = {}
         """The last consolidation search that found nothing, by whether the pass is observing."""
+        self.turns: dict[str, int] = {}
+        """When each node last had its turn at the reserve of a pass. Later turns are higher."""
 
     def get_first_pass_time(self, moment: Moment) -> float:
         """Return the monotonic time of the first call."""

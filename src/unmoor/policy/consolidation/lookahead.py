@@ -1,0 +1,101 @@
+"""Keeps a removal from using up the room that later removals would make more of.
+
+The target treats free room as divisible, which is accurate enough for many nodes. Among a few, one
+pod that does not fit decides over several percent of the price. So if it takes little work, the
+winner of the search is compared with other removals, each together with the removals of single
+nodes that could follow it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import inf
+
+from msgspec.structs import replace
+
+from unmoor.policy.consolidation.bounds import Bounds
+from unmoor.policy.consolidation.evaluation import check_drain, evaluate, get_worth
+from unmoor.policy.consolidation.karpenter_rules import sort_candidates
+from unmoor.policy.consolidation.node_sets import has_fixed_order, list_alternatives
+from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.work import LOOKAHEAD_SHARE
+from unmoor.policy.disruption.worth.objective import RECENT_MOVE_FACTOR, Objective
+from unmoor.policy.disruption.worth.removal import Removal, evaluate_outcome
+from unmoor.policy.rescheduling.prediction import build_expected_node
+
+RIVALS = 3
+"""The winner is compared with this many sets, and as many single nodes."""
+MIN_ADVANTAGE = 1.01
+"""Later removals are uncertain, so the winner yields only to this multiple of its total worth."""
+
+
+def reconsider(ctx: DisruptionContext, winner: Removal, nodes: Sequence[Candidate]) -> Removal:
+    """Return the removal that leads to the highest total worth."""
+    nodes = [candidate for candidate in nodes if candidate.pods]
+    cost = len(ctx.required_simulation.state.nodes) * sum(len(c.pods) for c in nodes)
+    if (
+        cost > LOOKAHEAD_SHARE * ctx.work.search
+        or ctx.bill is not None  # With commitments, the savings of removals do not add up.
+        or ctx.assumed_removed
+        or not winner.plan.placements
+        # A wave may leave room for nodes that cannot be evaluated yet.
+        or set(winner.next_nodes).difference(candidate.node.name for candidate in nodes)
+        or any(has_fixed_order(ctx, candidate) for candidate in nodes)
+    ):
+        return winner
+    node_sets = list_alternatives(ctx, winner, sort_candidates(ctx, nodes))
+    promising = (s for s in node_sets if ctx.get_cached(Bounds).get_max_worth(s) >= 0)
+    results = (evaluate(ctx, node_set, worth_to_beat=inf) for node_set in promising)
+    removals = [result for result in results if isinstance(result, Removal)]
+    removals.sort(key=lambda removal: -get_worth(ctx, removal))
+    singles = [removal for removal in removals if len(removal.nodes) == 1]
+    sets = [removal for removal in removals if len(removal.nodes) > 1]
+    later = [removal.nodes[0] for removal in singles]
+    rivals = [removal for removal in (*sets[:RIVALS], *singles[:RIVALS]) if removal != winner]
+    to_beat = MIN_ADVANTAGE * _get_total_worth(ctx, winner, later) if rivals else inf
+    totals = [(_get_total_worth(ctx, rival, later), rival) for rival in rivals]
+    totals.sort(key=lambda pair: -round(pair[0], 9))
+    return next((r for total, r in totals if total > to_beat and not check_drain(ctx, r)), winner)
+
+
+def _get_total_worth(ctx: DisruptionContext, first: Removal, nodes: Sequence[Candidate]) -> float:
+    """Return the worth of a removal, and of then removing in turn each node that still can go."""
+    total, simulation = get_worth(ctx, first), _apply(ctx.required_simulation, first)
+    if simulation is None:
+        return total
+    for candidate in nodes:
+        if not (pods := len(simulation.get_displaced_pods(name := candidate.node.name))):
+            continue
+        ctx.work.charge_placements(pods)
+        if not (outcome := simulation.simulate_removal([name])).is_feasible:
+            continue
+        if isinstance(removal := evaluate_outcome(ctx, simulation, (candidate,), outcome), Removal):
+            arrived = max(pods / len(candidate.pods) - 1, 0) * RECENT_MOVE_FACTOR
+            second_moves_usd = arrived * ctx.get_cached(Objective).get_move_cost([candidate])
+            worth = get_worth(ctx, removal) - second_moves_usd
+            if worth > 0 and (after := _apply(simulation, removal)):
+                total, simulation = total + worth, after
+    return total
+
+
+def _apply(simulation: SchedulingSimulation, removal: Removal) -> SchedulingSimulation | None:
+    """Return the cluster after a removal, or None if spread pods would not fit its replacement."""
+    gone, plan = [candidate.node.name for candidate in removal.nodes], removal.plan
+    nodes = {node.name: node for node in simulation.state.nodes}
+    renamed = {}
+    for claim in plan.node_claims:
+        node = build_expected_node(simulation, replace(claim, name=f"{claim.name} for {gone[0]}"))
+        nodes[node.name], renamed[claim.name] = node, node.name
+    if not removal.is_repack:
+        during = simulation.with_nodes(nodes.values()) if renamed else simulation
+        spread = during.with_cordoned(removal.next_nodes).simulate_spread_removal(gone)
+        if renamed and not spread.fits_existing_nodes:
+            return None
+        # Another order of eviction usually makes a deletion work.
+        plan = spread if spread.fits_existing_nodes else plan
+    for pod in (pod for name in gone for pod in simulation.get_displaced_pods(name)):
+        to = renamed.get(plan.placements[pod.key], plan.placements[pod.key])
+        nodes[to] = replace(nodes[to], pods=(*nodes[to].pods, pod))
+    return simulation.with_nodes(node for name, node in nodes.items() if name not in gone)
