@@ -86,6 +86,11 @@ KEY_FIGURES = {
         "over HTTP: until all nodes are tainted",
         "over HTTP: until all pods and volumes are freed",
     ),
+    "redfish": (
+        "NotReady to taint, one node",
+        "the same, while another BMC hangs",
+        "until all nodes are tainted",
+    ),
     "interruption": ("flood: time to handle all", "warning to launch, median"),
     "aws-terminations": ("TerminateInstances calls",),
     "rollout": ("simulated time, canary included", "moves per moved pod"),

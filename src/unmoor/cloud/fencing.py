@@ -46,6 +46,8 @@ def load(name: str, *, timeout_s: float = TIMEOUT_S) -> Fencing:
         return _Guarded(_Program(program), timeout_s)
     installed = entry_points(group=GROUP)
     if not has_colon and name not in installed.names:
+        if name == "redfish":
+            raise PluginError("redfish needs the list of BMCs: add --redfish-config FILE")
         available = ", ".join(sorted(installed.names)) or "none"
         raise PluginError(
             f"plug-in {name!r} is not installed (available: {available}): install it, or use "

@@ -6,6 +6,8 @@ from enum import StrEnum
 
 import msgspec
 
+from unmoor.model.core.node import Node
+
 
 class PowerState(StrEnum):
     """Whether anything may be running on a machine."""
@@ -23,3 +25,9 @@ class FencingTarget(msgspec.Struct, frozen=True):
     name: str
     uid: str
     provider_id: str
+    system_uuid: str = ""
+    """As the kubelet reported it. Use it to reject a wrong machine, never to choose one."""
+
+
+def build_fencing_target(node: Node) -> FencingTarget:
+    return FencingTarget(node.name, node.uid, node.provider_id, node.status.node_info.system_uuid)

@@ -24,6 +24,8 @@ from unmoor.model.moment import rfc3339_micro
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
 
 LEASE_NAME = "unmoor"
+RESCUE_LEASE_NAME = "unmoor-rescue"
+"""Rescue mode runs no commands, so ``apply`` and ``adopt`` must not find it under LEASE_NAME."""
 OBSERVER_LEASE_NAME = names.OBSERVER_LEASE
 """Observe mode uses its own Lease, so it can run beside an active controller."""
 MAX_TRANSITIONS = 2**31 - 1

@@ -80,6 +80,16 @@ WATCHED_KINDS: tuple[Resource[Any], ...] = (
 
 On v1, it watches the successor of each v1alpha5 kind instead.
 """
+RESCUE_MODE_KINDS: tuple[Resource[Any], ...] = (
+    kinds.NODES,
+    kinds.PODS,
+    kinds.CONFIG_MAPS,
+    kinds.ATTACHMENTS,
+    kinds.PVCS,
+    kinds.VOLUMES,
+    kinds.LEASES,
+)
+"""The kinds that rescue mode watches. None of them needs a CRD."""
 SURGE_KINDS_WAIT_S = 20.0
 _SURGE_ANNOTATED_KINDS = {kinds.PODS.kind, kinds.REPLICA_SETS.kind, kinds.NAMESPACES.kind}
 """A Deployment's annotations are copied to its ReplicaSet."""
@@ -129,6 +139,7 @@ class OperatorOptions(msgspec.Struct, frozen=True, kw_only=True):
     api: KarpenterApi = KarpenterApi.V1ALPHA5
     is_beside: bool = False
     """Whether Karpenter provisions. Its Lease is then watched instead of those of the nodes."""
+    is_rescue_only: bool = False
 
     @property
     def watched_kinds(self) -> tuple[Resource[Any], ...]:
@@ -194,9 +205,10 @@ class Operator:
         """Run until cancelled; a clean stop releases the Lease."""
         self.store.subscribe(self._reload_settings)
         self.store.subscribe(self._record_renewal)
-        self.store.subscribe(self._notice_surge)
-        self.store.subscribe(self._notice_pod_group)
-        self._notice_surge(kinds.CONFIG_MAPS.kind, None, None)
+        if not self.options.is_rescue_only:
+            self.store.subscribe(self._notice_surge)
+            self.store.subscribe(self._notice_pod_group)
+            self._notice_surge(kinds.CONFIG_MAPS.kind, None, None)
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(
@@ -334,6 +346,7 @@ def _build_identity(ports: OperatorPorts, options: OperatorOptions) -> OperatorI
         has_prometheus=ports.prometheus is not None,
         api=options.api,
         is_beside=options.is_beside,
+        is_rescue_only=options.is_rescue_only,
         class_kind=kinds.NODE_CLASSES.kind if is_aws and options.api is KarpenterApi.V1 else "",
     )
 

@@ -39,6 +39,7 @@ COMMANDS = {
     "drain": "Drain nodes of any cluster, respecting PDBs.",
     "replace": "Ask the controller to replace a node, with every protection.",
     "rescue": "Fail over the pods and volumes of a powered-off node.",
+    "power": "Show the power state that a fencing plug-in reports.",
     "apply": "Execute a saved plan, validating each command first.",
     "agent": "Run the graceful node shutdown agent on a node.",
     "sim": "Simulate clusters, nodes and instances.",

@@ -154,19 +154,32 @@ def log_options(function: F) -> F:
 
 def fencing_option(function: F) -> F:
     """Add ``--fencing``; the parameter is the loaded plug-in, or None."""
+    function = click.option(
+        "--redfish-config",
+        metavar="FILE",
+        is_eager=True,
+        expose_value=False,
+        callback=lambda context, _, path: context.meta.update(redfish_config=path),
+        help="For --fencing redfish: the YAML file with each node's BMC and credentials.",
+    )(function)
     return click.option(
         "--fencing",
         metavar="PLUGIN",
         callback=_load_fencing,
         help=(
-            "A plug-in that reports whether a machine is powered off: an entry point in the group "
-            "unmoor.fencing, module:factory, or exec:PROGRAM (called with the node name and "
-            "provider ID; prints off, on or unknown)."
+            "A plug-in that reports whether a machine is powered off: redfish, an entry point in "
+            "the group unmoor.fencing, module:factory, or exec:PROGRAM (called with the node name "
+            "and provider ID; prints off, on or unknown)."
         ),
     )(function)
 
 
-def _load_fencing(_context: click.Context, _option: click.Parameter, value: str | None) -> object:
+def _load_fencing(context: click.Context, _option: click.Parameter, value: str | None) -> object:
+    # Without the file, the name may still refer to a plug-in that the user has installed.
+    if path := context.meta.get("redfish_config"):
+        if value != "redfish":
+            raise click.UsageError("--redfish-config needs --fencing redfish")
+        return _load_redfish(path)
     if not value:
         return None
     from unmoor.cloud import fencing  # noqa: PLC0415  # keeps --help fast
@@ -175,6 +188,18 @@ def _load_fencing(_context: click.Context, _option: click.Parameter, value: str 
         return fencing.load(value)
     except fencing.PluginError as error:
         raise click.BadParameter(str(error)) from None
+
+
+def _load_redfish(path: str) -> object:
+    from pathlib import Path  # noqa: PLC0415
+
+    from unmoor.app.redfish import config, fencing  # noqa: PLC0415  # imports aiohttp
+    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
+
+    try:
+        return fencing.RedfishFencing(config.RedfishConfig(Path(path)), SystemClock())
+    except config.RedfishError as error:
+        raise click.BadParameter(str(error), param_hint="'--redfish-config'") from None
 
 
 def parse_node_name(value: str) -> str:

@@ -54,6 +54,7 @@ class RescueOptions(msgspec.Struct, frozen=True, kw_only=True):
 @click.command(
     cls=CliCommand,
     examples=(
+        "unmoor rescue node/worker-1 --fencing redfish --redfish-config redfish.yaml",
         "unmoor rescue node/worker-1 --fencing exec:/usr/local/bin/power-state",
         "unmoor rescue node/worker-1 --cloud simulated --dry-run",
         "unmoor rescue node/worker-1 --cloud simulated -o json",

@@ -62,6 +62,7 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     examples=(
         "unmoor run --mode beside",
         "unmoor run --mode beside --observe --karpenter-metrics leader",
+        "unmoor run --mode rescue --cluster-name shop --fencing redfish --redfish-config bmc.yaml",
         "unmoor run --cluster-name shop",
         "unmoor run --cluster-name shop --cloud aws",
         "unmoor run --context kind --cloud simulated --cluster-name shop --log-level debug",
@@ -73,13 +74,14 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
 @cluster_options
 @click.option(
     "--mode",
-    type=click.Choice(("standalone", "beside")),
+    type=click.Choice(("standalone", "beside", "rescue")),
     default="standalone",
     show_default=True,
     help=(
         "beside: Karpenter launches and terminates nodes, and unmoor disrupts those of the "
         "NodePools handed over with `unmoor adopt`. It needs no --cloud, which then only lists "
-        "instance types and prices."
+        "instance types and prices. rescue: only taint the nodes that --fencing reports as "
+        "powered off, which needs neither Karpenter nor a cloud."
     ),
 )
 @click.option(
@@ -227,11 +229,13 @@ def _run_controller(service: ServiceOutput, kwargs: dict[str, Any]) -> None:
     from unmoor.app.operator import probes, process  # noqa: PLC0415 - heavy
 
     faulthandler.enable(file=2)  # Otherwise a crash in a C extension leaves nothing in the log.
+    if kwargs["mode"] == "rescue":
+        _check_rescue_flags(kwargs)
     prometheus = _build_prometheus_client(kwargs)
     prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
     provider = _load_provider(kwargs["cloud"])
     beside, price_book, price_warning = None, None, ""
-    if kwargs.pop("mode") == "beside":
+    if kwargs["mode"] == "beside":
         beside = _build_beside_options(kwargs, prices, keep_rest=keep_rest)
     else:
         price_book, price_warning = _load_price_book(kwargs["cloud"], prices, keep_rest=keep_rest)
@@ -253,6 +257,15 @@ def _run_controller(service: ServiceOutput, kwargs: dict[str, Any]) -> None:
         asyncio.run(signals.run_until_signal(work, on_stop=startup.exit_if_starting))
     except probes.ListenError as error:
         raise Failure(str(error)) from None
+
+
+def _check_rescue_flags(kwargs: dict[str, Any]) -> None:
+    for flag in ("fencing", "cluster-name"):
+        if not kwargs[flag.replace("-", "_")]:
+            raise click.UsageError(f"--mode rescue needs --{flag}")
+    for flag in ("cloud", "api", "prices", "karpenter-metrics", "prometheus-url", "ui-port"):
+        if kwargs[flag.replace("-", "_")] not in {None, "", "none"}:
+            raise click.UsageError(f"--mode rescue has no use for --{flag}: remove it")
 
 
 def _build_prometheus_client(kwargs: dict[str, Any]) -> PrometheusClient:

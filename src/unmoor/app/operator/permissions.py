@@ -59,6 +59,8 @@ def list_writes(options: OperatorOptions) -> list[Write]:
         for resource in (kinds.PROVISIONERS, kinds.MACHINES, kinds.NODE_TEMPLATES)
     )
     writes = [Write(verb, kinds.EVENTS) for verb in ("create", "patch")]
+    if options.is_rescue_only:
+        return writes if options.is_observing else [*writes, Write("patch", kinds.NODES)]
     writes += [Write(verb, kinds.DISRUPTIONS) for verb in ("create", "delete")]
     writes.append(Write("patch", kinds.DISRUPTIONS, "status"))
     if options.is_observing:

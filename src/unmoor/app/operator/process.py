@@ -38,11 +38,17 @@ from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import View
-from unmoor.policy.managed_by import check_cluster_name
+from unmoor.policy.managed_by import check_cluster_name, has_managed_by_annotation
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.gc_tuning import GcTuner, pause_gc_until_synced
-from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
+from unmoor.runtime.leader_election import (
+    LEASE_NAME,
+    OBSERVER_LEASE_NAME,
+    RESCUE_LEASE_NAME,
+    LeaseTimes,
+)
 from unmoor.runtime.operator import (
+    RESCUE_MODE_KINDS,
     WATCHED_KINDS,
     OnLeadership,
     Operator,
@@ -105,9 +111,14 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     price_warning: str = ""
     api: KarpenterApi | None = None
     """The version of Karpenter's API. None detects it."""
+    mode: str = "standalone"
     beside: BesideOptions | None = None
     """Set with ``--mode beside``."""
     watched: tuple[Resource[Any], ...] = WATCHED_KINDS
+
+    @property
+    def is_rescue_only(self) -> bool:
+        return self.mode == "rescue"
 
     @property
     def price_source(self) -> str:
@@ -118,7 +129,9 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def replaces_karpenter(self) -> bool:
         """Whether this process does Karpenter's work, so that the two must not run together."""
-        return self.api is KarpenterApi.V1 and not (self.observe or self.beside)
+        return self.api is KarpenterApi.V1 and not (
+            self.observe or self.beside or self.is_rescue_only
+        )
 
 
 class _LiveSettings:
@@ -238,6 +251,8 @@ def _serve_probes(
 
 async def _check_cluster(api: Api, clock: Clock, options: RunOptions) -> RunOptions:
     """Return the options with the API version set. Raises Failure if unmoor cannot run here."""
+    if options.is_rescue_only:
+        return msgspec.structs.replace(options, api=KarpenterApi.V1, watched=RESCUE_MODE_KINDS)
     if options.beside:
         unserved = await check_crds(api)
         watched = tuple(r for r in WATCHED_KINDS if kinds.stored_kind(r.kind) not in unserved)
@@ -263,6 +278,8 @@ def _build_operator_options(options: RunOptions, initial_settings: Settings) -> 
         api=options.api,
         watched=options.watched,
         is_beside=options.beside is not None,
+        is_rescue_only=options.is_rescue_only,
+        lease_name=_lease_name(options),
     )
 
 
@@ -339,14 +356,14 @@ def _log_startup(options: RunOptions, controller: Operator) -> None:
         cluster=cluster,
         cloud=options.cloud,
         api=str(options.api),
-        mode="beside" if options.beside else "standalone",
+        mode=options.mode,
         prices=options.price_source,
         identity=options.identity,
         lease=f"{options.namespace}/{_lease_name(options)}" if options.has_lease else "none",
     )
     if options.observe:
         log.warning("observe mode: no node, pod or instance is modified", remedy="omit --observe")
-    if options.beside:
+    if options.beside or options.is_rescue_only:
         return
     if not cluster:
         log.warning(
@@ -365,6 +382,9 @@ def _log_startup(options: RunOptions, controller: Operator) -> None:
 async def _log_cluster_state(controller: Operator, options: RunOptions) -> None:
     await controller.informer.wait_synced()
     log_pools(controller.store)
+    if options.is_rescue_only:
+        _log_unprotected_nodes(controller.store)
+        return
     if options.beside:
         log_handover(controller.store)
         return
@@ -381,6 +401,20 @@ async def _log_cluster_state(controller: Operator, options: RunOptions) -> None:
             "some NodeClaims have not been taken over, so their nodes are not managed",
             count=unmanaged,
             remedy=f"kubectl annotate nodeclaims --all {names.MANAGED_BY}={cluster}",
+        )
+
+
+def _log_unprotected_nodes(view: View) -> None:
+    if not view.settings.out_of_service:
+        log.warning("no node will be tainted", remedy='set unmoor.outOfService to "true"')
+    if unmanaged := sum(
+        not has_managed_by_annotation(node.metadata.annotations, view.identity)
+        for node in view.all(kinds.NODES).values()
+    ):
+        log.warning(
+            "some nodes are not managed, and will not be rescued",
+            count=unmanaged,
+            remedy=f"kubectl annotate node NAME {names.MANAGED_BY}={view.identity.cluster}",
         )
 
 
@@ -416,7 +450,9 @@ async def _connect_cloud(
 
 
 def _lease_name(options: RunOptions) -> str:
-    return OBSERVER_LEASE_NAME if options.observe else LEASE_NAME
+    if options.observe:
+        return OBSERVER_LEASE_NAME
+    return RESCUE_LEASE_NAME if options.is_rescue_only else LEASE_NAME
 
 
 def _lease_times(initial_settings: Settings) -> LeaseTimes:

@@ -24,6 +24,12 @@ class AttachedVolume(Struct):
     device_path: str = ""
 
 
+class NodeSystemInfo(Struct):
+    """API reference: v1.NodeSystemInfo."""
+
+    system_uuid: str = field(default="", name="systemUUID")
+
+
 class NodeStatus(Struct):
     """API reference: v1.NodeStatus. Quantities are not parsed."""
 
@@ -32,6 +38,7 @@ class NodeStatus(Struct):
     conditions: tuple[TimedCondition, ...] = ()
     volumes_in_use: tuple[str, ...] = ()
     volumes_attached: tuple[AttachedVolume, ...] = ()
+    node_info: NodeSystemInfo = NodeSystemInfo()
 
 
 class Node(Object):

@@ -87,6 +87,8 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     """
     awaits_surge_kinds: bool = False
     """A surge is requested, but the kinds that it needs have not been listed yet."""
+    is_rescue_only: bool = False
+    """The process only sets and removes the out-of-service taint."""
 
 
 class DecodeFailure(msgspec.Struct, frozen=True):

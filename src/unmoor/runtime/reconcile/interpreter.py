@@ -34,7 +34,7 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.model.cloudprovider.types import CloudInstance
 from unmoor.model.core.meta import JSON, Ref
-from unmoor.model.fencing import FencingTarget
+from unmoor.model.fencing import build_fencing_target
 from unmoor.model.karpenter.discovery import decode_selectors
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES, PODS
@@ -98,7 +98,7 @@ MayAct: TypeAlias = Callable[[], bool]
 
 MAX_CONCURRENT_REQUESTS = 100
 """The limit on API requests from all steps together. Calls to the fencing plug-in have a
-separate, equal limit.
+separate, equal limit, unless it states its own in ``max_concurrent_calls``.
 """
 MAX_CONCURRENT_CLOUD_CALLS = 200
 """The limit on cloud reads and terminations. A provider can merge these into batches."""
@@ -156,7 +156,10 @@ class Interpreter:
         self._low_priority_lock = asyncio.Lock()
         self._cloud_calls = asyncio.Semaphore(MAX_CONCURRENT_CLOUD_CALLS)
         self._launches = asyncio.Semaphore(MAX_CONCURRENT_LAUNCHES)
-        self._fencing_calls = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
+        self.max_fencing_calls: int = getattr(
+            fencing, "max_concurrent_calls", MAX_CONCURRENT_REQUESTS
+        )
+        self._fencing_calls = asyncio.Semaphore(self.max_fencing_calls)
         self._node_list_lock = asyncio.Lock()
         self._inbox = InterruptionInbox(None, store, clock)
         self.status_checks: StatusChecks | None = None
@@ -498,7 +501,7 @@ class Interpreter:
         node = None if ref is None else self._store.get_by_ref(ref)
         if node is None or self._fencing is None:
             raise Unreachable(f"{ref} is gone, or no fencing plug-in is configured")
-        return await self._fencing.power_state(FencingTarget(node.name, node.uid, node.provider_id))
+        return await self._fencing.power_state(build_fencing_target(node))
 
     async def _query_alerts(self, query: str) -> tuple[str, ...]:
         assert self.prometheus is not None, "only a process with this port polls"

@@ -184,6 +184,8 @@ class _Worker:
         self._ready = asyncio.Event()
         self.in_flight = 0
         self.max_in_flight = 1 if reconciler.is_singleton else MAX_CONCURRENT_KEYS
+        if reconciler.calls_fencing:
+            self.max_in_flight = loop.interpreter.max_fencing_calls
         self._live_keys: set[Key] = set()
         self._live_keys_expire_at = -math.inf
         self._scan: Iterator[int] | None = None

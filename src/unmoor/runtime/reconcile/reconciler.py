@@ -66,6 +66,8 @@ class Reconciler(msgspec.Struct, frozen=True, kw_only=True):
     mode: ExecutionMode = ExecutionMode.LOOP
     is_urgent: bool = False
     """Its API requests go first, and other reconcilers wait while it has a backlog."""
+    calls_fencing: bool = False
+    """As many keys run at once as the fencing plug-in takes calls, so that none waits for it."""
     observations_expire: bool = False
     """Whether query results go stale quickly.
 

@@ -115,6 +115,7 @@ SHUTDOWN_RECONCILERS: tuple[Reconciler, ...] = (
         name="out-of-service",
         step=out_of_service.reconcile,
         watches=(WatchSpec("Node", map_out_of_service_node),),
+        calls_fencing=True,
         observations_expire=True,
     ),
     Reconciler(
@@ -657,8 +658,13 @@ OBSERVE_MODE_RECONCILERS: tuple[Reconciler, ...] = tuple(
 )
 """The reconcilers of observe mode, which never change a node, pod or NodeClaim."""
 
+_RESCUE_MODE = frozenset({"out-of-service", "forced-detach", "unreadable", "settings"})
+
 
 def select_reconcilers(identity: OperatorIdentity) -> tuple[Reconciler, ...]:
+    if identity.is_rescue_only:
+        available = OBSERVE_MODE_RECONCILERS if identity.is_observing else RECONCILERS
+        return tuple(entry for entry in available if entry.name in _RESCUE_MODE)
     if not identity.is_observing:
         return BESIDE_RECONCILERS if identity.is_beside else RECONCILERS
     beside = {entry.name for entry in BESIDE_RECONCILERS}

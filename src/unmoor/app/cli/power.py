@@ -1,0 +1,57 @@
+"""``unmoor power``: tests a fencing plug-in before a node depends on it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from unmoor.app import terminal
+from unmoor.app.cli.options import (
+    CliCommand,
+    cluster_options,
+    fencing_option,
+    output_option,
+    parse_node_name,
+)
+from unmoor.app.errors import Failure
+from unmoor.app.render.json_output import print_json
+
+if TYPE_CHECKING:
+    from unmoor.runtime.ports import Fencing
+
+
+@click.command(
+    cls=CliCommand,
+    examples=(
+        "unmoor power --fencing redfish --redfish-config redfish.yaml",
+        "unmoor power node/worker-1 --fencing exec:/usr/local/bin/power-state -o json",
+    ),
+)
+@click.argument("nodes", metavar="[node/NAME]...", nargs=-1)
+@fencing_option
+@cluster_options
+@output_option
+def power(
+    nodes: tuple[str, ...], fencing: Fencing | None, kubeconfig: str, context: str, output: str
+) -> None:
+    """Show the power state that a fencing plug-in reports for these nodes, or for all.
+
+    The controller queries only nodes that are down, so use this to find a wrong address or password
+    in advance. It changes nothing. It fails if a state is unknown, or if a Ready node reads as off.
+    """
+    import asyncio  # noqa: PLC0415 - keeps --help fast
+
+    from unmoor.app.power import read_power_states  # noqa: PLC0415 - imports aiohttp
+
+    if fencing is None:
+        raise click.UsageError("name the plug-in to test with --fencing")
+    selected = set(map(parse_node_name, nodes))
+    rows = asyncio.run(read_power_states(kubeconfig, context, fencing, selected))
+    if output == "json":
+        print_json({"nodes": [row._asdict() for row in rows]})
+    else:
+        for row in rows:
+            terminal.echo(f"node/{row.node} is {row.power}" + (row.problem and f": {row.problem}"))
+    if failed := sum(bool(row.problem) for row in rows):
+        raise Failure(f"the power state of {failed} of {len(rows)} nodes cannot be relied on")

@@ -1,0 +1,1 @@
+"""The built-in fencing plug-in, which reads power states from BMCs over Redfish."""
