@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from unmoor.analysis.check.adoption import Difference
 from unmoor.app.errors import Failure
 from unmoor.model import handover, names
+from unmoor.model.core import taint
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -77,7 +78,8 @@ async def change_pools(
             made = await _patch(api, action, pool, dry_run=send == "dry-run")
         if action == "release":
             risk = handover.describe_release_risk(pool)
-            notes = (made.note, risk, await _describe_leftovers(api, made.name))
+            kept = await _remove_soft_taints(api, made.name) if send == "yes" else ""
+            notes = (made.note, risk, kept, await _describe_leftovers(api, made.name))
             made = replace(made, note="; ".join(filter(None, notes)))
         yield replace(made, differences=differences.get(made.name, ()))
     if unsafe:
@@ -85,6 +87,30 @@ async def change_pools(
             f"no pool is adopted, because that is unsafe for {format_names(unsafe)}: apply the "
             "remedies, or accept the differences with --force"
         )
+
+
+async def _remove_soft_taints(api: Api, pool_name: str) -> str:
+    """Remove the pool's soft taints, which hide room from Karpenter. Describe any failure."""
+    query, problem = Query(labels=f"{names.NODE_POOL}={pool_name}"), ""
+    for _ in range(MAX_ATTEMPTS):
+        nodes: Sequence[Node] = ()
+        with suppress(PortError):  # A release needs no permission to read nodes.
+            nodes, problem = (await api.list(NODES, query)).items, ""
+        for node in (node for node in nodes if node.has_soft_taint):
+            taints = taint.with_rank(node.spec.taints, taint.Rank.PREFERRED)
+            body = {
+                "metadata": {"resourceVersion": node.metadata.resource_version},
+                "spec": {"taints": msgspec.to_builtins(taints) or None},
+            }
+            try:
+                await api.patch(NODES.ref(node.name), body)
+            except PortError as error:
+                problem = f"cannot remove the soft taints of node {node.name} ({error})"
+                if not (isinstance(error, ApiError) and error.code == HTTPStatus.CONFLICT):
+                    break
+        if not problem:
+            return ""
+    return f"{problem}: unless a running controller removes them, release the pool again"
 
 
 async def _describe_leftovers(api: Api, pool_name: str) -> str:

@@ -172,6 +172,12 @@ class AssumeConditions(Effect, frozen=True, kw_only=True, tag="Suppose"):
     conditions: tuple[Condition, ...]
 
 
+class RecordRanks(Effect, frozen=True, kw_only=True):
+    """Record in the view, by node name, how many soft taints the nodes should have."""
+
+    ranks: dict[str, taint.Rank]
+
+
 AnyEffect: TypeAlias = (
     Patch
     | Create
@@ -184,6 +190,7 @@ AnyEffect: TypeAlias = (
     | Nominate
     | MarkUnavailable
     | AssumeConditions
+    | RecordRanks
     | Acknowledge
 )
 

@@ -12,6 +12,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import CAPACITY_BUFFERS, NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import OperatorIdentity, View
 from unmoor.policy import managed_by
@@ -31,7 +32,8 @@ class Mode:
     """Whether unmoor reads node classes, launches instances and enforces a pool's limits itself."""
     writes_conditions = True
     """Whether the Empty, Expired and Drifted conditions of a NodeClaim are unmoor's own."""
-    allows_soft_taints = True
+    provisioner_avoids_soft_taints = False
+    """Whether nodes are launched by Karpenter, which takes a soft taint for a hard one."""
     limits_count_old_nodes = False
     """Whether a replacement must fit its pool's limits while the nodes that it replaces exist."""
     has_own_deadlines = True
@@ -96,8 +98,7 @@ class BesideMode(Mode):
     name = "beside"
     launches_instances = False
     writes_conditions = False
-    # Karpenter takes a PreferNoSchedule taint for a hard one, and would launch nodes to avoid it.
-    allows_soft_taints = False
+    provisioner_avoids_soft_taints = True
     limits_count_old_nodes = True
     has_own_deadlines = False
     expires_before_karpenter = True
@@ -150,7 +151,7 @@ class BesideReportMode(Mode):
     """
 
     name = BesideMode.name
-    allows_soft_taints = BesideMode.allows_soft_taints
+    provisioner_avoids_soft_taints = BesideMode.provisioner_avoids_soft_taints
     limits_count_old_nodes = BesideMode.limits_count_old_nodes
     has_own_deadlines = BesideMode.has_own_deadlines
     expires_before_karpenter = BesideMode.expires_before_karpenter
@@ -173,5 +174,11 @@ def get_mode(identity: OperatorIdentity) -> Mode:
     return BESIDE_REPORT if identity.reports_beside else STANDALONE
 
 
-def uses_soft_taints(view: View) -> bool:
-    return view.settings.soft_taints and get_mode(view.identity).allows_soft_taints
+def uses_soft_taints(view: View, pool: NodePool | None = None) -> bool:
+    """Return whether the nodes of this pool, or by default of any pool, get soft taints."""
+    # Karpenter would launch nodes for the room of a CapacityBuffer that it finds on tainted nodes.
+    if get_mode(view.identity).provisioner_avoids_soft_taints and view.all(CAPACITY_BUFFERS):
+        return False
+    pools = [pool] if pool else view.all(NODE_POOLS).values()
+    values = (p.metadata.annotations.get(names.SOFT_TAINTS, "").strip().lower() for p in pools)
+    return view.settings.soft_taints and any(value in {"", names.TRUE} for value in values)

@@ -26,6 +26,7 @@ from unmoor.lifecycle.effects import (
     Observe,
     Patch,
     Publish,
+    RecordRanks,
     Terminate,
 )
 from unmoor.lifecycle.step import Step
@@ -172,6 +173,8 @@ def describe_effect(effect: AnyEffect) -> str:  # noqa: C901 - one case for each
             return f"avoid {effect.subject}: {pluralize(effect.count, 'consecutive failure')}"
         case Acknowledge():
             return f"acknowledge {effect.notice.kind} notice {effect.notice.id}"
+        case RecordRanks():
+            return f"rank {len(effect.ranks)} nodes"
         case AssumeConditions():
             return f"assume conditions of {effect.node_claim}"
         case Publish():

@@ -129,6 +129,23 @@ async def test_release_names_the_nodes_that_a_stopped_controller_left_tainted(cl
     assert "`unmoor uninstall`" in result.stderr
 
 
+async def test_release_removes_the_soft_taints_of_its_pool(cluster):
+    keys = ("example.com/spare", names.LESS_PREFERRED, names.SOFT_TAINT)
+    taints = [{"key": key, "value": "true", "effect": "PreferNoSchedule"} for key in keys]
+    for name, pool in (("a", "web"), ("b", "batch")):
+        metadata = {"name": name, "labels": {names.NODE_POOL: pool}}
+        await cluster.api.create(
+            Ref("Node", name), {"metadata": metadata, "spec": {"taints": taints}}
+        )
+    await cluster.run("adopt", "web")
+
+    await cluster.run("release", "web")
+
+    for name, kept in (("a", keys[:1]), ("b", keys)):
+        node = await cluster.api.get(Ref("Node", name))
+        assert tuple(t["key"] for t in node["spec"]["taints"] if t["key"] in keys) == kept
+
+
 async def test_release_names_each_released_pod_of_the_pool(cluster):
     for node, pool in (("a", "web"), ("b", "batch")):
         metadata = {"name": node, "labels": {names.NODE_POOL: pool}}

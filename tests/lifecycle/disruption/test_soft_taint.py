@@ -1,4 +1,4 @@
-"""The likely next candidates have a soft taint while a command runs."""
+"""A recorded ranking becomes soft taints, with few writes."""
 
 from __future__ import annotations
 
@@ -11,23 +11,19 @@ from tests.support import builders
 from tests.support.builders import disruption
 from tests.support.lifecycle.environment import FakeEnvironment, FakeReconciler
 from tests.support.policy.priced_cluster import SMALL, consolidating_pool, node, pod
-from tests.support.policy.rolling_replacement import due_node
 from unmoor.lifecycle.disruption import soft_taint
-from unmoor.lifecycle.effects import Patch
-from unmoor.model import names
+from unmoor.lifecycle.effects import Patch, RecordRanks
 from unmoor.model.config.settings import Settings
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Object
 from unmoor.model.core.node import Node
-from unmoor.model.core.taint import Taint
+from unmoor.model.core.taint import Rank, Taint
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
 from unmoor.model.state.snapshot import OperatorIdentity
-from unmoor.policy.verdict import Method
 
 SOFT_TAINT = FakeReconciler("steering", soft_taint.reconcile, lambda _: ["all"])
 SPARE = Taint(key="example.com/spare", effect="PreferNoSchedule")
-LINGER_S = 60
 
 
 def with_moves(command: Disruption, **destinations: tuple[str, ...]) -> Disruption:
@@ -46,14 +42,12 @@ def make_env(
     settings: Settings = Settings(),
     **overrides: Any,
 ) -> FakeEnvironment:
-    """Node ``a`` is disrupted. Two of eight others may be tainted: the emptiest, ``b`` and
-    ``c``.
-    """
+    """Node ``a`` is disrupted, ``b`` should go next, and ``c`` is less preferred."""
     nodes: list[Object] = [*node("a", SMALL, is_cordoned=True, disruption="consolidation-1")]
     for number, name in enumerate("bcdefghi"):
         nodes += node(name, SMALL)
         nodes.append(pod(f"{name}-1", name, cpu=f"{(number + 1) * 100}m"))
-    return FakeEnvironment(
+    env = FakeEnvironment(
         overrides.pop("node_pool", consolidating_pool()),
         *nodes,
         pod("web-1", "a"),
@@ -62,6 +56,12 @@ def make_env(
         settings=settings,
         **overrides,
     )
+    record(env, b=2, c=1)
+    return env
+
+
+def record(env: FakeEnvironment, **ranks: int) -> None:
+    env.apply(RecordRanks(ranks={name: Rank(rank) for name, rank in ranks.items()}))
 
 
 def tainted_names(env: FakeEnvironment) -> str:
@@ -85,146 +85,81 @@ def finish_commands(
         env.change(cmd, status__phase=phase)
 
 
-def test_emptiest_nodes_are_tainted_while_a_command_runs() -> None:
+def test_taints_outlast_the_command_and_a_restart() -> None:
     env = make_env()
-    env.run(SOFT_TAINT, for_s=10)
-    assert tainted_names(env) == "bc"
-    assert patched_names(env) == ["b", "c"]
-
-    finish_commands(env)
-    env.run(SOFT_TAINT, for_s=LINGER_S - 5)
-    assert tainted_names(env) == "bc"
-    env.run(SOFT_TAINT, for_s=10)
-    assert tainted_names(env) == ""
-    assert get_node(env, "b").spec.taints == ()
-    assert patched_names(env) == ["b", "c", "b", "c"]
-
-
-def test_destination_nodes_are_not_tainted() -> None:
-    env = make_env(command=with_moves(running(), b=("shop/web-1",)))
-    env.run(SOFT_TAINT, for_s=3)
-    assert tainted_names(env) == "cd"
-
-
-def test_full_nodes_are_not_tainted() -> None:
-    env = make_env()
-    for name in "bcdefghi":
-        env.put(pod(f"{name}-2", name, cpu="1100m"))
-    env.run(SOFT_TAINT, for_s=3)
-    assert tainted_names(env) == ""
-
-
-def test_next_command_prefers_already_tainted_nodes() -> None:
-    env = make_env()
-    env.run(SOFT_TAINT, for_s=3)
-    finish_commands(env)
-    # d is now slightly emptier than c.
-    env.put(pod("c-2", "c", cpu="200m"))
-    env.put(running(name="consolidation-2"))
-    env.run(SOFT_TAINT, for_s=3)
-    assert tainted_names(env) == "bc"
-    assert patched_names(env) == ["b", "c"]
-
-    finish_commands(env)
-    env.put(pod("c-3", "c", cpu="500m"))
-    env.put(running(name="consolidation-3"))
-    env.run(SOFT_TAINT, for_s=3)
-    assert tainted_names(env) == "bd"
-
-
-DO_NOT_CONSOLIDATE = {names.DO_NOT_CONSOLIDATE: "true"}
-PAUSED = {names.PAUSED: "by=anna"}
-
-
-@pytest.mark.parametrize("annotations", [DO_NOT_CONSOLIDATE, PAUSED, {}])
-def test_protected_node_loses_the_taint_at_once(annotations: dict[str, str]) -> None:
-    env = make_env()
-    env.run(SOFT_TAINT, for_s=3)
-    current = get_node(env, "b")
-    merged = current.metadata.annotations | annotations
-    env.change(current, metadata__annotations=merged, spec__unschedulable=not annotations)
-    env.run(SOFT_TAINT, for_s=3)
-    assert tainted_names(env) == "c"
-
-
-def test_taint_removed_by_user_is_not_restored() -> None:
-    env = make_env()
-    env.run(SOFT_TAINT, for_s=3)
-    env.change(get_node(env, "b"), spec__taints=())
-    env.run(SOFT_TAINT, for_s=30)
-    assert tainted_names(env) == "c"
-
-    finish_commands(env)
-    env.put(running(name="consolidation-2"))
-    env.run(SOFT_TAINT, for_s=30)
-    assert tainted_names(env) == "c"
-
-
-def test_foreign_taints_are_kept() -> None:
-    env = make_env()
-    env.change(get_node(env, "b"), spec__taints=(SPARE,))
-    env.run(SOFT_TAINT, for_s=3)
-    assert get_node(env, "b").spec.taints == (SPARE, taint.SOFT_TAINT)
-    finish_commands(env)
-    env.run(SOFT_TAINT, for_s=LINGER_S + 5)
-    assert get_node(env, "b").spec.taints == (SPARE,)
-
-
-def test_same_key_with_another_value_is_not_touched() -> None:
-    env = make_env()
-    user_taint = msgspec.structs.replace(taint.SOFT_TAINT, value="by-hand")
-    env.change(get_node(env, "b"), spec__taints=(user_taint,))
-    env.run(SOFT_TAINT, for_s=LINGER_S)
-    finish_commands(env)
-    env.run(SOFT_TAINT, for_s=LINGER_S + 5)
-    assert get_node(env, "b").spec.taints == (user_taint,)
-    assert "b" not in patched_names(env)
-
-
-def test_taints_are_recognized_after_restart() -> None:
-    env = make_env()
-    env.run(SOFT_TAINT, for_s=3)
-    env.restart()
-    env.run(SOFT_TAINT, for_s=3)
-    assert patched_names(env) == ["b", "c"]
-
+    env.settle(SOFT_TAINT)
     finish_commands(env)
     env.restart()
-    env.run(SOFT_TAINT, for_s=LINGER_S + 5)
-    assert tainted_names(env) == ""
+    env.run(SOFT_TAINT, for_s=600, tick_s=60)
+
+    assert get_node(env, "b").spec.taints == (taint.LESS_PREFERRED, taint.SOFT_TAINT)
+    assert get_node(env, "c").spec.taints == (taint.LESS_PREFERRED,)
+    assert patched_names(env) == ["b", "c"]
 
 
-def test_disabling_removes_taints_at_once() -> None:
+@pytest.mark.parametrize("cycle", [(2, 0), (1, 2), (2, 1), (1, 2, 0), (1, 0, 2)])
+def test_a_node_gets_four_writes_an_hour_and_never_too_many_taints(cycle) -> None:
+    env, minutes = make_env(), []
+    for minute in range(0, 180, 5):
+        wanted, before = cycle[minute // 5 % len(cycle)], len(patched_names(env))
+        record(env, b=wanted)
+        env.settle(SOFT_TAINT)
+        env.wait(300)
+        minutes += [minute] * (len(patched_names(env)) - before)
+        assert get_node(env, "b").rank <= wanted
+    assert min(last - first for first, last in zip(minutes, minutes[4:], strict=False)) >= 60
+
+
+@pytest.mark.parametrize("left", [(), (taint.SOFT_TAINT,)])
+def test_taint_removed_by_user_is_reported_once_and_stays_off_for_a_while(left) -> None:
     env = make_env()
-    env.run(SOFT_TAINT, for_s=3)
+    env.settle(SOFT_TAINT)
+    env.change(get_node(env, "b"), spec__taints=left)
+    env.run(SOFT_TAINT, for_s=840, tick_s=60)
+    assert tainted_names(env) == "c"
+
+    env.run(SOFT_TAINT, for_s=120, tick_s=60)
+    assert tainted_names(env) == "bc"
+    assert [event.reason for event in env.events()] == ["SoftTaintRemoved"]
+
+
+@pytest.mark.parametrize("own", [SPARE, msgspec.structs.replace(taint.SOFT_TAINT, value="mine")])
+def test_taints_of_users_are_kept(own: Taint) -> None:
+    env = make_env()
+    env.change(get_node(env, "b"), spec__taints=(own,))
+    env.settle(SOFT_TAINT)
+    assert own in get_node(env, "b").spec.taints
+
     env.view.settings = Settings(soft_taints=False)
-    env.run(SOFT_TAINT, for_s=3)
-    assert tainted_names(env) == ""
+    env.settle(SOFT_TAINT)
+    assert (tainted_names(env), get_node(env, "b").spec.taints) == ("", (own,))
 
 
 @pytest.mark.parametrize(
     "overrides",
     [
         {"settings": Settings(soft_taints=False)},
-        {"settings": Settings(observe=("consolidation",))},
-        {"settings": Settings(paused="by=anna")},
+        {"settings": Settings(paused="true")},
         {"identity": OperatorIdentity(cluster=builders.CLUSTER, is_observing=True)},
-        {"node_pool": consolidating_pool(consolidation={"enabled": False})},
     ],
 )
 def test_no_taints_when_disabled_paused_or_observing(overrides: dict[str, Any]) -> None:
     env = make_env(**overrides)
-    env.run(SOFT_TAINT, for_s=10)
+    env.settle(SOFT_TAINT)
     assert patched_names(env) == []
 
 
-def test_failed_patch_is_retried() -> None:
+@pytest.mark.parametrize(("fault", "cause"), [("fails", "time out"), ("refuses", "RBAC")])
+def test_failing_writes_give_one_event_and_are_retried_rarely(fault: str, cause: str) -> None:
     env = make_env()
-    env.fails = lambda _: True
-    env.run(SOFT_TAINT, for_s=2)
-    assert tainted_names(env) == ""
-    env.fails = lambda _: False
-    env.run(SOFT_TAINT, for_s=2)
+    setattr(env, fault, lambda effect: isinstance(effect, Patch))
+    env.run(SOFT_TAINT, for_s=1500, tick_s=60)
+    [event] = env.events("FailedSoftTaint")
+    assert cause in event.message
+    assert patched_names(env).count("b") == soft_taint.MAX_ATTEMPTS + 1
+
+    setattr(env, fault, lambda _: False)
+    env.run(SOFT_TAINT, for_s=900, tick_s=60)
     assert tainted_names(env) == "bc"
 
 
@@ -259,25 +194,3 @@ def test_cancelled_command_counts_no_placements() -> None:
     env.put(pod("web-2", "h"))
     finish_commands(env, DisruptionPhase.CANCELLED)
     assert placement_counts(env) == {}
-
-
-def test_next_nodes_of_a_long_rollout_are_tainted() -> None:
-    drifted = [
-        obj for i in range(52) for obj in due_node(f"n{i:02}", Method.DRIFT, since_s=-60 - i)
-    ]
-    env = FakeEnvironment(consolidating_pool(consolidation=None), *drifted, running(method="drift"))
-    env.run(SOFT_TAINT, for_s=3)
-    assert [stored.name for stored in env.view.sorted(NODES) if not stored.has_soft_taint] == [
-        "n00",
-        "n01",
-    ]
-
-
-def test_next_nodes_of_a_wave_stay_tainted_while_a_later_command_runs() -> None:
-    env = make_env(command=builders.replace_fields(running(), spec__next_nodes=("h", "i")))
-    env.run(SOFT_TAINT, for_s=3)
-    assert tainted_names(env) == "bchi"
-
-    env.put(running(name="consolidation-2", nodes=("g",)))
-    env.run(SOFT_TAINT, for_s=3)
-    assert tainted_names(env).endswith("hi")

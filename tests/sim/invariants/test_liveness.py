@@ -54,7 +54,7 @@ def test_overdue_node_is_reported_however_many_replacements_failed(failures: int
 
 
 @pytest.mark.parametrize("value", ["true", "by hand"])
-def test_soft_taint_must_be_gone_when_no_command_is_active(value: str) -> None:
+def test_soft_taint_must_be_gone_from_a_pool_that_is_not_ranked(value: str) -> None:
     """A taint with another value belongs to a user."""
     harness = harness_with_overdue_node()
     taint = {"key": names.SOFT_TAINT, "value": value, "effect": "PreferNoSchedule"}
@@ -68,9 +68,21 @@ def test_soft_taint_must_be_gone_when_no_command_is_active(value: str) -> None:
             if name == invariant
         ]
 
-    assert messages() == ["node a still has the unmoor.dev/going-soon taint"] * (value == "true")
-    add_command(harness, 1, "Deleting", "")
     assert messages() == []
+    opt_out = {"metadata": {"annotations": {names.SOFT_TAINTS: "false"}}}
+    harness.server.patch(PROVISIONERS.ref("default"), opt_out)
+    assert messages() == ["node a still has the unmoor.dev/going-soon taint"] * (value == "true")
+
+
+@pytest.mark.parametrize("effect", ["PreferNoSchedule", "NoSchedule"])
+def test_ranking_must_not_filter_pods(effect: str) -> None:
+    harness = harness_with_overdue_node()
+    taint = {"key": names.LESS_PREFERRED, "value": "true", "effect": effect}
+    harness.server.patch(NODES.ref("a"), {"spec": {"taints": [taint]}})
+
+    violated = [name for name, *_ in liveness.check_liveness(harness.truth)]
+
+    assert ("the-ranking-leaves-no-pod-pending" in violated) == (effect == "NoSchedule")
 
 
 @pytest.mark.parametrize(("pool", "is_reported"), [("default", True), ("deleted", False)])

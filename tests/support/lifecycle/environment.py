@@ -28,6 +28,7 @@ from unmoor.lifecycle.effects import (
     Observe,
     Patch,
     Publish,
+    RecordRanks,
     Terminate,
 )
 from unmoor.lifecycle.step import Step
@@ -226,7 +227,7 @@ class FakeEnvironment:
                 return self._terminate(effect)
             case Observe():
                 return self._observe(effect)
-            case Nominate() | Publish() | MarkUnavailable() | AssumeConditions():
+            case Nominate() | Publish() | MarkUnavailable() | AssumeConditions() | RecordRanks():
                 for query_kind, subject, result in observations.recorded_observations(effect):
                     self._record(query_kind, subject, result, None)
         return None

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from typing import Any
 
-from unmoor.lifecycle.effects import AssumeConditions, MarkUnavailable, Nominate, Publish
+from unmoor.lifecycle.effects import (
+    AssumeConditions,
+    MarkUnavailable,
+    Nominate,
+    Publish,
+    RecordRanks,
+)
 from unmoor.model.state.observations import QueryKind
 
 
 def recorded_observations(
-    effect: Nominate | Publish | MarkUnavailable | AssumeConditions,
+    effect: Nominate | Publish | MarkUnavailable | AssumeConditions | RecordRanks,
 ) -> list[tuple[QueryKind, str, Any]]:
     """Return (query kind, subject, result) for each observation."""
     match effect:
@@ -19,6 +25,8 @@ def recorded_observations(
             ]
         case MarkUnavailable():
             return [(effect.kind, effect.subject, effect.count)]
+        case RecordRanks():
+            return [(QueryKind.RANKS, "all", effect.ranks)]
         case AssumeConditions():
             return [(QueryKind.ASSUMED_CONDITIONS, effect.node_claim.uid, effect.conditions)]
         case Publish():

@@ -11,6 +11,7 @@ from unmoor.lifecycle.effects import (
     Observe,
     Patch,
     Publish,
+    RecordRanks,
 )
 from unmoor.runtime.reconcile.registry import OBSERVE_MODE_RECONCILERS
 
@@ -24,7 +25,7 @@ def cluster_writes(env: FakeEnvironment) -> list[str]:
 
 def _is_write(effect: AnyEffect) -> bool:
     match effect:
-        case Observe() | Publish() | AssumeConditions():
+        case Observe() | Publish() | AssumeConditions() | RecordRanks():
             return False
         case Create() | Patch() | Delete():
             return effect.ref.kind != "Disruption"

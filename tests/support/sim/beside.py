@@ -20,6 +20,7 @@ from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import handover, kinds, names, resources
 from unmoor.model.moment import rfc3339
 from unmoor.policy.karpenter_lease import LEASE_NAME
+from unmoor.policy.ranking.ranks import read_ranks
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim.apiserver.options import ServerFeatures
@@ -150,6 +151,10 @@ class BesideCluster:
         return [
             name for name, own in taints.items() if any(t["key"] == names.DISRUPTED for t in own)
         ]
+
+    def ranks(self) -> dict[str, int]:
+        """Return the number of soft taints on each node that has any."""
+        return read_ranks(self.env.ctx.store)
 
     def events(self, reason: str) -> str:
         return "\n".join(e["message"] for e in self.get_all(kinds.EVENTS) if e["reason"] == reason)

@@ -107,6 +107,10 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "repair-condition-missing": (Severity.INFO, "the rule may never repair a node"),
     "rollout-halted": (Severity.ERROR, "none of its nodes with pods is replaced or consolidated"),
     "expiry-too-short": (Severity.ERROR, "nodes are replaced continuously, starving other methods"),
+    "soft-taints-left": (
+        Severity.WARNING,
+        "new pods avoid these nodes, and Karpenter overlooks their free room",
+    ),
     "handover-unserved": (Severity.ERROR, "nothing consolidates it or replaces drifted nodes"),
     "handover-incomplete": (Severity.WARNING, "unmoor disrupts none of its nodes"),
     **{

@@ -13,6 +13,7 @@ from unmoor.analysis.check import (
     pdbs,
     repairs,
     shutdowns,
+    soft_taints,
     surges,
     workloads,
 )
@@ -74,6 +75,7 @@ def run_checks(
     results += maintenance.check_missed_expiry(cluster, facts)
     results += surges.check_released_pods(cluster, has_controller=facts.has_controller)
     results += adoption.check_handovers(cluster, facts)
+    results += soft_taints.check_leftovers(cluster, facts)
     if facts.is_manifests:
         results += manifests.check_manifests(cluster, facts.pools.values())
         ignored = (*ignored, *manifests.SKIPPED_RULES)

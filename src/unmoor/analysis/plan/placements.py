@@ -34,8 +34,7 @@ from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Command, RemovalRejection
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.modes import uses_soft_taints
-from unmoor.policy.orchestration import soft_taint
+from unmoor.policy.ranking import ranks
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination.forced_drain import are_all_forced
 from unmoor.policy.verdict import Method
@@ -53,7 +52,7 @@ class PlacementPredictor:
         """``projection`` is only read. Unless ``is_enabled``, commands are left unchanged."""
         self._projection, self._is_enabled = projection, is_enabled
         self._usage = usage
-        self._tainted = {node.name for node in soft_taint.list_tainted_nodes(projection)}
+        self._ranking: ranks.Ranking | None = None
         self.unschedulable: frozenset[Key] = frozenset()
         """Pods of the last command that kube-scheduler's default scoring may leave Pending."""
         self.evict_first: tuple[EvictionPriority, ...] = ()
@@ -78,7 +77,6 @@ class PlacementPredictor:
         if not self._is_enabled or len(self._projection.all(kinds.NODES)) > MAX_PREDICTED_NODES:
             return command
         projection = Projection(self._projection, self._projection.moment)
-        self._apply_soft_taints(projection, command)
         overdue = (p for n in node_names if n in ctx.overdue_nodes for p in ctx.view.pods_on(n))
         # Only bin packing approximates the pods that have gaps.
         has_gap = unsimulated.find_first_gap(ctx.view, overdue) is not None
@@ -95,7 +93,7 @@ class PlacementPredictor:
             command.plan,
             is_cost_driven=any(spec.is_cost_driven for spec in method_specs),
             has_command=bool(method_specs),
-            tainted=self._tainted,
+            ranks=self._rank_nodes(command, ctx) if method_specs else {},
             launched=projection.launched,
             variants=variants,
             usage=self._usage,
@@ -134,22 +132,14 @@ class PlacementPredictor:
             elif not ctx.overdue_nodes.isdisjoint(node_names):
                 self.deadlock = rolling.deadlock or self.deadlock
 
-    def _apply_soft_taints(self, view: Projection, command: Command) -> None:
-        """Compute the soft-tainted nodes for this command, preferring those already tainted."""
-        is_manual_deletion = not select_methods({command.method})
-        if is_manual_deletion or not uses_soft_taints(view):
-            return
-        for node in view.sorted(kinds.NODES):
-            if node.has_soft_taint != (node.name in self._tainted):
-                others = tuple(t for t in node.spec.taints if not taint.is_soft_taint(t))
-                taints = others if node.has_soft_taint else (*others, taint.SOFT_TAINT)
-                view.put(replace(node, spec=replace(node.spec, taints=taints)))
-        disruption = msgspec.convert(
-            record.build_create_effect(view, command, view.moment).body, Disruption
-        )
-        self._tainted = {
-            node.name for node in soft_taint.select_nodes_to_taint(view, disruption, view.moment)
-        }
+    def _rank_nodes(self, command: Command, ctx: DisruptionContext) -> dict[str, taint.Rank]:
+        """Return the ranks that the controller would give the nodes during this command."""
+        body = record.build_create_effect(ctx.view, command, ctx.moment).body
+        started = [msgspec.convert(body, Disruption)]
+        if self._ranking is None or ranks.is_outdated(self._ranking, started, ctx.moment):
+            self._ranking = ranks.rank_nodes(ctx, started, self._ranking)
+        untainted = dict.fromkeys(ranks.read_ranks(ctx.view), taint.Rank.PREFERRED)
+        return {**untainted, **self._ranking.ranks}
 
 
 def _build_variants(

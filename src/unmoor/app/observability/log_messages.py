@@ -22,6 +22,7 @@ from unmoor.lifecycle.effects import (
     Observe,
     Patch,
     Publish,
+    RecordRanks,
     Terminate,
 )
 from unmoor.model import names
@@ -145,7 +146,7 @@ def _format_success(effect: AnyEffect, view: View | None) -> LogLine | None:
                 "offering temporarily excluded",
                 {"offering": offering, **_reason_field(effect)},
             )
-        case Observe() | Publish() | Nominate() | AssumeConditions():
+        case Observe() | Publish() | Nominate() | AssumeConditions() | RecordRanks():
             return None
 
 

@@ -33,6 +33,7 @@ from unmoor.lifecycle.effects import (
     Observe,
     Patch,
     Publish,
+    RecordRanks,
     Terminate,
 )
 from unmoor.model.config.timing import Timing
@@ -328,5 +329,5 @@ def _effect_key(effect: AnyEffect) -> tuple[str, str, str]:
             return effect_type, effect.subject, ""
         case Acknowledge():
             return effect_type, effect.notice.queue, ""
-        case Nominate():
+        case Nominate() | RecordRanks():
             return effect_type, "", ""

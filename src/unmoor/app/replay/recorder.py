@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import pairwise
 from typing import Any
 
 import msgspec
@@ -27,6 +28,7 @@ from unmoor.model.config import settings as config_settings
 from unmoor.model.config.commitments import Charge
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.moment import HOUR
 from unmoor.policy.disruption.worth.bill import has_commitments
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
@@ -50,7 +52,7 @@ class ReplayRecorder:
         self._provisioned_count = self._unplanned_count = self._launched_count = 0
         self._phases: dict[str, DisruptionPhase] = {}
         """By UID: the phase of each command that exists, or that never finished."""
-        self._command_count = 0
+        self._command_count = self._ranking_writes = 0
         self._commands: dict[str, ReplayedCommand] = {}
         self._last_command_end_s = 0
         self._crashes: dict[str, None] = {}
@@ -104,6 +106,8 @@ class ReplayRecorder:
         if is_new_claim and names.REPLACEMENT_FOR not in new.metadata.annotations:
             self._provisioned.add(new.name)
             self._provisioned_count += 1
+        if kind == "Node" and old and new:
+            self._ranking_writes += old.rank != new.rank
         if kind not in {"Node", "Instance"}:
             return
         now_s = self._env.clock.now().mono
@@ -156,6 +160,7 @@ class ReplayRecorder:
         unplanned = self._meter.launched_for_moves & self._provisioned
         stuck = sorted({*env.successors.errors.values()})
         downtime = self._meter.get_downtime()
+        node_s = sum(a.nodes * (b.at_seconds - a.at_seconds) for a, b in pairwise(self.samples))
         return ReplayReport(
             scenario=scenario,
             bill=self._bill.report(env.clock.now().wall) if self._bill else msgspec.UNSET,
@@ -181,6 +186,7 @@ class ReplayRecorder:
                 provisioned_nodes=self._provisioned_count,
                 unplanned_nodes=self._unplanned_count + len(unplanned),
                 launched_nodes=self._launched_count,
+                ranking_writes_per_node_hour=round(self._ranking_writes * HOUR / max(node_s, 1), 2),
                 lost_pods=self.evictions.bare_pods,
                 single_zone_workload_share=self._meter.get_single_zone_share(),
             ),

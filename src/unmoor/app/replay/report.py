@@ -77,6 +77,7 @@ class ReplayStats(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     unplanned_nodes: int
     launched_nodes: int
     lost_pods: int
+    ranking_writes_per_node_hour: float
     single_zone_workload_share: float | None
 
 

@@ -82,6 +82,8 @@ def format_report(report: ReplayReport, snapshot: ClusterSnapshot) -> Iterator[s
         f"  provisioned   {pluralize(stats.provisioned_nodes, 'node')} outside commands, "
         f"{stats.unplanned_nodes:,} unplanned (for evicted pods)"
     )
+    if writes := stats.ranking_writes_per_node_hour:
+        yield f"  soft taints   {writes:g} writes per node and hour"
     yield f"  pending pods  {stats.pending_pods_before:,} -> {stats.pending_pods_after:,}"
     if (share := stats.single_zone_workload_share) is not None:
         yield f"  in one zone   {share:.0%} of the replicated workloads"

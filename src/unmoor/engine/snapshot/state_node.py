@@ -139,8 +139,7 @@ def _from_node(sources: NodeSources, node: Node) -> StateNode:
     if node_claim is not None and not is_initialized:
         ignored_taints = (*ignored_taints, *node_claim.spec.startup_taints)
         labels = {**names.with_aliases(labels), **labels}  # A CSI driver sets its own labels late.
-    # Ignore unmoor's PreferNoSchedule taint on likely disruption candidates, so that no NodeClaim
-    # is launched to avoid it.
+    # Ignore unmoor's own soft taints, so that no NodeClaim is launched to avoid them.
     taints = tuple(t for t in taint.without(taints, ignored_taints) if not taint.is_soft_taint(t))
     if node.is_waiting:
         # The node admits the pod of a DaemonSet only briefly, so no other pod is planned onto it.

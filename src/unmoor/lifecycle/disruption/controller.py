@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from unmoor.lifecycle.disruption import cleanup, events, orchestration, phases, proposer, rollout
+from unmoor.lifecycle.disruption.ranking import rank_if_due
 from unmoor.lifecycle.effects import MetricSample
 from unmoor.lifecycle.step import MAX_EFFECTS, Step, join, report_step
 from unmoor.model.disruption import Disruption, StallReason
@@ -25,6 +26,7 @@ from unmoor.policy import pause
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.limits import concurrency, pool_breaker
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.ranking.ranks import Ranking
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -39,6 +41,7 @@ class Memory(msgspec.Struct, frozen=True):
     commands: Mapping[str, phases.Memory] = {}
     active: tuple[str, ...] = ()
     search_at: float = 0.0
+    ranking: Ranking | None = None
 
 
 def pause_gauges(view: View, moment: Moment) -> Iterator[MetricSample]:
@@ -84,7 +87,9 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         if len(step.effects) + len(result.effects) > MAX_EFFECTS:
             result = Step(wake_at=moment.after(view.settings.timing.disruption_requeue_delay_s))
         step, memories[command.uid] = join(step, result), result.memory or previous
-    state = msgspec.structs.replace(state, commands=memories)
+    ranked = rank_if_due(view, state.ranking, state.commands, state.simulator, moment)
+    step = join(step, ranked)
+    state = msgspec.structs.replace(state, commands=memories, ranking=ranked.memory)
     if commands and (len(step.effects) > MAX_EFFECTS // 2 or concurrency.find_start_blockers(view)):
         return join(step, Step(memory=msgspec.structs.replace(state, search_at=0.0)))
     # Nodes that this step uncordons still carry the disruption annotation in this view, so they

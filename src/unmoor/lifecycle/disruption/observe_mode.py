@@ -32,6 +32,7 @@ from unmoor.lifecycle.effects import (
     Observe,
     Patch,
     Publish,
+    RecordRanks,
     patch_if_unchanged,
 )
 from unmoor.lifecycle.provisioning import exclusions
@@ -216,7 +217,14 @@ def drop_writes(step: Step[M]) -> Step[M]:
 
 def _filter_effect(effect: AnyEffect) -> AnyEffect | None:
     match effect:
-        case Observe() | Publish() | Nominate() | MarkUnavailable() | AssumeConditions():
+        case (
+            Observe()
+            | Publish()
+            | Nominate()
+            | MarkUnavailable()
+            | AssumeConditions()
+            | RecordRanks()
+        ):
             return effect
         case Patch() if (
             stored_kind(effect.ref.kind) == NODE_CLAIMS.kind and effect.subresource == "status"

@@ -1,146 +1,182 @@
-"""Sets a PreferNoSchedule taint on the nodes that are likely to be disrupted next.
+"""Writes the recorded ranking of the nodes as PreferNoSchedule taints.
 
-This keeps evicted pods off those nodes. The taint is set while a command runs and lingers for a
-while after it, since the next command may pick the same nodes. Its value identifies it as ours
-after a restart. If a user removes it, it is not set again until a cooldown ends.
+Their value identifies the taints as ours after a restart, and they stay until there is a new
+ranking. A node whose taint a user removes, or whose write fails, is left alone for a while.
 
-When a command succeeds, a metric counts where its pods were scheduled. Beside Karpenter, that is
-all that this reconciler does.
+When a command succeeds, a metric counts where its pods were scheduled.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from math import inf
-from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import MetricSample, Patch, patch_if_unchanged
+from unmoor.lifecycle.effects import MetricSample, Patch, Publish, patch_if_unchanged
 from unmoor.lifecycle.step import Step
+from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
+from unmoor.model.core.taint import Rank
 from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.moment import Moment, earliest
+from unmoor.model.duration import format_duration
+from unmoor.model.kinds import NODES, object_ref
+from unmoor.model.moment import HOUR, Moment
+from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption.limits import concurrency
-from unmoor.policy.modes import get_mode
-from unmoor.policy.orchestration import placement_accuracy, soft_taint
+from unmoor.policy.orchestration import placement_accuracy
 from unmoor.policy.orchestration.placement_accuracy import ExpectedPlacements
+from unmoor.policy.ranking import lifting, ranks
 
 MAX_WRITES_PER_STEP = 50
+MAX_WRITES_PER_HOUR = 4
+"""The limit for one node. The last of them can only remove its taints."""
+MAX_ATTEMPTS = 3
+"""A write that fails this often in a row is reported, and is not retried at once."""
+POLL_S = lifting.EXPIRY_LEAD_S / 2
 PRE_EVICTION_PHASES = frozenset({DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING})
+CAUSES = {
+    Rank.PREFERRED: "new pods need not avoid it",
+    Rank.LESS_PREFERRED: "cheaper nodes should get new pods first",
+    Rank.GOING_SOON: "likely to be disrupted next",
+}
+
+
+class WriteHistory(msgspec.Struct, frozen=True):
+    """A node's last seen ``rank``, and the rank that was last ``sent``. Times are monotonic."""
+
+    rank: Rank
+    sent: Rank | None = None
+    attempts: int = 0
+    sent_at: float = -inf
+    changed_at: tuple[float, ...] = ()
+    cooldown_until: float = -inf
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """In-memory state. Times are monotonic.
+    """The history of each node by UID, and the planned placements of each running command.
 
-    ``desired`` maps the name of each node selected for ``command`` to its UID. ``finished_at`` is
-    when the last command ended. ``tainted`` holds the UIDs of the nodes that had the taint in the
-    last reconcile, and ``untainting`` those that unmoor is removing it from. ``cooldowns`` says
-    until when a node stays untainted. ``expected`` holds each running command's planned pod
-    placements.
+    ``failing`` names the pools whose failed writes have been reported.
     """
 
-    command: str = ""
-    desired: Mapping[str, str] = {}
-    finished_at: float | None = None
-    tainted: tuple[str, ...] = ()
-    untainting: tuple[str, ...] = ()
-    cooldowns: Mapping[str, float] = {}
+    nodes: Mapping[str, WriteHistory] = {}
+    failing: frozenset[str] = frozenset()
     expected: tuple[ExpectedPlacements, ...] = ()
+
+
+def get_recorded_ranks(view: View) -> Mapping[str, Rank]:
+    """Return the latest ranking of this process, or else the one that the taints express."""
+    for _, recorded in view.observations(QueryKind.RANKS):
+        return recorded.result or {}
+    return ranks.read_ranks(view)
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     del key
     if view.identity.is_observing:
         return Step(memory=memory)
-    state = memory or Memory()
-    running = concurrency.list_running(view)
-    state, metrics = _track_placements(view, state, running)
-    if not get_mode(view.identity).allows_soft_taints:
-        return Step(memory=state, metrics=metrics)
-    latest = next((command for command in reversed(running) if not command.stall), None)
-    tainted = soft_taint.list_tainted_nodes(view)
-    state = _update_cooldowns(view, state, tainted, moment)
-    state = _select_nodes(view, state, latest, moment)
-    desired = _desired_nodes(view, state, moment)
-    tainted_uids = {node.uid for node in tainted}
-    stale = [n for n in tainted if n.uid not in desired and not n.is_deleting]
-    missing = [n for uid, n in desired.items() if uid not in tainted_uids and _can_taint(n)]
-    effects = [*map(_remove_taint, stale), *map(_add_taint, missing)][:MAX_WRITES_PER_STEP]
-    untainting = {patch.ref.uid for patch in effects[: len(stale)]}
-    state = msgspec.structs.replace(
-        state,
-        # A node that no longer qualifies is not tainted again before the next command, so that the
-        # taint does not flap.
-        desired={node.name: uid for uid, node in desired.items()} if state.command else {},
-        tainted=tuple(sorted(tainted_uids)),
-        untainting=tuple(sorted(untainting | tainted_uids.intersection(state.untainting))),
+    state, metrics = _track_placements(view, memory or Memory(), concurrency.list_running(view))
+    recorded, pools = get_recorded_ranks(view), ranks.list_ranked_pools(view)
+    nodes = [n for n in view.sorted(NODES) if n.name in recorded or n.uid in state.nodes or n.rank]
+    state, events = _update_histories(view, state, nodes, moment)
+    ranked = [node for node in nodes if node.name in recorded or node.rank]
+    lifted = {name: i for i, name in enumerate(lifting.find_needed_nodes(view, ranked, moment))}
+    histories, patches = dict(state.nodes), list[Patch]()
+    wake_at = moment.after(POLL_S) if ranked else None
+    for node in sorted(ranked, key=lambda node: lifted.get(node.name, inf)):
+        is_ranked = node.node_pool_name in pools and ranks.may_taint(view, node, moment)
+        # A write to the node of a command is of no use, and could conflict with the command's.
+        if node.is_deleting or (is_ranked and node.disruption):
+            continue
+        wanted = recorded.get(node.name) if is_ranked and node.name not in lifted else None
+        history = histories[node.uid]
+        rank = _limit_writes(history, wanted or Rank.PREFERRED, moment)
+        if rank is None or (patch := _build_patch(node, rank)) is None:
+            continue
+        if len(patches) == MAX_WRITES_PER_STEP:
+            wake_at = moment.after(view.settings.timing.disruption_requeue_delay_s)
+            break
+        patches.append(patch)
+        attempts = history.attempts + 1 if history.sent == rank else 1
+        histories[node.uid] = replace(history, sent=rank, attempts=attempts, sent_at=moment.mono)
+    gauge = MetricSample("nodes_going_soon", value=sum(n.rank is Rank.GOING_SOON for n in ranked))
+    state = replace(state, nodes=histories)
+    return Step((*patches, *events), state, wake_at=wake_at, metrics=(*metrics, gauge))
+
+
+def _limit_writes(history: WriteHistory, wanted: Rank, moment: Moment) -> Rank | None:
+    """Return the rank to write, if any. It is never worse than the wanted one."""
+    # Enough writes must remain to take the taints off again, one by one.
+    needed = 3 if wanted > history.rank > Rank.PREFERRED else 2
+    remaining = MAX_WRITES_PER_HOUR - sum(moment.mono - at <= HOUR for at in history.changed_at)
+    if moment.mono < history.cooldown_until or (remaining < needed and wanted < history.rank):
+        wanted = Rank.PREFERRED
+    elif remaining < needed:
+        return None
+    is_failing = history.attempts >= MAX_ATTEMPTS and history.sent == wanted
+    retry_at = history.sent_at + (HOUR / MAX_WRITES_PER_HOUR if wanted else POLL_S)
+    return None if is_failing and moment.mono < retry_at else wanted
+
+
+def _build_patch(node: Node, rank: Rank) -> Patch | None:
+    """Return None if nothing changes. A user's taint with a needed key rules out the rank."""
+    taints = taint.with_rank(node.spec.taints, rank)
+    if taint.get_rank(taints) is not rank:
+        return _build_patch(node, Rank.PREFERRED)
+    if {t.identity for t in taints} == {t.identity for t in node.spec.taints}:
+        return None
+    body = {"spec": {"taints": msgspec.to_builtins(taints) or None}}
+    return patch_if_unchanged(node, body, cause=CAUSES[rank])
+
+
+def _update_histories(
+    view: View, state: Memory, nodes: Sequence[Node], moment: Moment
+) -> tuple[Memory, list[Publish]]:
+    """Note which writes took effect, and report failed ones and taints that a user removed."""
+    histories, events, failing = {}, [], set[str]()
+    cooldown_s = view.settings.timing.uncordon_cooldown_s
+    for node in nodes:
+        rank, pool = node.rank, node.node_pool_name
+        history = state.nodes.get(node.uid) or WriteHistory(rank)
+        if rank is not history.rank:
+            times, until = history.changed_at, history.cooldown_until
+            if rank is history.sent:
+                times = (*times, moment.mono)[-MAX_WRITES_PER_HOUR:]
+            elif rank < history.rank and pool in ranks.list_ranked_pools(view):
+                until = moment.after(cooldown_s)
+                events.append(_report_removal(node, cooldown_s))
+            history = WriteHistory(rank, changed_at=times, cooldown_until=until)
+        elif history.attempts >= MAX_ATTEMPTS:
+            if pool not in failing and pool not in state.failing:
+                events.append(_report_failure(view, node))
+            failing.add(pool)
+        histories[node.uid] = history
+    return replace(state, nodes=histories, failing=frozenset(failing)), events
+
+
+def _report_removal(node: Node, cooldown_s: float) -> Publish:
+    message = (
+        f"a soft taint was removed from node {node.name}, so it gets none for "
+        f"{format_duration(cooldown_s)}; to keep them off, annotate its pool with "
+        f'{names.SOFT_TAINTS}: "false"'
     )
-    # Poll, because a change such as a pause does not touch the node.
-    poll_at = moment.after(view.settings.timing.disruption_interval_s)
-    wake_at = min(poll_at, _linger_until(view, state)) if tainted else None
-    if len(stale) + len(missing) > MAX_WRITES_PER_STEP:
-        wake_at = earliest(wake_at, moment.after(view.settings.timing.disruption_requeue_delay_s))
-    gauge = MetricSample("nodes_going_soon", value=float(len(tainted_uids)))
-    return Step(effects=tuple(effects), memory=state, wake_at=wake_at, metrics=(*metrics, gauge))
+    return Publish(regarding=object_ref(node), reason="SoftTaintRemoved", message=message)
 
 
-def _linger_until(view: View, state: Memory) -> float:
-    finished_at = inf if state.finished_at is None else state.finished_at
-    return finished_at + view.settings.timing.soft_taint_ttl_s
-
-
-def _update_cooldowns(
-    view: View, state: Memory, tainted: tuple[Node, ...], moment: Moment
-) -> Memory:
-    tainted_uids = {node.uid for node in tainted}
-    accounted_for = {*tainted_uids, *state.untainting}
-    until = moment.after(view.settings.timing.uncordon_cooldown_s)
-    cooldowns = {uid: end for uid, end in state.cooldowns.items() if moment.mono < end}
-    cooldowns |= {uid: until for uid in state.tainted if uid not in accounted_for}
-    return msgspec.structs.replace(state, cooldowns=cooldowns)
-
-
-def _select_nodes(view: View, state: Memory, running: Disruption | None, moment: Moment) -> Memory:
-    if running is None:
-        finished_at = moment.mono if state.finished_at is None else state.finished_at
-        return msgspec.structs.replace(state, command="", finished_at=finished_at)
-    if running.name == state.command:
-        return state
-    nodes = (
-        soft_taint.select_nodes_to_taint(view, running, moment) if view.settings.soft_taints else ()
+def _report_failure(view: View, node: Node) -> Publish:
+    write = view.observation(QueryKind.WRITE, node.uid)
+    cause = "its patches conflict or time out; check what else keeps updating the node"
+    if write and write.problem:
+        error = truncate_text(write.problem.message)
+        cause = f"{error}; check admission webhooks, policies and unmoor's RBAC"
+    message = f"cannot update the soft taints of node {node.name}, so unmoor may save less: {cause}"
+    return Publish(
+        regarding=object_ref(node), reason="FailedSoftTaint", message=message, is_warning=True
     )
-    return msgspec.structs.replace(
-        state,
-        command=running.name,
-        desired={node.name: node.uid for node in nodes},
-        finished_at=None,
-    )
-
-
-def _desired_nodes(view: View, state: Memory, moment: Moment) -> dict[str, Node]:
-    """Return the nodes that should have the taint now, by UID."""
-    if not view.settings.soft_taints:
-        return {}
-    if moment.mono >= _linger_until(view, state):
-        return {}
-    if state.command:
-        pairs = ((view.node(name), uid) for name, uid in state.desired.items())
-        nodes = [node for node, uid in pairs if node is not None and node.uid == uid]
-    else:
-        nodes = list(soft_taint.list_tainted_nodes(view))
-    return {
-        node.uid: node
-        for node in nodes
-        if node.uid not in state.cooldowns and soft_taint.should_keep_taint(view, node, moment)
-    }
-
-
-def _can_taint(node: Node) -> bool:
-    """A user's taint with the same key and another value is left alone."""
-    return not taint.has(node.spec.taints, taint.SOFT_TAINT)
 
 
 def _track_placements(
@@ -160,18 +196,4 @@ def _track_placements(
         if (finished := view.disruption(name)) and finished.phase is DisruptionPhase.SUCCEEDED
         for where, n in placement_accuracy.count_placements(view, expected).items()
     )
-    return msgspec.structs.replace(state, expected=kept), metrics
-
-
-def _add_taint(node: Node) -> Patch:
-    return _patch_taints(node, (*node.spec.taints, taint.SOFT_TAINT), "likely to be disrupted next")
-
-
-def _remove_taint(node: Node) -> Patch:
-    kept = tuple(existing for existing in node.spec.taints if not taint.is_soft_taint(existing))
-    return _patch_taints(node, kept, "no longer likely to be disrupted next")
-
-
-def _patch_taints(node: Node, taints: tuple[taint.Taint, ...], cause: str) -> Patch:
-    body: dict[str, Any] = {"spec": {"taints": msgspec.to_builtins(taints) or None}}
-    return patch_if_unchanged(node, body, cause=cause)
+    return replace(state, expected=kept), metrics

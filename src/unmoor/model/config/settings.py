@@ -373,7 +373,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         bool,
         "unmoor.softTaints",
         parsers.parse_bool,
-        "soft-taint likely next candidates, so that replacement pods avoid them",
+        "rank nodes with soft taints, so that new pods prefer cheap nodes that will stay",
     ] = True
     expiration_lead_time_s: Annotated[
         float | None,

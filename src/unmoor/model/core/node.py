@@ -6,7 +6,7 @@ from msgspec import field
 
 from unmoor.model import names
 from unmoor.model.core.meta import Object, Struct, TimedCondition, find_condition
-from unmoor.model.core.taint import Taint, is_drain_signal, is_soft_taint
+from unmoor.model.core.taint import Rank, Taint, get_rank, is_drain_signal, is_soft_taint
 
 
 class NodeSpec(Struct):
@@ -101,6 +101,10 @@ class Node(Object):
     def is_waiting(self) -> bool:
         """Whether the node takes no new pods, because it goes when its work has finished."""
         return self.has_taint(names.WAITING)
+
+    @property
+    def rank(self) -> Rank:
+        return get_rank(self.spec.taints) if self.spec.taints else Rank.PREFERRED
 
     @property
     def has_soft_taint(self) -> bool:

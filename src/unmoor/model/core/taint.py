@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from datetime import datetime
+from enum import IntEnum
 
 from msgspec.structs import replace
 
@@ -81,10 +82,28 @@ SOFT_TAINT = Taint(key=names.SOFT_TAINT, value=names.TRUE, effect=PREFER_NO_SCHE
 
 A taint with the same key but another value belongs to a user.
 """
+LESS_PREFERRED = Taint(key=names.LESS_PREFERRED, value=names.TRUE, effect=PREFER_NO_SCHEDULE)
+
+
+class Rank(IntEnum):
+    """How many soft taints unmoor gives a node. kube-scheduler prefers the nodes with fewer."""
+
+    PREFERRED = 0
+    LESS_PREFERRED = 1
+    GOING_SOON = 2
 
 
 def is_soft_taint(taint: Taint) -> bool:
-    return taint.identity == SOFT_TAINT.identity and taint.value == SOFT_TAINT.value
+    is_own_key = taint.key in {names.LESS_PREFERRED, names.SOFT_TAINT}
+    return is_own_key and (taint.value, taint.effect) == (names.TRUE, PREFER_NO_SCHEDULE)
+
+
+def get_rank(taints: Iterable[Taint]) -> Rank:
+    return Rank(len({taint.key for taint in taints if is_soft_taint(taint)}))
+
+
+def with_rank(taints: Iterable[Taint], rank: Rank) -> tuple[Taint, ...]:
+    return merge((t for t in taints if not is_soft_taint(t)), (LESS_PREFERRED, SOFT_TAINT)[:rank])
 
 
 def is_drain_signal(taint: Taint) -> bool:

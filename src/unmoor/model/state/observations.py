@@ -82,6 +82,8 @@ class QueryKind(StrEnum):
     """UID of a pod whose node has a spot warning -> Ref of the node or NodeClaim planned for it."""
     ASSUMED_CONDITIONS = "supposed"
     """NodeClaim UID -> the conditions that observe mode would have written to the NodeClaim."""
+    RANKS = "ranks"
+    """The key of a singleton reconciler -> the Rank of each node that should have soft taints."""
     MESSAGES = "messages"
     """Queue name -> number of messages received; each is stored under INTERRUPTION."""
     SCHEDULED_EVENTS = "scheduled-events"

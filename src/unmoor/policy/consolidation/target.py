@@ -67,6 +67,7 @@ class Target:
             return []
         pools = {candidate.node_pool.name: candidate.node_pool for candidate in self.surplus}
         active = {name for name, pool in pools.items() if _has_waves(self._ctx, pool)}
+        active = {name for name in active if uses_soft_taints(self._ctx.view, pools[name])}
         return [candidate for candidate in self.surplus if candidate.node_pool.name in active]
 
     @cached_property
@@ -77,7 +78,9 @@ class Target:
         known until they have moved. A command that counted on that room would be cancelled.
         """
         view, running = self._ctx.view, (c for c in self._ctx.other_commands if not c.stall)
-        if uses_soft_taints(view) or view.settings.max_concurrent_commands:
+        # Beside Karpenter, the taints may be lifted at any time.
+        is_steered = not get_mode(view.identity).provisioner_avoids_soft_taints
+        if (is_steered and uses_soft_taints(view)) or view.settings.max_concurrent_commands:
             return next((c for c in running if c.spec.next_nodes and self.leaving), None)
         waves = (c for c in running if c.spec.method == Method.CONSOLIDATION)
         return next((c for c in waves if find_pending_moves(view, [c]).pods), None)

@@ -22,6 +22,7 @@ import msgspec
 from unmoor.engine.results import SchedulingResult
 from unmoor.model import names
 from unmoor.model.core.node import Node
+from unmoor.model.core.taint import Rank
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
@@ -94,8 +95,9 @@ def find_due_nodes(ctx: DisruptionContext, spec: RollingMethod) -> list[Node]:
 
 
 def _find_avoided_nodes(ctx: DisruptionContext, spec: RollingMethod) -> set[str]:
-    is_enabled = uses_soft_taints(ctx.view)
-    return {n.name for n in find_due_nodes(ctx, spec)} if is_enabled else set()
+    view = ctx.view
+    due = find_due_nodes(ctx, spec) if uses_soft_taints(view) else ()
+    return {n.name for n in due if uses_soft_taints(view, view.node_pool(n.node_pool_name))}
 
 
 def rank_outcomes(
@@ -109,11 +111,11 @@ def rank_outcomes(
     variant with extra NodeClaims is yielded before it.
     """
     due = _find_avoided_nodes(ctx, spec)
-    alternatives = [default]
+    alternatives, ranks = [default], dict.fromkeys(due, Rank.GOING_SOON)
     if ctx.simulation is not None and not due.isdisjoint(default.placements.values()):
         alternatives.insert(0, ctx.simulation.with_cordoned(due).simulate_removal(nodes))
     for outcome in (outcome for outcome in alternatives if outcome.is_feasible):
-        prediction = predict_drain(ctx, Drain(nodes, outcome, tainted=due))
+        prediction = predict_drain(ctx, Drain(nodes, outcome, ranks=ranks))
         if prediction.with_extra_node_claims is not None:
             yield prediction.with_extra_node_claims
         if prediction.without_deadlock is not None:

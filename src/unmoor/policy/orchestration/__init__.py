@@ -1,1 +1,1 @@
-"""Decisions about a running command: validation, eviction order and soft taints."""
+"""Decisions about a running command: its validation, and where its pods landed."""

@@ -13,6 +13,7 @@ from enum import StrEnum
 import msgspec
 
 from unmoor.model.core.pod import Pod
+from unmoor.model.core.taint import Rank
 from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.state.snapshot import View
@@ -70,7 +71,7 @@ def count_placements(view: View, plan: ExpectedPlacements) -> dict[PlacementResu
                 remaining -= 1
                 continue
             node = view.node(pod.node_name)
-            is_next = node is not None and (node.has_soft_taint or bool(node.disruption))
+            is_next = node is not None and (node.rank is Rank.GOING_SOON or bool(node.disruption))
             others.append(PlacementResult.SOFT_TAINTED if is_next else PlacementResult.ELSEWHERE)
         counts.update(others[: max(remaining, 0)])
     return {result: counts[result] for result in PlacementResult if counts[result]}

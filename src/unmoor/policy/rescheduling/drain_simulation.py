@@ -208,8 +208,8 @@ class Drain(msgspec.Struct, frozen=True):
     """Whether a command runs the drain. Without one, as after ``kubectl delete node``, no workload
     can be evicted first.
     """
-    tainted: Container[str] | None = None
-    """The nodes with the soft taint during the drain. By default, those that have it now."""
+    ranks: Mapping[str, taint.Rank] = {}
+    """The ranks of nodes during the drain. Other nodes keep the soft taints that they have."""
     launched: Container[str] = ()
     """Nodes in the view whose DaemonSet pods do not exist yet, so capacity stays reserved for
     them.
@@ -233,9 +233,7 @@ class DrainSimulation:
     """The drain of some nodes, which can be run repeatedly in different orders."""
 
     def __init__(self, ctx: DisruptionContext, request: Drain) -> None:
-        drained, tainted = frozenset(request.node_names), request.tainted
-        if tainted is None:
-            tainted = {node.name for node in ctx.view.sorted(kinds.NODES) if node.has_soft_taint}
+        drained = frozenset(request.node_names)
         self.view, self.node_names = ctx.view, request.node_names
         # A drain deadline leaves no time for pods to wait for each other.
         is_deadline_near = any(_is_deadline_near(ctx, name) for name in self.node_names)
@@ -250,7 +248,7 @@ class DrainSimulation:
         state_nodes = [_as_seen_by_scheduler(ctx.view, n, request.launched) for n in ordered]
         state_nodes += [variants[0] for variants in request.variants.values()]
         self._after = [n for n in state_nodes if n.name not in drained]
-        self._during = [_as_during_drain(ctx.view, n, drained, tainted) for n in state_nodes]
+        self._during = [_as_during_drain(ctx.view, n, drained, request.ranks) for n in state_nodes]
 
     def run(
         self, waves: list[list[Pod]], *, is_reversed: bool = False, is_strict: bool = False
@@ -391,7 +389,7 @@ def is_down(node: Node) -> bool:
 
 
 def _as_during_drain(
-    view: View, state: StateNode, drained: Container[str], tainted: Container[str]
+    view: View, state: StateNode, drained: Container[str], ranks: Mapping[str, taint.Rank]
 ) -> StateNode:
     if (node := view.node(state.name)) is not None and is_down(node) and node.name not in drained:
         state = replace(state, is_marked_for_deletion=False, taints=node.spec.taints)
@@ -400,8 +398,8 @@ def _as_during_drain(
         state = replace(state, pods=tuple(pod for pod in state.pods if pod.node_name))
     if state.name in drained:
         return as_drained(view, state)
-    is_tainted = state.name in tainted
-    return replace(state, taints=(*state.taints, taint.SOFT_TAINT)) if is_tainted else state
+    rank = ranks.get(state.name, node.rank if node else None)
+    return replace(state, taints=taint.with_rank(state.taints, rank)) if rank else state
 
 
 def _as_seen_by_scheduler(view: View, state_node: StateNode, launched: Container[str]) -> StateNode:

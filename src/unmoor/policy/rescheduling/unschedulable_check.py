@@ -2,7 +2,7 @@
 
 kube-scheduler binds one pod at a time. If pod A has a required affinity to pod B (its peer), the
 scheduler may put B where A cannot follow, or fill the capacity next to B. Such removals are
-simulated again with default scoring and without PreferNoSchedule (soft) taints.
+simulated again with default scoring and the soft taints of the ranking.
 
 So are removals in which a pod that tolerates every taint may be bound to a NotReady node, or return
 and create a volume, and those of pods that no new NodeClaim could take. A pending pod that the
@@ -15,8 +15,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
-
-from msgspec.structs import replace
 
 from unmoor.engine.kube_scheduler.cache import Cache
 from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
@@ -61,7 +59,7 @@ def find_pending_risk(ctx: DisruptionContext, request: Drain) -> PendingRisk | N
 
     Unless the drain is cost-driven, a pod counts only if it also fits on no new NodeClaim.
     """
-    view, simulation, request = ctx.view, ctx.simulation, replace(request, tainted=())
+    view, simulation = ctx.view, ctx.simulation
     if simulation is None:
         return None
     moved = _list_moved(view, request)

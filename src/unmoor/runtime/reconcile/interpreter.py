@@ -30,6 +30,7 @@ from unmoor.lifecycle.effects import (
     Observe,
     Patch,
     Publish,
+    RecordRanks,
     Terminate,
 )
 from unmoor.model.cloudprovider.types import CloudInstance
@@ -66,6 +67,7 @@ from unmoor.runtime.ports import (
     build_eviction_body,
 )
 from unmoor.runtime.reconcile.interruption_inbox import InterruptionInbox
+from unmoor.runtime.reconcile.reconciler import SINGLETON_KEY
 from unmoor.runtime.trace import EffectOutcome
 
 CREATED_CLAIM_TTL_S = 600.0
@@ -128,6 +130,7 @@ _AsyncEffect: TypeAlias = (
     | Nominate
     | MarkUnavailable
     | AssumeConditions
+    | RecordRanks
     | Acknowledge
 )
 """The effects that are awaited: all but Publish."""
@@ -262,11 +265,16 @@ class Interpreter:
                 return await self._observe(effect)
             case Acknowledge():
                 return await self._inbox.acknowledge(effect.notice)
-            case Nominate() | MarkUnavailable() | AssumeConditions():
+            case Nominate() | MarkUnavailable() | AssumeConditions() | RecordRanks():
                 self._record_local(effect)
                 return None
 
-    def _record_local(self, effect: Nominate | MarkUnavailable | AssumeConditions) -> None:
+    def _record_local(
+        self, effect: Nominate | MarkUnavailable | AssumeConditions | RecordRanks
+    ) -> None:
+        if isinstance(effect, RecordRanks):
+            self._record_result(QueryKind.RANKS, SINGLETON_KEY, effect.ranks, None)
+            return
         if isinstance(effect, AssumeConditions):
             self._record_result(
                 QueryKind.ASSUMED_CONDITIONS, effect.node_claim.uid, effect.conditions, None

@@ -58,6 +58,7 @@ from unmoor.model.names import NODE_LEASES
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity, View
 from unmoor.policy.observe_mode import is_left_to_observer
+from unmoor.policy.ranking import lifting
 from unmoor.policy.rescheduling import eviction_order
 from unmoor.runtime.reconcile.reconciler import (
     SINGLETON_KEY,
@@ -299,7 +300,20 @@ def map_disrupted_node(view: View, old: Node | None, new: Node | None) -> Iterab
 
 def map_soft_tainted_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
     del view
-    return (SINGLETON_KEY,) if any(n is not None and n.has_soft_taint for n in (old, new)) else ()
+    return (SINGLETON_KEY,) if (old.rank if old else 0) != (new.rank if new else 0) else ()
+
+
+def map_removal_by_karpenter(
+    view: View, old: Node | NodeClaim | None, new: Node | NodeClaim | None
+) -> Iterable[str]:
+    has_begun = old and new and lifting.is_removed(new) and not lifting.is_removed(old)
+    return (SINGLETON_KEY,) if has_begun and view.identity.is_beside else ()
+
+
+def map_edited_pool(view: View, old: NodePool | None, new: NodePool | None) -> Iterable[str]:
+    del view
+    is_edited = old and new and old.metadata.annotations != new.metadata.annotations
+    return (SINGLETON_KEY,) if is_edited else ()
 
 
 def map_waiting_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
@@ -526,9 +540,16 @@ RECONCILERS: tuple[Reconciler, ...] = (
     Reconciler(
         name="steering",
         step=soft_taint.reconcile,
-        watches=(WatchSpec("Disruption", map_disruption), WatchSpec("Node", map_soft_tainted_node)),
+        watches=(
+            WatchSpec("Disruption", map_disruption),
+            WatchSpec("Node", map_soft_tainted_node),
+            WatchSpec("Node", map_removal_by_karpenter, at_start=False),
+            WatchSpec("NodeClaim", map_removal_by_karpenter, at_start=False),
+            WatchSpec("NodePool", map_edited_pool, at_start=False),
+        ),
+        triggered_by=QueryKind.RANKS,
         is_singleton=True,
-        mode=ExecutionMode.WORKER,
+        mode=ExecutionMode.URGENT_WORKER,
     ),
     Reconciler(
         name="provisioning",

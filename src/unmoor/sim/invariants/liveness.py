@@ -197,15 +197,28 @@ def _no_marks_are_left(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """When no command is active, no node, managed or not, still has unmoor's PreferNoSchedule
-    taint.
-    """
-    if any(map(is_active, truth.all("Disruption"))):
-        return
+    """No soft taint stays on an unmanaged node, or in a pool that is released or opted out."""
     for node in truth.all("Node"):
-        taints = node["spec"].get("taints") or ()
-        if any((t["key"], t.get("value")) == (names.SOFT_TAINT, names.TRUE) for t in taints):
-            yield (f"node {name_of(node)} still has the {names.SOFT_TAINT} taint", _ref(node))
+        pool = truth.node_pool_for(node)
+        has_opted_out = pool and get_annotations(pool).get(names.SOFT_TAINTS) == names.FALSE
+        if not is_deleting(node) and (has_opted_out or not truth.may_disrupt(node)):
+            for taint in _list_soft_taints(node):
+                yield f"node {name_of(node)} still has the {taint['key']} taint", _ref(node)
+
+
+def _list_soft_taints(node: JSON) -> list[JSON]:
+    keys, taints = (names.LESS_PREFERRED, names.SOFT_TAINT), node["spec"].get("taints") or ()
+    return [taint for taint in taints if taint["key"] in keys and taint.get("value") == names.TRUE]
+
+
+def _ranking_leaves_no_pod_pending(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """The taints of the ranking filter no pod, and keep no node from being launched for one."""
+    taints = [(node, taint) for node in truth.all("Node") for taint in _list_soft_taints(node)]
+    for node, taint in taints:
+        if taint["effect"] != "PreferNoSchedule":
+            yield f"node {name_of(node)} has {taint['key']}:{taint['effect']}", _ref(node)
+    if taints:
+        yield from _pods_are_scheduled(truth)
 
 
 def _only_due_nodes_wait(truth: GroundTruth) -> Iterator[LivenessGap]:
@@ -379,6 +392,7 @@ _BESIDE_CHECKS: dict[str, LivenessCheck] = {NO_MARKS: _no_marks_are_left}
 _COMMON_CHECKS: dict[str, LivenessCheck] = {
     "nothing-of-ours-is-left": _nodes_are_released,
     "no-node-is-steered-away-from": _soft_taints_are_removed,
+    "the-ranking-leaves-no-pod-pending": _ranking_leaves_no_pod_pending,
     "only-due-nodes-wait": _only_due_nodes_wait,
     "no-machine-waits-for-a-command": _replacements_are_released,
     "commands-end": _commands_are_finished,

@@ -25,6 +25,8 @@ from unmoor.model.state.snapshot import View
 from unmoor.runtime.reconcile.reconciler import Reconciler
 
 _PREFIX = "unmoor.dev/"
+_FOREIGN = "set-by-unmoor"
+_SOFT = {"value": names.TRUE, "effect": taint.PREFER_NO_SCHEDULE}
 STORED_KEYS = {
     key: f"{names.SIM_GROUP}/karpenter-{key.removeprefix(_PREFIX)}"
     for key in (
@@ -68,6 +70,13 @@ def _translate_annotations(obj: Any) -> Any:
 
 
 def _translate_node(node: Node, cluster: str) -> Node:
+    if node.has_soft_taint:
+        # Karpenter takes them for hard taints. The value marks them, so that a write restores them.
+        taints = (
+            replace(t, value=_FOREIGN, effect=taint.NO_SCHEDULE) if taint.is_soft_taint(t) else t
+            for t in node.spec.taints
+        )
+        node = replace(node, spec=replace(node.spec, taints=tuple(taints)))
     if node.is_deleting:  # Karpenter also finalizes a node whose NodeClaim is gone.
         node = with_annotations(node, {names.MANAGED_BY: cluster})
     if not node.has_taint(names.KARPENTER_DISRUPTED):
@@ -101,6 +110,10 @@ def _translate_effect(view: View, effect: AnyEffect) -> AnyEffect:
         body["metadata"] = metadata | {"annotations": annotations}
     if effect.ref.kind == kinds.NODES.kind and "spec" in body:
         body["spec"] = {k: v for k, v in body["spec"].items() if k != "unschedulable"}
+        if taints := body["spec"].get("taints"):
+            body["spec"]["taints"] = [
+                t | _SOFT if t.get("value") == _FOREIGN else t for t in taints
+            ]
     return replace(effect, body=body)
 
 

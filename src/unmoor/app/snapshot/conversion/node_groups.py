@@ -70,6 +70,8 @@ _NOT_INHERITED = {
 _TRANSIENT_TAINTS = (
     "node.kubernetes.io/",
     names.UNINITIALIZED,
+    names.LESS_PREFERRED,
+    names.SOFT_TAINT,
     "DeletionCandidateOfClusterAutoscaler",
     *adoption.DISRUPTION_TAINTS,
 )

@@ -6,6 +6,7 @@
 | ``unmoor.dev/windows`` | no node is disrupted |
 | ``unmoor.dev/repair`` | no node is repaired |
 | ``unmoor.dev/observe`` | treated as ``true`` |
+| ``unmoor.dev/soft-taints`` | treated as ``false`` |
 | ``unmoor.dev/paused`` | paused indefinitely |
 | a misspelled key | none |
 
@@ -31,6 +32,7 @@ KNOWN_ANNOTATIONS = (
     names.OBSERVE,
     names.PAUSED,
     names.RESUME_ROLLOUT,
+    names.SOFT_TAINTS,
 )
 
 
@@ -50,6 +52,9 @@ def _find_problems(annotations: Mapping[str, str]) -> Iterator[tuple[str, str, s
     if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
         remedy = f"use {names.TRUE}, or {names.FALSE} to allow disruption"
         yield names.OBSERVE, value, f"it is treated as {names.TRUE}", remedy
+    value = annotations.get(names.SOFT_TAINTS, "")
+    if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
+        yield names.SOFT_TAINTS, value, "it is treated as false", "use true or false"
     value = annotations.get(names.PAUSED, "")
     if (parsed := pause.parse_pause(value)) is not None and parsed.parse_error:
         yield names.PAUSED, value, parsed.parse_error, pause.INVALID_TIME_REMEDY

@@ -1,0 +1,38 @@
+"""Ranks the nodes as part of the disruption controller, whose simulation cache it shares.
+
+The ranks are only recorded in the view. ``soft_taint`` writes them, so that a failed write does not
+delay a command, and a long search does not delay the lifting of a taint.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+
+from unmoor.lifecycle.disruption.soft_taint import get_recorded_ranks
+from unmoor.lifecycle.effects import RecordRanks
+from unmoor.lifecycle.provisioning.exclusions import find_exclusions
+from unmoor.lifecycle.step import Step
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.capacity.simulation import SimulationCache
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.limits import concurrency
+from unmoor.policy.ranking.ranks import Ranking, is_outdated, rank_nodes
+
+
+def rank_if_due(
+    view: View,
+    previous: Ranking | None,
+    known_commands: Container[str],
+    simulator: SimulationCache,
+    moment: Moment,
+) -> Step[Ranking]:
+    """``known_commands`` has the UIDs of the commands that the last reconcile saw."""
+    commands = [command for command in concurrency.list_running(view) if not command.stall]
+    started = [command for command in commands if command.uid not in known_commands]
+    if view.identity.is_observing or (previous and not is_outdated(previous, started, moment)):
+        return Step(memory=previous)
+    ctx = DisruptionContext(view, moment, simulator, find_exclusions(view, {}, moment))
+    ranking = rank_nodes(ctx, commands, previous)
+    is_changed = ranking.ranks != get_recorded_ranks(view)
+    return Step((RecordRanks(ranks=dict(ranking.ranks)),) if is_changed else (), ranking)

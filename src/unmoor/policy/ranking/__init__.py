@@ -1,0 +1,1 @@
+"""The ranking of nodes for kube-scheduler, which soft (PreferNoSchedule) taints express."""

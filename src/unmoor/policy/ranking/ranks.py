@@ -1,0 +1,227 @@
+"""Ranks the nodes, so that kube-scheduler puts new pods where they can stay at the lowest price.
+
+Nodes that a method will remove come last. For consolidation, those are the empty nodes and the
+surplus of the search's target. Among the others, spot and prepaid nodes come before on-demand ones.
+``preferences`` then improves ranks where workloads would otherwise lose their spread or affinity.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from math import inf
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.core import taint
+from unmoor.model.core.node import Node
+from unmoor.model.core.taint import Rank
+from unmoor.model.disruption import Disruption
+from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, NodeClaim
+from unmoor.model.kinds import NODE_POOLS, NODES
+from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode, ownership, pause
+from unmoor.policy.consolidation.target import Target
+from unmoor.policy.disruption.candidates import do_not_disrupt, eligibility
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.limits import budgets, circuit_breakers, rollout
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.methods.registry import MethodSpec
+from unmoor.policy.methods.rolling_replacement import TRANSIENT_BLOCKERS
+from unmoor.policy.modes import get_mode, uses_soft_taints
+from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
+from unmoor.policy.ranking import preferences
+from unmoor.policy.verdict import Reason
+
+HOLD_S = 5 * MINUTE
+"""A node stays last for this long after it was last found surplus, since the estimate varies."""
+IMPROVED_S = 20 * MINUTE
+"""A rank that was improved for a workload stays for this long, since free room comes and goes."""
+NEW_NODE_S = 1 * MINUTE
+"""A node is left alone for this long after it is initialized, so that its pods are bound first."""
+INTERVAL_PER_NODE_S = 0.1
+"""A large cluster is ranked less often, since a ranking reads all nodes and pods."""
+
+
+class Ranking(msgspec.Struct, frozen=True):
+    """The nodes that are not preferred, by name. Times are monotonic.
+
+    ``leaving`` has the nodes that should go, whatever their rank. Those that should go to save
+    money are also in ``held_until``. ``surplus`` is that of the last estimate, and ``improved`` has
+    the ranks that workloads needed, each with its end.
+    """
+
+    ranks: Mapping[str, Rank]
+    expires_at: float
+    leaving: frozenset[str] = frozenset()
+    held_until: Mapping[str, float] = {}
+    rollout_until: float = -inf
+    surplus: frozenset[str] = frozenset()
+    improved: Mapping[str, tuple[Rank, float]] = {}
+
+
+def read_ranks(view: View) -> dict[str, Rank]:
+    """Return the ranks that the nodes' taints express now."""
+    return {node.name: rank for node in view.all(NODES).values() if (rank := node.rank)}
+
+
+def list_ranked_pools(view: View) -> set[str]:
+    mode = get_mode(view.identity)
+    return {
+        pool.name
+        for pool in view.all(NODE_POOLS).values()
+        if uses_soft_taints(view, pool)
+        and not (mode.check_disruption(view, pool) or observe_mode.has_observe_annotation(pool))
+    }
+
+
+def may_taint(view: View, node: Node, moment: Moment) -> bool:
+    """Return whether a node of a ranked pool may have soft taints."""
+    pool, claim = view.node_pool(node.node_pool_name), view.node_claim_for_node(node)
+    if not (pool and claim and node.is_initialized and ownership.is_managed_node(view, node)):
+        return False
+    return not (_is_new(claim, moment) or pause.explain_pause(view, node, pool, moment))
+
+
+def _is_new(claim: NodeClaim, moment: Moment) -> bool:
+    is_young = moment.is_recent(claim.since(CLAIM_INITIALIZED), NEW_NODE_S)
+    return is_young or bool(claim.replacement_for)
+
+
+def is_outdated(ranking: Ranking, started: Sequence[Disruption], moment: Moment) -> bool:
+    """Return whether the ranking is old, or did not foresee a command that has just started."""
+    return moment.mono >= ranking.expires_at or any(
+        not ranking.leaving.issuperset(command.spec.next_nodes)
+        or (_is_rolling(command) and moment.mono >= ranking.rollout_until)
+        for command in started
+    )
+
+
+def rank_nodes(
+    ctx: DisruptionContext, commands: Sequence[Disruption], previous: Ranking | None
+) -> Ranking:
+    """Rank the nodes while ``commands`` run. Without ``previous``, the taints take its place."""
+    view, moment = ctx.view, ctx.moment
+    interval_s = INTERVAL_PER_NODE_S * len(view.all(NODES))
+    expires_at = moment.after(max(view.settings.timing.soft_taint_ttl_s, interval_s))
+    pools, hold_until = list_ranked_pools(view), moment.after(HOLD_S)
+    if not pools or (circuit_breakers.check_apply_only_mode(view) and not commands):
+        return Ranking({}, expires_at)
+    if previous is None:
+        ranks = read_ranks(view)
+        last = (name for name in ranks if ranks[name] is Rank.GOING_SOON)
+        previous = Ranking(ranks, expires_at, held_until=dict.fromkeys(last, hold_until))
+    due, surplus = set[str](), set[str]()
+    for spec in methods_registry.METHODS:
+        # While pods move, the estimate would take the half-filled replacements for surplus.
+        found = _find_leaving(ctx, spec, pools, with_target=not commands)
+        (due if spec.is_rolling else surplus).update(found)
+    nodes = {
+        name: candidate
+        for name, candidate in ctx.candidate_cache.candidates.items()
+        if candidate.node_pool.name in pools and may_taint(view, candidate.node, moment)
+    }
+    held = {name: until for name, until in previous.held_until.items() if moment.mono < until}
+    # A command was predicted with the taints that its destinations had, so they get no new ones.
+    destinations = {to.removeprefix(NODE_PREFIX) for c in commands for to in c.spec.moves}
+    # A single estimate does not justify a write, so a node with pods must be found twice.
+    known = previous.surplus.union(previous.held_until)
+    confirmed = {n for n in surplus if n in known or not ctx.candidate_cache.get_counted_pods(n)}
+    confirmed.update(*(command.spec.next_nodes for command in commands))
+    held |= dict.fromkeys(sorted(confirmed - destinations), hold_until)
+    leaving = frozenset(due.union(n for n in held if n in nodes and not _is_protected(nodes[n])))
+    staying = [candidate for name, candidate in nodes.items() if name not in leaving]
+    ranks = dict.fromkeys(_find_expensive(ctx, staying), Rank.LESS_PREFERRED)
+    ranks |= {name: Rank.GOING_SOON for name in nodes if name in leaving}
+    rollout_until = hold_until if any(map(_is_rolling, commands)) else previous.rollout_until
+    # A pod gains nothing from a node that a running rollout is about to drain.
+    ignored = due if moment.mono < rollout_until else set()
+    ignored = ignored.union(node.name for command in commands for node in command.nodes)
+    improved = _improve_ranks(ctx, ranks, previous, ignored)
+    ranks |= {name: rank for name, (rank, _) in improved.items()}
+    tainted = {name: rank for name, rank in ranks.items() if rank}
+    estimated = previous.surplus if commands else frozenset(surplus)
+    return Ranking(tainted, expires_at, leaving, held, rollout_until, estimated, improved)
+
+
+def _improve_ranks(
+    ctx: DisruptionContext, ranks: Mapping[str, Rank], previous: Ranking, ignored: set[str]
+) -> dict[str, tuple[Rank, float]]:
+    """Return the better ranks that workloads need now or needed recently, each with its end."""
+    kept = {
+        name: (rank, until)
+        for name, (rank, until) in previous.improved.items()
+        if ctx.moment.mono < until and rank < ranks.get(name, 0) and name not in ignored
+    }
+    start = {**ranks, **{name: rank for name, (rank, _) in kept.items()}}
+    # A new node is about to get its own rank, so no other node is improved to match it.
+    new = (
+        n for n, c in ctx.candidate_cache.candidates.items() if _is_new(c.node_claim, ctx.moment)
+    )
+    needed = preferences.improve_ranks(ctx, start, previous.ranks, ignored.union(new))
+    return kept | {name: (rank, ctx.moment.after(IMPROVED_S)) for name, rank in needed.items()}
+
+
+def _is_rolling(command: Disruption) -> bool:
+    spec = methods_registry.get_method_spec(command)
+    return spec is not None and spec.is_rolling
+
+
+def _is_protected(candidate: Candidate) -> bool:
+    node = candidate.node
+    is_kept = node.metadata.annotations.get(names.DO_NOT_CONSOLIDATE) == names.TRUE
+    return is_kept or bool(do_not_disrupt.get_node_protection(node, candidate.node_claim))
+
+
+def _find_leaving(
+    ctx: DisruptionContext, spec: MethodSpec, pools: set[str], *, with_target: bool
+) -> Iterator[str]:
+    """Yield the nodes that the method should remove, unless something keeps them for long."""
+    scan = spec.screen(ctx, eligibility.scan_pass(ctx, spec.method, spec.should_disrupt))
+    brief = {*TRANSIENT_BLOCKERS, Reason.TTL_NOT_EXPIRED}
+    found = [
+        candidate
+        for result in scan.results
+        if result.candidate or all(verdict.reason in brief for verdict in result.verdicts)
+        if (candidate := ctx.candidate_cache.candidates.get(result.verdict.subject.name))
+        and candidate.node_pool.name in pools
+    ]
+    if not spec.is_rolling:
+        has_target = with_target and spec.is_cost_driven and any(c.pods for c in found)
+        found = [c for c in found if not (c.pods or _is_prepaid(ctx, c.node))]
+        found += Target(ctx, scan, scan.candidates).surplus if has_target and ctx.simulation else ()
+    is_active: dict[tuple[str, str], bool] = {}
+    for candidate in found:
+        pool, reason = candidate.node_pool, spec.budget_reason(candidate)
+        if (pool.name, reason) not in is_active:
+            # After a halt, the old nodes are the ones that are known to work.
+            is_active[pool.name, reason] = not (
+                observe_mode.get_observe_reason(ctx.view, spec.method, pool)
+                or budgets.get_next_allowed_time(pool, reason, 1, 0, ctx.moment.wall) is None
+                or rollout.find_halt(ctx.view, pool, ctx.moment)
+            )
+        if is_active[pool.name, reason]:
+            yield candidate.node.name
+
+
+def _is_prepaid(ctx: DisruptionContext, node: Node) -> bool:
+    is_covered = ctx.bill is not None and not ctx.bill.get_saving([node])
+    return is_covered or names.is_reserved(node.metadata.labels)
+
+
+def _find_expensive(ctx: DisruptionContext, staying: Sequence[Candidate]) -> Iterator[str]:
+    """Yield the on-demand nodes of consolidated pools whose pods may also go to a cheaper node."""
+    specs = (spec for spec in methods_registry.METHODS if spec.is_cost_driven)
+    if all(spec.method in ctx.view.settings.observe for spec in specs):
+        return
+    cheap: set[frozenset[taint.Taint]] = set()
+    others: list[tuple[str, frozenset[taint.Taint]]] = []
+    for candidate in staying:
+        node, taints = candidate.node, frozenset(candidate.node_claim.spec.taints)
+        if node.metadata.labels.get(names.CAPACITY_TYPE) == names.SPOT or _is_prepaid(ctx, node):
+            cheap.add(taints)
+        elif candidate.node_pool.is_consolidation_enabled:
+            others.append((node.name, taints))
+    yield from (name for name, taints in others if taints in cheap)

@@ -1,0 +1,60 @@
+"""Soft taints are lifted whenever Karpenter has to see the room of their nodes."""
+
+import pytest
+
+from tests.support.capacity_buffers import capacity_buffer
+from tests.support.sim.beside import POOL, in_virtual_time
+from unmoor.model import handover, kinds, names
+
+
+async def start_ranked(cluster, **claim):
+    """Node "used" is protected, and only one of the two empty nodes has room for its pod."""
+    cluster.add_pool(disruption={"consolidateAfter": "1h"})
+    cluster.add_node("used", "medium", **claim)
+    protected = {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}}
+    cluster.server.patch(kinds.NODES.ref("used"), protected)
+    cluster.deploy(cpu="3")
+    await cluster.run_for(5)
+    cluster.add_node("large", "large")
+    cluster.add_node("small", "small")
+    await cluster.start()
+    await cluster.run_for(50)
+    assert cluster.ranks() == {}
+    await cluster.until(lambda: cluster.ranks() == {"large": 2, "small": 2})
+
+
+@in_virtual_time
+async def test_room_for_the_pods_of_a_deleted_claim_is_opened_within_karpenters_batch(cluster):
+    await start_ranked(cluster)
+    cluster.terminates = False
+
+    cluster.server.delete(kinds.NODE_CLAIMS.ref("used"))
+    await cluster.run_for(0.5)
+
+    assert cluster.ranks() == {"small": 2}
+
+
+@in_virtual_time
+async def test_room_is_opened_before_an_expiry(cluster):
+    await start_ranked(cluster, expireAfter="4m")
+
+    await cluster.run_for(230 - cluster.env.clock.now().mono)
+
+    assert cluster.ranks() == {"small": 2}
+
+
+@pytest.mark.parametrize("change", ["release", "opt-out", "buffer"])
+@in_virtual_time
+async def test_all_taints_are_removed(cluster, change):
+    await start_ranked(cluster)
+
+    if change == "buffer":
+        body = capacity_buffer() | {"metadata": {"name": "spare", "namespace": "default"}}
+        cluster.server.create(kinds.CAPACITY_BUFFERS.ref("spare", "default"), body)
+    elif change == "release":
+        cluster.server.patch(POOL, handover.release_patch(cluster.server.get(POOL)))
+    else:
+        cluster.server.patch(POOL, {"metadata": {"annotations": {names.SOFT_TAINTS: "false"}}})
+    await cluster.run_for(31)
+
+    assert (cluster.ranks(), cluster.events("SoftTaintRemoved")) == ({}, "")

@@ -1,0 +1,99 @@
+"""Which rank a node gets, and how the workloads' preferences improve it."""
+
+import pytest
+
+from tests.support import builders
+from tests.support.policy.priced_cluster import LARGE, SMALL, make_context, node, pod
+from tests.support.policy.rolling_replacement import due_node
+from unmoor.analysis.check.adoption import HandoverFacts
+from unmoor.analysis.check.runner import run_checks
+from unmoor.model import names
+from unmoor.model.config.settings import Settings
+from unmoor.model.core.taint import LESS_PREFERRED, SOFT_TAINT
+from unmoor.policy.ranking.ranks import HOLD_S, rank_nodes
+from unmoor.policy.verdict import Method
+
+WEB = {"labelSelector": {"matchLabels": {"app": "web"}}}
+SOFT_SPREAD = {**WEB, "topologyKey": names.ZONE, "whenUnsatisfiable": "ScheduleAnyway"}
+NEAR_D = {"labelSelector": {"matchLabels": {"app": "d"}}, "topologyKey": names.ZONE}
+ON_DEMAND = {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND]}
+
+
+def used_node(name, zone=1, kind=names.ON_DEMAND, cpu="1500m", of=SMALL, **fields):
+    labels = {names.ZONE: f"test-zone-{zone}"}
+    own = pod(name, name, cpu, labels={"app": name})
+    return (*node(name, of, kind=kind, labels=labels, **fields), own)
+
+
+def rank(*objects, previous=None, commands=(), **context):
+    return rank_nodes(make_context(*objects, **context), commands, previous)
+
+
+def prefer(kind, **term):
+    terms = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, **term}]}
+    return {"affinity": {kind: terms}}
+
+
+def test_spot_comes_first_and_nodes_that_should_go_come_last():
+    nodes = (used_node("a"), node("empty", SMALL), tuple(due_node("old", Method.DRIFT)))
+    spot = used_node("spot", kind=names.SPOT)
+
+    assert rank(*nodes).ranks == {"empty": 2, "old": 2}
+    assert rank(*nodes, spot).ranks == {"a": 1, "empty": 2, "old": 2}
+    assert rank(*nodes, spot, settings=Settings(observe=("consolidation",))).ranks == {"old": 2}
+    assert rank(*nodes, spot, settings=Settings(apply_only=True)).ranks == {}
+
+
+def test_a_surplus_node_comes_last_once_it_is_found_twice():
+    nodes = (used_node("a", kind=names.SPOT), used_node("idle", of=LARGE, cpu="100m"))
+    first = rank(*nodes)
+
+    assert (first.ranks, rank(*nodes, previous=first).ranks) == ({"idle": 1}, {"idle": 2})
+
+
+def test_the_next_nodes_of_a_wave_come_last_at_once():
+    wave = builders.disruption(nodes=("a",), method="consolidation")
+    wave = builders.replace_fields(wave, spec__next_nodes=("b",))
+
+    assert rank(*map(used_node, "abc"), commands=[wave]).ranks == {"b": 2}
+
+
+def test_after_a_restart_a_node_stays_last_for_a_while_unless_it_is_protected():
+    taints, protected = (LESS_PREFERRED, SOFT_TAINT), {names.DO_NOT_CONSOLIDATE: "true"}
+    nodes = (
+        used_node("a", kind=names.SPOT, cpu="2", taints=taints),
+        used_node("b", kind=names.SPOT, cpu="2", taints=taints, annotations=protected),
+    )
+    first = rank(*nodes)
+
+    assert (first.ranks, rank(*nodes, previous=first, after_s=HOLD_S).ranks) == ({"a": 2}, {})
+
+
+@pytest.mark.parametrize(
+    ("second_spot", "spec", "tainted"),
+    [
+        ({"zone": 2}, {}, "cd"),
+        ({"zone": 1}, {}, "c"),
+        ({"zone": 2, "cpu": "2"}, {}, "c"),
+        ({"zone": 1, "cpu": "2"}, {"nodeSelector": {names.ZONE: "test-zone-1"}}, "d"),
+        ({"zone": 2}, {"topologySpreadConstraints": [SOFT_SPREAD]}, "c"),
+        ({"zone": 2}, prefer("podAntiAffinity", podAffinityTerm=NEAR_D | WEB), "c"),
+        ({"zone": 2}, prefer("podAffinity", podAffinityTerm=NEAR_D), "c"),
+        ({"zone": 2}, prefer("nodeAffinity", preference={"matchExpressions": [ON_DEMAND]}), ""),
+    ],
+)
+def test_replicas_keep_their_spread_and_affinities(second_spot, spec, tainted):
+    spot = (used_node("a", kind=names.SPOT), used_node("b", kind=names.SPOT, **second_spot))
+    replicas = (pod(f"web-{on}", on, "100m", spec=spec) for on in "ac")
+
+    assert "".join(rank(*spot, used_node("c"), used_node("d", zone=3), *replicas).ranks) == tainted
+
+
+@pytest.mark.parametrize("has_controller", [True, False])
+def test_check_names_the_taints_of_a_stopped_controller(has_controller):
+    ctx = make_context(used_node("a", taints=(LESS_PREFERRED,)), used_node("b"))
+
+    findings = run_checks(ctx.view, ctx.moment, facts=HandoverFacts(has_controller=has_controller))
+
+    left = [name for f in findings if f.rule == "soft-taints-left" for name in f.nodes]
+    assert left == ([] if has_controller else ["a"])
