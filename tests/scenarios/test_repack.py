@@ -28,7 +28,7 @@ POOL, PODS, BOOT_S = "shop", 4, 40.0
 OLD, NEW = "r6i.xlarge", "c6i.large"
 TYPES = {it.name: it for it in ec2_types() if it.name in {OLD, NEW}}
 ACTIVE_PHASES = (DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING, DisruptionPhase.DELETING)
-SOFT_TAINT_S = 90.0
+SETTLE_S = 90.0
 ROLLBACK_S = 50.0
 """Long enough for a rollback, and shorter than the backoff of a failed command."""
 
@@ -66,7 +66,7 @@ class RepackCluster(ScenarioCluster):
         return sum(price_for_labels(TYPES, m.metadata.labels) for m in node_claims)
 
     async def assert_clean(self, node_types):
-        await self.clock.sleep(ROLLBACK_S if OLD in node_types else SOFT_TAINT_S)
+        await self.clock.sleep(ROLLBACK_S if OLD in node_types else SETTLE_S)
         nodes = await self.list_objects(kinds.NODES)
         assert [node.metadata.labels[names.INSTANCE_TYPE] for node in nodes] == node_types
         assert not [n.name for n in nodes if n.is_cordoned or n.spec.taints or n.disruption]
@@ -151,7 +151,7 @@ async def test_demand_that_returns_costs_no_more_than_without_the_wave(phase):
         pods = await cluster.wait_for_pods(POOL, "web", PODS)
         pods += await cluster.wait_for_pods(POOL, "api", 2)
         nodes = await cluster.list_objects(kinds.NODES)
-        assert not [n.name for n in nodes if n.is_cordoned or n.spec.taints or n.disruption]
+        assert not [n.name for n in nodes if n.is_cordoned or n.has_command_marks or n.disruption]
         assert {pod.node_name for pod in pods} == {node.name for node in nodes}
         assert await cluster.get_price() <= cluster.price_before
 

@@ -45,10 +45,13 @@ def test_spot_comes_first_and_nodes_that_should_go_come_last():
 
 
 def test_a_surplus_node_comes_last_once_it_is_found_twice():
-    nodes = (used_node("a", kind=names.SPOT), used_node("idle", of=LARGE, cpu="100m"))
+    nodes = (
+        used_node("a", annotations={names.DO_NOT_CONSOLIDATE: "true"}),
+        used_node("idle", of=LARGE, cpu="100m"),
+    )
     first = rank(*nodes)
 
-    assert (first.ranks, rank(*nodes, previous=first).ranks) == ({"idle": 1}, {"idle": 2})
+    assert (first.ranks, rank(*nodes, previous=first).ranks) == ({}, {"idle": 2})
 
 
 def test_the_next_nodes_of_a_wave_come_last_at_once():

@@ -60,7 +60,7 @@ def count_placements(view: View, plan: ExpectedPlacements) -> dict[PlacementResu
     """Count the moved pods by result, ignoring those that are not bound yet."""
     counts: Counter[PlacementResult] = Counter()
     for uid, targets in sorted(plan.targets.items()):
-        nodes = Counter({_resolve_node_name(view, to): n for to, n in sorted(targets.items())})
+        nodes = Counter({resolve_node_name(view, to): n for to, n in sorted(targets.items())})
         # The owner may have scaled up, so count no more pods than were moved.
         remaining = sum(targets.values())
         others: list[PlacementResult] = []
@@ -83,7 +83,7 @@ def _list_new_pods(view: View, owner: str, existing: frozenset[str]) -> Iterator
             yield pod
 
 
-def _resolve_node_name(view: View, target: str) -> str:
+def resolve_node_name(view: View, target: str) -> str:
     if not target.startswith(NODE_CLAIM_PREFIX):
         return target.removeprefix(NODE_PREFIX)
     node_claim = view.node_claim(target.removeprefix(NODE_CLAIM_PREFIX))

@@ -26,12 +26,12 @@ from unmoor.policy.consolidation.target import Target
 from unmoor.policy.disruption.candidates import do_not_disrupt, eligibility
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.limits import budgets, circuit_breakers, rollout
-from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.types import Candidate, CandidateScan
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import MethodSpec
 from unmoor.policy.methods.rolling_replacement import TRANSIENT_BLOCKERS
 from unmoor.policy.modes import get_mode, uses_soft_taints
-from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
+from unmoor.policy.orchestration.placement_accuracy import resolve_node_name
 from unmoor.policy.ranking import preferences
 from unmoor.policy.verdict import Reason
 
@@ -125,12 +125,12 @@ def rank_nodes(
     }
     held = {name: until for name, until in previous.held_until.items() if moment.mono < until}
     # A command was predicted with the taints that its destinations had, so they get no new ones.
-    destinations = {to.removeprefix(NODE_PREFIX) for c in commands for to in c.spec.moves}
+    destinations = {resolve_node_name(view, to) for c in commands for to in c.spec.moves}
     # A single estimate does not justify a write, so a node with pods must be found twice.
     known = previous.surplus.union(previous.held_until)
     confirmed = {n for n in surplus if n in known or not ctx.candidate_cache.get_counted_pods(n)}
     confirmed.update(*(command.spec.next_nodes for command in commands))
-    held |= dict.fromkeys(sorted(confirmed - destinations), hold_until)
+    held |= dict.fromkeys(sorted(confirmed.intersection(nodes) - destinations), hold_until)
     leaving = frozenset(due.union(n for n in held if n in nodes and not _is_protected(nodes[n])))
     staying = [candidate for name, candidate in nodes.items() if name not in leaving]
     ranks = dict.fromkeys(_find_expensive(ctx, staying), Rank.LESS_PREFERRED)
@@ -191,7 +191,7 @@ def _find_leaving(
     if not spec.is_rolling:
         has_target = with_target and spec.is_cost_driven and any(c.pods for c in found)
         found = [c for c in found if not (c.pods or _is_prepaid(ctx, c.node))]
-        found += Target(ctx, scan, scan.candidates).surplus if has_target and ctx.simulation else ()
+        found += _find_surplus(ctx, scan) if has_target and ctx.simulation else ()
     is_active: dict[tuple[str, str], bool] = {}
     for candidate in found:
         pool, reason = candidate.node_pool, spec.budget_reason(candidate)
@@ -204,6 +204,16 @@ def _find_leaving(
             )
         if is_active[pool.name, reason]:
             yield candidate.node.name
+
+
+def _find_surplus(ctx: DisruptionContext, scan: CandidateScan) -> Iterator[Candidate]:
+    """Yield the target's surplus, except nodes whose replacement would certainly cost as much."""
+    surplus, simulation = Target(ctx, scan, scan.candidates).surplus, ctx.required_simulation
+    needed_usd_per_h = simulation.find_stranded(candidate.node.name for candidate in surplus)
+    for candidate in surplus:
+        price = simulation.get_price(candidate.node.metadata.labels) or inf
+        if needed_usd_per_h.get(candidate.node.name, 0.0) < price:
+            yield candidate
 
 
 def _is_prepaid(ctx: DisruptionContext, node: Node) -> bool:
