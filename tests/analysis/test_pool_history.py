@@ -228,3 +228,28 @@ def test_one_node_bears_only_its_share_of_later_launches(name, saving):
     result = json.loads(v1_dumps.run(items, "history", f"--node={name}", "-o", "json"))
 
     assert result["totals"]["realSavingPerHour"] == saving
+
+
+@pytest.mark.parametrize(
+    ("pools", "changes", "outcome"),
+    [
+        ({}, {}, "Executed"),
+        ({"api": ("b", "1")}, {}, "PartlyExecuted"),
+        ({}, {"status__phase": DisruptionPhase.CANCELLED}, "Withdrawn"),
+        ({}, {"spec__method": "repair"}, "Withdrawn"),
+    ],
+)
+def test_an_observed_command_that_ran_later_is_not_called_withdrawn(pools, changes, outcome):
+    ended = {"phase": DisruptionPhase.CANCELLED, "finished_at": at(-HOUR), "outcome": "Withdrawn"}
+
+    summary, text = report(
+        command("earlier", {"web": ("a", "1")}, start=-3 * HOUR, **ended),
+        command("last", {"web": ("a", "1")} | pools, start=-2 * HOUR, **ended),
+        replace_fields(succeeded("a", "1", 0), **changes),
+    )
+
+    web, has_run = summary.observed[-1], outcome != "Withdrawn"
+    assert "earlier Observed: Withdrawn" in text
+    assert f"last Observed: {outcome}" in text
+    assert (web.executed, web.withdrawn) == (has_run, 2 - has_run)
+    assert ("did not run" in text) != has_run

@@ -161,7 +161,7 @@ def test_an_unfinished_rollout_keeps_the_node(tmp_path):
     document = plan(tmp_path, [*objects, newer])
 
     assert document["commands"] == []
-    assert any("is rolling out" in blocker["remedy"] for blocker in document["blockers"])
+    assert any("undo its rollout" in blocker["remedy"] for blocker in document["blockers"])
 
 
 def test_check_offers_a_surge_and_accepts_a_surging_workload(tmp_path):
@@ -189,7 +189,7 @@ def test_plan_names_the_outage_that_a_surge_would_remove(tmp_path):
     text = CliRunner().invoke(
         main, ["plan", "--from", str(dumps.write_dump(tmp_path, *cluster({})))]
     )
-    assert "A surge would keep 1 of them running" in text.stdout
+    assert "To keep 1 of them running" in text.stdout
 
 
 def test_plan_does_not_take_a_released_pod_for_a_bare_one(tmp_path):
@@ -238,7 +238,7 @@ def test_the_deployments_of_the_sample_can_surge():
     result = CliRunner().invoke(main, ["check", "--from", "-", "-o", "json"], sample_cluster.dump())
 
     findings = {finding["rule"]: finding for finding in json.loads(result.stdout)["findings"]}
-    assert "would start first" in findings["pdb-single-replica"]["fix"]
+    assert "to start the new pod first" in findings["pdb-single-replica"]["fix"]
     assert "deployment/shop/admin" in findings["surge-would-help"]["why"]
 
 
@@ -246,7 +246,7 @@ def test_the_deployments_of_the_sample_can_surge():
 @pytest.mark.parametrize(
     ("spec", "expected"),
     [
-        ({}, "its replacement would start first"),
+        ({}, "to start the new pod first"),
         ({"paused": True}, "Deployment default/web is paused"),
     ],
 )

@@ -140,7 +140,7 @@ def test_an_estimate_that_spends_its_budget_says_so(items, original, message):
     report = read(steps=None)
 
     assert message in report
-    assert "Under Karpenter's own rules" not in report
+    assert "Karpenter alone would" not in report
     assert message not in read(steps=20)
 
 
@@ -224,5 +224,5 @@ def test_the_command_replaces_its_draft_with_the_whole_plan(tmp_path):
     draft, whole = shown.decode().split("\x1b[J")
     assert process.returncode == 0
     assert "After this plan" in draft
-    assert "own rules" not in draft
-    assert "own rules" in whole
+    assert "Karpenter alone would" not in draft
+    assert "Karpenter alone would" in whole

@@ -1,4 +1,4 @@
-"""The HTML plan in a real browser. `make screenshots` saves the images for the README."""
+"""The HTML plan and the live page in a real browser. `make screenshots` saves the images."""
 
 import os
 import re
@@ -13,12 +13,15 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 from playwright.async_api import Browser, Page, async_playwright, expect
 
+from tests.support.app.loopback_cluster import serve_cluster
+from tests.support.app.run import run_controller
 from tests.support.app.sample_plans import INJECTION_PAYLOAD, halving_plan, plan_with_injection
 from tests.support.tools import require
 from unmoor.analysis.plan.schema import PlanTotals
 from unmoor.app.cli import main
 from unmoor.app.render.page import render_page
 from unmoor.app.render.plan_wording import escape_unprintable
+from unmoor.model.core.meta import Ref
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 expect.set_options(timeout=30_000)  # milliseconds; allows for a busy host
@@ -105,7 +108,7 @@ async def test_search_blockers_and_colors_change_the_map(browser: Browser, tmp_p
         await page.get_by_role("searchbox").clear()
         await page.locator("#blockers button").first.click()
         await expect(tiles).to_have_attribute("title", re.compile("^node-3,"))
-        await expect(tiles).to_contain_text("m5.xlargeus-east-1a")
+        await expect(tiles).to_contain_text("node-3m5.xlargeus-east-1a")
         await tiles.click()
         await expect(page.locator("#node")).to_contain_text("can't replace with a cheaper node")
         await page.locator("#blockers button").first.click()
@@ -158,6 +161,9 @@ async def test_sample_is_readable(
         await page.set_viewport_size({"width": width, "height": 1190})
         await page.emulate_media(color_scheme=scheme)
         await expect(page.locator("#position")).to_contain_text("Now: 40 nodes")
+        await expect(page.locator(".tile b", has_text="ip-10-0-28-77")).to_have_text(
+            "ip-10-0-28-77"
+        )
         await page.locator("#step").fill("2")
         await page.locator("#step").blur()
 
@@ -174,3 +180,35 @@ async def test_scale_up_node_is_shown_without_commands(browser: Browser, tmp_pat
     plan = replace(plan, commands=(), nodes=(replace(plan.nodes[1], launched_before_command=0),))
     async with open_page(browser, render_page(plan), tmp_path) as page:
         await expect(page.locator(TILES)).to_contain_text("scale-up")
+
+
+async def test_live_page_fits_a_phone_and_flags_an_outdated_plan(
+    browser: Browser, tmp_path: Path
+) -> None:
+    ref, nodes = Ref("Disruption", "consolidation-x7k2p"), ["ip-10-0-1-2.ec2.internal", "n" * 63]
+    spec = {
+        "nodes": [{"name": name, "uid": name} for name in nodes],
+        "nodePools": {"web": {"nodes": nodes}},
+    }
+    actual = {"nodes": [{"name": name, "priceUSDPerHour": "0.4"} for name in nodes]}
+    done = {"phase": "Succeeded", "finishedAt": "2020-01-01T00:30:00Z", "actual": actual}
+    async with serve_cluster(tmp_path) as cluster, await browser.new_page() as page:
+        await cluster.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
+        async with run_controller(cluster, "--ui-port=0", "--observe") as unmoor:
+            await unmoor.wait_for_log(cluster, "read the cluster")
+            await page.goto(f"http://127.0.0.1:{unmoor.ports['ui_port']}/")
+            # The planner runs at the lowest priority.
+            await expect(page.locator("#age")).to_contain_text("The plan below", timeout=300_000)
+            await expect(page.locator("#age")).not_to_contain_text("out of date")
+            cluster.server.create(ref, {"metadata": {"name": ref.name}, "spec": spec})
+            await cluster.api.patch(ref, {"status": done}, subresource="status")
+            await page.locator("#past summary").click()
+
+            await expect(page.locator("#past")).to_contain_text("Succeeded")
+            await expect(page.locator("#age")).to_contain_text("out of date")
+            for width in (1280, 360):
+                await page.set_viewport_size({"width": width, "height": 900})
+                await page.screenshot(path=tmp_path / f"live-{width}.png")
+                assert await page.evaluate("document.documentElement.scrollWidth") <= width
+            for cell in await page.locator("#past td:visible").all():
+                await expect(cell).to_be_in_viewport(ratio=0.99)

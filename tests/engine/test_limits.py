@@ -85,7 +85,7 @@ def test_failure_names_amounts_and_node_pool() -> None:
     (reason,) = remaining.check(resources.parse_resources(MACHINE))
 
     assert str(reason) == (
-        "limits: memory: provisioner default is limited to 20Gi (spec.limits.resources), 10Gi in "
+        "for memory, provisioner default is limited to 20Gi (spec.limits.resources), 10Gi in "
         "use, this node needs 16Gi"
     )
     assert reason.destination == "default"

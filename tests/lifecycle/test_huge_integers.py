@@ -213,7 +213,7 @@ def test_out_of_range_pod_field_is_reported_and_affects_no_other_pod(path: Path)
         env = assert_unaffected("Pod", [path], value)
         messages = [event.message for event in env.events("FailedScheduling")]
 
-        assert any(f": invalid: {field}: must be " in message for message in messages) == (
+        assert any(f": invalid {field} (must be " in message for message in messages) == (
             field in VALIDATED_FIELDS
         )
 
@@ -233,6 +233,6 @@ def test_error_includes_the_value(value: int, expected_text: str) -> None:
 
     assert event.regarding.name == "odd-waits"
     assert (
-        f"invalid: spec.topologySpreadConstraints[0].maxSkew: "
+        f"invalid spec.topologySpreadConstraints[0].maxSkew ("
         f"must be between -2147483648 and 2147483647, got {expected_text}" in event.message
     )

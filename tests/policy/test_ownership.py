@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.builders import IDENTITY, machine, node
+from tests.support.builders import IDENTITY, machine, node, replace_fields
 from unmoor.model import names
 from unmoor.model.core.meta import Object, ObjectMeta
 from unmoor.model.karpenter.node_claim import NodeClaim
@@ -65,6 +65,14 @@ def test_unmanaged_node_message(objects: list[Object], expected: str) -> None:
 
     assert stored is not None
     assert expected in ownership.explain_unmanaged_node(view, stored)
+
+
+@pytest.mark.parametrize("is_beside", [False, True])
+def test_a_node_outside_all_pools_gets_no_advice_to_annotate_it(*, is_beside: bool) -> None:
+    outsider = replace_fields(node(is_ours=False), metadata__labels={})
+    view = View.from_objects(outsider, identity=replace_fields(IDENTITY, is_beside=is_beside))
+
+    assert ownership.explain_unmanaged_node(view, outsider).endswith("so unmoor leaves it alone")
 
 
 NO_CLOUD = OperatorIdentity(cluster=IDENTITY.cluster)

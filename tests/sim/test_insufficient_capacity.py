@@ -89,7 +89,7 @@ def test_capacity_outage_causes_no_launch_storm_and_recovers() -> None:
     assert outage.writes["Machine", "DELETED"] == outage.writes["Machine", "ADDED"]
     assert outage.writes["Event", "ADDED"] + outage.writes["Event", "MODIFIED"] < 250
     assert any(
-        "pool on hold: red: its last launch failed with insufficient capacity" in message
+        "pool red is on hold, because its last launch failed with insufficient capacity" in message
         for message in failures
     )
     assert any("in the allowed zones and capacity types" in message for message in failures)

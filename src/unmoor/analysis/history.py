@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.model.disruption import Disruption, DisruptionPhase, Stall
-from unmoor.model.formatting import parse_usd
+from unmoor.model.formatting import format_names, parse_usd
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.worth.savings import sum_usd
@@ -28,6 +28,7 @@ class HistoryEntry(ReportStruct):
     ``unplaced_pods`` were unschedulable after eviction. The cost of nodes launched for them is not
     subtracted from the savings. If the command ran with commitments, its savings are those on the
     bill, and it also has the actual saving at list prices and the commitment that it left unused.
+    ``run_by`` names the commands that later did what an observed command had proposed.
     """
 
     name: str
@@ -49,6 +50,7 @@ class HistoryEntry(ReportStruct):
     pools: tuple[str, ...] = ()
     list_saving_per_hour: float | UnsetType = UNSET
     unused_commitment_per_hour: float | UnsetType | None = UNSET
+    run_by: tuple[str, ...] = ()
 
 
 class HistoryTotals(ReportStruct):
@@ -68,7 +70,7 @@ class HistoryTotals(ReportStruct):
 
 def list_entries(view: View, since: datetime | None = None) -> tuple[HistoryEntry, ...]:
     """Return the commands, oldest first, except those that finished before ``since``."""
-    return tuple(map(build_entry, list_commands(view, since)))
+    return build_entries(view, list_commands(view, since))
 
 
 def list_commands(view: View, since: datetime | None = None) -> list[Disruption]:
@@ -97,6 +99,43 @@ def sum_entries(entries: Iterable[HistoryEntry], undone_per_hour: float = 0.0) -
 
 def _sum_usd(amounts: Iterable[float | None]) -> float:
     return round(sum_usd(amounts) or 0.0, USD_DIGITS) or 0.0  # The result is never -0.0.
+
+
+def build_entries(view: View, commands: Iterable[Disruption]) -> tuple[HistoryEntry, ...]:
+    """Describe the commands, and recognize the observed ones that unmoor ran later.
+
+    An observer withdraws a command when its pool is adopted, before the object could record that.
+    """
+    runs, entries = _find_runs(view), []
+    for command in commands:
+        entry = build_entry(command)
+        if command.phase is DisruptionPhase.CANCELLED and (by_node := runs.get(command.name)):
+            is_whole, run_by = (
+                len(by_node) == len(command.nodes),
+                tuple(dict.fromkeys(by_node.values())),
+            )
+            part = "it" if is_whole else f"it for {format_names([*by_node])}"
+            message = f"unmoor later ran {part} as {format_names(run_by)}"
+            outcome = "Executed" if is_whole else "PartlyExecuted"
+            entry = replace(entry, outcome=outcome, message=message, run_by=run_by)
+        entries.append(entry)
+    return tuple(entries)
+
+
+def _find_runs(view: View) -> dict[str, dict[str, str]]:
+    """Map an observed command to its nodes that the same method took later, and by which command.
+
+    Only a node's last observation counts, since the earlier ones really were withdrawn.
+    """
+    commands = list_commands(view)
+    observed = {(n.uid, c.spec.method): c.name for c in commands if c.is_observed for n in c.nodes}
+    runs: dict[str, dict[str, str]] = {}
+    for command in commands:
+        if command.is_running or command.phase is DisruptionPhase.SUCCEEDED:
+            for node in command.nodes:
+                if name := observed.get((node.uid, command.spec.method)):
+                    runs.setdefault(name, {})[node.name] = command.name
+    return runs
 
 
 def build_entry(command: Disruption) -> HistoryEntry:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.analysis import lasting_savings
-from unmoor.analysis.history import USD_DIGITS, HistoryEntry, build_entry
+from unmoor.analysis.history import USD_DIGITS, HistoryEntry, build_entries
 from unmoor.analysis.kept_nodes import KeptNodes, group_kept_nodes
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.lifecycle.provisioning import exclusions
@@ -44,6 +44,7 @@ class ObservedPool(ReportStruct, kw_only=True):
     A command ends when Karpenter removes one of its nodes, so this is a saving over Karpenter.
     ``open_nodes`` would be removed now, which would save ``open_saving_per_hour``.
     ``matched_nodes`` were removed by something else, on average ``matched_after_seconds`` later.
+    ``executed`` commands were later run by unmoor itself, in whole or in part.
     """
 
     pool: str
@@ -55,6 +56,7 @@ class ObservedPool(ReportStruct, kw_only=True):
     open_saving_per_hour: float = 0.0
     matched_nodes: int = 0
     matched_after_seconds: float | None = None
+    executed: int = 0
     withdrawn: int = 0
     last_withdrawal: str = ""
     blockers: tuple[KeptNodes, ...] = ()
@@ -130,10 +132,10 @@ def summarize(
     """
     observed: dict[str, list[_Part]] = {}
     succeeded: dict[str, list[_Part]] = {}
-    for command in commands:
+    for command, entry in zip(commands, build_entries(view, commands), strict=True):
         has_succeeded = command.phase is DisruptionPhase.SUCCEEDED
         if includes_node(command, node) if command.is_observed else has_succeeded:
-            for pool, part in _split_by_pool(view, command):
+            for pool, part in _split_by_pool(view, command, entry):
                 (observed if command.is_observed else succeeded).setdefault(pool, []).append(part)
     finished = [c.is_observed for c in view.all(DISRUPTIONS).values() if c.is_finished]
     kept = max(finished.count(True), finished.count(False))
@@ -193,7 +195,9 @@ def add_blockers(history: PoolHistory, view: View, moment: Moment) -> PoolHistor
     return replace(history, observed=tuple(summaries))
 
 
-def _split_by_pool(view: View, command: Disruption) -> Iterator[tuple[str, _Part]]:
+def _split_by_pool(
+    view: View, command: Disruption, entry: HistoryEntry
+) -> Iterator[tuple[str, _Part]]:
     shares = command.spec.node_pools
     recorded = {name: pool for pool, share in shares.items() for name in share.nodes}
     by_pool: dict[str, list[str]] = {}
@@ -207,7 +211,7 @@ def _split_by_pool(view: View, command: Disruption) -> Iterator[tuple[str, _Part
     }
     if min(weights.values(), default=0.0) <= 0:
         weights = {pool: len(nodes) for pool, nodes in by_pool.items()}
-    entry, total = build_entry(command), sum(weights.values())
+    total = sum(weights.values())
     for pool, nodes in by_pool.items():
         yield pool, _Part(command, entry, tuple(nodes), weights[pool] / total)
 
@@ -228,7 +232,7 @@ def _sum_observed(
     delays_s = [
         part.entry.duration_seconds or 0.0 for part in ended for _ in _list_matched(view, part)
     ]
-    withdrawn = [part.entry.message for part in ended if not part.command.is_matched]
+    withdrawn = [p.entry.message for p in ended if not (p.command.is_matched or p.entry.run_by)]
     return ObservedPool(
         pool=pool,
         seconds=_count_seconds(min(map(get_start, parts)), now),
@@ -244,6 +248,7 @@ def _sum_observed(
         open_saving_per_hour=_sum_usd(part.predicted_per_h for part in current),
         matched_nodes=len(delays_s),
         matched_after_seconds=sum(delays_s) / len(delays_s) if delays_s else None,
+        executed=sum(bool(part.entry.run_by) for part in ended),
         withdrawn=len(withdrawn),
         last_withdrawal=withdrawn[-1].removeprefix("observed only: ") if withdrawn else "",
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
+from difflib import get_close_matches
 from http import HTTPStatus
 from typing import Literal
 
@@ -17,7 +18,7 @@ from unmoor.model.core import taint
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.formatting import format_names
+from unmoor.model.formatting import format_names, join_limited
 from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.runtime.ports import Api, ApiError, PortError, Query
 
@@ -43,8 +44,10 @@ async def select_pools(api: Api, action: Action, pool_names: Sequence[str]) -> l
     """Return the named pools, or all if none is named. Raises Failure if one cannot be changed."""
     pools = await _list_pools(api)
     if missing := [name for name in pool_names if name not in pools]:
-        existing = f"these NodePools: {format_names(sorted(pools))}" if pools else "no NodePools"
-        raise Failure(f"nodepool/{missing[0]} not found; the cluster has {existing}")
+        existing = f"these NodePools: {join_limited(sorted(pools))}" if pools else "no NodePools"
+        similar = get_close_matches(missing[0], pools, n=1)
+        hint = f"did you mean {similar[0]}?" if similar else f"the cluster has {existing}"
+        raise Failure(f"nodepool/{missing[0]} not found; {hint}")
     selected = [pools[name] for name in dict.fromkeys(pool_names or sorted(pools))]
     for pool in selected:
         _plan_change(action, pool, is_named=bool(pool_names))

@@ -75,7 +75,7 @@ class NodePoolHold(msgspec.Struct, frozen=True):
     allows_probe: bool = False
 
 
-STATIC_HOLD = NodePoolHold("it is static: spec.replicas sets its size, not pending pods")
+STATIC_HOLD = NodePoolHold("it is static, so spec.replicas sets its size, not pending pods")
 
 
 class Exclusions(msgspec.Struct, frozen=True):

@@ -70,6 +70,15 @@ UNRESOLVABLE = frozenset(
     )
 )
 """Constraints that neither more capacity nor moving other pods would satisfy."""
+_TEMPLATES = {
+    Constraint.RESOURCES: "insufficient{subject} ({message})",
+    Constraint.UNSCHEDULABLE: "unschedulable ({message})",
+    Constraint.TAINT: "{message}",
+    Constraint.INSTANCE_TYPE: "{message}",
+    Constraint.LIMITS: "for{subject}, {message}",
+    Constraint.NODE_POOL: "{message}",
+    Constraint.ON_HOLD: "pool{subject} is on hold, because {message}",
+}
 
 
 class FilterFailure(msgspec.Struct, frozen=True):
@@ -89,13 +98,10 @@ class FilterFailure(msgspec.Struct, frozen=True):
     summary: str = ""
 
     def __str__(self) -> str:
-        """Format as ``resources: cpu: 500m short``; a NodePool's problem needs no prefix."""
-        if self.constraint is Constraint.NODE_POOL:
-            return self.message
-        subject = f"{join_limited((self.subject,))}: " if self.subject else ""
-        # The value is in JSON output, so it keeps the name of the older API.
-        name = "pool on hold" if self.constraint is Constraint.ON_HOLD else self.constraint
-        return f"{name}: {subject}{self.message}"
+        """Format without a colon, since the text usually follows one."""
+        subject = f" {join_limited((self.subject,))}" if self.subject else ""
+        template = _TEMPLATES.get(self.constraint, "{name}{subject} ({message})")
+        return template.format(name=self.constraint, subject=subject, message=self.message)
 
 
 INSUFFICIENT_CAPACITY = "stock"

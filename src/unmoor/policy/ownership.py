@@ -20,6 +20,10 @@ def is_managed_node(view: View, node: Node) -> bool:
 
 
 def explain_unmanaged_node(view: View, node: Node) -> str:
+    has_claim = view.node_claims_by_provider_id(node.provider_id)
+    if not (has_claim or node.node_pool_name or node.is_deleting):
+        pool = view.identity.api.terms.kind
+        return f"node {node.name} belongs to no {pool}, so unmoor leaves it alone"
     return get_mode(view.identity).explain_unmanaged_node(view, node)
 
 

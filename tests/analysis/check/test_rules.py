@@ -352,7 +352,7 @@ def test_finding_includes_object_cause_cost_and_fix() -> None:
         ("a", "b"),
         3.2,
     )
-    assert finding.why == "minAvailable is 100%: it needs 2 of 2 pods"
+    assert finding.why == "minAvailable is 100%, so it needs 2 of 2 pods"
     assert "2,336 USD a month" in finding.cost
     assert "lower minAvailable" in finding.fix
 

@@ -94,10 +94,10 @@ TWO_DISKS = (B, web(**mounts("d0")), other(**mounts("d1")), volume("d0"), volume
 OTHER_ZONE = node("b", SMALL, labels={names.ZONE: "test-zone-2"})
 CASES = {
     "resources": ((B, web(), other("1800m")), "b: insufficient cpu", "free cpu there"),
-    "taint": ((TAINTED_B, web(), other()), "b: taint: gpu", "tolerate the taint gpu"),
+    "taint": ((TAINTED_B, web(), other()), "b: no toleration for gpu", "tolerate the taint gpu"),
     "selector": (
         (B, web(nodeSelector={"disk": "ssd"}), other()),
-        "b: node selector: disk: requires ssd",
+        "b: node selector disk (requires ssd",
         "remove disk from its nodeSelector",
     ),
     "hostname": (
@@ -110,15 +110,15 @@ CASES = {
     "avoided": ((B, web(), other(**AVOID_WEB)), "with pod shop/web-2 in b", "anti-affinity"),
     "spread": ((B, web(**SPREAD), other()), "one more pod in b exceeds maxSkew", "raise maxSkew"),
     "preference": ((B, web(**SOFT_SPREAD), other()), "in b exceeds maxSkew", "raise maxSkew"),
-    "volume limit": ((*TWO_DISKS, attach_limit(1)), "b: volume limit: ebs", "ebs volumes there"),
+    "volume limit": ((*TWO_DISKS, attach_limit(1)), "b: volume limit ebs", "ebs volumes there"),
     "volume zone": (
         (OTHER_ZONE, web(**mounts("d0")), other(), volume("d0", names.ZONE, "test-zone-1")),
-        "b: volume: d0: volume requires",
+        "b: volume d0 (volume requires",
         "move the data of d0",
     ),
     "local volume": (
         (B, web(**mounts("d0")), other(), volume("d0", names.HOSTNAME, "a")),
-        "volume: d0: ties the pod to node a",
+        "volume d0 (ties the pod to node a",
         "move the data of d0",
     ),
     "two constraints": (
@@ -186,7 +186,7 @@ def test_budget_is_not_blamed_for_a_node_that_would_stay_anyway():
 
     assert (budget.reason, budget.remedy) == ("budget-spent", "")
     assert "requires disk In [ssd]" in note.message
-    assert blocker.next_obstacle.startswith("node a would stay anyway: not all pods would schedule")
+    assert blocker.next_obstacle.startswith("node a would stay anyway; not all pods would schedule")
 
 
 @pytest.mark.parametrize(

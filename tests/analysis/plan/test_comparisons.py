@@ -77,6 +77,7 @@ def test_replicas_that_are_evicted_together_are_a_risk(wait, kinds):
     )
 
     assert {risk["kind"] for risk in document["commands"][0]["risks"]} == kinds
+    assert len(document["karpenterEstimate"]["workloadsDown"]) == 1  # It has no such wait.
 
 
 @pytest.mark.slow

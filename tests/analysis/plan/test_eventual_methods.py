@@ -187,7 +187,7 @@ def test_explain_does_not_take_another_nodes_command_for_its_own():
 
 def test_a_dead_node_that_no_method_removes_is_named_everywhere():
     items = [small_pool(after="Never"), *dead(member("bad")), *due("a", "drift")]
-    remedy = "node bad is NotReady: repair it, or run kubectl delete node bad"
+    remedy = "node bad is NotReady, so repair it, or run kubectl delete node bad"
 
     (verdict,) = (v for v in propose(load_snapshot(*items)).verdicts if v.event)
 
@@ -243,7 +243,7 @@ def test_without_a_grace_period_the_blocker_of_an_expired_node_is_named(blocker)
     items = [small_pool(), *due("a", "expiration"), *BLOCKERS[blocker]]
 
     assert valid_plan(items) == []
-    assert "expiration is blocked: pod shop/p" in read_report(items, "plan", "-v")
+    assert "- a: pod shop/p" in read_report(items, "plan", "-v")
 
 
 def test_the_validator_rejects_a_forced_deletion_that_is_not_named():

@@ -73,7 +73,7 @@ def test_the_cause_follows_the_reason_that_it_belongs_to():
 
     text = read_report([POOL, *protected, *other], "plan")
 
-    assert "2 nodes stay because an annotation protects the node. The cause on node a" in text
+    assert "2 nodes stay because an annotation protects the node. One of them is node a" in text
     assert "1 node stays because an annotation protects a pod." in text
 
 

@@ -241,7 +241,8 @@ async def test_a_refused_patch_names_the_permission_and_reports_earlier_changes(
 @pytest.mark.parametrize(
     ("argument", "code", "message"),
     [
-        ("nodepool/wbe", 1, "nodepool/wbe not found; the cluster has these NodePools: batch, full"),
+        ("nodepool/wbe", 1, "nodepool/wbe not found; did you mean web?"),
+        ("nodepool/x", 1, "nodepool/x not found; the cluster has these NodePools: batch, full"),
         ("static", 1, "spec.replicas is 2"),
         ("system", 1, "built-in pool of EKS Auto Mode"),
         ("full", 1, "has 50 entries"),

@@ -118,7 +118,7 @@ async def test_cleans_up_a_running_command_and_can_be_repeated(cluster):
     _, again, _ = await cluster.run("uninstall", "--yes")
     assert "nodeclaim/spare is an unused replacement for c1; aws:///a/i-spare is billed" in again
     assert "No changes." in again
-    assert "The Disruptions and their CRD remain" in again
+    assert again.count("kubectl delete crd") == 1
     assert "the Disruption CRD and 1 Disruption remain" in again
     assert "kubectl delete crd disruptions.unmoor.dev" in again
 

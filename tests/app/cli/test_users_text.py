@@ -48,3 +48,8 @@ def test_an_invalid_duration_is_quoted_as_it_was_typed():
 def test_crds_names_the_simulators_definition():
     assert "Instance CRD" in CliRunner().invoke(main, ["crds", "--api=v1"]).stderr
     assert not CliRunner().invoke(main, ["crds", "--mode=beside"]).stderr
+
+
+def test_crds_names_the_old_api_only_if_it_is_the_default():
+    assert "Karpenter 0.30" in CliRunner().invoke(main, ["crds", "-ojson"]).stderr
+    assert "0.30" not in CliRunner().invoke(main, ["crds", "-ojson", "--api=v1alpha5"]).stderr

@@ -10,6 +10,7 @@ from rich.console import Console
 
 from tests.support.app.sample_plans import halving_plan, plan_with_injection
 from unmoor.analysis.plan.schema import (
+    OUTAGE_KINDS,
     BudgetUse,
     PlanDocument,
     PlanOutcome,
@@ -19,8 +20,8 @@ from unmoor.analysis.plan.schema import (
     PlanTotals,
     RiskKind,
 )
-from unmoor.app.render import page, plan_text, plan_wording
-from unmoor.app.render.plan_markdown import render_markdown
+from unmoor.app.render import page, plan_summary, plan_text, plan_wording
+from unmoor.app.render.plan_markdown import quote, render_markdown
 from unmoor.policy.verdict import Reason
 
 
@@ -48,10 +49,10 @@ def test_summary_precedes_details() -> None:
         "Now 4 584 After this plan 2 292 4",
         "unmoor removes 2 nodes, in 2 commands over about 1 h 20 min. It moves 4 of 8 pods.",
         "No workload loses its last ready pod. - Other risks: long grace period (2 pods).",
-        "1. PDB shop/b3 blocks 1 node. The fix saves about 219 USD a month: relax it.",
+        "1. PDB shop/b3 blocks 1 node. To save about 219 USD a month, relax it.",
         "1. consolidation: delete 1 node nodes node-0",
         "saves 146 USD a month",
-        "long grace period: shop/web-0-0",
+        "long grace period (shop/web-0-0)",
         "PDB shop/web: 2 disruptions needed, 1 allowed at a time, so in batches",
         "shop/web-0-1 -> node-1",
         "2. consolidation: delete 1 node (estimate)",
@@ -95,7 +96,7 @@ def test_a_node_is_not_said_to_block_itself() -> None:
     plan = halving_plan(4)
     blocker = replace(plan.blockers[0], kind="Node", name="node-3", nodes=("node-3",))
 
-    assert "1. Node node-3 is blocked. The fix" in render_flat(replace(plan, blockers=(blocker,)))
+    assert "1. Node node-3 is protected. To save" in render_flat(replace(plan, blockers=(blocker,)))
 
 
 def test_a_spot_node_is_marked() -> None:
@@ -155,6 +156,7 @@ def test_the_summary_of_a_large_plan_fits_on_one_screen(name_length: int) -> Non
         with_risks(plan, *risks),
         blockers=tuple(replace(b, name=name, remedy="relax it " * 50) for b in plan.blockers),
         warnings=("a long warning " * 20,) * 30,
+        karpenter_estimate=PlanOutcome(PlanTotals(9, 0, 1, 730), 7, True, (name,)),
         what_if=(f"--delete node/{name}",) * 9,
     )
 
@@ -185,24 +187,33 @@ def test_only_three_fixes_are_shown_and_each_saves_something() -> None:
 
     output = render_flat(replace(plan, blockers=(useless, *plan.blockers)), is_verbose=False)
 
-    assert output.count("The fix saves") == 3
+    assert output.count("To save about") == 3
     assert "useless" not in output
 
 
 @pytest.mark.parametrize(
     ("price", "expected"),
-    [(0.5, "an estimated 73 USD a month more"), (0.3, "73 USD a month less"), (0.4, "the same")],
+    [
+        (0.5, "save an estimated 219 USD a month. unmoor saves 73 USD a month more than Karpenter"),
+        (0.3, "save an estimated 365 USD a month. unmoor saves 73 USD a month less than Karpenter"),
+        (0.4, "save an estimated 292 USD a month. unmoor saves about as much as Karpenter"),
+        (0.8, "probably save nothing. unmoor saves 292 USD a month more than Karpenter"),
+        (0.9, "657 USD a month. unmoor's result costs 365 USD a month less than Karpenter's"),
+    ],
 )
-def test_the_estimate_for_karpenter_is_labelled_whoever_is_cheaper(price, expected) -> None:
-    estimate = PlanOutcome(PlanTotals(3, 0, price, price * 730), 7, is_complete=True)
+def test_every_format_compares_money_moves_and_outages_with_karpenter(price, expected) -> None:
+    estimate = PlanOutcome(PlanTotals(3, 0, price, price * 730), 7, True, ("Job shop/a",))
+    plan = replace(halving_plan(4), karpenter_estimate=estimate)
 
-    output = render_flat(replace(halving_plan(4), karpenter_estimate=estimate))
+    text = render_flat(plan, is_verbose=False)
 
-    assert expected in output
-    assert "Under Karpenter's own rules the result would cost" in output
-    assert ("might leave one of its pods Pending" in output) == expected.endswith("less")
-    assert f"With Karpenter's rules (estimate) 3 {price * 730:.0f} 7" in output
-    assert "to avoid evictions" not in output
+    for output in (text, render_markdown(plan, is_verbose=False), page.render_page(plan)):
+        assert f"{expected}, with 3 fewer pod moves and 1 fewer workload going down." in output
+    assert ("might stay Pending" in text) == (price == 0.3)
+    assert f"Karpenter alone (estimate) 3 {price * 730:.0f} 7 1" in text
+    assert "to avoid evictions" not in text
+    assert "Only Karpenter would take down Job shop/a." in text
+    assert "saves" not in render_flat(replace(plan, is_safe=False))
 
 
 def test_a_plan_that_costs_more_than_the_estimate_names_its_protections() -> None:
@@ -212,7 +223,24 @@ def test_a_plan_that_costs_more_than_the_estimate_names_its_protections() -> Non
 
     output = render_flat(replace(plan, karpenter_estimate=estimate, nodes=nodes))
 
-    assert "less. unmoor keeps 1 node to avoid evictions that save too little" in output
+    assert "moves. unmoor keeps 1 node to avoid evictions that save too little" in output
+
+
+def test_an_estimate_that_is_cut_short_is_not_compared_and_its_row_fits() -> None:
+    estimate = PlanOutcome(PlanTotals(3, 0, 0.5, 365), 7, False, ())
+
+    text = render_text(replace(halving_plan(4), karpenter_estimate=estimate))
+
+    assert "Karpenter alone would" not in text
+    assert max(map(len, text.splitlines())) <= 80
+
+
+def test_markdown_keeps_an_example_in_one_code_span() -> None:
+    example = '[{"days": ["sat", "sun"], "start": "22:00"}]'
+
+    assert quote(f"correct it (use {example}).") == f"correct it (use `{example}`)."
+    assert quote("run `unmoor dump` first") == "run `` `unmoor dump` `` first"
+    assert quote("an open [ ends here") == "an open `[` ends here"
 
 
 def test_the_lower_bound_is_left_out_if_a_fix_would_end_below_it() -> None:
@@ -240,6 +268,7 @@ def test_a_command_that_drains_most_of_a_pool_gets_a_caution() -> None:
 
 def test_every_risk_has_a_phrase() -> None:
     assert set(plan_wording.RISK_PHRASES) == set(RiskKind)
+    assert set(plan_summary.OUTAGES) == OUTAGE_KINDS
 
 
 def test_markdown_and_the_page_follow_the_order_of_the_text() -> None:

@@ -347,9 +347,9 @@ def test_foreign_ephemeral_claim_makes_pod_unschedulable(
     assert list(plan.placements) == [("default", "other")]
     (failure,) = plan.unschedulable["default", "p"]
     assert str(failure) == (
-        "volume: p-data: spec.volumes[data].ephemeral needs a claim owned by pod p with uid uid-p, "
+        "volume p-data (spec.volumes[data].ephemeral needs a claim owned by pod p with uid uid-p, "
         f"but its metadata.ownerReferences {owner_text}: delete the claim so that it is recreated, "
-        "or rename the pod or the volume"
+        "or rename the pod or the volume)"
     )
 
 

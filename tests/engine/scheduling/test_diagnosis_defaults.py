@@ -128,5 +128,5 @@ def test_category_is_not_suggested_when_other_constraint_fails() -> None:
 
     assert "g5.xlarge, p4.huge would fit, but" in message
     assert message.endswith(
-        ": even with these: pod affinity: rack: a new node has no known value for this label)"
+        ": even with these: pod affinity rack (a new node has no known value for this label))"
     )

@@ -81,7 +81,7 @@ def test_missing_topology_label_is_reported_as_affinity_failure() -> None:
     plan = solve(state, [pod("p", labels=WEB, affinity=pod_affinity)])
 
     ((reason,),) = plan.unschedulable.values()
-    assert str(reason) == "pod affinity: rack: a new node has no known value for this label"
+    assert str(reason) == "pod affinity rack (a new node has no known value for this label)"
 
 
 @pytest.mark.parametrize(
@@ -89,8 +89,8 @@ def test_missing_topology_label_is_reported_as_affinity_failure() -> None:
     [
         pytest.param(
             {"affinity": {kind: required(term(""))}},
-            "invalid: spec.affinity: a pod affinity term has no topologyKey: set it to a node "
-            "label",
+            "invalid spec.affinity (a pod affinity term has no topologyKey: set it to a node "
+            "label)",
             id=kind,
         )
         for kind in ("podAffinity", "podAntiAffinity")
@@ -98,12 +98,12 @@ def test_missing_topology_label_is_reported_as_affinity_failure() -> None:
     + [
         pytest.param(
             {"topologySpreadConstraints": [spread("")]},
-            "invalid: spec.topologySpreadConstraints[0].topologyKey: must be set to a node label",
+            "invalid spec.topologySpreadConstraints[0].topologyKey (must be set to a node label)",
             id="spreading",
         ),
         pytest.param(
             {"topologySpreadConstraints": [spread("rack", maxSkew=0)]},
-            "invalid: spec.topologySpreadConstraints[0].maxSkew: must be at least 1, got 0",
+            "invalid spec.topologySpreadConstraints[0].maxSkew (must be at least 1, got 0)",
             id="skew",
         ),
     ],

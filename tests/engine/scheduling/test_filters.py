@@ -164,7 +164,7 @@ def test_resource_failure_reports_shortfall() -> None:
     (failure,) = filters.filter_resources(amounts, free)
 
     assert failure.shortfall == 500
-    assert str(failure) == "resources: cpu: 500m short"
+    assert str(failure) == "insufficient cpu (500m short)"
 
 
 @pytest.mark.parametrize(

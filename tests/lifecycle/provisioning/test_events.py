@@ -150,7 +150,7 @@ def test_undiagnosed_pod_gets_its_event_in_a_later_pass() -> None:
     assert [event.regarding.name for event in (*first_events, *later_events)] == ["other", "one"]
     assert {verdict.message for verdict in build_verdicts(demand, first)} == {
         "pod shop/one is unschedulable on existing and new nodes; a later pass reports the cause",
-        "pod shop/other is unschedulable on existing and new nodes: resources: cpu: 4 short",
+        "pod shop/other is unschedulable on existing and new nodes: insufficient cpu (4 short)",
     }
 
 
@@ -237,7 +237,7 @@ def test_failures_are_listed_per_node_pool_up_to_a_limit() -> None:
 
     (event,) = env.events("FailedScheduling")
     assert event.message.count("no instance type is large enough") == 1
-    assert "(at general, own-0, own-1, own-2); taint: own" in event.message
+    assert "(at general, own-0, own-1, own-2); no toleration for own" in event.message
     assert event.message.endswith(" (at own-0, own-1, own-2); and 3 more pools")
 
 
@@ -312,20 +312,20 @@ SHORT, SHORTER = (FilterFailure(Constraint.RESOURCES, "cpu", f"{n} short") for n
 @pytest.mark.parametrize(
     ("passes", "received"),
     [
-        pytest.param([(0, SHORT), (10, SHORT)], ["4 short"], id="the same"),
-        pytest.param([(0, SHORT), (10, SHORTER)], ["4 short"], id="only the figure is another"),
-        pytest.param([(0, SHORT), (10, TAINTED)], ["4 short", "no toleration"], id="another"),
+        pytest.param([(0, SHORT), (10, SHORT)], [str(SHORT)], id="the same"),
+        pytest.param([(0, SHORT), (10, SHORTER)], [str(SHORT)], id="only the figure is another"),
+        pytest.param([(0, SHORT), (10, TAINTED)], [str(SHORT), "no toleration"], id="another"),
         pytest.param(
             [(0, SHORT), (10, TAINTED), (20, SHORTER)],
-            ["4 short", "no toleration", "31 short"],
+            [str(SHORT), "no toleration", str(SHORTER)],
             id="the first again",
         ),
         pytest.param(
             [(at * 10, (SHORT, TAINTED)[at % 2]) for at in range(30)],
-            ["4 short", "no toleration", "4 short"],
+            [str(SHORT), "no toleration", str(SHORT)],
             id="to and fro",
         ),
-        pytest.param([(0, SHORT), (301, SHORTER)], ["4 short", "31 short"], id="later"),
+        pytest.param([(0, SHORT), (301, SHORTER)], [str(SHORT), str(SHORTER)], id="later"),
     ],
 )
 def test_changed_cause_is_published_at_once(

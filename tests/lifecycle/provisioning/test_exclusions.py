@@ -54,7 +54,7 @@ def reject_creates(env: FakeEnvironment) -> None:
 
 HOLDS: dict[Hold, str] = {
     exceed_limit: (
-        "limits: cpu: provisioner heavy is limited to 2 (spec.limits.resources), 3 already in use"
+        "for cpu, provisioner heavy is limited to 2 (spec.limits.resources), 3 already in use"
     ),
     add_unready_nodes: "launches are paused: its last 2 nodes never became ready",
     reject_creates: "the API server rejected its Machines (forbidden): denied by a webhook",
@@ -79,7 +79,7 @@ def test_pod_without_alternative_gets_the_reason(hold: Hold) -> None:
     [event] = env.events("FailedScheduling")
 
     assert list_node_claims(env) == []
-    assert f"pool on hold: heavy: {HOLDS[hold]}" in event.message
+    assert f"pool heavy is on hold, because {HOLDS[hold]}" in event.message
 
 
 @pytest.mark.parametrize("hold", HOLDS)

@@ -119,7 +119,8 @@ def test_insufficient_capacity_launches_one_node_claim_at_a_time() -> None:
 
     assert counts == [5, 6, 7, 10, 10]
     assert message == (
-        "pool on hold: default: its last launch failed with insufficient capacity: there is "
+        "pool default is on hold, because "
+        "its last launch failed with insufficient capacity: there is "
         "none; launching one machine at a time (at default)"
     )
 
@@ -147,7 +148,8 @@ def test_rejected_create_is_reported_on_node_pool_and_pods() -> None:
     assert all(published.is_warning for published in env.events("FailedCreate"))
     [event] = env.events("FailedScheduling")
     assert event.message == (
-        "pod shop/web-1 is unschedulable on existing and new nodes: pool on hold: default: "
+        "pod shop/web-1 is unschedulable on existing and new nodes: "
+        "pool default is on hold, because "
         "the API server rejected its Machines (forbidden): denied by a webhook (at default)"
     )
 

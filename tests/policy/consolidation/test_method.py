@@ -183,7 +183,7 @@ def test_pods_do_not_move_to_uninitialized_node() -> None:
     assert verdict.event == "Unconsolidatable"
     cause = (
         "can't replace with a cheaper node; pod shop/api-3 fits on no other node (node1: "
-        "unschedulable: the node is not initialized or not Ready"
+        "unschedulable (the node is not initialized or not Ready)"
     )
     assert verdict.message == f"{cause}); {verdicts.UNINITIALIZED_HINT}"
     full = consolidate_two_nodes(pod("web-9", "node1", cpu="1800m"), first=uninitialized)

@@ -197,10 +197,10 @@ def full_node_with_recent_topology_change(harness: NominationHarness) -> None:
 
 
 VIOLATIONS: dict[Case, str] = {
-    full_node_with_unrelated_changes: "resources: cpu: ",
-    spread_violation_with_unrelated_pod: "topology spread: ",
-    anti_affinity_with_unrelated_changes: "pod anti-affinity: ",
-    full_node_with_recent_topology_change: "resources: cpu: ",
+    full_node_with_unrelated_changes: "insufficient cpu (",
+    spread_violation_with_unrelated_pod: "topology spread ",
+    anti_affinity_with_unrelated_changes: "pod anti-affinity ",
+    full_node_with_recent_topology_change: "insufficient cpu (",
 }
 
 

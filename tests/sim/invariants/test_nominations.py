@@ -255,11 +255,11 @@ def launched_node_claim_too_small(harness: NominationHarness) -> None:
 VIOLATIONS: dict[Case, tuple[str, str]] = {
     insufficient_cpu: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was nominated to node/a: resources: cpu: ",
+        "unmoor-a: pod p was nominated to node/a: insufficient cpu (",
     ),
     insufficient_cpu_for_both: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod q was nominated to node/a: resources: cpu: ",
+        "unmoor-a: pod q was nominated to node/a: insufficient cpu (",
     ),
     missing_target: (
         NOMINATION_IS_FEASIBLE,
@@ -267,23 +267,23 @@ VIOLATIONS: dict[Case, tuple[str, str]] = {
     ),
     cordoned_by_validated_command: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was nominated to node/a: unschedulable: ",
+        "unmoor-a: pod p was nominated to node/a: unschedulable (",
     ),
     cordoned_by_user: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was nominated to node/a: unschedulable: ",
+        "unmoor-a: pod p was nominated to node/a: unschedulable (",
     ),
     untolerated_taint: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was nominated to node/a: taint: dedicated",
+        "unmoor-a: pod p was nominated to node/a: no toleration for dedicated",
     ),
     unmatched_selector: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was nominated to node/a: node selector: disk",
+        "unmoor-a: pod p was nominated to node/a: node selector disk",
     ),
     host_port_conflict: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was nominated to node/a: host port: ",
+        "unmoor-a: pod p was nominated to node/a: host port ",
     ),
     existing_pod_anti_affinity: (
         NOMINATION_IS_FEASIBLE,
@@ -291,27 +291,27 @@ VIOLATIONS: dict[Case, tuple[str, str]] = {
     ),
     spread_violation: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was nominated to node/a: topology spread: ",
+        "unmoor-a: pod p was nominated to node/a: topology spread ",
     ),
     node_claim_types_too_small: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was nominated to machine/m: instance type: resources: ",
+        "unmoor-a: pod p was nominated to machine/m: no instance type is large enough",
     ),
     affinity_to_unnominated_pod: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod follower was nominated to node/a: pod affinity: ",
+        "unmoor-a: pod follower was nominated to node/a: pod affinity ",
     ),
     affinity_to_failed_node_claim_elsewhere: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod follower was nominated to node/a: pod affinity: ",
+        "unmoor-a: pod follower was nominated to node/a: pod affinity ",
     ),
     insufficient_cpu_with_daemon_set: (
         NODE_CLAIM_FITS_ITS_PODS,
-        "machine m was created for pod p: resources: cpu: ",
+        "machine m was created for pod p: insufficient cpu (",
     ),
     launched_node_claim_too_small: (
         NODE_CLAIM_FITS_ITS_PODS,
-        "machine m was created for pod p: resources: cpu: ",
+        "machine m was created for pod p: insufficient cpu (",
     ),
 }
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from math import ceil
 from typing import Any
 
+from unmoor.analysis import surge_advice
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.model.core import label_selector
 from unmoor.model.core.meta import Key
@@ -113,8 +114,7 @@ def _check_exhausted(
     held = [pod for pod in ready if not surge_eligibility.passes_pdb(view, pod, pdb)]
     if not held and (ready or any(pod.is_released for pod in pods)):
         return
-    may_surge = held and surge_eligibility.is_one_pod_short(pdb, held[0])
-    option = surge_eligibility.describe_option(view, held[0]) if may_surge else ""
+    refusal, option = surge_advice.advise_on_pdb(view, held[0], pdb) if held else ("", "")
     if error := drain.get_sync_error(pdb, pods):
         message = f"its status cannot be computed ({error})"
         yield cluster.make_finding(
@@ -125,14 +125,14 @@ def _check_exhausted(
         yield cluster.make_finding("pdb-on-leader", name, message, pdb_advice.LEADER_REMEDY, nodes)
     elif replicas == 1 and _scale_amount(spec.min_available, 1) == 1:
         message = f"minAvailable is {spec.min_available}, and {pods[0].name} is its only pod"
-        relaxed = "maxUnavailable: 1" if _has_scale(pods) else "minAvailable: 0"
-        fix = f"run 2 replicas with minAvailable: 1, or accept downtime with {relaxed}"
+        relaxed = "maxUnavailable=1" if _has_scale(pods) else "minAvailable=0"
+        fix = f"run 2 replicas with minAvailable=1, or accept downtime with {relaxed}"
         fix = pdb_advice.through_manager(pdb, fix) + option
-        yield cluster.make_finding("pdb-single-replica", name, message, fix, nodes)
+        yield cluster.make_finding("pdb-single-replica", name, message + refusal, fix, nodes)
     elif diagnosis := _explain_never_allows(pdb, pods, replicas):
         message, fix = diagnosis
         fix = pdb_advice.through_manager(pdb, fix) + option
-        yield cluster.make_finding("pdb-never-allows", name, message, fix, nodes)
+        yield cluster.make_finding("pdb-never-allows", name, message + refusal, fix, nodes)
 
 
 def _explain_never_allows(
@@ -153,7 +153,9 @@ def _explain_never_allows(
         return None if _scale_amount(max_down, replicas) else (f"maxUnavailable is {max_down}", fix)
     if (needed := _scale_amount(min_available, replicas)) < replicas:
         return None
-    message = f"minAvailable is {min_available}: it needs {needed} of {pluralize(replicas, 'pod')}"
+    message = (
+        f"minAvailable is {min_available}, so it needs {needed} of {pluralize(replicas, 'pod')}"
+    )
     return message, "lower minAvailable" + (f", or remove it and {fix}" if has_scale else "")
 
 

@@ -30,10 +30,10 @@ def check_surges(cluster: CheckContext) -> Iterator[Finding]:
         yield cluster.make_finding("surge-impossible", name, message, fix)
     if workloads := sorted(cluster.group_by_workload(exposed)):
         message = (
-            f"a surge would keep {pluralize(len(workloads), 'single replica')} running during a "
-            f"drain: {join_limited(workloads)}"
+            f"starting the new pod first would keep {pluralize(len(workloads), 'single replica')} "
+            f"running during a drain: {join_limited(workloads)}"
         )
-        fix = f'set {SETTING} to all, or annotate them with {names.SURGE}: "true"'
+        fix = f"set {SETTING} to all, or annotate them with {names.SURGE}=true"
         yield cluster.make_finding("surge-would-help", f"setting/{SETTING}", message, fix)
 
 

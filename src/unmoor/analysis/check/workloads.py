@@ -77,7 +77,7 @@ def check_run_once_pods(cluster: CheckContext) -> Iterator[Finding]:
     for name, pods in cluster.group_by_workload(exposed).items():
         fix = (
             "make its controller retry evicted pods, or annotate them with "
-            f'{names.DO_NOT_DISRUPT}: "true"'
+            f"{names.DO_NOT_DISRUPT}=true"
         )
         nodes = (pod.node_name for pod in pods)
         yield cluster.make_finding("eviction-loses-work", name, describe(pods[0]), fix, nodes)

@@ -31,7 +31,8 @@ _PHASES = {
 
 def explain_disruption(view: View, moment: Moment, command: Disruption) -> Explanation:
     """Explain a Disruption. The explanation's ``outcome`` is its phase, in lower case."""
-    entry, ctx = history.build_entry(command), DisruptionContext(view, moment)
+    [entry], ctx = history.build_entries(view, [command]), DisruptionContext(view, moment)
+    state = f"was observed, and {entry.message}" if entry.run_by else _describe_state(command)
     present = [(view.node(ref.name), ref.uid) for ref in command.nodes if command.is_running]
     sections = (
         GateSection("Phases", tuple(_phase_gates(view, moment, command))),
@@ -48,14 +49,14 @@ def explain_disruption(view: View, moment: Moment, command: Disruption) -> Expla
         object=f"disruption/{command.name}",
         outcome=entry.phase.lower(),
         answer=f"Disruption {command.name} ({command.action} of "
-        f"{format_names(entry.nodes) or 'no node'}) {_describe_state(command)}.",
+        f"{format_names(entry.nodes) or 'no node'}) {state}.",
         because=tuple(gate for section in sections for gate in section.failures),
         facts={
             "reason": command.spec.reason or "not specified",
             "started": rfc3339(entry.started_at) if entry.started_at else "unknown",
             "predicted": "no saving was predicted" if predicted is None else format_cost(predicted),
             "saved": "not recorded" if actual is None else format_cost(actual),
-            "pods": f"predicted to move: {entry.predicted_pods_moved}, moved: {pods}",
+            "pods": f"{entry.predicted_pods_moved} predicted to move, {pods} moved",
         },
         sections=sections,
         moves={

@@ -54,10 +54,9 @@ def build_pdb_gate(view: View, pod: Pod, *, offers_surge: bool = False) -> GateC
     message = drain.describe_pdb_block(view, pod, pdbs)
     if len(pdbs) > 1:
         return GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.MULTIPLE_PDBS))
-    if offers_surge:
-        message += surge_eligibility.describe_pdb_option(view, pod, pdbs[0])
     since = timing.get_exhausted_since(pdbs[0])
-    return GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.PDB_BLOCKED), since=since)
+    gate = GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.PDB_BLOCKED), since=since)
+    return gates.add_pdb_remedy(gate, view, pod, pdbs[0], offers_surge=offers_surge)
 
 
 def build_drain_section(ctx: DisruptionContext, node: Node) -> GateSection:

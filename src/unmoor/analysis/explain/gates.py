@@ -10,11 +10,16 @@ from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
+from unmoor.analysis import surge_advice
 from unmoor.analysis.explain import timing
 from unmoor.analysis.explain.schema import GateCheck, GateResult, GateSection
 from unmoor.lifecycle.node_claim.registration import initialization_blocker
 from unmoor.model import names
 from unmoor.model.core.node import Node
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import PoolTerms
 from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
 from unmoor.model.karpenter.node_pool import NodePool
@@ -30,7 +35,7 @@ from unmoor.policy.disruption.limits import (
     windows,
 )
 from unmoor.policy.disruption.worth.removal import MIN_SAVINGS_SETTING
-from unmoor.policy.termination import drain, surge_eligibility
+from unmoor.policy.termination import drain, pdb_advice, surge_eligibility
 from unmoor.policy.verdict import Reason, Verdict
 
 
@@ -192,25 +197,35 @@ def describe_initialization(view: View, node: Node) -> str:
     return blocker[1] if blocker else f"it is ready, but lacks the label {names.INITIALIZED}"
 
 
-def _describe_surge_option(ctx: DisruptionContext, node: Node, pdb_name: str) -> str:
+def add_pdb_remedy(
+    gate: GateCheck, view: View, pod: Pod, pdb: PodDisruptionBudget, *, offers_surge: bool = True
+) -> GateCheck:
+    """Give the fix a line of its own. An event has only one text, so the message ends with it."""
+    remedy = pdb_advice.get_remedy(view, pod, pdb)
+    cause, has_remedy, alternatives = gate.message.partition(f"; {remedy}")
+    if not has_remedy:
+        return gate
+    refusal, option = surge_advice.advise_on_pdb(view, pod, pdb) if offers_surge else ("", "")
+    return replace(gate, message=cause + refusal, remedy=remedy + option + alternatives)
+
+
+def _explain_pdb(ctx: DisruptionContext, node: Node, gate: GateCheck) -> GateCheck:
     view, cache = ctx.view, ctx.candidate_cache
-    options = (
-        surge_eligibility.describe_pdb_option(view, pod, pdb)
+    explained = (
+        add_pdb_remedy(gate, view, pod, pdb)
         for pod in cache.get_counted_pods(node.name)
         for pdb in cache.get_pdbs(pod)
-        if "/".join(pdb.key) == pdb_name and drain.is_pdb_exhausted(pdb, pod)
+        if "/".join(pdb.key) == gate.evidence.get("budget") and drain.is_pdb_exhausted(pdb, pod)
         if not surge_eligibility.passes_pdb(view, pod, pdb)
     )
-    return next(options, "")
+    return next(explained, gate)
 
 
 def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) -> GateCheck:
     message = verdict.cause or verdict.message
     if verdict.reason is Reason.NOT_INITIALIZED and verdict.subject.name == node.name:
         message += f": {describe_initialization(ctx.view, node)}"
-    if verdict.reason is Reason.PDB_BLOCKED:
-        message += _describe_surge_option(ctx, node, str(verdict.evidence.get("budget")))
-    return GateCheck(
+    gate = GateCheck(
         name=name,
         result=GateResult.REFUSE if verdict.is_blocking else GateResult.PASS,
         message=message,
@@ -220,6 +235,7 @@ def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) 
         until=timing.get_end_time(ctx, node, verdict),
         evidence=verdict.evidence,
     )
+    return _explain_pdb(ctx, node, gate) if verdict.reason is Reason.PDB_BLOCKED else gate
 
 
 def evaluate_gates(

@@ -374,7 +374,7 @@ def _explain_blocked(
     )
     if blocking and not failed_gates & _SIMULATED_GATES:
         cause = causes.reject_blocking_pod(ctx, node.name, blocking).message
-        return _drop_remedies(report, f"the node would stay even without that: {cause}")
+        return _drop_remedies(report, f"the node would stay even without that, because {cause}")
     multi_node = {str(spec.method) for spec in methods_registry.METHODS if spec.is_cost_driven}
     if any(
         section.method in multi_node

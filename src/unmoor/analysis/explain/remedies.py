@@ -56,7 +56,12 @@ _KEPT_KEYS = frozenset({names.ZONE, names.CAPACITY_TYPE, names.ARCH, names.OS})
 def describe_fix(view: View, destinations: Iterable[FilterFailures]) -> str:
     """Return how to fit a pod on the first destination whose failures can all be fixed, or ""."""
     for failures in filter(None, destinations):
-        fixes = [_describe_one_fix(view, failure) for failure in failures]
+        short = " and ".join(f.subject for f in failures if f.constraint is Constraint.RESOURCES)
+        merged = (
+            replace(f, subject=short) if f.constraint is Constraint.RESOURCES else f
+            for f in failures
+        )
+        fixes = [_describe_one_fix(view, failure) for failure in merged]
         if all(fixes) and (name := failures[0].destination):
             is_new = view.node(name) is None
             place = f"a new node of {view.pool_terms(name).noun} {name}" if is_new else name

@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.analysis import surge_advice
 from unmoor.analysis.plan.commands import round_hourly, to_monthly
 from unmoor.analysis.plan.planner import Planner, count_affordable_passes
 from unmoor.analysis.plan.projection import TIME_BASED_CONDITIONS, Projection
@@ -57,10 +58,7 @@ MAX_FULLY_ESTIMATED_NODES = 50
 """If a plan ends with more nodes, the savings of blockers are approximated, not simulated."""
 BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
     removal.SPOT_TO_SPOT_SETTING: (True, "set it to true, and accept more interruptions"),
-    removal.MIN_SAVINGS_SETTING: (
-        0.0,
-        "lower it: it is the fraction of the price that a replacement must save",
-    ),
+    removal.MIN_SAVINGS_SETTING: (0.0, "lower it, and accept replacements that save less"),
     objective.SETTING: (0.0, "lower it, and accept more evictions"),
     cooldown.WORKLOAD_SETTING: (
         0.0,
@@ -240,7 +238,7 @@ def _collect_savings(continuation: Planner) -> tuple[list[float | None], bool]:
 def _describe_next_obstacle(verdicts: tuple[Verdict, ...], node: str) -> str:
     """Return why a node would stay even without the blocker."""
     messages = (
-        f": {verdict.cause or verdict.message}"
+        f"; {verdict.cause or verdict.message}"
         for verdict in verdicts
         if verdict.subject.name == node and verdict.reason in STRANDED_POD_REASONS
     )
@@ -336,14 +334,15 @@ def _collect_causes(
 
 
 def _describe_pdb_remedy(view: Projection, pod: Pod, pdb: PodDisruptionBudget) -> str:
-    option = surge_eligibility.describe_pdb_option(view, pod, pdb)
-    return f"allow one eviction: {pdb_advice.get_remedy(view, pod, pdb)}{option}"
+    _, option = surge_advice.advise_on_pdb(view, pod, pdb)
+    return pdb_advice.get_remedy(view, pod, pdb) + option
 
 
 def _surge_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Edit]]:
     for pod in candidate.pods:
         if (decision := surge_eligibility.decide(view, pod)) and decision.keeps_node:
-            cause = _Cause(*pods.get_workload(view, pod), Reason.SURGE_BLOCKED, decision.obstacle)
+            remedy = surge_advice.describe_remedy(view, pod, decision)
+            cause = _Cause(*pods.get_workload(view, pod), Reason.SURGE_BLOCKED, remedy)
             yield cause, _annotate(pod, {names.SURGE: names.FALSE})
 
 
@@ -368,7 +367,7 @@ def _pod_causes(
                 remedy = remedies.setdefault(pdb.key, _describe_pdb_remedy(view, pod, pdb))
                 details = (Reason.PDB_BLOCKED, remedy)
             elif pdb in deadlocked:
-                details = (Reason.PDB_BLOCKED, "allow more evictions at a time: relax the PDB")
+                details = (Reason.PDB_BLOCKED, "let the PDB allow more evictions at a time")
             elif pdb.key in too_strict:
                 details = (
                     Reason.PDB_BLOCKED,
@@ -410,7 +409,7 @@ def _annotation_causes(
     if windows.has_windows(pool):
         errors = windows.parse_windows(pool)[1]
         remedy = f"wait for its next maintenance window, or edit {names.MAINTENANCE_WINDOWS}"
-        remedy = f"correct {errors[0].field}: {errors[0].remedy}" if errors else remedy
+        remedy = f"correct {errors[0].field} ({errors[0].remedy})" if errors else remedy
         cause = _Cause(pool.terms.kind, pool.name, Reason.OUTSIDE_WINDOW, remedy)
         yield cause, _remove_annotations(pool, names.MAINTENANCE_WINDOWS)
     if budgets.has_budgets(pool):
@@ -425,7 +424,7 @@ def _annotation_causes(
 def _describe_budget_remedy(view: Projection, pool: NodePool) -> str:
     parsed, errors = budgets.parse_budgets(pool)
     if errors:
-        return f"correct {errors[0].field}: {errors[0].remedy}"
+        return f"correct {errors[0].field} ({errors[0].remedy})"
     closed = [
         budget
         for budget in parsed

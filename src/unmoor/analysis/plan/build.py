@@ -177,7 +177,7 @@ def _build_nodes(
     for verdict in planner.verdicts:
         constraints = str(verdict.evidence.get("constraints", ""))
         skip = schema.PlanSkipReason(
-            str(verdict.method), str(verdict.reason), verdict.message, constraints
+            str(verdict.method), str(verdict.reason), verdict.cause or verdict.message, constraints
         )
         if max_wait.LIMITED_BY in verdict.evidence and (until := verdict.evidence.get("until")):
             skip = replace(skip, deadline=datetime.fromisoformat(str(until)))

@@ -9,6 +9,7 @@ from math import ceil
 
 from msgspec import UNSET, UnsetType
 
+from unmoor.analysis import surge_advice
 from unmoor.analysis.plan import forced_drains, lost_work, schema
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import BudgetUse, PlanMove, PlanRisk, RiskKind
@@ -152,7 +153,7 @@ def _find_idle_reservations(
             until = (
                 "consolidation moves pods back or a new node is launched in it"
                 if pool.is_consolidation_enabled
-                else f"a new node is launched in it: {pool.display_name} does not consolidate"
+                else f"a new node is launched in it, since {pool.display_name} does not consolidate"
             )
             message = (
                 f"it leaves the reservation of {labels.get(names.INSTANCE_TYPE)} in "
@@ -388,8 +389,11 @@ def _find_downtime(
     others = (p for p in owned if p is not pod and p.is_ready and not p.is_deleting)
     if (sibling := next(others, None)) is None:
         message = f"the only ready pod of {workload}, which is down while the pod moves"
-        option = surge_eligibility.describe_option(view, pod) if is_voluntary else ""
-        yield RiskKind.SINGLE_REPLICA, message + option
+        if is_voluntary and surge_advice.can_offer(view, pod):
+            message += f"; {surge_advice.ACTION}"
+        elif is_voluntary:
+            message += surge_advice.describe_refusal(view, pod)
+        yield RiskKind.SINGLE_REPLICA, message
     elif view.settings.last_replica_wait_s is None and not drain.get_pdbs(view, pod):
         nodes = {ref.name for ref in command.nodes}
         if sibling.node_name in nodes and all(other.node_name in nodes for other in others):

@@ -114,7 +114,11 @@ def _estimate_karpenter(
     draft: PlanDraft, budgets: EstimateBudgets, cluster: Projection, progress: _Progress
 ) -> PlanFields:
     planner = KarpenterPlanner(cluster, draft.planner.scope, budgets.karpenter)
-    return {"karpenter_estimate": _describe_outcome(planner, _run(planner, progress))}
+    commands = [
+        planner.without_batching_risks(name_workloads(cluster, command))
+        for command in _run(planner, progress)
+    ]
+    return {"karpenter_estimate": _describe_outcome(planner, commands)}
 
 
 def _plan_baseline(
@@ -184,4 +188,5 @@ def _describe_outcome(
     planner: Planner, commands: Sequence[schema.PlanCommand]
 ) -> schema.PlanOutcome:
     moves = sum(len(command.moves) for command in commands)
-    return schema.PlanOutcome(build_totals(planner.projection), moves, planner.is_complete)
+    down = schema.list_workloads(risk for command in commands for risk in command.risks)
+    return schema.PlanOutcome(build_totals(planner.projection), moves, planner.is_complete, down)

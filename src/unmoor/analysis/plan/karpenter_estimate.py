@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.plan.planner import Planner, PlanScope, count_affordable_passes
 from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.plan.schema import PlanCommand, RiskKind
 from unmoor.model import kinds, names
 from unmoor.model.karpenter import unknown_values
 from unmoor.policy.consolidation import karpenter_rules as rules
@@ -41,7 +42,24 @@ class KarpenterPlanner(Planner):
         cluster, scope = _without_own_controls(initial), replace(scope, steps=passes)
         super().__init__(cluster, scope, is_scored=False, max_passes=passes)
         self._rejected: set[str] = set()
+        self._batched: set[str] = set()
         self._commands_until_prefix = 0
+
+    def without_batching_risks(self, command: PlanCommand) -> PlanCommand:
+        """Drop the outages that arise only because this planner merges consecutive deletions."""
+        if self._batched.isdisjoint(command.nodes):
+            return command
+        sources = {move.pod: move.source for move in command.moves}
+        nodes: dict[str, set[str | None]] = {}
+        for risk in command.risks:
+            if risk.kind is RiskKind.ALL_REPLICAS:
+                nodes.setdefault(risk.workload, set()).add(sources.get(risk.pod))
+        risks = (
+            r
+            for r in command.risks
+            if r.kind is not RiskKind.ALL_REPLICAS or len(nodes[r.workload]) == 1
+        )
+        return replace(command, risks=tuple(risks))
 
     def _propose(self, ctx: DisruptionContext) -> Proposal:
         rules.apply_to(ctx)
@@ -82,7 +100,11 @@ class KarpenterPlanner(Planner):
         index = queue.index(found.nodes[0]) if found else len(queue)
         self._rejected.update(candidate.node.name for candidate in queue[:index])
         following = queue[index + 1 :][: len(ordered) // NODES_PER_BATCHED_DELETION]
-        return _add_deletions(ctx, found, following) if found else None
+        if found is None:
+            return None
+        batch = _add_deletions(ctx, found, following)
+        self._batched.update(candidate.node.name for candidate in batch.nodes[1:])
+        return batch
 
 
 def _add_deletions(
@@ -102,7 +124,8 @@ def _without_own_controls(initial: Projection) -> Projection:
     A pool that unmoor holds for an unknown value is consolidated, since Karpenter knows the value.
     """
     projection = Projection(initial, initial.moment)
-    projection.settings = rules.without_own_settings(projection.settings)
+    settings = rules.without_own_settings(projection.settings)
+    projection.settings = replace(settings, last_replica_wait_s=None)
     controls = dict.fromkeys(
         (names.RESTART_COST, names.PAUSED, names.OBSERVE, names.MAINTENANCE_WINDOWS, names.SURGE)
     )

@@ -205,7 +205,7 @@ class Planner:
         if exempt and (command := self._search(index, exempt)):
             return command
         searched, cause = self.verdicts, "; ".join(breaker.message for breaker in breakers)
-        self._stop(f"no node can be disrupted now: {cause}")
+        self._stop(f"no node can be disrupted now, because {cause}")
         held = (_block_by_breaker(v, cause) for v in self.verdicts if v.method not in exempt)
         self.verdicts, self.is_complete, self.is_final = (*searched, *held), False, False
         return None

@@ -8,6 +8,7 @@ written ``namespace/name`` and keep that name when they move.
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Container, Iterable
 from datetime import datetime
 from enum import StrEnum
 from typing import dataclass_transform
@@ -124,6 +125,27 @@ class PlanRisk(ReportStruct):
     can_surge: bool | msgspec.UnsetType = msgspec.UNSET
 
 
+OUTAGE_KINDS = frozenset(
+    {
+        RiskKind.SINGLE_REPLICA,
+        RiskKind.ALL_REPLICAS,
+        RiskKind.JOB_FAILS,
+        RiskKind.WORK_LOST,
+        RiskKind.GANG_RESTARTS,
+        RiskKind.BARE_POD,
+        RiskKind.FORCED,
+        RiskKind.UNSCHEDULABLE,
+    }
+)
+
+
+def list_workloads(
+    risks: Iterable[PlanRisk], kinds: Container[str] = OUTAGE_KINDS
+) -> tuple[str, ...]:
+    """Return the workloads that have a risk of these kinds, by default those that go down."""
+    return tuple(sorted({r.workload or f"Pod {r.pod}" for r in risks if r.kind in kinds}))
+
+
 class PlanCommand(ReportStruct):
     """Nodes that are disrupted together.
 
@@ -208,11 +230,15 @@ class PlanBaseline(ReportStruct):
 
 
 class PlanOutcome(ReportStruct):
-    """The result of a further plan for comparison. Unless isComplete, it was cut short."""
+    """The result of a further plan for comparison. Unless isComplete, it was cut short.
+
+    workloadsDown names the workloads that lose their last ready pod, a protected pod or their work.
+    """
 
     after: PlanTotals
     pod_moves: int
     is_complete: bool
+    workloads_down: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class PlanWithConsolidation(ReportStruct):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import click
+from click.core import ParameterSource
 
 from unmoor.app.cli.options import CliCommand, output_option, print_yaml
 from unmoor.app.render.json_output import print_json
@@ -10,6 +11,10 @@ from unmoor.app.render.json_output import print_json
 _INSTANCE_NOTE = (
     "unmoor: the output includes the Instance CRD, in which the simulated cloud keeps its "
     "instances; it stays empty on AWS"
+)
+_OLD_API_NOTE = (
+    "unmoor: without --api, these are the CRDs of Karpenter 0.30 (v1alpha5). Pass --mode beside to "
+    "run beside Karpenter, or --api v1 for NodePools without Karpenter."
 )
 
 
@@ -54,6 +59,8 @@ def crds(api: str, mode: str, output: str) -> None:
     items = (definitions.disruption_crd(),) if mode == "beside" else definitions.all_crds(api)
     if mode != "beside":
         click.echo(_INSTANCE_NOTE, err=True)
+        if click.get_current_context().get_parameter_source("api") is ParameterSource.DEFAULT:
+            click.echo(_OLD_API_NOTE, err=True)
     if output == "json":
         print_json({"apiVersion": "v1", "kind": "List", "items": list(items)})
     else:

@@ -99,7 +99,7 @@ def explain(
 def _resolve_object(
     view: View, kind: str, kind_arg: str, parts: list[str], warnings: list[str]
 ) -> object:
-    from unmoor.model.formatting import format_names  # noqa: PLC0415
+    from unmoor.model.formatting import format_names, join_limited  # noqa: PLC0415
     from unmoor.model.kinds import KINDS  # noqa: PLC0415 - heavy
 
     resource, full_name = KINDS[kind.title().replace("_", "")], "/".join(parts)
@@ -109,7 +109,7 @@ def _resolve_object(
         namespaces = sorted({key[0] for key in keys if key[1] == name})
         if len(namespaces) > 1:
             choices = tuple(f"pod/{candidate}/{name}" for candidate in namespaces)
-            raise Failure(f"several pods are named {name}; use one of {format_names(choices)}")
+            raise Failure(f"several pods are named {name}; use one of {join_limited(choices)}")
         namespace = next(iter(namespaces), "")
     # A NodePool with the same name as a Provisioner is stored as NAME.nodepool.
     if kind_arg.lower().startswith("nodepool") and (pool := view.node_pool(f"{name}.nodepool")):
@@ -122,7 +122,7 @@ def _resolve_object(
     suggestions = [n for n in all_names if name in n] or get_close_matches(
         full_name, all_names[:MAX_SUGGESTION_CANDIDATES]
     )
-    available = format_names((*all_names,)) or "none"
+    available = join_limited(all_names) or "none"
     hint = (
         f"did you mean {format_names((*suggestions,))}?"
         if suggestions

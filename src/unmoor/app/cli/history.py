@@ -30,7 +30,7 @@ def history(since: float | None, node: str, source: SourceOptions, output: str) 
     scaling has undone. Reads the Disruption objects that the controller keeps. Read-only.
     """
     from unmoor.analysis import pool_history  # noqa: PLC0415 - heavy
-    from unmoor.analysis.history import build_entry, list_commands, sum_entries  # noqa: PLC0415
+    from unmoor.analysis.history import build_entries, list_commands, sum_entries  # noqa: PLC0415
     from unmoor.analysis.plan.build import describe_commitments  # noqa: PLC0415
     from unmoor.app.render import history_text, reports  # noqa: PLC0415 - heavy
     from unmoor.policy.disruption.worth import bill  # noqa: PLC0415
@@ -39,7 +39,7 @@ def history(since: float | None, node: str, source: SourceOptions, output: str) 
     start = None if since is None else snapshot.moment.plus(-since)
     view, moment = snapshot.store, snapshot.moment
     commands = list_commands(view, start)
-    entries = [build_entry(c) for c in commands if pool_history.includes_node(c, node)]
+    entries = build_entries(view, (c for c in commands if pool_history.includes_node(c, node)))
     pools = pool_history.summarize(view, commands, moment, since=start, node=node)
     totals = sum_entries(entries, pools.undone_per_hour)
     if not node:

@@ -121,9 +121,5 @@ def _format(result: _Result, *, dry_run: bool) -> str:
     lines += [f"Note: {note}" for note in result.notes]
     verb = "Would change" if dry_run else "Changed"
     total = f"{verb} {pluralize(result.changed, 'object')}." if result.changed else "No changes."
-    lines += [
-        f"{total} No node is deleted, and every instance keeps running.",
-        "The Disruptions and their CRD remain, so that you can still read the history.",
-        "To remove them, run `kubectl delete crd disruptions.unmoor.dev`.",
-    ]
+    lines.append(f"{total} No node is deleted, and every instance keeps running.")
     return "\n".join(lines)

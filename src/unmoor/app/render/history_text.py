@@ -58,7 +58,9 @@ def _format_totals(
     if running := len(entries) - observed - finished:
         yield f"{pluralize(running, 'command')} {'is' if running == 1 else 'are'} still running."
     if observed:
-        yield f"Observe mode recorded {pluralize(observed, 'command')} that did not run."
+        executed = sum(bool(entry.run_by) for entry in entries)
+        result = f", of which unmoor later ran {executed:,}" if executed else " that did not run"
+        yield f"Observe mode recorded {pluralize(observed, 'command')}{result}."
     if totals.without_real_saving < totals.succeeded:
         yield f"Actual saving: {format_cost(totals.real_saving_per_hour)}."
     if pools.undone_per_hour:
@@ -116,6 +118,8 @@ def describe_observed(pool: ObservedPool) -> Iterator[str]:
             f"Karpenter removed {pool.matched_nodes:,} of the nodes that unmoor chose, on average "
             f"{_format_span(pool.matched_after_seconds)} later."
         )
+    if pool.executed:
+        yield f"unmoor later ran {pluralize(pool.executed, 'observed command')}."
     if pool.withdrawn:
         cause = f" The last reason was: {pool.last_withdrawal}." if pool.last_withdrawal else ""
         yield f"unmoor withdrew {pluralize(pool.withdrawn, 'command')}.{cause}"

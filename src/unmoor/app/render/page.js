@@ -150,8 +150,11 @@ function caption(node) {
   return `${percent(utilization(node))} \u00b7 ${node.price === null ? "no price" : `${formatInteger(node.price)} USD`}`;
 }
 
-// A node's name rarely fits on a tile, and says less than its type and zone.
-const describeInstance = (node) => (node.type ? `${node.type}${node.capacityType === "spot" ? " spot" : ""}` : node.name);
+const describeInstance = (node) => `${node.type}${node.capacityType === "spot" ? " spot" : ""}`;
+
+// Tiles leave out the domain of a name such as ip-10-0-1-2.ec2.internal, unless two would then be alike.
+const hostName = (name) => name.replace(/\.[a-z].*/, "");
+const hasUniqueHosts = new Set(plan.nodes.map((node) => hostName(node.name))).size === nodes.size;
 
 function drawTile(node, className, isDense) {
   const text = caption(node);
@@ -163,8 +166,9 @@ function drawTile(node, className, isDense) {
   node.tile.tabIndex = isDense ? -1 : 0; // on a dense map, keyboard users search first
   node.tile.replaceChildren();
   if (isDense) return;
-  const lines = [element("b", "", describeInstance(node)), element("span", "", node.zone), element("span", "", text)];
-  node.tile.append(...lines, bar(utilization(node)));
+  const name = element("b", "", hasUniqueHosts ? hostName(node.name) : node.name);
+  const lines = [describeInstance(node), node.zone, text].map((line) => element("span", "", line));
+  node.tile.append(name, ...lines, bar(utilization(node)));
 }
 
 function drawMap() {
@@ -240,7 +244,7 @@ function blockerRow([title, rows, nodeNames]) {
     drawMap();
     byId("matches").scrollIntoView({ block: "center" });
   };
-  const lines = rows.map(([label, text]) => prose("span", "muted", `${label}: ${text}`));
+  const lines = rows.map(([label, text]) => element("span", "labeled", muted(label), prose("span", "", text)));
   const row = button("row", toggle, prose("b", "", title), ...lines);
   row.setAttribute("aria-pressed", false);
   return row;
@@ -264,6 +268,7 @@ function drawSummary() {
   document.title = plan.title;
   byId("title").append(...keepNamesWhole(plan.title));
   byId("headline").append(...keepNamesWhole(plan.headline));
+  byId("versus").append(plan.comparison);
   const warningNote = plan.warnings.length ? [`See ${pluralize(plan.warnings.length, "warning")} at the end.`] : [];
   list(byId("cautions"), [...plan.cautions, ...warningNote], (text) => prose("p", "caution", text));
   drawCosts();

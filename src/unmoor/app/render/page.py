@@ -57,6 +57,7 @@ def _page_data(plan: PlanDocument) -> dict[str, object]:
     return {
         "title": summary.title,
         "headline": summary.headline,
+        "comparison": summary.comparison,
         "cautions": summary.cautions,
         "costHeaders": plan_summary.COST_HEADERS,
         "costs": [(row.cells, row.totals.price_per_hour) for row in summary.costs],
@@ -118,4 +119,4 @@ def _node_data(node: PlanNode) -> dict[str, object]:
 
 def _describe_stay(node: PlanNode) -> str:
     stay = plan_wording.describe_stay(node)
-    return f"because {stay.phrase}: {stay.message}"
+    return f"because {stay.phrase} ({stay.message})"

@@ -83,7 +83,7 @@ def describe_command(
         "launches": [_describe_replacement(new) for new in command.replacements],
         "evicts first": [f"{o.kind} {o.namespace}/{o.name}" for o in command.evict_first],
         "risks": [
-            f"{RISK_PHRASES[risk.kind]}: {risk.pod}: {risk.message}" for risk in command.risks
+            f"{RISK_PHRASES[risk.kind]} ({risk.pod}): {risk.message}" for risk in command.risks
         ],
         "budgets": [_describe_budget(budget) for budget in command.budgets],
         "moves": [f"{move.pod} -> {move.to}" for move in command.moves],

@@ -25,10 +25,10 @@ def render_markdown(plan: PlanDocument, *, is_verbose: bool) -> str:
     """Return the summary, followed by the details if ``is_verbose``."""
     summary = plan_summary.summarize(plan, None if is_verbose else MAX_LISTED)
     header, *rows = plan_summary.COST_HEADERS, *(row.cells for row in summary.costs)
-    table = (header, ("---", "--:", "--:", "--:"), *rows)
+    table = (header, ("---", *("--:" for _ in header[1:])), *rows)
     blocks = [
         f"## {quote(summary.title)}",
-        f"**{quote(summary.headline)}**",
+        f"**{quote(summary.headline)}** {quote(summary.comparison)}".rstrip(),
         *(f"> **Caution:** {quote(caution)}" for caution in summary.cautions),
         "\n".join(f"| {' | '.join(cells)} |" for cells in table),
         *(block for section in summary.sections for block in _render_section(section)),
@@ -69,8 +69,22 @@ def _render_section(section: Section) -> Iterator[str]:
 
 def quote(text: str) -> str:
     """Return Markdown for one line that displays ``text`` literally."""
-    quoted = " ".join(map(_quote_word, escape_unprintable(text).split()))
+    quoted = " ".join(map(_quote_word, _split_words(escape_unprintable(text))))
     return _LIST_MARKER.sub(r"\1\\\2", quoted)
+
+
+def _split_words(text: str) -> Iterator[str]:
+    """Split at spaces, but keep a JSON value or a command in backticks together."""
+    group: list[str] = []
+    depth = backticks = 0
+    for word in text.split():
+        group.append(word)
+        depth += sum(map(word.count, "[{")) - sum(map(word.count, "]}"))
+        backticks += word.count("`")
+        if depth <= 0 and backticks % 2 == 0:
+            yield " ".join(group)
+            group, depth = [], 0
+    yield from group
 
 
 def _quote_word(word: str) -> str:

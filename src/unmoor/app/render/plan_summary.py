@@ -7,7 +7,7 @@ that are worth most.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import UTC
 from math import isclose
 from typing import NamedTuple
@@ -17,13 +17,13 @@ from unmoor.analysis.plan.schema import (
     PlanBlocker,
     PlanCommand,
     PlanDocument,
-    PlanNode,
     PlanOutcome,
     PlanRisk,
     PlanTotals,
     RiskKind,
+    list_workloads,
 )
-from unmoor.app.render import plan_cautions
+from unmoor.app.render import plan_cautions, plan_comparison
 from unmoor.app.render.plan_wording import (
     RISK_PHRASES,
     ROLLING_METHODS,
@@ -32,11 +32,12 @@ from unmoor.app.render.plan_wording import (
     describe_reason,
     describe_stay,
     format_approx_duration,
-    format_blocker_saving,
+    format_blocker_amount,
     format_saving,
     group_rollouts,
     join_names,
     name_blocker,
+    shorten,
     subtract_prices,
 )
 from unmoor.model.config.aliases import IGNORED_KEYS
@@ -55,17 +56,7 @@ from unmoor.policy.verdict import Reason
 MAX_FIXES = 3
 FLAGS_PER_NAME = 3
 """A shortened summary lists this many what-if options for each name that a list may have."""
-SIMILAR_PRICE_SHARE = 0.02
-"""A smaller difference from the estimate for Karpenter, as a share of the price, is noise."""
-OWN_PROTECTIONS = {
-    Reason.LOW_SAVINGS_OR_COOLDOWN: "to avoid evictions that save too little or come too soon",
-    Reason.SPOT_TO_SPOT: "on spot capacity, which Karpenter may replace along with on-demand nodes",
-    Reason.RUNNING_WORK: "for running work",
-    Reason.PAUSED: "for a pause",
-    Reason.OUTSIDE_WINDOW: "until a maintenance window opens",
-}
-"""Why a plan keeps nodes that Karpenter's rules may remove."""
-COST_HEADERS = ("", "nodes", "USD a month", "pod moves")
+COST_HEADERS = ("", "nodes", "USD a month", "pod moves", "workloads down")
 OUTAGES: dict[str, tuple[str, str]] = {
     RiskKind.BARE_POD: (
         "has no controller, so it is not recreated",
@@ -117,20 +108,22 @@ BLOCKING_REASONS = {
 
 
 class CostRow(NamedTuple):
-    """The cluster in one state, and the pod moves that lead to it."""
+    """The cluster in one state, and the plan that leads to it."""
 
     label: str
     totals: PlanTotals
-    pod_moves: int | None = None
+    outcome: PlanOutcome | None = None
 
     @property
-    def cells(self) -> tuple[str, str, str, str]:
+    def cells(self) -> tuple[str, ...]:
+        down = self.outcome.workloads_down if self.outcome else None
         price = self.totals.price_per_hour
         return (
             self.label,
             f"{self.totals.nodes:,}",
             "unknown" if price is None else format_dollars(price * HOURS_PER_MONTH),
-            "" if self.pod_moves is None else f"{self.pod_moves:,}",
+            f"{self.outcome.pod_moves:,}" if self.outcome else "",
+            f"{len(down):,}" if isinstance(down, tuple) else "",
         )
 
 
@@ -139,6 +132,7 @@ class Summary(NamedTuple):
 
     title: str
     headline: str
+    comparison: str
     cautions: list[str]
     costs: list[CostRow]
     sections: list[Section]
@@ -166,6 +160,7 @@ def summarize(plan: PlanDocument, limit: int | None = None, max_fixes: int = MAX
     return Summary(
         f"Plan for {plan.source or 'the cluster'} at {time}",
         format_headline(plan),
+        plan_comparison.compare_with_karpenter(plan),
         plan_cautions.list_cautions(plan, 1 if limit == 0 else limit),
         list_costs(plan),
         [section for section in sections if section.text or section.entries],
@@ -174,21 +169,14 @@ def summarize(plan: PlanDocument, limit: int | None = None, max_fixes: int = MAX
 
 
 def format_headline(plan: PlanDocument) -> str:
-    """Say what the plan saves, compare it, and flag prices from another region."""
+    """Say what the plan saves, and flag prices from another region."""
     if plan.commands:
         sentences = [_describe_saving(plan)]
     else:
         added = plan.after.nodes - plan.before.nodes
         sentences = [f"This plan removes no nodes{f' and adds {added:,}' * (added > 0)}."]
-    sentences.append(
-        _compare_with_karpenter(plan.after, plan.karpenter_estimate or None, plan.nodes)
-    )
-    if not plan.commands and (enabled := plan.with_consolidation):
-        saving = _format_consolidation_saving(plan, plan.before.price_per_hour)
-        if saving:
+        if saving := _format_consolidation_saving(plan, plan.before.price_per_hour):
             sentences.append(f"Consolidation is off, and turning it on {saving}.")
-            estimate = enabled.karpenter_estimate or None
-            sentences.append(_compare_with_karpenter(enabled.outcome.after, estimate))
     if isinstance(region := plan.substitute_price_region, str):
         sentences.append(f"The prices are those of {region}, not of the cluster's region.")
     return " ".join(filter(None, sentences))
@@ -204,34 +192,6 @@ def _describe_saving(plan: PlanDocument) -> str:
     if savings and (unpriced := len(plan.commands) - len(savings)):
         text += f", not counting {pluralize(unpriced, 'command')} without a price"
     return f"{text}."
-
-
-def _compare_with_karpenter(
-    after: PlanTotals, estimate: PlanOutcome | None, nodes: Sequence[PlanNode] = ()
-) -> str:
-    if estimate is None or not estimate.is_complete:
-        return ""
-    own, other = after.price_per_hour, estimate.after.price_per_hour
-    if own is None or other is None or after.unpriced_nodes != estimate.after.unpriced_nodes:
-        return ""
-    if abs(other - own) <= SIMILAR_PRICE_SHARE * own:
-        return "Under Karpenter's own rules the result would cost about the same (an estimate)."
-    amount = format_monthly(abs(subtract_prices(other, own)) * HOURS_PER_MONTH)
-    start = f"Under Karpenter's own rules the result would cost an estimated {amount}"
-    if other > own:
-        return f"{start} more."
-    kept = Counter(reason for node in nodes for reason in {s.reason for s in node.skip_reasons})
-    causes = [
-        f"{pluralize(kept[reason], 'node')} {cause}"
-        for reason, cause in OWN_PROTECTIONS.items()
-        if kept[reason]
-    ]
-    protections = f" unmoor keeps {', and '.join(causes)}." if causes else ""
-    return (
-        f"{start} less.{protections} The estimate packs pods tightly, whereas unmoor expects "
-        "kube-scheduler to spread them, and keeps a node if that might leave one of its pods "
-        "Pending."
-    )
 
 
 def _format_consolidation_saving(plan: PlanDocument, total: float | None = None) -> str:
@@ -251,22 +211,19 @@ def _format_consolidation_saving(plan: PlanDocument, total: float | None = None)
 
 def list_costs(plan: PlanDocument) -> list[CostRow]:
     """List the cluster's cost now, after the plan, and in each comparison."""
-    moves = sum(len(command.moves) for command in plan.commands)
     after = "After this plan" if plan.is_safe else "After this plan (unverified)"
     rows = [CostRow("Now", plan.before)]
     if plan.commands or plan.scale_ups:
-        rows.append(CostRow(after, plan.after, moves))
-    outcomes = [("With Karpenter's rules", plan.karpenter_estimate, ["estimate"])]
+        rows.append(CostRow(after, plan.after, plan_comparison.build_outcome(plan)))
+    outcomes = [("Karpenter alone", plan.karpenter_estimate, ["estimate"])]
     if (enabled := plan.with_consolidation) and _format_consolidation_saving(plan):
         outcomes.append(("This plan with consolidation on", enabled.outcome, []))
-        outcomes.append(
-            ("The same with Karpenter's rules", enabled.karpenter_estimate, ["estimate"])
-        )
+        outcomes.append(("Karpenter with it on", enabled.karpenter_estimate, ["estimate"]))
     for label, outcome, remarks in outcomes:
         if isinstance(outcome, PlanOutcome):
             remark = ", ".join(remarks if outcome.is_complete else [*remarks, "cut short"])
             text = f"{label} ({remark})" if remark else label
-            rows.append(CostRow(text, outcome.after, outcome.pod_moves))
+            rows.append(CostRow(text, outcome.after, outcome))
     return rows
 
 
@@ -370,7 +327,8 @@ def _describe_stays(plan: PlanDocument) -> Iterator[str]:
         yield f"{pluralize(count, 'node')} {verb} because {phrase}."
         if phrase == common[0][0] and not _format_consolidation_saving(plan):
             name = next(name for name, stay in stays.items() if stay.phrase == phrase)
-            yield f"The cause on node {name} is: {stays[name].message.partition('; ')[0]}."
+            cause = shorten(stays[name].message, 0).removesuffix(".")
+            yield f"{'That' if count == 1 else 'One of them'} is node {name} ({cause})."
     for option, count in Counter(excluded.values()).items():
         yield f"The option {option} excludes {pluralize(count, 'node')}."
 
@@ -441,7 +399,7 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
         heading, risks = f"{heading} with consolidation on", plan.with_consolidation.risks
     entries, listed = [], set[str]()
     for kind, (singular, plural) in OUTAGES.items():
-        if names := [name for name in _list_workloads(risks, kind) if name not in listed]:
+        if names := [name for name in list_workloads(risks, {kind}) if name not in listed]:
             listed.update(names)
             counted = f"{pluralize(len(names), 'workload')} {plural if names[1:] else singular}"
             if limit == 0:
@@ -449,9 +407,14 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
             else:
                 several = f"{counted}: {join_names(names, limit)}."
                 entries.append(Entry(several if names[1:] else f"{names[0]} {singular}."))
-    if surging := _list_workloads((r for r in risks if r.can_surge), RiskKind.SINGLE_REPLICA):
-        option = "with unmoor.surge: all, or the annotation unmoor.dev/surge"
-        entries.append(Entry(f"A surge would keep {len(surging):,} of them running, {option}."))
+    if surging := list_workloads(risk for risk in risks if risk.can_surge):
+        action = "set unmoor.surge to all, which starts the new pod first"
+        entries.append(Entry(f"To keep {len(surging):,} of them running, {action}."))
+    # The estimate must assume the same pools as the list above.
+    is_comparable = bool(plan.commands) == bool(plan.karpenter_estimate)
+    outcomes = plan_comparison.find_outcomes(plan) if is_comparable and limit != 0 else None
+    if outcomes and (spared := outcomes.list_spared_workloads()):
+        entries.append(Entry(f"Only Karpenter would take down {join_names(spared, limit)}."))
     others = [
         f"{phrase} ({pluralize(count, 'pod')})"
         for kind, phrase in RISK_PHRASES.items()
@@ -460,10 +423,6 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
     if others:
         entries.append(Entry(f"Other risks: {join_names(others, 1 if limit == 0 else limit)}."))
     return Section(heading, "" if listed else "No workload loses its last ready pod.", entries)
-
-
-def _list_workloads(risks: Iterable[PlanRisk], kind: str) -> list[str]:
-    return sorted({risk.workload or f"Pod {risk.pod}" for risk in risks if risk.kind == kind})
 
 
 def _build_fixes(plan: PlanDocument, max_fixes: int) -> Section:
@@ -480,8 +439,8 @@ def _build_fixes(plan: PlanDocument, max_fixes: int) -> Section:
     if saving:
         pools = [blocker for blocker in plan.blockers if blocker.reason == Reason.NOT_CONFIGURED]
         text = (
-            f"Consolidation is off in {format_names([name_blocker(pool) for pool in pools])}. "
-            f"Turning it on {saving}. To see that plan, add --consolidate."
+            f"Turning consolidation on in {format_names([name_blocker(pool) for pool in pools])} "
+            f"{saving}. To see that plan, add --consolidate."
         )
         amount = plan.consolidation_saving or 0.0
         position = next((i for i, fix in enumerate(fixes) if fix[0] < amount), len(fixes))
@@ -494,9 +453,9 @@ def _build_fixes(plan: PlanDocument, max_fixes: int) -> Section:
 
 
 def _describe_fix(plan: PlanDocument, blocker: PlanBlocker) -> str:
+    """Return one sentence with the cause, and one with the action."""
     is_own = blocker.kind == "Node" and blocker.nodes == (blocker.name,)
-    effect = "is blocked" if is_own else f"blocks {pluralize(len(blocker.nodes), 'node')}"
-    return (
-        f"{name_blocker(blocker)} {effect}. The fix "
-        f"{format_blocker_saving(plan, blocker)}: {blocker.remedy}."
-    )
+    effect = "is protected" if is_own else f"blocks {pluralize(len(blocker.nodes), 'node')}"
+    amount = format_blocker_amount(plan, blocker)
+    goal = f"save {amount}{' (unverified)' * (not plan.is_safe)}" if amount else "change that"
+    return f"{name_blocker(blocker)} {effect}. To {goal}, {blocker.remedy}."

@@ -31,6 +31,8 @@ from unmoor.model.names import SPOT
 SCREEN_COLUMNS = 80
 SCREEN_LINES = 38
 """The summary fits on a screen of 40 lines, between the command and the next prompt."""
+SHORT_COMPARISON_CHARS = 280
+"""This keeps the figures of the comparison with Karpenter, and drops the causes that follow."""
 MAX_COLUMNS = 120
 MIN_TEXT_COLUMNS = 20
 MAX_NAME_COLUMNS = 63
@@ -174,6 +176,7 @@ def _lay_out_report(layout: _Layout, plan: PlanDocument) -> Iterator[Text]:
     yield from _lay_out_nodes(layout, plan)
     yield Text()
     yield from layout.paragraph(summary.headline, style="bold")  # The first one has scrolled away.
+    yield from layout.paragraph(summary.comparison)
 
 
 def _fit_summary(layout: _Layout, plan: PlanDocument) -> list[Text]:
@@ -220,7 +223,9 @@ def _shorten_summary(plan: PlanDocument, limits: _Limits) -> plan_summary.Summar
         caution if caution in (plan.cautions or ()) else shorten(caution, limits.paragraph_chars)
         for caution in summary.cautions
     ]
-    return summary._replace(sections=sections, cautions=cautions)
+    is_short = limits.fixes < plan_summary.MAX_FIXES
+    comparison = shorten(summary.comparison, SHORT_COMPARISON_CHARS if is_short else None)
+    return summary._replace(comparison=comparison, sections=sections, cautions=cautions)
 
 
 def _lay_out_summary(
@@ -229,18 +234,31 @@ def _lay_out_summary(
     yield from layout.paragraph(summary.title, style="dim")
     yield Text()
     yield from layout.paragraph(summary.headline, style="bold green" if plan.is_safe else "bold")
+    yield from layout.paragraph(summary.comparison)
     for caution in summary.cautions:
         yield from layout.paragraph(caution, "! ", "yellow")
     yield Text()
-    table = [plan_summary.COST_HEADERS, *(row.cells for row in summary.costs)]
-    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-    for index, (label, *numbers) in enumerate(table):
-        cells = (label.ljust(widths[0]), *map(str.rjust, numbers, widths[1:]))
-        yield Text("  " + "  ".join(cells), "" if index else "dim")
+    yield from _lay_out_costs(layout, summary.costs)
     for section in summary.sections:
         yield from layout.section(section)
     yield Text()
     yield from layout.paragraph(summary.footer, style="dim")
+
+
+def _lay_out_costs(layout: _Layout, costs: Sequence[plan_summary.CostRow]) -> Iterator[Text]:
+    """Draw the table. Long labels wrap, and in a narrow terminal the headers do too."""
+    headers: list[Sequence[str]] = [plan_summary.COST_HEADERS]
+    if layout.width < SCREEN_COLUMNS:
+        headers = [*zip(*(header.rpartition(" ")[::2] for header in headers[0]), strict=True)]
+    table = [*headers, *(row.cells for row in costs)]
+    longest, *widths = (max(map(len, column)) for column in zip(*table, strict=True))
+    available = layout.width - sum(width + 2 for width in widths) - 2
+    label_width = min(longest, max(available, MIN_TEXT_COLUMNS))
+    for index, (label, *numbers) in enumerate(table):
+        *above, last = textwrap.wrap(label, label_width, subsequent_indent="  ") or [""]
+        yield from (Text(f"  {line}") for line in above)
+        cells = (last.ljust(label_width), *map(str.rjust, numbers, widths))
+        yield Text("  " + "  ".join(cells), "dim" if index < len(headers) else "")
 
 
 def _lay_out_nodes(layout: _Layout, plan: PlanDocument) -> Iterator[Text]:

@@ -205,9 +205,19 @@ def format_blocker_saving(plan: PlanDocument, blocker: PlanBlocker) -> str:
         return format_saving(plan, None)
     if blocker.saving_per_month <= 0:
         return f"would {'probably ' * blocker.is_approximate}save nothing by itself"
-    precision = "about" if blocker.is_approximate or blocker.is_simulated else "at most"
-    amount = f"{precision} {format_monthly(blocker.saving_per_month)}"
+    amount = format_blocker_amount(plan, blocker)
     return f"saves {amount}" if plan.is_safe else f"might save {amount}, unverified"
+
+
+def format_blocker_amount(plan: PlanDocument, blocker: PlanBlocker) -> str:
+    """Format a blocker's saving with its precision, or return "" if it is unknown."""
+    if blocker.saving_per_hour is None or blocker.saving_per_month is None:
+        return ""
+    if blocker.is_replanned and (after := plan.after.price_per_hour):
+        saving = subtract_prices(after, after - blocker.saving_per_hour)
+        return format_monthly(saving * HOURS_PER_MONTH)
+    precision = "about" if blocker.is_approximate or blocker.is_simulated else "at most"
+    return f"{precision} {format_monthly(blocker.saving_per_month)}"
 
 
 def describe_stay(node: PlanNode) -> Stay:

@@ -87,7 +87,7 @@ def format_explanation(explanation: Explanation, now: datetime) -> Iterator[str]
     if explanation.because:
         yield from ("", "Why")
     for gate in explanation.because:
-        yield from _format_gate("  - ", f"{gate.name}: {gate.message}", gate, now)
+        yield from _format_gate("  - ", f"[{gate.name}] {gate.message}", gate, now)
     for pod in explanation.unplaced:
         yield from _format_unschedulable(pod)
     yield from ("", f"About {explanation.object}") if explanation.facts else ()

@@ -5,9 +5,9 @@ const POLL_MS = 2000;
 const byId = (id) => document.getElementById(id);
 const usd = (amount) => (amount === null ? "-" : amount.toFixed(3));
 const COLUMNS = {
-  Started: (command) => command.startedAt ?? "-",
   Command: (command) => command.name,
   Phase: (command) => (command.outcome ? `${command.phase}: ${command.outcome}` : command.phase),
+  Started: (command) => command.startedAt?.replace(/T(.{8}).*Z/, " $1 UTC") ?? "-",
   Pools: (command) => command.pools.join(", "),
   Nodes: (command) => command.nodes.join(", "),
   "Predicted USD/h": (command) => usd(command.predictedSavingPerHour),
@@ -31,10 +31,20 @@ function hasChanged(id, value) {
   return drawn[id] !== before;
 }
 
+// On a phone, the cells are stacked and each shows its own label.
+function commandRow(command) {
+  const cells = Object.entries(COLUMNS).map(([label, describe]) => {
+    const cell = element("td", describe(command));
+    cell.dataset.label = label;
+    return cell;
+  });
+  return element("tr", ...cells);
+}
+
 function drawCommands(id, label, commands) {
   byId(id).firstElementChild.textContent = label;
   if (!hasChanged(id, commands)) return;
-  const rows = commands.map((command) => row("td", Object.values(COLUMNS).map((cell) => cell(command))));
+  const rows = commands.map(commandRow);
   byId(id).lastElementChild.replaceChildren(rows.length ? element("table", row("th", Object.keys(COLUMNS)), ...rows) : "");
 }
 
@@ -60,12 +70,20 @@ function showError(text) {
   byId("error").hidden = !text;
 }
 
+function drawFreshness({ plannedAt, ageSeconds, isOutdated, progress, waitSeconds }) {
+  const age = ageSeconds < 120 ? `${ageSeconds} s` : `${Math.floor(ageSeconds / 60)} min`;
+  const sentences = [plannedAt ? `The plan below is ${age} old.` : "There is no plan yet."];
+  if (isOutdated) sentences.push("It is out of date, because commands have started or ended since.");
+  if (progress) sentences.push(`A new plan is on its way (${progress}).`);
+  byId("age").textContent = sentences.join(" ");
+  byId("freshness").classList.toggle("caution", isOutdated);
+  byId("replan").textContent = waitSeconds ? `Plan again in ${waitSeconds} s` : "Plan again";
+  byId("replan").disabled = Boolean(progress || waitSeconds);
+}
+
 function draw(status) {
-  const seconds = status.ageSeconds;
-  const age = seconds < 120 ? `${seconds} s` : `${Math.floor(seconds / 60)} min`;
-  const plan = status.plannedAt ? `The plan is ${age} old.` : "There is no plan yet.";
-  const next = status.progress ? `Planning: ${status.progress}.` : "Reload for a new one, at most once a minute.";
-  byId("status").textContent = `Read-only, from the ${status.role}. ${plan} ${next}`;
+  byId("status").textContent = `Read-only, from the ${status.role}.`;
+  drawFreshness(status);
   showError(status.error && `Planning failed: ${status.error}`);
   drawPools(status.pools);
   drawCommands("running", `Running commands: ${status.running.length}`, status.running);
@@ -83,4 +101,8 @@ async function poll() {
   setTimeout(poll, POLL_MS);
 }
 
+byId("replan").addEventListener("click", (event) => {
+  event.currentTarget.disabled = true;
+  fetch(".").catch((error) => showError(error.message)); // a visit starts a plan
+});
 poll();

@@ -15,6 +15,7 @@ import structlog
 from unmoor.app.ui import worker
 from unmoor.lifecycle.live_reads import discoveries_due, types_due
 from unmoor.model.karpenter.discovery import decode_selectors
+from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation
 from unmoor.model.state.snapshot import View
@@ -42,10 +43,21 @@ class PlanCache:
         self._clock = controller.ports.clock
         self._is_requested = asyncio.Event()
         self._ended_at: Moment | None = None
+        self._planned_commands: set[tuple[str, bool]] = set()
+
+    def is_outdated(self) -> bool:
+        """Return whether a command has started or ended since the cluster was read for the plan."""
+        return bool(self.page and _list_commands(self._controller.store) - self._planned_commands)
+
+    def get_wait_s(self) -> float:
+        """Return for how much longer a request gets the cached page."""
+        if self._ended_at is None:
+            return 0.0
+        return max(self._ended_at.after(MIN_INTERVAL_S) - self._clock.now().mono, 0.0)
 
     def request(self) -> None:
         """Start a new plan, unless one is being computed or has just been."""
-        if self._ended_at is None or self._clock.now().mono >= self._ended_at.after(MIN_INTERVAL_S):
+        if not self.get_wait_s():
             self.progress = self.progress or "waiting for caches to sync"
             self._is_requested.set()
 
@@ -92,6 +104,7 @@ class PlanCache:
                 self.error = f"the planner exited with code {code}; last output: {self.progress}"
             else:
                 self.page, self.planned_at = page, moment
+                self._planned_commands = _list_commands(view)
         finally:
             if child.returncode is None:
                 with suppress(ProcessLookupError):
@@ -116,6 +129,10 @@ class PlanCache:
     async def _read_progress(self, lines: asyncio.StreamReader) -> None:
         async for line in lines:
             self.progress = line.decode(errors="replace").strip() or self.progress
+
+
+def _list_commands(view: View) -> set[tuple[str, bool]]:
+    return {(command.uid, command.is_finished) for command in view.all(DISRUPTIONS).values()}
 
 
 async def _send(stream: asyncio.StreamWriter, pieces: Iterable[bytes]) -> None:

@@ -11,12 +11,13 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 from heapq import nlargest
 from importlib.resources import files
+from math import ceil
 
 import msgspec
 from aiohttp import web
 
 from unmoor.analysis import pool_history
-from unmoor.analysis.history import build_entry, list_commands
+from unmoor.analysis.history import build_entries, list_commands
 from unmoor.app.operator.probes import listen
 from unmoor.app.render import history_text
 from unmoor.app.ui.plan_cache import PlanCache
@@ -91,10 +92,12 @@ def _encode_status(controller: Operator, plans: PlanCache) -> bytes:
             "role": f"{role}, observe mode" if view.identity.is_observing else role,
             "plannedAt": planned_at and planned_at.wall,
             "ageSeconds": planned_at and round(controller.ports.clock.now().mono - planned_at.mono),
+            "isOutdated": plans.is_outdated(),
+            "waitSeconds": ceil(plans.get_wait_s()),
             "progress": plans.progress,
             "error": plans.error,
-            "running": [build_entry(c) for c in latest if c.is_running],
-            "past": [build_entry(c) for c in latest if not c.is_running],
+            "running": build_entries(view, (c for c in latest if c.is_running)),
+            "past": build_entries(view, (c for c in latest if not c.is_running)),
             "pools": [
                 *(_encode_pool(history_text.describe_observed(pool)) for pool in pools.observed),
                 *(

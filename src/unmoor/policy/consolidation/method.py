@@ -37,7 +37,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     if not node_pool.is_consolidation_enabled:
         message = f"{node_pool.display_name} {node_pool.terms.no_consolidation}"
         if node_pool.is_static:
-            message = f"{node_pool.display_name} is static: spec.replicas sets its size"
+            message = f"{node_pool.display_name} is static, so spec.replicas sets its size"
         return reject_candidate(candidate, Method.CONSOLIDATION, Reason.NOT_CONFIGURED, message)
     if node.metadata.annotations.get(names.DO_NOT_CONSOLIDATE) == names.TRUE:
         message = (

@@ -43,7 +43,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
         # An unset duration means that empty nodes are never removed.
         message = f"{node_pool.display_name} {node_pool.terms.no_emptiness}"
         if node_pool.is_static:
-            message = f"{node_pool.display_name} is static: spec.replicas sets its size"
+            message = f"{node_pool.display_name} is static, so spec.replicas sets its size"
         if node_pool.overridden_empty_ttl_s is not None:
             message = f"{node_pool.display_name} enables consolidation, which overrides its TTL"
         return reject_candidate(candidate, Method.EMPTINESS, Reason.NOT_CONFIGURED, message)

@@ -21,7 +21,7 @@ from unmoor.model.core.workload import Deployment, ReplicaSet
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy import pods
-from unmoor.policy.termination import drain, pdb_advice
+from unmoor.policy.termination import drain
 
 SETTING = "unmoor.surge"
 BEST_EFFORT = "best-effort"
@@ -241,21 +241,4 @@ def _is_rolling_out(view: View, pod: Pod) -> bool:
 
 
 def describe_obstacle(pod: Pod, obstacle: str) -> str:
-    return f"pod {'/'.join(pod.key)} cannot surge: {obstacle}"
-
-
-def describe_pdb_option(view: View, pod: Pod, pdb: PodDisruptionBudget) -> str:
-    """Like ``describe_option``, if a surge would get the pod past a PDB that allows no eviction."""
-    if pdb_advice.selects_leader(view, pod, pdb):
-        return ""
-    return describe_option(view, pod) if pdb.needs_all_pods and is_one_pod_short(pdb, pod) else ""
-
-
-def describe_option(view: View, pod: Pod) -> str:
-    """Say how to make a pod surge that does not, or why it cannot. Return "" if that is unknown."""
-    if not is_possible(view):
-        return ""
-    decision = decide(view, pod)
-    if obstacle := (decision and decision.obstacle) or find_refusal(view, pod):
-        return f"; it cannot surge: {obstacle}"
-    return f'; with the annotation {names.SURGE}: "true", its replacement would start first'
+    return f"pod {'/'.join(pod.key)} cannot surge, because {obstacle}"

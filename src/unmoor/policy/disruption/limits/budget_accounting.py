@@ -179,8 +179,8 @@ def describe_not_ready(node_names: Sequence[str]) -> str:
     """Name the NotReady nodes that consume a budget, and the remedy."""
     if len(node_names) == 1:
         (name,) = node_names
-        return f"node {name} is NotReady: repair it, or run kubectl delete node {name}"
-    return f"nodes {format_names(node_names)} are NotReady: repair them, or use kubectl delete node"
+        return f"node {name} is NotReady, so repair it, or run kubectl delete node {name}"
+    return f"nodes {format_names(node_names)} are NotReady, so repair or delete them"
 
 
 def is_free_to_remove(candidate: Candidate) -> bool:

@@ -171,7 +171,7 @@ class Objective:
         if restarts and worth + sum(map(self._get_restart_cost, nodes)) >= MIN_WORTH_USD:
             message = (
                 f"removing it would save {format_usd_per_h(saving_usd_per_h)}, which does not "
-                f"repay its evictions: {restart_cost.describe(*max(restarts, key=itemgetter(0)))}"
+                f"repay its evictions; {restart_cost.describe(*max(restarts, key=itemgetter(0)))}"
             )
             return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message)
         pods = [pod for candidate in nodes for pod in candidate.pods]

@@ -55,7 +55,9 @@ class Removal(msgspec.Struct, frozen=True):
 
 
 def reject_unschedulable(details: str) -> RemovalRejection:
-    return RemovalRejection(Reason.PODS_UNSCHEDULABLE, f"not all pods would schedule: {details}")
+    return RemovalRejection(
+        Reason.PODS_UNSCHEDULABLE, f"not all pods would schedule, such as {details}"
+    )
 
 
 def reject_infeasible(

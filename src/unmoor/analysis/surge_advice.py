@@ -1,0 +1,46 @@
+"""Offers a surge where it would help, in words that need no knowledge of the term."""
+
+from __future__ import annotations
+
+from unmoor.model import names
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
+from unmoor.model.state.snapshot import View
+from unmoor.policy.termination import pdb_advice, surge_eligibility
+
+ACTION = f"annotate the Deployment with {names.SURGE}=true to start the new pod first"
+
+
+def can_offer(view: View, pod: Pod) -> bool:
+    """Return whether the annotation would make the pod surge."""
+    return surge_eligibility.is_possible(view) and not _find_obstacle(view, pod)
+
+
+def _find_obstacle(view: View, pod: Pod) -> str:
+    decision = surge_eligibility.decide(view, pod)
+    return (decision.obstacle if decision else "") or surge_eligibility.find_refusal(view, pod)
+
+
+def describe_refusal(view: View, pod: Pod) -> str:
+    """Return a clause on why the pod cannot surge, if a user could expect it to, or else ""."""
+    is_expected = surge_eligibility.get_deployment(view, pod) or surge_eligibility.decide(view, pod)
+    obstacle = _find_obstacle(view, pod) if is_expected else ""
+    return f"; the new pod cannot start first, because {obstacle}" if obstacle else ""
+
+
+def advise_on_pdb(view: View, pod: Pod, pdb: PodDisruptionBudget) -> tuple[str, str]:
+    """Return what to append to the cause and to the fix of a PDB that allows no eviction."""
+    would_pass = pdb.needs_all_pods and surge_eligibility.is_one_pod_short(pdb, pod)
+    if not would_pass or pdb_advice.selects_leader(view, pod, pdb):
+        return "", ""
+    return describe_refusal(view, pod), f", or {ACTION}" * can_offer(view, pod)
+
+
+def describe_remedy(view: View, pod: Pod, decision: surge_eligibility.SurgeDecision) -> str:
+    """Return the action that frees a node which is kept because its pod cannot surge yet."""
+    if view.identity.awaits_surge_kinds:
+        return surge_eligibility.PERMISSION_REMEDY
+    if decision.is_rollout:
+        return "finish or undo its rollout"
+    _, source = surge_eligibility.get_annotation(view, pod) or ("", "the pod")
+    return f"set the annotation {names.SURGE} of {source} to true, false or best-effort"
