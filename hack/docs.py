@@ -42,6 +42,7 @@ from hack import (  # noqa: E402
     command_output,
     demo_images,
     drift,
+    keys,
     kinds,
     plan_diagram,
     plan_schema,
@@ -101,7 +102,7 @@ COMMON_SETTINGS = {
 def settings_lines() -> Iterator[str]:
     """Most clusters need no settings, because the NodePools say what may be disrupted. To change
     one, [put it into the chart's values](../install.md#settings), which the chart writes to the
-    ConfigMap `karpenter-global-settings`. Write durations as in `1h30m` or `300ms`.
+    ConfigMap `karpenter-global-settings`. Write durations as in `1h30m`, `2d` or `30 min`.
     """
     by_key = {setting.key: setting for setting in SETTINGS}
     yield from ("", "## The settings that you are most likely to need")
@@ -355,6 +356,12 @@ PAGES = (
     *(
         make_page(f"docs/reference/{name}", title, f"src/unmoor/{source}", lines)
         for name, title, source, lines in (
+            (
+                "annotations.md",
+                "Annotations, labels and taints",
+                "model/keys.py",
+                keys.render_lines,
+            ),
             ("cli.md", "Command line", "app/cli/__init__.py", cli_lines),
             ("effects.md", "Effects", "lifecycle/effects.py", effects_lines),
             ("kinds.md", "Kinds", "model/kinds.py", kinds_lines),

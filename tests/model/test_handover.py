@@ -67,7 +67,7 @@ def test_reverted_budgets_end_the_handover_even_if_the_user_has_an_identical_one
     assert read(adopt(reverted)) == (True, own)
 
 
-@pytest.mark.parametrize("value", [None, "", "false", "True", "[]", '{"identicalBudgets":-1}'])
+@pytest.mark.parametrize("value", [None, "", "false", "yes", "[]", '{"identicalBudgets":-1}'])
 def test_without_a_valid_annotation_the_zero_is_the_users(value):
     adopted = adopt(with_budgets(node_pool(), FIVE))
 

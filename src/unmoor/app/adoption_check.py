@@ -17,6 +17,7 @@ from unmoor.analysis.check.adoption import (
     make_difference,
 )
 from unmoor.analysis.check.finding import CheckContext
+from unmoor.analysis.mistakes.objects import describe_mistakes
 from unmoor.app import karpenter
 from unmoor.app.errors import Failure
 from unmoor.app.snapshot import loader
@@ -46,12 +47,13 @@ class AdoptionReport(NamedTuple):
 
     differences: Mapping[str, tuple[Difference, ...]] = {}
     unchecked: tuple[str, ...] = ()
+    mistakes: tuple[str, ...] = ()
 
     def list_warnings(self, rules: Collection[str]) -> list[str]:
-        """Return what was not checked, and each difference of these rules once."""
+        """Return what was not checked, the mistakes, and each difference of these rules once."""
         found = (d for own in self.differences.values() for d in own if d.rule in rules)
         messages = (f"[{d.rule}] {d.cause}: {d.remedy}" for d in found)
-        return [*self.unchecked, *dict.fromkeys(messages)]
+        return [*self.unchecked, *self.mistakes, *dict.fromkeys(messages)]
 
 
 async def check_pools(
@@ -78,7 +80,8 @@ async def check_pools(
             differences[broken.ref.name] = (
                 make_difference("adopt-pool-unsupported", cause, remedy),
             )
-    return AdoptionReport(differences, tuple(_list_unchecked(inventory, facts)))
+    unchecked = tuple(_list_unchecked(inventory, facts))
+    return AdoptionReport(differences, unchecked, describe_mistakes(snapshot.store))
 
 
 def _drop_managed_by(inventory: Inventory) -> None:

@@ -19,8 +19,23 @@ _NANOSECONDS = {
     "m": 60 * 10**9,
     "h": 3600 * 10**9,
 }
-_PART = re.compile(r"(?:([0-9]+)(?:\.([0-9]*))?|\.([0-9]+))(ns|us|\u00b5s|\u03bcs|ms|s|m|h)")
-_DAYS = re.compile(r"([+-]?)([0-9]{1,9}(?:\.[0-9]{1,9})?)d(.{0,100})")
+_NUMBER = r"(?:([0-9]+)(?:\.([0-9]*))?|\.([0-9]+))"
+_PART = re.compile(rf"{_NUMBER}(ns|us|\u00b5s|\u03bcs|ms|s|m|h)")
+_UNIT_WORDS = {
+    word: nanoseconds
+    for words, nanoseconds in (
+        ("msec millisecond milliseconds", _NANOSECONDS["ms"]),
+        ("sec secs second seconds", _NANOSECONDS["s"]),
+        ("min mins minute minutes", _NANOSECONDS["m"]),
+        ("hr hrs hour hours", _NANOSECONDS["h"]),
+        ("d day days", 24 * _NANOSECONDS["h"]),
+        ("w week weeks", 7 * 24 * _NANOSECONDS["h"]),
+    )
+    for word in words.split()
+} | _NANOSECONDS
+_LENIENT_PART = re.compile(
+    rf"{_NUMBER}\s*({'|'.join(_UNIT_WORDS)})(?![a-z])\s*", re.IGNORECASE | re.ASCII
+)
 _LARGE_UNITS = (("h", 3600 * 10**9), ("m", 60 * 10**9))
 
 
@@ -43,17 +58,15 @@ def parse(text: str) -> float:
     return _parse_ns(text) / 10**9
 
 
-def parse_with_days(text: str) -> float:
-    """Like :func:`parse`, but also accept days first, as in 7d or 1d12h. It is for flags only."""
-    if (match := _DAYS.fullmatch(text)) is None:
-        return parse(text)
-    try:
-        return parse(f"{match[1]}{float(match[2]) * 24:f}h{match[3]}")
-    except DurationError as error:
-        raise DurationError(text, error.hint) from None
+def parse_lenient(text: str) -> float:
+    """Like :func:`parse`, but also accept days, weeks, words and any case: 1d12h, 30 Min.
+
+    It is for the values that only unmoor reads.
+    """
+    return _parse_ns(text.strip(), _LENIENT_PART) / 10**9
 
 
-def _parse_ns(text: str) -> int:
+def _parse_ns(text: str, pattern: re.Pattern[str] = _PART) -> int:
     if len(text) > MAX_TEXT_CHARS:
         raise DurationError(text[:20] + "...", f"it is longer than {MAX_TEXT_CHARS} characters")
     sign = -1 if text.startswith("-") else 1
@@ -62,13 +75,13 @@ def _parse_ns(text: str) -> int:
         return 0
     total, position = 0, 0
     while position < len(unsigned) or not unsigned:
-        match = _PART.match(unsigned, position)
+        match = pattern.match(unsigned, position)
         if match is None:
             raise DurationError(text)
         whole, part, only_part, unit = match.groups()
         fraction = part or only_part or ""
         digits = int((whole or "") + fraction)
-        total += digits * _NANOSECONDS[unit] // 10 ** len(fraction)
+        total += digits * _UNIT_WORDS[unit.lower()] // 10 ** len(fraction)
         position = match.end()
     if total > MAX_DURATION_NS:
         raise DurationError(text, "it is longer than 292 years")

@@ -5,6 +5,8 @@ Lists are truncated, since an API object may hold a megabyte of names.
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Iterable, Sequence
 from math import floor, isfinite, log10
 
@@ -75,6 +77,17 @@ def escape_unprintable(text: str) -> str:
     if text.isprintable():
         return text
     return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+
+
+def escape_json(encoded: bytes) -> bytes:
+    """Escape the unprintable characters that JSON allows in a string. The value stays the same."""
+    if encoded.isascii() and b"\x7f" not in encoded:
+        return encoded
+
+    def escape(match: re.Match[str]) -> str:
+        return match[0] if match[0].isprintable() else json.dumps(match[0])[1:-1]
+
+    return re.sub(r"[^\x00-\x7e]", escape, encoded.decode()).encode()
 
 
 def pluralize(count: int, noun: str) -> str:

@@ -144,7 +144,8 @@ def _get_disruption(pool: JSON) -> JSON | None:
 def _read_record(annotations: Mapping[str, str]) -> _Record | None:
     text = annotations.get(names.ADOPTED, "")
     try:
-        return _Record() if text == names.TRUE else msgspec.json.decode(text, type=_Record)
+        is_plain = text.strip().lower() == names.TRUE
+        return _Record() if is_plain else msgspec.json.decode(text, type=_Record)
     except (msgspec.MsgspecError, UnicodeError):
         return None
 

@@ -296,7 +296,7 @@ DRAIN_DEADLINE = "unmoor.dev/drain-deadline"
 """On a Node: when its drain is forced, as a time (RFC 3339) or a duration after its deletion."""
 
 TRUE = "true"
-"""The only value that enables an annotation or label; "True" and "1" do not."""
+"""The value that enables an annotation or label. Only unmoor's own accept other letter cases."""
 LIFECYCLE_LABELS: Mapping[str, str] = {REGISTERED: TRUE, INITIALIZED: TRUE}
 """The labels that every managed node gets while it starts."""
 FALSE = "false"

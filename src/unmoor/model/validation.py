@@ -7,8 +7,8 @@ then collects all errors. A controller skips an invalid object and reports its e
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TypeAlias, TypeVar
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TypeAlias
 
 import msgspec
 
@@ -29,11 +29,8 @@ MAX_REQUIREMENTS = 100
 """The API server requires these three limits to bound the cost of the CRDs' CEL rules."""
 MAX_SHOWN_CHARS = 200
 """How much of a user's value a message repeats; an API object may hold a megabyte."""
-MAX_LIST_ITEMS = 50
-"""The most items in an annotation that holds a JSON list."""
 FieldProblem: TypeAlias = tuple[str, str, str, str]
 """The field, value, problem and remedy of an error."""
-_T = TypeVar("_T")
 _PASTED_LINES = {
     re.compile(r"^[ \t]*```", re.MULTILINE): " (remove the lines with ```)",
     re.compile(r"^[ \t]*/[/*]", re.MULTILINE): " (remove the comment)",
@@ -70,30 +67,6 @@ def truncate_text(text: str, max_chars: int = MAX_SHOWN_CHARS) -> str:
     if len(text) <= max_chars:
         return text
     return f"{text[:max_chars]}... ({len(text)} characters)"
-
-
-def parse_json_list(
-    text: str,
-    kind: type[tuple[_T, ...]],
-    validate: Callable[[_T], Iterable[FieldProblem]],
-    noun: str,
-    example: str,
-) -> tuple[tuple[_T, ...], tuple[FieldProblem, ...]]:
-    """Return the items of an annotation, or else their problems. ``noun`` is in the plural."""
-    try:
-        items = msgspec.json.decode(text, type=kind)
-    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
-        problem = f"it cannot be parsed ({truncate_text(str(error))})"
-        return (), (("", text, problem, f"use a JSON list such as {example}"),)
-    if len(items) > MAX_LIST_ITEMS:
-        remedy = f"use at most {MAX_LIST_ITEMS} {noun}"
-        return (), (("", str(len(items)), "there are too many", remedy),)
-    problems = tuple(
-        (f"[{index}].{field}", value, problem, remedy)
-        for index, item in enumerate(items)
-        for field, value, problem, remedy in validate(item)
-    )
-    return () if problems else items, problems
 
 
 class ErrorList:

@@ -54,14 +54,13 @@ def parse_pause(text: str) -> Pause | None:
     while remainder:
         part, _, after = remainder.partition(",")
         key, separator, value = part.strip().partition("=")
-        if not separator or key not in _KEYS:
+        if not separator or (key := key.strip().lower()) not in _KEYS:
             break
         if key == "reason":  # The reason takes the rest of the text, including commas.
             value, after = remainder.strip().partition("=")[2], ""
         fields[key], remainder = truncate_text(value.strip()), after
-    reason = fields.get(
-        "reason", "" if remainder.strip() in {"", names.TRUE} else truncate_text(remainder.strip())
-    )
+    rest = truncate_text(remainder.strip())
+    reason = fields.get("reason", "" if rest.lower() == names.TRUE else rest)
     until, parse_error = _parse_time(fields.get("until", ""))
     return Pause(fields.get("by", ""), reason, until, parse_error)
 
@@ -107,7 +106,7 @@ def _parse_time(text: str) -> tuple[datetime | None, str]:
     if not text:
         return None, ""
     try:
-        at = datetime.fromisoformat(text)
+        at = datetime.fromisoformat(text.upper())
     except ValueError:
         return None, f"until={text} is not a valid time, so the pause does not expire"
     return (at if at.tzinfo is not None else at.replace(tzinfo=UTC)), ""

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from unmoor.model import kinds, names
+from unmoor.model import kinds, names, spelling
 from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.config import settings as config_settings
 from unmoor.model.config.parsers import ALL
@@ -328,7 +328,7 @@ class Operator:
 
 
 def _requests_surge(obj: Object) -> bool:
-    value = obj.metadata.annotations.get(names.SURGE, names.FALSE)
+    value = spelling.get_word(obj.metadata.annotations, names.SURGE, names.FALSE)
     return value != names.FALSE or names.SURGE_HASH in obj.metadata.annotations
 
 

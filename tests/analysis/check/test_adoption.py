@@ -6,7 +6,7 @@ from tests.support.analysis.adoption_cases import CASES, cluster, with_outgrown_
 from tests.support.app.kubectl_dumps import load_snapshot
 from unmoor.analysis.check.adoption import HandoverFacts, check_handovers, list_differences
 from unmoor.analysis.check.finding import CheckContext
-from unmoor.analysis.check.node_pools import check_configuration
+from unmoor.analysis.mistakes.objects import list_mistakes
 from unmoor.model import names
 
 
@@ -39,7 +39,7 @@ def test_an_invalid_annotation_is_unsafe_if_it_blocks_disruption(key, value, blo
     context = CheckContext(snapshot.store, snapshot.moment, lambda _: None)
 
     found = list_differences(context, HandoverFacts(pools=snapshot.karpenter_pools), "main")
-    impacts = [f.cost for f in check_configuration(context) if f.rule == "provisioner-annotation"]
+    impacts = [m.impact for m in list_mistakes(context.view) if m.rule == "provisioner-annotation"]
 
     assert any(difference.unsafe and key in difference.cause for difference in found) is blocks
     assert {impact.startswith("nothing is disrupted") for impact in impacts} == {blocks}

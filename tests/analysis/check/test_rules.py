@@ -332,7 +332,8 @@ def test_every_rule_is_tested_and_documented() -> None:
     elsewhere |= {"repair-blocked", "repair-condition-missing", "commitment-overpriced"}
     elsewhere |= {"soft-taints-left"}
     elsewhere |= {"pdb-on-leader", "surge-abandoned", "surge-impossible", "surge-would-help"}
-    elsewhere |= {"repair-rule-matches-all"}
+    elsewhere |= {"repair-rule-matches-all", "protection-ignored", "key-ignored", "pause-invalid"}
+    elsewhere |= {"setting-invalid", "settings-ignored"}
     elsewhere |= {
         "commitments-invalid",
         "commitment-ignored",

@@ -39,8 +39,9 @@ def test_usual_columns_are_read(tmp_path, text):
     ("row", "cause"),
     [
         ("m5.large,*,on-demand,", "skipped row 3 (no price)"),
+        ("m5.large,us-east-2,spot,0.05", "the cluster is not in that region or zone"),
         ("m5.large,*,on-demand,N/A", "skipped row 3 (no price)"),
-        ("m5.large,*,on-demand,#DIV/0!", "skipped row 3 (no price)"),
+        ("m5.large,*,on-demand,#DIV/0!", "skipped row 3 (the spreadsheet error #DIV/0!)"),
         ("Total,,,0.5", "skipped row 3 (a total)"),
         (",,,0.5", "skipped row 3 (a total)"),
         ("m5.large,*,on-demand,70.08", "far from the catalog's: m5.large (70.08 instead of 0.096)"),
@@ -51,6 +52,7 @@ def test_one_odd_row_gets_a_warning(tmp_path, row, cause):
     price, [warning] = plan_with(tmp_path, HEADER + ROW + row)
     assert price == 0.5
     assert cause in warning
+    assert "catalogue" not in warning
 
 
 @pytest.mark.parametrize(

@@ -41,7 +41,8 @@ def test_duration_flags_accept_days(text, hours):
 
 def test_an_invalid_duration_is_quoted_as_it_was_typed():
     assert (
-        "'7days' is not a duration" in CliRunner().invoke(main, ["history", "--since=7days"]).output
+        "'7moons' is not a duration"
+        in CliRunner().invoke(main, ["history", "--since=7moons"]).output
     )
 
 

@@ -238,14 +238,14 @@ def rule(**fields):
     [
         ("", "repair]"),
         ("true", "repair]"),
-        (rule(status=False), "repair]"),
+        (rule(status=None), "repair]"),
         (rule(after="1m"), "repair]"),
-        (rule(type="ready"), "[0].type"),
-        (rule(status="false"), "[0].status"),
+        (rule(type="not ready"), "[0].type"),
+        (rule(status="no"), "[0].status"),
         (rule(type="Ready", status="True"), "[0].status"),
         (rule(status="True"), "[0].status"),
         (rule(type="KernelDeadlock"), "[0].status"),
-        (rule(type="ReadOnlyFilesystem", status="True"), "[0].type"),
+        (rule(type="ReadOnlyFilesystem"), "[0].status"),
         *((rule(**{"for": text}), "[0].for") for text in ("30", "0s", "-1m", "soon")),
     ],
 )

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
-from unmoor.analysis.check.finding import UNSAFE_RULES, CheckContext, Finding
-from unmoor.analysis.check.node_pools import list_blocking_errors
+from unmoor.analysis.check.finding import UNSAFE_RULES, CheckContext, Finding, Severity
 from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.mistakes.values import list_blocking_errors
 from unmoor.model import gitops, handover, karpenter_v1, names
 from unmoor.model.core.meta import JSON, Key
 from unmoor.model.disruption import ReplacementSpec
@@ -104,7 +104,12 @@ def check_handovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Fin
         managed = cluster.managed.get(converted.name, []) if converted else []
         nodes = [candidate.node.name for candidate in managed]
         if incomplete := handover_state.describe_missing_half(pool):
-            yield cluster.make_finding("handover-incomplete", subject, *incomplete, nodes)
+            finding = cluster.make_finding("handover-incomplete", subject, *incomplete, nodes)
+            half = handover.find_missing_half(
+                pool.metadata.annotations, pool.spec.disruption.budgets
+            )
+            yield _escalate(finding, is_frozen=half == "annotation")
+        holds = set(unknown_values.describe_holds(pool) if permission.is_handed_over(pool) else ())
         is_unserved = facts.has_controller is False and permission.is_handed_over(pool)
         if is_unserved:
             cause = f"its budget of 0 stops Karpenter, and {NO_CONTROLLER}"
@@ -119,7 +124,13 @@ def check_handovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Fin
                 continue
             is_skipped = found.rule == "adopt-pool-unserved" and permission.is_handed_over(pool)
             rule = "handover-unserved" if is_skipped else found.rule
-            yield cluster.make_finding(rule, subject, found.cause, found.remedy, found.nodes)
+            finding = cluster.make_finding(rule, subject, found.cause, found.remedy, found.nodes)
+            yield _escalate(finding, is_frozen=any(found.cause in hold for hold in holds))
+
+
+def _escalate(finding: Finding, *, is_frozen: bool) -> Finding:
+    """A pool that neither Karpenter nor unmoor disrupts fails the check."""
+    return msgspec.structs.replace(finding, severity=Severity.ERROR) if is_frozen else finding
 
 
 def _find_converted(view: View, name: str) -> NodePool | None:

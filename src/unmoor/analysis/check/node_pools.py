@@ -18,15 +18,13 @@ from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.karpenter.api import Origin
-from unmoor.model.karpenter.node_pool import NodePool, validate
+from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS
 from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
-from unmoor.model.validation import FieldError
 from unmoor.policy import lifetime
 from unmoor.policy.disruption.candidates import node_health
 from unmoor.policy.disruption.limits import (
-    annotation_errors,
     budget_accounting,
     budgets,
     rollout,
@@ -42,20 +40,6 @@ WEEK_S = 7 * 24 * 3600
 SAMPLE_INTERVAL_S = 900
 """Budget schedules are sampled at this interval over the coming week."""
 _NAME_LABELS = frozenset({names.PROVISIONER_NAME, names.NODE_POOL})
-_NOTHING_IS_DISRUPTED = (
-    "nothing is disrupted: unmoor neither consolidates the pool nor replaces its drifted or "
-    "expired nodes"
-)
-
-
-def list_blocking_errors(pool: NodePool) -> list[FieldError]:
-    """Return the errors in budgets and annotations that keep unmoor from disrupting the pool."""
-    holds = {f"metadata.annotations[{key}]" for key in (names.OBSERVE, names.PAUSED)}
-    return [
-        *budgets.parse_budgets(pool)[1],
-        *windows.parse_windows(pool)[1],
-        *(error for error in annotation_errors.validate_annotations(pool) if error.field in holds),
-    ]
 
 
 def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
@@ -65,12 +49,6 @@ def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
         for error in validate(pool):
             yield cluster.make_finding(
                 "provisioner-unusable", name, error.cause, error.remedy, nodes
-            )
-        blocking = list_blocking_errors(pool)
-        for error in annotation_errors.validate_annotations(pool):
-            impact = _NOTHING_IS_DISRUPTED if error in blocking else ""
-            yield cluster.make_finding(
-                "provisioner-annotation", name, error.cause, error.remedy, nodes, impact=impact
             )
         blocked = [
             reason

@@ -24,9 +24,6 @@ def check_blocked(cluster: CheckContext) -> Iterator[Finding]:
         verdict = repair.should_disrupt(candidate, cluster.moment)
         if not verdict.is_blocking or verdict.reason is Reason.DO_NOT_REPAIR:
             due.add(name)
-        elif problem := repair.describe_malformed_request(candidate.node):
-            fix = repair.REQUEST_REMEDY
-            yield cluster.make_finding("repair-blocked", f"node/{name}", problem, fix, [name])
     for pool in cluster.view.sorted(NODE_POOLS):
         members = [candidate.node for candidate in cluster.managed.get(pool.name, ())]
         for rule in node_health.find_rules_matching_all(pool, members):

@@ -18,6 +18,7 @@ from unmoor.analysis.check import (
     workloads,
 )
 from unmoor.analysis.check.finding import CheckContext, Finding, Severity
+from unmoor.analysis.mistakes.objects import list_mistakes
 from unmoor.analysis.shutdown_preview import ShutdownOverrides
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -27,14 +28,11 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     workloads.check_bare_pods,
     workloads.check_jobs,
     workloads.check_run_once_pods,
-    workloads.check_restart_costs,
-    workloads.check_disruption_costs,
     workloads.check_schedulers,
     surges.check_surges,
     workloads.check_cordon_tolerations,
     workloads.check_grace_periods,
     workloads.check_protected_nodes,
-    workloads.check_protection_values,
     workloads.check_one_pod_per_node,
     workloads.check_daemon_sets,
     node_pools.check_configuration,
@@ -71,13 +69,19 @@ def run_checks(
     cluster = CheckContext(view, moment, progress)
     slow = (check for rule, check in _SLOW_CHECKS.items() if rule not in ignored)
     results = [finding for check in (*_CHECKS, *slow) for finding in check(cluster)]
+    results += (
+        cluster.make_finding(m.rule, m.subject, m.cause, m.remedy, m.nodes, impact=m.impact)
+        for m in list_mistakes(view)
+    )
     results += shutdowns.check_graceful_shutdown(cluster, overrides)
     results += maintenance.check_missed_expiry(cluster, facts)
     results += surges.check_released_pods(cluster, has_controller=facts.has_controller)
     results += adoption.check_handovers(cluster, facts)
     results += soft_taints.check_leftovers(cluster, facts)
     if facts.is_manifests:
-        results += manifests.check_manifests(cluster, facts.pools.values())
+        invalid = list(manifests.check_manifests(cluster, facts.pools.values()))
+        repeats = {("provisioner-annotation", f.object, f.why) for f in invalid}
+        results = [f for f in (*results, *invalid) if (f.rule, f.object, f.why) not in repeats]
         ignored = (*ignored, *manifests.SKIPPED_RULES)
     return tuple(sorted((f for f in results if f.rule not in ignored), key=_sort_key))
 

@@ -12,7 +12,6 @@ from functools import partial
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.explain import remedies
 from unmoor.engine.pods.pod_info import required_anti_affinity
-from unmoor.engine.pods.replacement import get_owner
 from unmoor.engine.scheduling import filters
 from unmoor.engine.snapshot import daemon_overhead
 from unmoor.model import names, resources
@@ -22,19 +21,16 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.kinds import DAEMON_SETS, NODES, PODS
-from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption.candidates import (
     do_not_disrupt,
     job_failure,
     running_work,
     unsimulated,
 )
-from unmoor.policy.disruption.worth import cost
 from unmoor.policy.methods import static_replacement
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.prediction import Drain, may_deadlock, predict_drain
 from unmoor.policy.termination import drain
-from unmoor.policy.termination.surge_eligibility import get_deployment
 
 SPOT_NOTICE_S = 120.0
 """The notice that EC2 gives before it reclaims a spot instance."""
@@ -81,31 +77,6 @@ def check_run_once_pods(cluster: CheckContext) -> Iterator[Finding]:
         )
         nodes = (pod.node_name for pod in pods)
         yield cluster.make_finding("eviction-loses-work", name, describe(pods[0]), fix, nodes)
-
-
-def check_restart_costs(cluster: CheckContext) -> Iterator[Finding]:
-    def describe(pod: Pod) -> str:
-        if names.RESTART_COST in pod.metadata.annotations:
-            return running_work.describe_malformed_cost(pod)
-        # A Deployment's annotations are copied to its ReplicaSet, but never removed from it.
-        owner = get_deployment(cluster.view, pod) or get_owner(cluster.view, pod)
-        if owner is None or names.RESTART_COST not in owner.metadata.annotations:
-            return ""
-        return f"the annotation {names.RESTART_COST} is not on its pods, so it is ignored"
-
-    for name, pods in cluster.group_by_workload(filter(describe, cluster.evictable)).items():
-        fix = running_work.RESTART_COST_REMEDY
-        yield cluster.make_finding("restart-cost-invalid", name, describe(pods[0]), fix)
-
-
-def check_disruption_costs(cluster: CheckContext) -> Iterator[Finding]:
-    annotated = (p for p in cluster.evictable if names.DISRUPTION_COST in p.metadata.annotations)
-    invalid = (pod for pod in annotated if cost.parse_disruption_cost(pod) is None)
-    for name, pods in cluster.group_by_workload(invalid).items():
-        value = truncate_text(pods[0].metadata.annotations[names.DISRUPTION_COST])
-        message = f"the annotation {names.DISRUPTION_COST} is {value!r}, so it is ignored"
-        fix = "use an integer from -2147483648 to 2147483647"
-        yield cluster.make_finding("restart-cost-invalid", name, message, fix)
 
 
 def check_schedulers(cluster: CheckContext) -> Iterator[Finding]:
@@ -194,26 +165,6 @@ def check_protected_nodes(cluster: CheckContext) -> Iterator[Finding]:
             yield cluster.make_finding(
                 "do-not-evict-everywhere", nodes[0].node_pool.display_ref, message, fix, blocked
             )
-
-
-def check_protection_values(cluster: CheckContext) -> Iterator[Finding]:
-    """Find ``do-not-disrupt`` annotations whose value is ignored, such as 1d or True."""
-    rule = "do-not-disrupt-invalid"
-
-    def describe(obj: Pod | Node) -> str:
-        value = truncate_text(obj.metadata.annotations[names.DO_NOT_DISRUPT])
-        return f"{names.DO_NOT_DISRUPT} is {value!r}, which is ignored"
-
-    invalid = filter(do_not_disrupt.has_invalid_protection, cluster.pods)
-    for name, pods in cluster.group_by_workload(p for p in invalid if not p.is_terminal).items():
-        fix = 'use "true", or a positive duration in hours, minutes or seconds, such as 24h'
-        yield cluster.make_finding(rule, name, describe(pods[0]), fix, (p.node_name for p in pods))
-    for candidate in (c for members in cluster.managed.values() for c in members):
-        node = candidate.node
-        is_set = node.metadata.annotations.get(names.DO_NOT_DISRUPT, names.FALSE) != names.FALSE
-        if is_set and not do_not_disrupt.get_node_protection(node, candidate.node_claim):
-            fix = 'use "true"; only pods accept a duration'
-            yield cluster.make_finding(rule, f"node/{node.name}", describe(node), fix, [node.name])
 
 
 def check_immovable_pods(cluster: CheckContext) -> Iterator[Finding]:

@@ -326,7 +326,7 @@ def advance_to(projection: Projection, text: str) -> None:
     now = projection.moment.wall
     try:
         if text.startswith("+"):
-            ahead_s = duration.parse_with_days(text[1:])
+            ahead_s = duration.parse_lenient(text[1:])
         else:
             at = datetime.fromisoformat(text)
             ahead_s = (to_utc(at.replace(tzinfo=at.tzinfo or now.tzinfo)) - now).total_seconds()

@@ -9,6 +9,7 @@ import msgspec
 
 from unmoor.inputs.documents import load_documents
 from unmoor.inputs.files import is_special, read_text
+from unmoor.model.spelling import normalize_duration
 from unmoor.policy.shutdown import config
 
 
@@ -62,8 +63,8 @@ def load_config(options: ConfigOptions) -> config.Parsed:
         for priority, seconds in _parse_pairs(options.by_priority)
     ]
     flags = {
-        config.PERIOD: _add_seconds_unit(options.period),
-        config.CRITICAL_PERIOD: _add_seconds_unit(options.critical_period),
+        config.PERIOD: _to_go_duration(options.period),
+        config.CRITICAL_PERIOD: _to_go_duration(options.critical_period),
         config.BY_PRIORITY: table,
     }
     document |= {field: value for field, value in flags.items() if value}
@@ -116,5 +117,5 @@ def _parse_scalar(text: str) -> object:
         return {"true": True, "false": False}.get(text, text)
 
 
-def _add_seconds_unit(text: str) -> str:
-    return f"{text}s" if text.isdecimal() else text
+def _to_go_duration(text: str) -> str:
+    return f"{text}s" if text.isdecimal() else normalize_duration(text)

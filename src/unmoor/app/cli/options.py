@@ -39,6 +39,10 @@ class CliCommand(click.Command):
         """``examples`` are command lines without a prompt."""
         super().__init__(*args, **kwargs)
         self.examples = examples
+        for kind in (param.type for param in self.params):
+            # Without case, click's help would show a choice such as NoExecute in lower case.
+            if isinstance(kind, click.Choice) and all(str(c).islower() for c in kind.choices):
+                kind.case_sensitive = False
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments; suggest ``--from`` for a stray one, which is most likely a dump."""
@@ -228,7 +232,7 @@ def print_yaml(documents: Iterable[object]) -> None:
 
 
 class DurationParam(click.ParamType[float]):
-    """A duration in Go's notation or in days, or a whole number; the value is in seconds."""
+    """A duration such as 1h30m, 2d or 30 min, or a whole number; the value is in seconds."""
 
     name = "duration"
 
@@ -241,7 +245,7 @@ class DurationParam(click.ParamType[float]):
             return float(value)
         try:
             is_bare_number = value.isascii() and value.isdecimal()
-            seconds = duration.parse_with_days(f"{value}s" if is_bare_number else value)
+            seconds = duration.parse_lenient(f"{value}s" if is_bare_number else value)
         except duration.DurationError as error:
             self.fail(f"{error}; a bare integer means seconds", param, ctx)
         if seconds < 0:

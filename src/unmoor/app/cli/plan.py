@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import click
 import msgspec
 
+from unmoor.analysis.mistakes.objects import describe_mistakes
 from unmoor.analysis.plan import what_if
 from unmoor.analysis.plan.build import draft_plan
 from unmoor.analysis.plan.planner import DEFAULT_WAIT_S, PlanScope
@@ -31,6 +32,7 @@ from unmoor.app.snapshot.loader import consolidation_hint, controller_note, with
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds
 from unmoor.model.duration import format_duration
+from unmoor.model.formatting import escape_json
 from unmoor.policy.disruption.worth import bill
 from unmoor.policy.methods.registry import METHODS
 
@@ -150,7 +152,7 @@ def plan(source: SourceOptions, output: str, *, verbose: bool, **kwargs: Any) ->
         )
         gc.freeze()  # This avoids a full garbage collection just before exit.
     if output == "json":
-        click.echo(msgspec.json.encode(with_digest(result)))
+        click.echo(escape_json(msgspec.json.encode(with_digest(result))))
     elif output == "html":
         from unmoor.app.render import page  # noqa: PLC0415 - only for this output
 
@@ -209,6 +211,7 @@ def _describe_input(
 ) -> PlanDocument:
     """Return the plan with its source, its prices and the warnings about its input."""
     cautions = (
+        *describe_mistakes(projection),
         *snapshot.unserved_notes,
         *bill.describe_ignored(projection, projection.moment.wall),
     )

@@ -24,7 +24,8 @@ from msgspec.structs import replace
 from unmoor.app.dump.anonymize_devices import DeviceAnonymizer
 from unmoor.app.snapshot.conversion import adoption, node_groups
 from unmoor.app.snapshot.types import INPUT_KINDS, Inventory
-from unmoor.model import duration, names, requirement
+from unmoor.model import duration, names, requirement, spelling
+from unmoor.model.annotation_lists import ListError, load_items
 from unmoor.model.capacity_buffer import ACTIVE_CAPACITY
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config import commitments
@@ -50,6 +51,7 @@ from unmoor.policy.disruption.limits import alerts
 from unmoor.policy.shutdown import agent_annotation, out_of_service_taint, status
 from unmoor.policy.shutdown.attach_detach import from_unique_name
 from unmoor.policy.shutdown.out_of_service_taint import TAINT
+from unmoor.policy.termination import surge_eligibility
 
 _WORD = re.compile(r"[^-./:,= ]+")
 _ALPHABET = digits + ascii_lowercase
@@ -223,10 +225,8 @@ _SYSTEM_KEY = re.compile(
 )
 _VERBATIM_ANNOTATIONS = {
     names.ADOPTED,
-    names.BUDGETS,
     names.STATUS_CHECK_FAILED,
     names.WAITING_SINCE,
-    names.MAINTENANCE_WINDOWS,
     names.DRAIN_DEADLINE,
     names.PROVISIONER_HASH,
     names.NODE_TEMPLATE_HASH,
@@ -426,8 +426,12 @@ class Anonymizer:
         return {key: self._annotation(key, str(annotations[key])) for key in kept}
 
     def _annotation(self, key: str, value: str) -> str:
-        if key == names.PAUSED:
-            return _anonymize_pause(value)
+        if key in {names.PAUSED, names.BUDGETS, names.MAINTENANCE_WINDOWS}:
+            return (_anonymize_pause if key == names.PAUSED else _drop_comments)(value)
+        if key == names.REPLACE:
+            value = value.strip().lower()
+        if key == names.SURGE:
+            value = spelling.normalize_choice(surge_eligibility.VALUES, value)
         if key in SHUTDOWN_ANNOTATIONS:
             return anonymize_shutdown_annotation(key, value, self.anonymize_name)
         if key == names.ALERT_STATUS:
@@ -492,8 +496,16 @@ def _anonymize_repair_rules(value: str) -> str:
     pool = NodePool(metadata=ObjectMeta(name="", annotations={names.REPAIR: value}))
     if not node_health.is_enabled(pool):
         return "invalid"
-    kept = [rule for rule in json.loads(value) if _STANDARD_CONDITION.fullmatch(rule["type"])]
-    return json.dumps(kept)
+    kept = [r for r in node_health.FORMAT.read(value) if _STANDARD_CONDITION.fullmatch(r.type)]
+    return json.dumps(msgspec.to_builtins(kept))
+
+
+def _drop_comments(value: str) -> str:
+    """Return a list as JSON, since the comments of YAML are free text."""
+    try:
+        return json.dumps(load_items(value)) if "#" in value else value
+    except ListError:
+        return "invalid"
 
 
 def _anonymize_alert_status(text: str) -> str:

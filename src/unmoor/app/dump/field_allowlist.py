@@ -20,6 +20,7 @@ from unmoor.model.core.storage import PersistentVolumeClaim
 from unmoor.model.core.workload import TemplateMeta
 from unmoor.model.karpenter.node_template import AWSNodeTemplateSpec
 from unmoor.model.karpenter.unknown_values import may_limit_disruption
+from unmoor.model.key_mistakes import is_relevant
 
 FieldTree: TypeAlias = "dict[str, FieldTree] | None"
 """The fields to keep of an object or of each list item; None keeps the whole value."""
@@ -85,12 +86,22 @@ def prune_object(inventory: Inventory, kind: str, obj: Object) -> JSON:
     if kind == "NodePool":
         _keep_unknown_names(full.get("spec"), body.get("spec"), "spec")
     if kind == "ConfigMap":
-        body["data"] = {key: item for key, item in body.get("data", {}).items() if key in _SETTINGS}
+        body["data"] = {
+            key: item if key in _SETTINGS else ""
+            for key, item in body.get("data", {}).items()
+            if key in _SETTINGS or _is_misspelled_setting(key)
+        }
     return {
         "apiVersion": full.get("apiVersion", INPUT_KINDS[kind].api_version),
         "kind": INPUT_KINDS[kind].api_kind,
         **body,
     }
+
+
+def _is_misspelled_setting(key: str) -> bool:
+    """Such a key is kept without its value, so that a check of the dump reports it too."""
+    prefix = key.lower().replace("/", ".").rpartition(".")[0]
+    return prefix in {"", "unmoor", "timing"} and bool(settings.suggest_key(key))
 
 
 def _keep_unknown_names(full: Any, pruned: Any, path: str) -> None:
@@ -139,6 +150,8 @@ def _prune(value: Any, tree: FieldTree) -> Any:
     kept = {k: _prune(v, tree[k]) for k, v in value.items() if k in tree and v is not None}
     if isinstance(annotations := kept.get("annotations"), dict):
         kept["annotations"] = {
-            key: item for key, item in annotations.items() if key.startswith(ANNOTATION_PREFIXES)
+            key: item
+            for key, item in annotations.items()
+            if key.startswith(ANNOTATION_PREFIXES) or is_relevant(key)
         }
     return kept

@@ -22,6 +22,7 @@ from unmoor.app.snapshot.types import INPUT_KINDS, PROGRESS_OBJECTS, Inventory, 
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON, Ref, without_nulls
+from unmoor.model.formatting import escape_json
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
 from unmoor.model.karpenter.unknown_values import describe_holds
@@ -66,8 +67,8 @@ def encode_dump(inventory: Inventory, anonymizer: Anonymizer | None = None) -> b
         if hashes:
             # The annotation repeats the fields that were just removed.
             annotations.pop(names.STATIC_FIELDS, None)
-        lines.append(msgspec.json.encode(body, order="sorted"))
-    header = msgspec.json.encode(_build_header(inventory, anonymizer))
+        lines.append(escape_json(msgspec.json.encode(body, order="sorted")))
+    header = escape_json(msgspec.json.encode(_build_header(inventory, anonymizer)))
     prefix = b'{"apiVersion":"v1","kind":"List","unmoor":%b,"items":[\n' % header
     return prefix + b",\n".join(lines) + b"\n]}\n"
 

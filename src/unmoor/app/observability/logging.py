@@ -37,6 +37,7 @@ from unmoor.lifecycle.effects import (
     Terminate,
 )
 from unmoor.model.config.timing import Timing
+from unmoor.model.formatting import escape_json
 from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import View
 from unmoor.policy.verdict import Reason, Verdict
@@ -158,7 +159,11 @@ def _render_json(_logger: Any, _method: str, event: MutableMapping[str, Any]) ->
         "message": event.pop("event"),
         **event,
     }
-    return msgspec.json.encode(line, enc_hook=str).decode()
+    return _encode(line)
+
+
+def _encode(value: object) -> str:
+    return escape_json(msgspec.json.encode(value, enc_hook=str)).decode()
 
 
 def _render_text(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> str:
@@ -170,10 +175,10 @@ def _render_text(_logger: Any, _method: str, event: MutableMapping[str, Any]) ->
 
 def _quote(value: object) -> str:
     if isinstance(value, dict | list | tuple):
-        return msgspec.json.encode(value).decode()
+        return _encode(value)
     text = str(value)
     is_plain = text.isprintable() and not any(char in text for char in ' "=')
-    return text if text and is_plain else msgspec.json.encode(text).decode()
+    return text if text and is_plain else _encode(text)
 
 
 class LogObserver:

@@ -250,5 +250,6 @@ def list_warnings(plan: PlanDocument) -> list[str]:
             filter(None, ("Input problem", part.file, part.position, part.object, part.problem))
         )
         for part in plan.left_out
+        if f"{part.object}: {part.problem}" not in plan.warnings
     )
     return [*plan.warnings, *skipped]

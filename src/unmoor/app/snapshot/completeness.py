@@ -162,9 +162,9 @@ def single_namespace_warning(inventory: Inventory) -> str:
 
 
 def has_only_manifests(inventory: Inventory) -> bool:
-    """Return whether the input has pools or node classes, and no trace of a running cluster."""
+    """Return whether the input has pools, node classes or settings, but no running cluster."""
     running = ("Node", "Pod", "NodeClaim", "Machine")
-    configured = ("NodePool", "Provisioner", "EC2NodeClass", "AWSNodeTemplate")
+    configured = ("NodePool", "Provisioner", "EC2NodeClass", "AWSNodeTemplate", "ConfigMap")
     return (
         inventory.taken_at is None
         and not inventory.list_errors

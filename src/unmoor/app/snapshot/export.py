@@ -36,10 +36,13 @@ def export_objects(snapshot: ClusterSnapshot) -> ManifestList:
     served = (kind for kind in kinds.for_api(api).values() if kind not in kinds.POD_GROUP_RESOURCES)
     stored = [(kind, obj) for kind in served for obj in store.sorted(kind)]
     uids = {obj.uid for _, obj in stored}
+    settings_key = (store.identity.namespace, store.identity.settings_name)
     objects: ManifestList = []
     for resource, obj in stored:
         if resource is kinds.NODE_TEMPLATES and obj.api is KarpenterApi.V1:
             continue  # No NodePool uses an EC2NodeClass.
+        if resource is kinds.CONFIG_MAPS and obj.key != settings_key:
+            continue  # The simulated controller might read settings that the real one ignores.
         body = _export_object(snapshot, resource, unresolve(obj))
         meta = body["metadata"]
         meta.setdefault("creationTimestamp", rfc3339(snapshot.moment.wall))

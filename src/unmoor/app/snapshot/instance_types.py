@@ -34,7 +34,7 @@ from unmoor.model.cloudprovider.price_file import (
 from unmoor.model.cloudprovider.pricing import CAPACITY_TYPES, PriceBook
 from unmoor.model.cloudprovider.types import InstanceType, Offering
 from unmoor.model.core.node import Node
-from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.formatting import format_names, format_price_book, pluralize
 from unmoor.model.karpenter.ec2 import Subnet
 from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.quantity import QuantityError
@@ -293,7 +293,7 @@ class PriceSource:
                 "excluded from totals: use --prices FILE"
             )
         for warning in self._book.list_warnings(base, types):
-            yield f"{self._book.name}: {warning}"
+            yield f"{format_price_book(self._book.name)}: {warning}"
 
 
 def _label_values(nodes: Sequence[Node], label: str) -> tuple[str, ...]:

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from unmoor.analysis.mistakes.config_maps import find_unread
 from unmoor.app.errors import Failure
 from unmoor.app.snapshot import completeness, cost_notes, revisions
 from unmoor.app.snapshot.conversion import adoption, karpenter_v1, node_classes, node_groups
@@ -153,7 +154,7 @@ def assemble(
             adoption.overwrite(store, node_classes.annotate(found, store, pool, catalog.types))
         adoption.set_conditions(store, moment)
         revisions.update_converted(found, store)
-    _report_ignored_values(found, is_managed=is_managed)
+    _report_ignored_values(found, store, is_managed=is_managed)
     unserved = _describe_unserved(found) if store.identity.reports_beside else ()
     notes += (*unserved, *_list_notes(found, store, catalog.types, moment))
     skipped = tuple(found.skipped)
@@ -224,8 +225,10 @@ def _list_notes(
         yield f"ignored kinds that planning does not use: {ignored}"
 
 
-def _report_ignored_values(inventory: Inventory, *, is_managed: bool) -> None:
-    """Report those of overlays, and of the pools that were not converted."""
+def _report_ignored_values(inventory: Inventory, store: Store, *, is_managed: bool) -> None:
+    """Report those of unread settings, of overlays, and of the pools that were not converted."""
+    for unread, mistake in find_unread(store):
+        inventory.report(unread, f"{mistake.cause}; {mistake.remedy}")
     pools = inventory.sorted(kinds.NODE_POOLS) if is_managed else []
     for obj in (*pools, *inventory.sorted(kinds.NODE_OVERLAYS)):
         for problem in describe_ignored_values(obj):

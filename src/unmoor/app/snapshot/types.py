@@ -19,6 +19,7 @@ from unmoor.app.snapshot.dump_time import DumpTime
 from unmoor.kube.codec import Codec
 from unmoor.model import karpenter_v1, kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.cluster import ConfigMap
 from unmoor.model.config import settings
 from unmoor.model.core.meta import JSON, Key, Object, Ref, with_meta
 from unmoor.model.core.node import Node
@@ -233,7 +234,10 @@ class Inventory:
         keeps_raw: bool = False,
         progress: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """``settings_key`` is the only ConfigMap to keep. ``progress`` receives status lines."""
+        """``settings_key`` names the settings. ``progress`` receives status lines.
+
+        Another ConfigMap is kept only if it seems to hold settings, so that it can be reported.
+        """
         self.settings_key = settings_key
         self.progress = progress
         self.source = ""
@@ -257,6 +261,7 @@ class Inventory:
         self._from_earlier_paths: set[tuple[str, Key]] = set()
         self.taken_at: datetime | None = None
         self._time = DumpTime()
+        self._assumptions: list[str] = []
         self._keeps_raw = keeps_raw
         self._claim_problems: set[str] = set()
         """The problems that were reported for one NodeClaim, and are not repeated for others."""
@@ -278,13 +283,13 @@ class Inventory:
 
     @property
     def notes(self) -> list[str]:
-        """The notes that name the objects that a later file has changed."""
+        """The assumptions, and notes on the objects that a later file has changed."""
         changed: dict[str, list[str]] = {}
         for (kind, key), old in self.replaced.items():
             if old != self.objects[kind][key]:
                 ref = Ref(kind, old.name, old.namespace)
                 changed.setdefault(self._locations[kind, key].file, []).append(str(ref))
-        return [
+        return self._assumptions + [
             f"{file} replaces {format_names(refs)}, because the later --from wins"
             for file, refs in changed.items()
         ]
@@ -359,8 +364,15 @@ class Inventory:
             self._codecs[kind] = Codec(resource)
         obj: Object | Undecodable = self._codecs[kind].decode_item(text)
         key = obj.ref.key if isinstance(obj, Undecodable) else obj.key
-        if kind == "ConfigMap" and key != self.settings_key:
-            if key[1] == AUTOSCALER_STATUS and isinstance(obj, kinds.CONFIG_MAPS.type):
+        if isinstance(obj, ConfigMap) and key == ("", self.settings_key[1]):
+            # Kustomize and `kubectl apply -n` add the namespace later.
+            obj = with_meta(obj, namespace=self.settings_key[0])
+            self._assumptions.append(
+                f"{location.file}: the ConfigMap {obj.name} has no namespace, so it is assumed to "
+                f"be applied in {obj.namespace}"
+            )
+        if kind == "ConfigMap" and not self._may_hold_settings(key[1], obj, text):
+            if key[1] == AUTOSCALER_STATUS and isinstance(obj, ConfigMap):
                 self.autoscaler_status = obj.data.get("status", "")
             return None
         if kind == "Lease" and key[0] != names.NODE_LEASES:
@@ -376,6 +388,13 @@ class Inventory:
             SkippedInput(*location, truncate_text(str(obj.ref)), obj.problem, is_safe)
         )
         return None
+
+    def _may_hold_settings(self, name: str, obj: Object | Undecodable, text: bytes) -> bool:
+        if name == self.settings_key[1]:
+            return True
+        if isinstance(obj, ConfigMap):
+            return settings.has_own_keys(obj.data)
+        return settings.has_own_keys(re.findall(r'"([\w.]+)"\s*:', text.decode()))
 
     def _validate(self, resource: Resource[Any], obj: Object) -> Object | Undecodable:
         """Enforce what an API server guarantees but a file does not."""

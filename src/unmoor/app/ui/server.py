@@ -21,6 +21,7 @@ from unmoor.analysis.history import build_entries, list_commands
 from unmoor.app.operator.probes import listen
 from unmoor.app.render import history_text
 from unmoor.app.ui.plan_cache import PlanCache
+from unmoor.model.formatting import escape_json
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.runtime.operator import Operator
 
@@ -56,7 +57,8 @@ async def serve_ui(controller: Operator, port: int, prices: str) -> AsyncIterato
         if request.path == "/":
             plans.request()
         if request.path == "/status":
-            body, content_type = _encode_status(controller, plans), "application/json"
+            body = escape_json(_encode_status(controller, plans))
+            content_type = "application/json"
         elif request.path == "/plan":
             if not plans.page:
                 raise web.HTTPServiceUnavailable(text="there is no plan yet: open / to start one\n")

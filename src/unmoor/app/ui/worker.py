@@ -101,6 +101,7 @@ def describe_skipped_pools(view: View) -> tuple[str, ...]:
 def main() -> None:
     """Plan the view on stdin."""
     # The controller imports this module too, and does not need the planner.
+    from unmoor.analysis.mistakes.objects import describe_mistakes  # noqa: PLC0415
     from unmoor.analysis.plan.build import draft_plan  # noqa: PLC0415
     from unmoor.analysis.plan.planner import PlanScope  # noqa: PLC0415
     from unmoor.app.plan_estimates import complete_plan  # noqa: PLC0415
@@ -115,7 +116,7 @@ def main() -> None:
         # Further copies of the cluster would count against the controller's memory limit.
         plan = complete_plan(draft_plan(view, moment, PlanScope(), report), report, may_fork=False)
     source = f"cluster {view.identity.cluster}" if view.identity.cluster else "the live cluster"
-    skipped = describe_skipped_pools(view)
+    skipped = (*describe_mistakes(view), *describe_skipped_pools(view))
     cautions = (*skipped, *(plan.cautions or ()))
     plan = replace(plan, cautions=cautions, warnings=(*skipped, *plan.warnings))
     sys.stdout.write(render_page(replace(plan, source=source, prices=prices)))

@@ -103,7 +103,9 @@ def read(file: str, text: str, *, fallback_factor: float | None = None) -> Price
     ):
         location, _, value = entry
         if value is None or (isinstance(value, str) and _NO_PRICE.fullmatch(value)):
-            skipped.append(f"{location} (no price)")
+            is_error = isinstance(value, str) and value.startswith("#")
+            cause = f"the spreadsheet error {truncate_text(str(value))}" if is_error else "no price"
+            skipped.append(f"{location} ({cause})")
         else:
             entries.append(entry)
     warnings = [f"skipped {format_names(skipped)}"] if skipped else []

@@ -116,13 +116,21 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
         they are known.
         """
         warnings = [*self.warnings]
-        unused = self.unused_entries(offered) if self.listed and offered is not None else ()
+        types = tuple(offered or ())
+        unused = self.unused_entries(types) if self.listed and offered is not None else ()
         if by_id := [entry for entry in unused if _ZONE_ID.fullmatch(entry.split()[1])]:
             warnings.append(
                 f"ignored {format_names(by_id)} (no node or subnet shows which zone has that zone "
                 "ID, or the type is not in the instance catalog); use the zone's name"
             )
-        if others := [entry for entry in unused if not _ZONE_ID.fullmatch(entry.split()[1])]:
+        offerings = (offering for kind in (types if unused else ()) for offering in kind.offerings)
+        locations = {scope for o in offerings for scope in _scopes(o.zone, o.zone_id)} | {ANY_ZONE}
+        named = [entry for entry in unused if not _ZONE_ID.fullmatch(entry.split()[1])]
+        if elsewhere := [entry for entry in named if entry.split()[1] not in locations]:
+            warnings.append(
+                f"ignored {format_names(elsewhere)} (the cluster is not in that region or zone)"
+            )
+        if others := [entry for entry in named if entry.split()[1] in locations]:
             warnings.append(f"ignored {format_names(others)} (not in the instance catalog)")
         if far := self._find_implausible(catalog if self.listed else ()):
             warnings.append(

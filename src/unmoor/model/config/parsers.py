@@ -12,6 +12,7 @@ from typing import TypeVar
 import msgspec
 
 from unmoor.model import duration, names
+from unmoor.model.spelling import fold, normalize_choice
 
 T = TypeVar("T")
 
@@ -23,8 +24,8 @@ OFF = "off"
 NEVER = "Never"
 """Disables a deadline, as in Karpenter's durations."""
 
-_TRUE = frozenset({"1", "t", "T", "true", "TRUE", "True"})
-_FALSE = frozenset({"0", "f", "F", "false", "FALSE", "False"})
+_TRUE = frozenset({"1", "t", "true"})
+_FALSE = frozenset({"0", "f", "false"})
 _ABSOLUTE_URL = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[^\s/?#]+\S*")
 _WHOLE_NUMBER = re.compile(r"[0-9]{1,9}")
 _DECIMAL_NUMBER = re.compile(r"[0-9]{1,9}(?:\.[0-9]{0,9})?|\.[0-9]{1,9}")
@@ -39,9 +40,9 @@ def parse_names(raw: str) -> tuple[str, ...]:
 
 
 def parse_bool(raw: str) -> bool:
-    """Parse a boolean as Go's strconv.ParseBool does."""
-    if raw in _TRUE or raw in _FALSE:
-        return raw in _TRUE
+    """Parse a boolean as Go's strconv.ParseBool does, but in any letter case."""
+    if (word := raw.strip().lower()) in _TRUE | _FALSE:
+        return word in _TRUE
     raise ValueError("use true or false")
 
 
@@ -50,7 +51,7 @@ def or_auto(parse: Callable[[str], T]) -> Callable[[str], T | None]:
 
     def parse_or_auto(raw: str) -> T | None:
         try:
-            return None if raw == AUTO else parse(raw)
+            return None if fold(raw) == AUTO else parse(raw)
         except ValueError as error:
             raise ValueError(f"{error}, or {AUTO}") from None
 
@@ -61,7 +62,7 @@ def duration_parser(min_s: float) -> Callable[[str], float]:
 
     def parse_duration(raw: str) -> float:
         try:
-            seconds = duration.parse(raw)
+            seconds = duration.parse_lenient(raw)
         except duration.DurationError:
             raise ValueError("use a duration, e.g. 1h30m or 300ms") from None
         if seconds < min_s:
@@ -76,7 +77,7 @@ def optional_duration_parser(min_s: float, none: str = OFF) -> Callable[[str], f
 
     def parse_optional(raw: str) -> float | None:
         try:
-            return None if raw == none else parse_duration(raw)
+            return None if fold(raw) == fold(none) else parse_duration(raw)
         except ValueError as error:
             raise ValueError(f"{error}, or {none}") from None
 
@@ -86,7 +87,7 @@ def optional_duration_parser(min_s: float, none: str = OFF) -> Callable[[str], f
 def int_parser(minimum: int) -> Callable[[str], int]:
 
     def parse_int(raw: str) -> int:
-        if not _WHOLE_NUMBER.fullmatch(raw) or int(raw) < minimum:
+        if not _WHOLE_NUMBER.fullmatch(raw.strip()) or int(raw) < minimum:
             raise ValueError(f"use an integer of at least {minimum}")
         return int(raw)
 
@@ -97,7 +98,7 @@ def optional_int_parser(minimum: int) -> Callable[[str], int | None]:
 
     def parse_optional(raw: str) -> int | None:
         try:
-            return None if raw == OFF else int_parser(minimum)(raw)
+            return None if fold(raw) == OFF else int_parser(minimum)(raw)
         except ValueError as error:
             raise ValueError(f"{error}, or {OFF}") from None
 
@@ -105,14 +106,14 @@ def optional_int_parser(minimum: int) -> Callable[[str], int | None]:
 
 
 def parse_decimal(raw: str) -> float:
-    if not _DECIMAL_NUMBER.fullmatch(raw):
+    if not _DECIMAL_NUMBER.fullmatch(raw.strip()):
         raise ValueError("use a non-negative decimal number, e.g. 0.075")
     return float(raw)
 
 
 def parse_ratio(raw: str) -> float:
     """Parse a ratio from 0 to 1. A larger value is rejected, as it is probably a percentage."""
-    if not _DECIMAL_NUMBER.fullmatch(raw) or float(raw) > 1:
+    if not _DECIMAL_NUMBER.fullmatch(raw.strip()) or float(raw) > 1:
         raise ValueError("use a ratio from 0 to 1, e.g. 0.3 for 30%")
     return float(raw)
 
@@ -120,7 +121,7 @@ def parse_ratio(raw: str) -> float:
 def ratio_parser(maximum: float) -> Callable[[str], float]:
 
     def parse_bounded(raw: str) -> float:
-        if not _DECIMAL_NUMBER.fullmatch(raw) or float(raw) > maximum:
+        if not _DECIMAL_NUMBER.fullmatch(raw.strip()) or float(raw) > maximum:
             raise ValueError(f"use a ratio from 0 to {maximum:g}, e.g. 0.1 for 10%")
         return float(raw)
 
@@ -128,9 +129,9 @@ def ratio_parser(maximum: float) -> Callable[[str], float]:
 
 
 def parse_factor(raw: str) -> float | None:
-    if raw == OFF:
+    if fold(raw) == OFF:
         return None
-    if not _DECIMAL_NUMBER.fullmatch(raw) or float(raw) <= 0:
+    if not _DECIMAL_NUMBER.fullmatch(raw.strip()) or float(raw) <= 0:
         raise ValueError(f"use a positive decimal number, e.g. 2, or {OFF}")
     return float(raw)
 
@@ -138,9 +139,9 @@ def parse_factor(raw: str) -> float | None:
 def choice_parser(allowed: tuple[str, ...]) -> Callable[[str], str]:
 
     def parse_choice(raw: str) -> str:
-        if raw not in allowed:
+        if (choice := normalize_choice(allowed, raw)) not in allowed:
             raise ValueError(f"use {' or '.join(allowed)}")
-        return raw
+        return choice
 
     return parse_choice
 
@@ -149,7 +150,7 @@ def choices_parser(allowed: tuple[str, ...]) -> Callable[[str], tuple[str, ...]]
     """Return a parser for ALL or a comma-separated subset, in the order of ``allowed``."""
 
     def parse_choices(raw: str) -> tuple[str, ...]:
-        chosen = {choice.strip() for choice in raw.split(",")} - {""}
+        chosen = {choice.strip().lower() for choice in raw.split(",")} - {""}
         if chosen == {ALL}:
             return allowed
         if not chosen <= set(allowed):

@@ -7,12 +7,14 @@ it is reported, and the key keeps its last valid value. A removed key returns to
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import lru_cache
 from typing import Annotated, get_type_hints
 
 import msgspec
 
-from unmoor.model import duration, names
+from unmoor.model import duration, names, spelling
 from unmoor.model.config import parsers
 from unmoor.model.config.aliases import ALIASES, IGNORED_KEYS, current_key
 from unmoor.model.config.commitments import Commitments
@@ -116,7 +118,7 @@ def observes_everything(observed: tuple[str, ...]) -> bool:
     return {*observed, "repair"} == set(METHODS)
 
 
-_OWN_PREFIXES = ("unmoor.", "timing.", "cadence.")
+OWN_PREFIXES = ("unmoor.", "timing.", "cadence.")
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
@@ -482,8 +484,8 @@ def read(
 
     A missing key has its default. A key with an invalid value keeps its value from ``last_good``,
     or else the default. If a setting appears under both its old and its current name, the current
-    one wins. Unknown keys are errors only if they have one of unmoor's prefixes. ``name`` is the
-    ConfigMap's name, for messages.
+    one wins. Unknown keys are errors only if they have one of unmoor's prefixes or resemble a
+    setting. ``name`` is the ConfigMap's name, for messages.
     """
     fallback = DEFAULTS if last_good is None else last_good
     written = {current_key(key): key for key in data if current_key(key) not in data}
@@ -533,10 +535,31 @@ def _get_group(settings: Settings, group: str) -> Settings | AWSSettings | Timin
             return settings
 
 
+@lru_cache(maxsize=1024)
+def suggest_key(key: str) -> str:
+    """Return the setting that a key is or resembles, whatever its prefix and its case, or ""."""
+    if key in ACCEPTED_KEYS:
+        return current_key(key)
+    known = {name: current_key(name) for name in (*ALIASES, *BY_KEY)}
+    # A shared prefix would make any two short names look alike.
+    by_name = {name.rpartition(".")[2]: current for name, current in known.items()}
+    name = re.sub(r"(?i)^(.*[./]|(unmoor|timing|aws)[_-]?)", "", key.strip(" ."))
+    return spelling.suggest(name, by_name)
+
+
+def has_own_keys(data: Iterable[str]) -> bool:
+    """Return whether a ConfigMap of any name is evidently meant to hold unmoor's settings."""
+    return any(
+        suggest_key(key) if key.startswith("unmoor.") else key in ACCEPTED_KEYS
+        for key in data
+        if key.startswith(OWN_PREFIXES)
+    )
+
+
 def _check_unknown_keys(data: Mapping[str, str]) -> Iterator[FieldError]:
     for key, raw in data.items():
-        if key.startswith(_OWN_PREFIXES) and key not in ACCEPTED_KEYS:
-            match = names.closest_match(key, [*BY_KEY, *ALIASES])
+        if key not in ACCEPTED_KEYS and (key.startswith(OWN_PREFIXES) or suggest_key(key)):
+            match = suggest_key(key) or names.closest_match(key, [*BY_KEY, *ALIASES])
             remedy = f"did you mean {current_key(match)}?" if match else "remove it"
             yield FieldError("", f"data[{key}]", raw, "unknown key", remedy)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from unmoor.model import names
+from unmoor.model import names, spelling
 from unmoor.model.core.node import Node
 
 HEALTHY_STATUS = {
@@ -39,6 +39,6 @@ def shows_fault(node: Node) -> bool:
     conditions = (c for c in node.status.conditions if not c.type.endswith("Pressure"))
     return (
         any(c.status != HEALTHY_STATUS.get(c.type, c.status) for c in conditions)
-        or annotations.get(names.REPLACE) == names.TRUE
+        or spelling.get_word(annotations, names.REPLACE) == names.TRUE
         or names.STATUS_CHECK_FAILED in annotations
     )

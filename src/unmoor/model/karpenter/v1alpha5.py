@@ -9,12 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import datetime
+from functools import lru_cache, partial
 from typing import TypeVar
 
-import msgspec
 from msgspec.structs import replace
 
-from unmoor.model import names
+from unmoor.model import names, spelling
+from unmoor.model.annotation_lists import ListError, ListFormat
 from unmoor.model.core.meta import Condition, TimedCondition
 from unmoor.model.core.workload import TemplateMeta
 from unmoor.model.karpenter.api import KarpenterApi, Origin
@@ -45,16 +46,22 @@ from unmoor.model.karpenter.provisioner import (
     ProvisionerSpec,
     ProvisionerStatus,
 )
+from unmoor.model.karpenter.unknown_values import BUDGET_REASONS
 from unmoor.model.moment import to_utc
 from unmoor.model.requirement import NOT_IN, NodeSelectorRequirement, parse_int
 
 API = KarpenterApi.V1ALPHA5
 
 
-class _AnnotatedBudget(Budget, forbid_unknown_fields=True):
-    """A budget in ``unmoor.dev/budgets``, where no API server catches a misspelled field."""
-
-
+_BUDGETS = ListFormat(
+    Budget,
+    '[{"nodes": "10%"}]',
+    {
+        "duration": spelling.normalize_duration,
+        "reasons": partial(spelling.normalize_choice, BUDGET_REASONS),
+        "schedule": lambda text: text.lower() if text.startswith("@") else text,
+    },
+)
 _C = TypeVar("_C", bound=TimedCondition)
 
 
@@ -195,13 +202,13 @@ def _read_origin(annotations: Mapping[str, str]) -> Origin:
     return Origin(text) if text in {Origin.NODE_POOL, Origin.NODE_GROUP} else Origin.PROVISIONER
 
 
+@lru_cache(maxsize=1024)
 def _read_budgets(text: str) -> tuple[tuple[Budget, ...], str]:
     """Return the budgets in an annotation, or why it cannot be parsed."""
     try:
-        parsed = msgspec.json.decode(text, type=tuple[_AnnotatedBudget, ...])
-    except (msgspec.MsgspecError, RecursionError) as error:
+        return _BUDGETS.read(text), ""
+    except ListError as error:
         return (), str(error)
-    return tuple(Budget(b.nodes, b.schedule, b.duration, b.reasons) for b in parsed), ""
 
 
 def _read_time(text: str) -> datetime | None:

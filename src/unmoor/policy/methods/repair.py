@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from unmoor.model import names
+from unmoor.model import names, spelling
 from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
 from unmoor.model.moment import Moment, rfc3339
@@ -71,7 +71,7 @@ REQUEST_REMEDY = 'set it to "true" to replace the node, or remove it'
 
 
 def describe_malformed_request(node: Node) -> str:
-    request = node.metadata.annotations.get(names.REPLACE, names.FALSE)
+    request = spelling.get_word(node.metadata.annotations, names.REPLACE, names.FALSE)
     if request in {names.TRUE, names.FALSE}:
         return ""
     return f'its annotation "{names.REPLACE}" is "{truncate_text(request)}"'

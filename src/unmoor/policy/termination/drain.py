@@ -97,7 +97,7 @@ def get_deadline(node: Node, default_s: float | None) -> DrainDeadline:
     since = node.metadata.deletion_timestamp
     times = [] if since is None or default_s is None else [add_seconds(since, default_s)]
     text = node.metadata.annotations.get(names.DRAIN_DEADLINE, "")
-    at, problem = _parse_deadline(text, since) if text else (None, "")
+    at, problem = parse_deadline(text, since) if text else (None, "")
     earliest = min([*times, *([at] if at else [])], default=None)
     length_s = None if earliest is None or since is None else (earliest - since).total_seconds()
     return DrainDeadline(earliest, problem, length_s)
@@ -109,15 +109,15 @@ def get_allowed_duration_s(view: View, node: Node, moment: Moment) -> float | No
     return find_deadline(view, deleted).length_s
 
 
-def _parse_deadline(text: str, since: datetime | None) -> tuple[datetime | None, str]:
+def parse_deadline(text: str, since: datetime | None) -> tuple[datetime | None, str]:
     try:
-        at = datetime.fromisoformat(text)
+        at = datetime.fromisoformat(text.strip().upper())
     except ValueError:
         at = None
     if at is not None and at.tzinfo is not None:
         return to_utc(at), ""
     try:
-        after_s = duration.parse(text)
+        after_s = duration.parse_lenient(text)
     except duration.DurationError:
         return None, (
             f'annotation {names.DRAIN_DEADLINE} is "{truncate_text(text)}": use a duration such as '

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from unmoor.engine.pods.replacement import get_owner
-from unmoor.model import kinds, names
+from unmoor.model import kinds, names, spelling
 from unmoor.model.config.parsers import ALL
 from unmoor.model.core.label_selector import LabelSelector, check_selector
 from unmoor.model.core.network import NetworkPolicy
@@ -26,6 +26,7 @@ from unmoor.policy.termination import drain
 SETTING = "unmoor.surge"
 BEST_EFFORT = "best-effort"
 """The annotation value that evicts the old pod even if its surge fails."""
+VALUES = (names.TRUE, names.FALSE, BEST_EFFORT)
 PERMISSION_REMEDY = "set the chart value surge.enabled=true, or grant the same permissions"
 _REQUESTING_VALUES = frozenset({None, names.TRUE, BEST_EFFORT})
 _SHARED_ACCESS_MODES = frozenset({"ReadWriteMany", "ReadOnlyMany"})
@@ -64,7 +65,7 @@ def get_annotation(view: View, pod: Pod) -> tuple[str, str] | None:
     workload = get_deployment(view, pod) or get_owner(view, pod)
     for obj in (pod, workload, view.get(kinds.NAMESPACES, pod.namespace)):
         if obj is not None and (value := obj.metadata.annotations.get(names.SURGE)) is not None:
-            return value, str(kinds.object_ref(obj))
+            return spelling.normalize_choice(VALUES, value), str(kinds.object_ref(obj))
     return None
 
 

@@ -57,13 +57,29 @@ def _append_value(problem: str, raw: JSON) -> str:
     if match is None:
         return problem
     value: Any = raw
+    field, is_text = (
+        match["path"].lstrip("."),
+        problem.startswith(("Expected `str`", "Expected `str | null`")),
+    )
     for part in _PART.finditer(match["path"]):
         try:
             if part["any"]:
                 keys = [key for key, item in value.items() if _TYPES[type(item)] == match["type"]]
-                value = {keys[0]: value[keys[0]]}
+                if is_text and part.end() == len(match["path"]):
+                    return _advise_quotes(field.replace("...", keys[0]), value[keys[0]])
+                value, is_text = {keys[0]: value[keys[0]]}, False
                 break
             value = value[part["field"] or int(part["index"])]
         except (LookupError, TypeError, AttributeError):
             return problem
+    if is_text and isinstance(value, int | float):
+        return _advise_quotes(field, value)
     return f"{problem} (value: {truncate_text(json.dumps(value))})"
+
+
+def _advise_quotes(field: str, value: object) -> str:
+    remedy = "put the value in quotes"
+    if isinstance(value, list | dict):
+        remedy = "put the value in single quotes, or write | after the key and indent it below"
+    shown = truncate_text(json.dumps(value))
+    return f"{truncate_text(field)} is {shown}, but it must be a string: {remedy}"

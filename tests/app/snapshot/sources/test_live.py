@@ -11,6 +11,8 @@ from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.loader import assemble
 from unmoor.app.snapshot.sources import live
 from unmoor.app.snapshot.types import Inventory
+from unmoor.model.config.settings import CONFIG_MAP_NAME
+from unmoor.model.kinds import CONFIG_MAPS
 from unmoor.runtime.middleware import ApiCall
 from unmoor.runtime.ports import ApiError, PortError, Unreachable
 from unmoor.sim import virtual_time
@@ -47,3 +49,17 @@ def test_kind_is_read_completely_or_reported(tmp_path: Path, case: str) -> None:
     virtual_time.run(main())
     assert (len(inventory.objects["Pod"]), inventory.skipped) == (PODS if is_read else 0, [])
     assert assemble(inventory, PriceSource()).is_safe is is_read
+
+
+def test_settings_in_another_namespace_are_reported(tmp_path: Path) -> None:
+    inventory = Inventory(("elsewhere", CONFIG_MAP_NAME))
+
+    async def main() -> None:
+        async with Restored(load_snapshot(tmp_path, node("a"))) as env:
+            ref = CONFIG_MAPS.ref(CONFIG_MAP_NAME, "karpenter")
+            env.server.patch(ref, {"data": {"unmoor.paused": "true"}})
+            await live.read_cluster(env.api, env.clock, inventory)
+
+    virtual_time.run(main())
+    [skipped] = assemble(inventory, PriceSource()).left_out
+    assert "--namespace karpenter" in skipped.problem

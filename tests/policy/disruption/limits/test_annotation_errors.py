@@ -58,7 +58,7 @@ def test_invalid_annotation_message(key: str, value: str, expected: str) -> None
         ("unmoor.dev/observe", "false"),
         ("unmoor.dev/observe", ""),
         ("unmoor.dev/paused", "under investigation"),
-        ("unmoor.dev/something-unrelated", "x"),
+        ("unmoor.dev/devices", "x"),
         ("example.com/observe", "yes"),
     ],
 )

@@ -226,7 +226,7 @@ def test_zero_duration_window_is_rejected(length: str) -> None:
     assert budgets.get_allowed(pool, EMPTY, 100, MONDAY).max_nodes == 0
 
 
-@pytest.mark.parametrize("length", ["30s", "1h30m5s", "1hr", "-1s", "Never", "FooNever", ""])
+@pytest.mark.parametrize("length", ["30s", "1h30m5s", "1hz", "-1s", "Never", "FooNever", ""])
 def test_duration_must_be_whole_hours_and_minutes(length: str) -> None:
     """Covers W12."""
     text = msgspec.json.encode([window("0 3 * * *", length)]).decode()

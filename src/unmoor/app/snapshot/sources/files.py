@@ -13,6 +13,7 @@ from unmoor.app.snapshot.sources import documents
 from unmoor.app.snapshot.types import InputLocation, Inventory
 from unmoor.inputs import archives
 from unmoor.inputs.files import InputError, LimitError, is_special, open_file, to_utf8
+from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 
 STDIN = "-"
 
@@ -29,6 +30,7 @@ def read_paths(paths: Sequence[str | Path], inventory: Inventory) -> None:
             raise Failure(
                 f"--from: {path} does not exist: specify a file, a directory, or - for stdin"
             )
+    requested = inventory.settings_key
     for path in unique:
         inventory.start_path()
         if path == STDIN:
@@ -40,6 +42,9 @@ def read_paths(paths: Sequence[str | Path], inventory: Inventory) -> None:
                     _read_stream(stream, str(file), inventory)
             except InputError as error:
                 inventory.report_unusable(InputLocation(str(file)), error.problem)
+    # A dump's header names its settings, but the flags may choose another ConfigMap of the input.
+    if requested != (NAMESPACE, CONFIG_MAP_NAME) and requested in inventory.objects["ConfigMap"]:
+        inventory.settings_key = requested
     if not inventory and not inventory.listed:
         summary = (
             f"{inventory.source} contains no nodes, pods or other usable objects: create a dump "

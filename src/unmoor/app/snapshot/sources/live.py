@@ -1,10 +1,11 @@
 """Reads a cluster from its API server, with list requests only.
 
-It never requests Secrets, or any ConfigMap other than the settings.
+It never requests Secrets, or a ConfigMap with another name than the settings.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from http import HTTPStatus
 from typing import Any
 
@@ -14,7 +15,7 @@ from msgspec.structs import replace
 from unmoor.app.errors import Failure
 from unmoor.app.snapshot.types import INPUT_KINDS, InputLocation, Inventory, TypeMeta
 from unmoor.model import karpenter_v1, names
-from unmoor.model.kinds import CRON_JOBS, OPTIONAL_KINDS, Resource, list_versions
+from unmoor.model.kinds import CONFIG_MAPS, CRON_JOBS, OPTIONAL_KINDS, Resource, list_versions
 from unmoor.runtime.ports import Api, ApiError, Clock, Query, Unreachable
 
 PAGE_SIZE = 500
@@ -51,7 +52,19 @@ async def read_cluster(
         for index, item in enumerate(items):
             location = InputLocation(inventory.source, f"{resource.plural}[{index}]")
             inventory.add(item, location, TypeMeta(version, kind))
+    await _read_misplaced_settings(api, inventory)
     inventory.taken_at = clock.now().wall
+
+
+async def _read_misplaced_settings(api: Api, inventory: Inventory) -> None:
+    """Add the ConfigMaps of that name in other namespaces, if the user may list them."""
+    namespace, name = inventory.settings_key
+    query, location = Query(fields=f"metadata.name={name}"), InputLocation(inventory.source)
+    with suppress(ApiError, Unreachable):
+        for item in (await api.list(CONFIG_MAPS.raw(), query, limit=PAGE_SIZE)).items:
+            if item["metadata"]["namespace"] != namespace:
+                raw = msgspec.Raw(msgspec.json.encode(item))
+                inventory.add(raw, location, TypeMeta(CONFIG_MAPS.api_version, CONFIG_MAPS.kind))
 
 
 async def _list_any_version(

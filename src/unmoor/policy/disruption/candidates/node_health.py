@@ -9,12 +9,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from datetime import datetime
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import NamedTuple
 
 import msgspec
 
-from unmoor.model import duration, names
+from unmoor.model import duration, names, spelling
+from unmoor.model.annotation_lists import ListFormat
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.node_faults import HEALTHY_STATUS, shows_fault
@@ -23,7 +24,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import Moment, add_seconds, to_utc
 from unmoor.model.state.snapshot import View
-from unmoor.model.validation import FieldError, FieldProblem, parse_json_list, truncate_text
+from unmoor.model.validation import FieldError, FieldProblem, truncate_text
 from unmoor.policy.modes import get_mode
 
 FIELD = f"metadata.annotations[{names.REPAIR}]"
@@ -40,10 +41,23 @@ _CONDITION_TYPE = re.compile(r"[A-Za-z0-9][A-Za-z0-9_./-]{0,315}")
 _EXAMPLE = '[{"type": "Ready", "status": "Unknown", "for": "30m"}]'
 
 
-class _RuleSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class _RuleSpec(msgspec.Struct, frozen=True):
     type: str
     status: str
     length: str = msgspec.field(name="for")
+
+
+FORMAT = ListFormat(
+    _RuleSpec,
+    _EXAMPLE,
+    {
+        "type": lambda text: {name.lower(): name for name in HEALTHY_STATUS}.get(
+            text.lower(), text
+        ),
+        "status": partial(spelling.normalize_choice, _STATUSES),
+        "for": spelling.normalize_duration,
+    },
+)
 
 
 class Rule(NamedTuple):
@@ -115,7 +129,7 @@ def is_unhealthy(view: View, node: Node) -> bool:
 
 
 def is_replacement_requested(node: Node) -> bool:
-    return node.metadata.annotations.get(names.REPLACE) == names.TRUE
+    return spelling.get_word(node.metadata.annotations, names.REPLACE) == names.TRUE
 
 
 def get_status_check_failure(node: Node) -> datetime | None:
@@ -167,16 +181,13 @@ def _list_faults(node: Node, rules: tuple[Rule, ...]) -> Iterator[Fault]:
 
 @lru_cache(maxsize=1024)
 def _parse(text: str) -> tuple[tuple[Rule, ...], tuple[FieldProblem, ...]]:
-    specs, problems = parse_json_list(text, tuple[_RuleSpec, ...], _validate, "rules", _EXAMPLE)
+    specs, problems = FORMAT.parse(text, _validate)
     return tuple(Rule(s.type, s.status, duration.parse(s.length)) for s in specs), problems
 
 
 def _validate(spec: _RuleSpec) -> Iterator[FieldProblem]:
     if not _CONDITION_TYPE.fullmatch(spec.type):
         yield "type", spec.type, "it is not a condition type", 'use one such as "Ready"'
-    for known in HEALTHY_STATUS:
-        if spec.type != known and spec.type.lower() == known.lower():
-            yield "type", spec.type, "condition types are case-sensitive", f'use "{known}"'
     if spec.status not in _STATUSES:
         yield "status", spec.status, "unknown status", 'use "True", "False" or "Unknown"'
     elif HEALTHY_STATUS.get(spec.type) == spec.status:

@@ -8,7 +8,7 @@
 | ``unmoor.dev/observe`` | treated as ``true`` |
 | ``unmoor.dev/soft-taints`` | treated as ``false`` |
 | ``unmoor.dev/paused`` | paused indefinitely |
-| a misspelled key | none |
+| a misspelled or misplaced key | none |
 
 Errors are reported on the NodePool. They never block provisioning.
 """
@@ -19,25 +19,20 @@ from collections.abc import Iterator, Mapping
 
 from unmoor.model import names
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.key_mistakes import find_ignored_keys, list_pool_locations
 from unmoor.model.validation import FieldError, truncate_text
 from unmoor.policy import pause
 from unmoor.policy.disruption.candidates import node_health
 from unmoor.policy.disruption.limits import budgets, windows
 
-_ANNOTATION_PREFIX = "unmoor.dev/"
-KNOWN_ANNOTATIONS = (
-    names.BUDGETS,
-    names.REPAIR,
-    names.MAINTENANCE_WINDOWS,
-    names.OBSERVE,
-    names.PAUSED,
-    names.RESUME_ROLLOUT,
-    names.SOFT_TAINTS,
-)
-
 
 def validate_annotations(node_pool: NodePool) -> tuple[FieldError, ...]:
     """Return the errors in these annotations, in the order of the table."""
+    ignored = find_ignored_keys(node_pool.display_ref, list_pool_locations(node_pool))
+    return (*validate_values(node_pool), *(key.error for key in ignored))
+
+
+def validate_values(node_pool: NodePool) -> tuple[FieldError, ...]:
     errors = budgets.parse_budgets(node_pool)[1] + windows.parse_windows(node_pool)[1]
     errors += node_health.parse_rules(node_pool)[1]
     subject = node_pool.display_ref
@@ -58,7 +53,3 @@ def _find_problems(annotations: Mapping[str, str]) -> Iterator[tuple[str, str, s
     value = annotations.get(names.PAUSED, "")
     if (parsed := pause.parse_pause(value)) is not None and parsed.parse_error:
         yield names.PAUSED, value, parsed.parse_error, pause.INVALID_TIME_REMEDY
-    for key, value in sorted(annotations.items()):
-        is_unknown = key.startswith(_ANNOTATION_PREFIX) and key not in KNOWN_ANNOTATIONS
-        if is_unknown and (suggestion := names.closest_match(key, KNOWN_ANNOTATIONS)):
-            yield key, value, "unknown annotation", f"did you mean {suggestion}?"

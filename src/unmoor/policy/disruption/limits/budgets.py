@@ -72,8 +72,9 @@ def parse_budgets(node_pool: NodePool) -> tuple[tuple[Budget, ...], tuple[FieldE
     parsed = node_pool.spec.disruption.budgets
     if error := node_pool.budgets_error:
         text = node_pool.metadata.annotations.get(names.BUDGETS, "")
-        remedy = f'use a JSON list such as [{{"nodes": "10%"}}]: {error}'
-        return (), (_build_error(node_pool, "", text, "it cannot be parsed", remedy),)
+        remedy = 'use a list in JSON or YAML, such as [{"nodes": "10%"}]'
+        problem = f"it cannot be parsed, because {error}"
+        return (), (_build_error(node_pool, "", text, problem, remedy),)
     if len(parsed) > MAX_BUDGETS:
         remedy = f"use at most {MAX_BUDGETS} budgets"
         return (), (_build_error(node_pool, "", str(len(parsed)), "there are too many", remedy),)

@@ -13,16 +13,18 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from datetime import UTC, date, datetime, time, timedelta
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import NamedTuple
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+from zoneinfo import ZoneInfo
 
 import msgspec
 
-from unmoor.model import names
+from unmoor.model import names, spelling
+from unmoor.model.annotation_lists import ListFormat
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import add_seconds, rfc3339
-from unmoor.model.validation import FieldError, FieldProblem, parse_json_list, truncate_text
+from unmoor.model.spelling import DAY_NAMES
+from unmoor.model.validation import FieldError, FieldProblem, truncate_text
 
 REASONS = ("Underutilized", "Empty", "Drifted", "Expired")
 """The reasons of budgets."""
@@ -30,26 +32,35 @@ FIELD = f"metadata.annotations[{names.MAINTENANCE_WINDOWS}]"
 HORIZON_DAYS = 14
 HORIZON_S = HORIZON_DAYS * 24 * 3600.0
 """Every window opens within this time, even if a clock change skips it once."""
-DAY_NAMES = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 
-_DAYS = {name: index for index, day in enumerate(DAY_NAMES) for name in (day, day[:3])}
 _DAY = timedelta(days=1)
 _TIME = re.compile(r"([01]?[0-9]|2[0-3]):[0-5][0-9]")
 _END_OF_DAY = "24:00"
-_ZONE = re.compile(r"[A-Z][A-Za-z0-9_+-]{0,30}(/[A-Za-z0-9_+-]{1,30}){0,2}")
-"""This also excludes the files that depend on the host, such as ``localtime``."""
 _EXAMPLE = (
     '[{"reasons": ["Drifted"], "days": ["sat"], "start": "22:00", "end": "04:00", '
     '"timeZone": "Europe/Berlin"}]'
 )
 
 
-class _WindowSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
+class _WindowSpec(msgspec.Struct, frozen=True, rename="camel"):
     start: str
     end: str
     reasons: tuple[str, ...] = REASONS
     days: tuple[str, ...] = DAY_NAMES
     time_zone: str = "UTC"
+
+
+_FORMAT = ListFormat(
+    _WindowSpec,
+    _EXAMPLE,
+    {
+        "start": spelling.normalize_time,
+        "end": spelling.normalize_time,
+        "reasons": partial(spelling.normalize_choice, REASONS),
+        "days": spelling.normalize_days,
+        "timeZone": spelling.normalize_time_zone,
+    },
+)
 
 
 class Window(NamedTuple):
@@ -165,7 +176,7 @@ def _resolve(local: datetime) -> datetime:
 
 @lru_cache(maxsize=1024)
 def _parse(text: str) -> tuple[tuple[Window, ...], tuple[FieldProblem, ...]]:
-    specs, problems = parse_json_list(text, tuple[_WindowSpec, ...], _validate, "windows", _EXAMPLE)
+    specs, problems = _FORMAT.parse(text, _validate)
     return tuple(map(_build_window, specs)), problems
 
 
@@ -173,7 +184,7 @@ def _build_window(spec: _WindowSpec) -> Window:
     start, end = _parse_time(spec.start), _parse_time(spec.end)
     return Window(
         tuple(reason for reason in REASONS if reason in spec.reasons),
-        frozenset(_DAYS[day.lower()] for day in spec.days),
+        frozenset(map(DAY_NAMES.index, spec.days)),
         start,
         end if end > start else end + _DAY,
         ZoneInfo(spec.time_zone),
@@ -191,8 +202,8 @@ def _validate(spec: _WindowSpec) -> Iterator[FieldProblem]:
             yield field, "[]", "the list is empty", f"leave it out to mean all {field}"
     if unknown := [reason for reason in spec.reasons if reason not in REASONS]:
         yield "reasons", unknown[0], "unknown reason", f"use {', '.join(REASONS)}"
-    if unknown := [day for day in spec.days if day.lower() not in _DAYS]:
-        remedy = f"list each day as one of {', '.join(day[:3] for day in DAY_NAMES)}"
+    if unknown := [day for day in spec.days if day not in DAY_NAMES]:
+        remedy = f"use {', '.join(day[:3] for day in DAY_NAMES)}, or a range such as mon-fri"
         yield "days", unknown[0], "unknown day", remedy
     times = {"start": spec.start} | ({} if spec.end == _END_OF_DAY else {"end": spec.end})
     invalid = {field: text for field, text in times.items() if not _TIME.fullmatch(text)}
@@ -201,13 +212,6 @@ def _validate(spec: _WindowSpec) -> Iterator[FieldProblem]:
     if not invalid and _parse_time(spec.start) == _parse_time(spec.end):
         remedy = f'choose another end; for a whole day, use "00:00" to "{_END_OF_DAY}"'
         yield "end", spec.end, "it equals the start", remedy
-    if not _is_zone(spec.time_zone):
+    if not spelling.is_time_zone(spec.time_zone):
         remedy = 'use an IANA name such as "Europe/Berlin", or leave it out for UTC'
         yield "timeZone", spec.time_zone, "unknown time zone", remedy
-
-
-def _is_zone(name: str) -> bool:
-    try:
-        return bool(_ZONE.fullmatch(name) and ZoneInfo(name))
-    except (ZoneInfoNotFoundError, ValueError, OSError):
-        return False

@@ -1,0 +1,102 @@
+"""Finds the annotations that are in the right place, but whose value is not understood."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from unmoor.analysis.mistakes.types import Mistake
+from unmoor.model import keys, names, spelling
+from unmoor.model.core.meta import ObjectMeta
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.validation import FieldError, truncate_text
+from unmoor.policy import pause
+from unmoor.policy.disruption.candidates import do_not_disrupt, running_work
+from unmoor.policy.disruption.limits import annotation_errors, budgets, windows
+from unmoor.policy.disruption.worth import cost
+from unmoor.policy.methods import repair
+from unmoor.policy.termination import drain, surge_eligibility
+
+_NOTHING_IS_DISRUPTED = (
+    "nothing is disrupted: unmoor neither consolidates the pool nor replaces its drifted or "
+    "expired nodes"
+)
+_SWITCHES = (
+    names.DO_NOT_DISRUPT,
+    names.DO_NOT_EVICT,
+    names.DO_NOT_CONSOLIDATE,
+    names.DO_NOT_REPAIR,
+)
+_NEGATIONS = frozenset({"no", "off", "0", "none", "null", "disabled"})
+_UNREAD_END = re.compile(r"\b(untill?|till?|for|end)\s*=|until\W+[0-9]{4}-", re.IGNORECASE)
+
+
+def list_blocking_errors(pool: NodePool) -> list[FieldError]:
+    """Return the errors in budgets and annotations that keep unmoor from disrupting the pool."""
+    holds = {f"metadata.annotations[{key}]" for key in (names.OBSERVE, names.PAUSED)}
+    return [
+        *budgets.parse_budgets(pool)[1],
+        *windows.parse_windows(pool)[1],
+        *(error for error in annotation_errors.validate_values(pool) if error.field in holds),
+    ]
+
+
+def check_pool(pool: NodePool) -> Iterator[Mistake]:
+    rule, blocking = "provisioner-annotation", list_blocking_errors(pool)
+    for error in annotation_errors.validate_values(pool):
+        impact = _NOTHING_IS_DISRUPTED if error in blocking else ""
+        yield Mistake(rule, pool.display_ref, error.cause, error.remedy, impact=impact)
+    if windows.has_windows(pool) and not any(windows.parse_windows(pool)):
+        cause = f"{windows.FIELD} lists no window, so disruption is allowed at any time"
+        remedy = f"add a window or remove the annotation; to allow nothing, use {names.PAUSED}"
+        yield Mistake(rule, pool.display_ref, cause, remedy)
+
+
+def check_pause(subject: str, field: str, text: str) -> Iterator[Mistake]:
+    """Find a pause that lasts indefinitely, although its author meant it to end or to be off."""
+    if (parsed := pause.parse_pause(text)) is None or parsed.until:
+        return
+    cause = f"{field} is {truncate_text(text)!r}, which pauses disruption without an end"
+    if parsed.parse_error:
+        yield Mistake("pause-invalid", subject, cause, pause.INVALID_TIME_REMEDY)
+    elif spelling.fold(text) in _NEGATIONS:
+        yield Mistake("pause-invalid", subject, cause, 'remove it, or use "false"')
+    elif _UNREAD_END.search(text):
+        remedy = "write it in this order: by=ops, until=2026-12-01T18:00:00Z, reason=migration"
+        yield Mistake("pause-invalid", subject, cause, remedy)
+
+
+def check_value(subject: str, kind: str, key: str, value: str) -> Iterator[Mistake]:
+    """Check an annotation of an object of this kind, except for what ``check_pool`` finds."""
+    meta = ObjectMeta(name="", annotations={key: value})
+    pod, stated = Pod(metadata=meta), f"{key} is {truncate_text(value)!r}"
+    ignored = f"{stated}, which is ignored"
+    if key == names.PAUSED:
+        is_found = kind in keys.POOL and (parsed := pause.parse_pause(value)) and parsed.parse_error
+        yield from () if is_found else check_pause(subject, key, value)
+    elif key == names.DO_NOT_DISRUPT and kind in keys.POD:
+        if do_not_disrupt.has_invalid_protection(pod) and spelling.fold(value) != names.FALSE:
+            remedy = 'use "true", or a positive duration in hours, minutes or seconds, such as 24h'
+            yield Mistake("do-not-disrupt-invalid", subject, ignored, remedy)
+    elif key in _SWITCHES and value != names.TRUE and spelling.fold(value) != names.FALSE:
+        note = "; only pods accept a duration" if key == names.DO_NOT_DISRUPT else ""
+        yield Mistake("do-not-disrupt-invalid", subject, ignored, f'use "true"{note}')
+    elif key == names.DISRUPTION_COST and cost.parse_disruption_cost(pod) is None:
+        remedy = "use an integer from -2147483648 to 2147483647"
+        yield Mistake("restart-cost-invalid", subject, f"{stated}, so it is ignored", remedy)
+    elif key == names.DRAIN_DEADLINE and value and drain.parse_deadline(value, None)[1]:
+        remedy = "use a duration such as 10m, or a time such as 2026-12-01T18:00:00Z"
+        yield Mistake("key-ignored", subject, ignored, remedy)
+    elif key == names.SURGE and not _is_surge_value(value):
+        remedy = f"use one of {', '.join(surge_eligibility.VALUES)}"
+        yield Mistake("surge-impossible", subject, f"{stated}, so no pod surges", remedy)
+    elif cause := running_work.describe_malformed_cost(pod):
+        yield Mistake("restart-cost-invalid", subject, cause, running_work.RESTART_COST_REMEDY)
+    elif cause := repair.describe_malformed_request(Node(metadata=meta)):
+        yield Mistake("repair-blocked", subject, cause, repair.REQUEST_REMEDY)
+
+
+def _is_surge_value(value: str) -> bool:
+    return spelling.normalize_choice(surge_eligibility.VALUES, value) in surge_eligibility.VALUES

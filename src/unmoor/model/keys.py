@@ -1,0 +1,164 @@
+"""The table of unmoor's annotations, labels, taints and tags, and of Karpenter's that it honors.
+
+It generates their reference page, and tells ``key_mistakes`` where each one takes effect.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import NamedTuple
+
+from unmoor.model import names
+
+
+class KeyForm(StrEnum):
+    """The part of an object that holds a key."""
+
+    ANNOTATION = "annotation"
+    LABEL = "label"
+    TAINT = "taint"
+    TAG = "tag"
+
+
+class KeySpec(NamedTuple):
+    """One key, and the kinds of object on which it is read.
+
+    If a key that ``is_safeguard`` is ignored, a protection is void or a pool is frozen.
+    """
+
+    key: str
+    kinds: tuple[str, ...]
+    description: str
+    form: KeyForm = KeyForm.ANNOTATION
+    is_safeguard: bool = False
+
+
+POOL = ("NodePool", "Provisioner")
+NODE, CLAIM, POD = ("Node",), ("NodeClaim",), ("Pod",)
+WORKLOAD = ("Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "Job", "CronJob")
+_CLASS, _COMMAND, _INSTANCE = ("EC2NodeClass",), ("Disruption",), ("Instance",)
+_LABEL, _TAINT, _TAG = KeyForm.LABEL, KeyForm.TAINT, KeyForm.TAG
+
+
+def _safeguard(key: str, kinds: tuple[str, ...], description: str) -> KeySpec:
+    return KeySpec(key, kinds, description, is_safeguard=True)
+
+
+USER_KEYS = (
+    _safeguard(names.ADOPTED, ("NodePool",), "With a budget of 0, it hands the pool to unmoor."),
+    _safeguard(names.MAINTENANCE_WINDOWS, POOL, "It lists the maintenance windows."),
+    _safeguard(names.REPAIR, POOL, "It lists the conditions for which a node is replaced."),
+    _safeguard(names.BUDGETS, ("Provisioner",), "It lists the disruption budgets."),
+    _safeguard(names.OBSERVE, POOL, "`true` records commands without running them."),
+    _safeguard(
+        names.PAUSED, POOL + NODE, "`true` or `by=..., until=..., reason=...` pauses disruption."
+    ),
+    KeySpec(names.RESUME_ROLLOUT, POOL, "The Disruption of this name no longer halts the rollout."),
+    KeySpec(names.SOFT_TAINTS, POOL, "`false` keeps the two ranking taints off the pool's nodes."),
+    KeySpec(names.REPLACE, NODE, "`true` has the node replaced."),
+    KeySpec(names.DRAIN_DEADLINE, NODE, "The drain is forced at this time or after this duration."),
+    _safeguard(
+        names.SURGE,
+        ("Deployment", "Namespace", *POD),
+        "`true` or `best-effort` starts a replacement before the eviction, and `false` opts out.",
+    ),
+    KeySpec(names.RESTART_COST, POD, "It states what one eviction costs, in USD."),
+)
+KARPENTER_KEYS = (
+    _safeguard(names.DO_NOT_DISRUPT, POD + NODE, "`true`, or a duration on a pod, keeps the node."),
+    _safeguard(names.DO_NOT_EVICT, POD, "`true` keeps the node. Karpenter v1 does not read it."),
+    _safeguard(
+        names.DO_NOT_CONSOLIDATE,
+        NODE,
+        "`true` prevents consolidation. Karpenter v1 does not read it.",
+    ),
+    _safeguard(names.DO_NOT_REPAIR, NODE + CLAIM, "`true` prevents a repair."),
+    KeySpec(names.DISRUPTION_COST, POD, "A higher integer makes the pod more costly to evict."),
+)
+STATE_KEYS = (
+    KeySpec(names.DISRUPTED, NODE, "Beside Karpenter, a command is removing the node.", _TAINT),
+    KeySpec(names.LESS_PREFERRED, NODE, "Other nodes are better for a new pod.", _TAINT),
+    KeySpec(names.SOFT_TAINT, NODE, "The node is likely to be removed next.", _TAINT),
+    KeySpec(names.WAITING, NODE, "The node is replaced once its work has finished.", _TAINT),
+    KeySpec(names.SHUTTING_DOWN, NODE, "The machine is shutting down.", _TAINT),
+    KeySpec(names.DISRUPTION, NODE, "It names the command that acts on the node."),
+    KeySpec(names.CORDONED, NODE, "It names the command or the operation that cordoned the node."),
+    KeySpec(names.WAITING_SINCE, NODE, "The deadline of a wait was announced at this time."),
+    KeySpec(names.STATUS_CHECK_FAILED, NODE, "A status check has been failing since this time."),
+    KeySpec(names.MOVED, NODE, "It lists the workloads for which `unmoor apply` waits."),
+    KeySpec(names.SHUTDOWN_CONFIG, NODE, "It has the configuration of the node's agent."),
+    KeySpec(names.OUT_OF_SERVICE_RECORD, NODE, "It records why the out-of-service taint was set."),
+    KeySpec(
+        names.MANAGED_BY,
+        CLAIM + NODE,
+        "It names the managing cluster. Set it yourself to hand a NodeClaim to standalone mode.",
+    ),
+    KeySpec(names.NODE_POOL_HASH, POOL + CLAIM, "It is the pool's drift hash."),
+    KeySpec(names.NODE_CLASS_HASH, _CLASS + CLAIM, "It is the node class's drift hash."),
+    KeySpec(names.STATIC_FIELDS, CLAIM, "It has the values from which the hashes were computed."),
+    KeySpec(names.INHERITED_DRIFT, CLAIM, "It says why the node had drifted before a takeover."),
+    KeySpec(names.LAUNCH_ATTEMPT, CLAIM, "It counts the attempts to launch the instance."),
+    KeySpec(names.CREATED_FOR, CLAIM, "It lists the pods for which the node was launched."),
+    KeySpec(names.REPLACEMENT, CLAIM, "A command launched the node."),
+    KeySpec(names.REPLACEMENT_FOR, CLAIM, "It names the command that waits for the node."),
+    KeySpec(names.REPLACED_TYPES, CLAIM, "It lists the instance types that the node replaced."),
+    KeySpec(names.PRICE, CLAIM, "It is the hourly price at the launch."),
+    KeySpec(names.PRICE_BOOK, CLAIM, "It names the source of that price."),
+    KeySpec(names.RECLAIM_AT, CLAIM, "The cloud reclaims the spot instance at this time."),
+    KeySpec(names.INTERRUPTED, CLAIM, "It names an interruption that arrived during a drain."),
+    KeySpec(names.DEVICES, POOL, "It records the DRA devices that the pool's nodes have had."),
+    KeySpec(names.SURGING, POD, "A surge has released the pod from its ReplicaSet.", _LABEL),
+    KeySpec(names.SURGE_HASH, POD, "It keeps the `pod-template-hash` of a released pod."),
+    KeySpec(names.SURGE_SINCE, POD, "The pod was released or restored at this time."),
+    KeySpec(names.SURGE_REPLICAS, POD, "This many replicas were ready before the surge."),
+    KeySpec(names.OBSERVED, _COMMAND, "The command was recorded, but not run.", _LABEL),
+    KeySpec(names.OBSERVER, _COMMAND, "A process with `--observe` recorded the command.", _LABEL),
+    KeySpec(names.PLAN, _COMMAND, "It is the digest of the plan that `unmoor apply` runs."),
+    KeySpec(names.ALERT_STATUS, ("ConfigMap",), "It has the last result of the alert query."),
+    KeySpec("unmoor.dev/machine", _INSTANCE, "It names the NodeClaim of an EC2 instance.", _TAG),
+    KeySpec("unmoor.dev/launch-token", _INSTANCE, "It identifies the launch attempt.", _TAG),
+)
+_FIRST_RELEASE = "Release 0.1.0 kept a field of Karpenter v1 in it."
+REPORT_KEYS = (
+    KeySpec(names.MIN_NODES, NODE + POOL, "It is the minimum size of a node group."),
+    KeySpec(names.NODE_CLASS, POOL, "It has what a plan needs to know of the node class."),
+    KeySpec("unmoor.dev/approximated-from", POD, "A simulation approximates the pod.", _LABEL),
+    KeySpec(names.CONVERTED_FROM, POOL + CLAIM, "Release 0.1.0 kept the original kind in it."),
+    KeySpec(names.NODE_LABELS, POOL, _FIRST_RELEASE),
+    KeySpec(names.CONSOLIDATE_AFTER, POOL, _FIRST_RELEASE),
+    KeySpec(names.MIN_VALUES, POOL, _FIRST_RELEASE),
+    KeySpec(names.MAX_NODES, POOL, _FIRST_RELEASE),
+    KeySpec(names.LAST_POD_EVENT, CLAIM, _FIRST_RELEASE),
+    KeySpec(names.EXPIRE_AFTER, CLAIM, _FIRST_RELEASE),
+)
+SIMULATOR_KEYS = tuple(
+    spec._replace(key=f"{names.SIM_GROUP}/{spec.key}")
+    for spec in (
+        KeySpec("stop-seconds", POD, "The containers take this long to exit after SIGTERM."),
+        KeySpec("run-seconds", POD, "The containers exit after this long."),
+        KeySpec("exit-code", POD, "The containers exit with this code."),
+        KeySpec("ready", POD, "`false` keeps the pod unready. It also works as a node's label."),
+        KeySpec("hollow", NODE, "`true` gives the node a simulated kubelet.", _LABEL),
+        KeySpec("kubelet-config", NODE, "It has a KubeletConfiguration for graceful shutdown."),
+        KeySpec("shutdown", NODE, "It starts an action such as `reboot` or `poweroff`."),
+        KeySpec("spot-warning", _INSTANCE, "A Unix time sends a spot warning.", _LABEL),
+        KeySpec("rebalance", _INSTANCE, "A Unix time sends a rebalance notice.", _LABEL),
+        KeySpec("maintenance", _INSTANCE, "A Unix time sends a maintenance notice.", _LABEL),
+        KeySpec("cluster", _INSTANCE, "It names the cluster that launched it.", _LABEL),
+        KeySpec("evening-replicas", ("Deployment",), "The demo scales it down to this size."),
+        KeySpec(
+            "evening-spot-interruption",
+            ("Deployment",),
+            "The demo scales it to this size before a spot interruption.",
+        ),
+        KeySpec("evening-image", _CLASS, "The demo publishes this image."),
+        KeySpec("stand-in", WORKLOAD, "A replay added this owner, which its dump lacks.", _LABEL),
+        KeySpec("revision", POD, "A trace changes it to start a rollout."),
+        KeySpec("karpenter-*", POOL + _CLASS + CLAIM, "They hold the simulated Karpenter's state."),
+    )
+)
+
+BY_KEY = {
+    spec.key: spec
+    for spec in (*USER_KEYS, *KARPENTER_KEYS, *STATE_KEYS, *REPORT_KEYS, *SIMULATOR_KEYS)
+}
