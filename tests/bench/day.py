@@ -43,6 +43,7 @@ MEASURES = {
     "singleReplicaDowntimeSeconds": ("single-replica downtime", "s"),
     "multiReplicaDowntimeSeconds": ("multi-replica downtime", "s"),
     "launchedNodes": ("nodes launched", ""),
+    "singleNodePercent": ("replicated workloads on one node at the end", "%"),
     "singleZonePercent": ("replicated workloads in one zone at the end", "%"),
     "cpuSeconds": ("CPU time of the replay", "s"),
     "peakGib": ("peak memory of the replay", "GiB"),
@@ -75,8 +76,11 @@ def measure(trace: str, seed: int, hours: float, deployments: int) -> dict[str, 
     comparison = compare_reports(snapshot, *(halves[name][0] for name in MODES))
     result: dict[str, Any] = {"cautions": comparison.cautions}
     for name, (report, usage) in halves.items():
-        percent = 100 * report.stats.single_zone_workload_share
-        extra = {"singleZonePercent": percent, "crashes": report.crashes}
+        extra = {
+            "singleNodePercent": 100 * report.stats.single_node_workload_share,
+            "singleZonePercent": 100 * report.stats.single_zone_workload_share,
+            "crashes": report.crashes,
+        }
         result[name] = msgspec.to_builtins(report.stats) | usage | extra
     return result
 

@@ -265,6 +265,8 @@ def render_day(record: dict[str, Any]) -> str:
         lines.append(f"\n| `{trace}` | model of Karpenter | unmoor beside it | ratio |")
         lines.append("| --- | ---: | ---: | ---: |")
         for label, _ in day.MEASURES.values():
+            if f"{trace}, unmoor: {label}" not in text:
+                continue  # The run is older than this measure.
             values = " | ".join(text[f"{trace}, {name}: {label}"] for name in day.MODES)
             ratio = text.get(f"{trace}: {label} / Karpenter's", "")
             lines.append(f"| {label} | {values} | {ratio} |")

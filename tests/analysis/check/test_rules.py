@@ -52,6 +52,12 @@ def two_replicas(**overrides: Any) -> tuple[Any, ...]:
     return (*NODE_A, *node("b"), pod("web-1", "a", **overrides), pod("web-2", "b", **overrides))
 
 
+def ready_replicas(node_names: str) -> tuple[Any, ...]:
+    pods = (pod(f"web-{index}", name) for index, name in enumerate(node_names))
+    ready = (Condition(type="Ready", status="True"),)
+    return tuple(replace_fields(replica, status__conditions=ready) for replica in pods)
+
+
 def anti_affinity(key: str, app: str = "web") -> dict[str, Any]:
     term = {"topologyKey": key, "labelSelector": {"matchLabels": {"app": app}}}
     required = {"requiredDuringSchedulingIgnoredDuringExecution": [term]}
@@ -299,6 +305,13 @@ CASES: list[tuple[str, Any, Any, Any]] = [
         NODE_A,
         replace_fields(pod("web-1", "a"), metadata__annotations={names.RESTART_COST: "$2"}),
         replace_fields(pod("web-1", "a"), metadata__annotations={names.RESTART_COST: "2"}),
+    ),
+    ("replicas-on-one-node", (*NODE_A, *node("b")), ready_replicas("aa"), ready_replicas("ab")),
+    (
+        "replicas-in-one-zone",
+        (*NODE_A, *node("b"), *node("c", labels={names.ZONE: "test-zone-2"})),
+        ready_replicas("ab"),
+        ready_replicas("ac"),
     ),
     ("eviction-fails-job", NODE_A, job_with_pod(0), job_with_pod(1)),
     (

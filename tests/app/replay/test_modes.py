@@ -87,12 +87,14 @@ def test_karpenter_alone_can_use_a_node_that_unmoor_was_draining():
     assert (stats.pending_pods_before, stats.pending_pods_after, stats.launched_nodes) == (1, 0, 0)
 
 
-def test_the_share_in_one_zone_counts_only_replicated_workloads():
+def test_the_shares_in_one_zone_and_on_one_node_count_only_replicated_workloads():
     nodes = (*member("a"), *member("b"), *member("c", labels={names.ZONE: "eu-west-1b"}))
-    placements = {"web": "ab", "api": "ac", "solo": "a"}
-    pods = [pod(f"{app}-{name}", name) for app, used in placements.items() for name in used]
+    placements = {"web": "ab", "api": "ac", "solo": "a", "db": "cc", "ui": "bc"}
+    pods = [pod(f"{app}-{i}", on) for app, used in placements.items() for i, on in enumerate(used)]
 
-    assert run("karpenter", UNCONSOLIDATED, *nodes, *pods).stats.single_zone_workload_share == 0.5
+    stats = run("karpenter", UNCONSOLIDATED, *nodes, *pods).stats
+
+    assert (stats.single_zone_workload_share, stats.single_node_workload_share) == (0.5, 0.25)
 
 
 def test_churn_requests_the_same_pods_whatever_is_evicted():

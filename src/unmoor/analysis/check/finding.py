@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from enum import StrEnum
 
+from msgspec import UNSET, UnsetType
+
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.model.core.pod import Pod
@@ -67,6 +69,8 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     ),
     "surge-impossible": (Severity.WARNING, "its pods are evicted as usual, or keep their nodes"),
     "surge-would-help": (Severity.INFO, "each of them is down while its pod moves"),
+    "replicas-on-one-node": (Severity.INFO, "each of them is down if its node fails"),
+    "replicas-in-one-zone": (Severity.INFO, "each of them is down if its zone fails"),
     "pod-tolerates-cordon": (Severity.WARNING, "one drain may evict its pods several times"),
     "grace-exceeds-deadline": (
         Severity.WARNING,
@@ -190,6 +194,8 @@ class Finding(ReportStruct):
     fix: str
     nodes: tuple[str, ...]
     nodes_cost_per_hour: float | None
+    workloads: tuple[str, ...] | UnsetType = UNSET
+    """All affected workloads, if ``why`` names only the first ones."""
 
 
 class CheckContext:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterator
 
 from unmoor.analysis.check import (
     adoption,
+    availability,
     commitments,
     maintenance,
     manifests,
@@ -30,6 +31,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     workloads.check_run_once_pods,
     workloads.check_schedulers,
     surges.check_surges,
+    availability.check_replica_spread,
     workloads.check_cordon_tolerations,
     workloads.check_grace_periods,
     workloads.check_protected_nodes,

@@ -37,6 +37,7 @@ _FIGURES = (
     ("multiReplicaDowntimeSeconds", "multi-replica downtime", "s"),
     ("launchedNodes", "nodes launched", ""),
     ("pendingPodsAfter", "pods left pending", ""),
+    ("singleNodeWorkloadShare", "replicated workloads on one node", "share"),
     ("singleZoneWorkloadShare", "replicated workloads in one zone", "share"),
 )
 

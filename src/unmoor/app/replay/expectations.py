@@ -57,8 +57,8 @@ def find_unmet(expected: ReplayExpectations, report: ReplayReport, dump: View) -
     values = msgspec.to_builtins(report.stats) | report.violation_counts
     for name in expected.at_most | expected.at_least:
         if (value := values[name]) is None:
-            is_share = name == "singleZoneWorkloadShare"
-            cause = "no workload has several ready pods in known zones" if is_share else ""
+            where = " in known zones" if name == "singleZoneWorkloadShare" else ""
+            cause = f"no workload has several ready pods{where}" if name.endswith("Share") else ""
             yield f"{name} is unknown: {cause or 'use --prices'}"
         elif value > (upper := expected.at_most.get(name, inf)):
             yield f"{name} is {value:g}, expected at most {upper:g}"

@@ -79,6 +79,7 @@ class ReplayStats(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     lost_pods: int
     ranking_writes_per_node_hour: float
     single_zone_workload_share: float | None
+    single_node_workload_share: float | None
 
 
 class ReplayReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):

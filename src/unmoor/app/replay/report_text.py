@@ -85,6 +85,8 @@ def format_report(report: ReplayReport, snapshot: ClusterSnapshot) -> Iterator[s
     if writes := stats.ranking_writes_per_node_hour:
         yield f"  soft taints   {writes:g} writes per node and hour"
     yield f"  pending pods  {stats.pending_pods_before:,} -> {stats.pending_pods_after:,}"
+    if (share := stats.single_node_workload_share) is not None:
+        yield f"  on one node   {share:.0%} of the replicated workloads"
     if (share := stats.single_zone_workload_share) is not None:
         yield f"  in one zone   {share:.0%} of the replicated workloads"
     yield f"\nViolations: {sum(report.violation_counts.values()) or 'none'}"

@@ -72,14 +72,14 @@ class WorkloadMeter:
             len({name for name, _, is_multi in outages if is_multi}),
         )
 
-    def get_single_zone_share(self) -> float | None:
-        """Return the share of the workloads with several ready pods that have all in one zone."""
-        zones: defaultdict[str, list[str]] = defaultdict(list)
+    def get_single_domain_share(self, key: str) -> float | None:
+        """Return the share of workloads with several ready pods that have all in one domain."""
+        domains: defaultdict[str, list[str]] = defaultdict(list)
         for pod in self._store.all(kinds.PODS).values():
             if pod.uid in self._workloads and (node := self._store.node(pod.node_name)):
-                zone = node.metadata.labels.get(names.ZONE, "")
-                zones[str(self._workloads[pod.uid])].append(zone)
-        counts = [len(set(used)) for used in zones.values() if len(used) > 1 and all(used)]
+                domain = node.name if key == names.HOSTNAME else node.metadata.labels.get(key, "")
+                domains[str(self._workloads[pod.uid])].append(domain)
+        counts = [len(set(used)) for used in domains.values() if len(used) > 1 and all(used)]
         return round(counts.count(1) / len(counts), 4) if counts else None
 
     def prune(self, uids: set[str]) -> None:

@@ -17,6 +17,7 @@ from unmoor.model.formatting import format_names
 from unmoor.policy.consolidation import repack
 from unmoor.policy.consolidation.target import find_soon_deleted
 from unmoor.policy.disruption.candidates import pdb_deadlock
+from unmoor.policy.disruption.capacity import availability
 from unmoor.policy.disruption.capacity.causes import list_stranded_pods
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.limits.backoff import check_backoff
@@ -140,6 +141,8 @@ def check_drain(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | 
         ctx, removal
     ):
         return rejection
+    if rejection := availability.check_saving(ctx, removal):
+        return rejection
     node_names = [candidate.node.name for candidate in removal.nodes]
     drain = Drain(node_names, removal.plan, is_cost_driven=True, is_repack=removal.is_repack)
     prediction = predict_drain(ctx, drain)
@@ -168,4 +171,5 @@ def get_worth(ctx: DisruptionContext, removal: Removal) -> float:
     if not any(c.pods and applies_to(ctx.view, c.node_pool) for c in nodes):
         return saving - MIN_WORTH_USD * removal.is_replacement  # A deletion wins a tie.
     objective = ctx.get_cached(Objective)
-    return objective.get_worth(nodes, price, price - saving, is_repack=removal.is_repack)
+    worth = objective.get_worth(nodes, price, price - saving, is_repack=removal.is_repack)
+    return worth * availability.get_worth_factor(ctx, removal)

@@ -9,6 +9,7 @@ from unmoor.model.config.settings import FEWEST_PODS
 from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.moment import Moment
 from unmoor.policy.consolidation.settled import search_if_changed
+from unmoor.policy.consolidation.splitting import split_replacements
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.consolidation.verdicts import explain_kept, relabel_result, to_event_verdict
 from unmoor.policy.disruption.candidates import do_not_disrupt, eligibility
@@ -75,7 +76,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
         return build_proposal(scan, (), "")
     found = search_if_changed(ctx, allowed, target)
     if isinstance(found, Removal):
-        return _propose_removal(ctx, scan, found)
+        return _propose_removal(ctx, scan, split_replacements(ctx, found))
     if wave := target.running_wave:
         message = f"it waits for the running disruption {wave.name}, whose pods may move to it"
         reason = Reason.COMMAND_RUNNING

@@ -21,6 +21,7 @@ from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.kinds import PODS
 from unmoor.policy.consolidation import repack_types
 from unmoor.policy.disruption.capacity import buffer_room, pool_limits
+from unmoor.policy.disruption.capacity.availability import Availability
 from unmoor.policy.disruption.capacity.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.capacity.causes import list_stranded_pods
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
@@ -79,9 +80,9 @@ class Repack:
 
     def plan(self, ordinary: NewNodeClaim | None) -> Removal | None:
         """Return the repack, unless it costs too much or ``ordinary`` can launch the same."""
-        base = self._simulation
+        base, availability = self._simulation, Availability(self._ctx, self._names)
         plan = self._simulate(base)
-        node_claims = repack_types.add_pinned(base, (), plan.node_claims)
+        node_claims = repack_types.add_pinned(base, (), plan.node_claims, availability)
         if ordinary and node_claims and _includes(ordinary, node_claims):
             return None
         attempt = 0
@@ -96,7 +97,8 @@ class Repack:
             # Spreading puts other pods on an added NodeClaim too, so more is added than is missing.
             copies = 1 + attempt // 2 if len(node_claims) >= MIN_NODE_CLAIMS_FOR_COPIES else 1
             added = [_enlarge(base, node_claim) for node_claim in plan.node_claims] * copies
-            node_claims, attempt = repack_types.add_pinned(base, node_claims, added), attempt + 1
+            node_claims = repack_types.add_pinned(base, node_claims, added, availability)
+            attempt += 1
         return None
 
     def _simulate(

@@ -22,6 +22,7 @@ from unmoor.engine.scheduling.nodes import available_offerings, filter_instance_
 from unmoor.model import names
 from unmoor.model.requirement import IN, Requirement, Requirements
 from unmoor.policy.disruption.capacity import pool_limits
+from unmoor.policy.disruption.capacity.availability import MAX_ZONE_MARKUP, Availability
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
@@ -29,8 +30,6 @@ from unmoor.policy.disruption.worth import cooldown
 from unmoor.policy.disruption.worth.removal import MIN_SPOT_TO_SPOT_TYPES, get_worst_launch_price
 from unmoor.policy.provisioning import reservations
 
-MAX_ZONE_MARKUP = 1.05
-"""A zone with fewer replacements is preferred if it costs at most this much of the cheapest."""
 MAX_TYPE_MARKUP = 1.25
 """A further instance type may cost this much of the expected one."""
 
@@ -39,6 +38,7 @@ def add_pinned(
     simulation: SchedulingSimulation,
     pinned: Sequence[NewNodeClaim],
     planned: Iterable[NewNodeClaim],
+    availability: Availability,
 ) -> list[NewNodeClaim] | None:
     """Append the ``planned`` claims, each with one offering. Return None if one has no price."""
     node_claims = list(pinned)
@@ -53,9 +53,11 @@ def add_pinned(
         if not prices:
             return None
         limit = MAX_ZONE_MARKUP * min(prices.values())
+        exposed = availability.count_exposed(node_claim.pods, node_claims)
+        ties = {o: (availability.count_nodes(o.zone, o.capacity_type), o.zone) for o in prices}
         offering = min(
             (o for o, price in prices.items() if price <= limit),
-            key=lambda o: (zones[o.zone], prices[o], o.zone, o.capacity_type),
+            key=lambda o: (exposed[o.zone], prices[o], zones[o.zone], ties[o], o.capacity_type),
         )
         zones[offering.zone] += 1
         pins = {names.ZONE: offering.zone, names.CAPACITY_TYPE: offering.capacity_type}

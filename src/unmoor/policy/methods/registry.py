@@ -25,6 +25,8 @@ from unmoor.policy.consolidation import validation as consolidation_validation
 from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.disruption.candidates.candidate_cache import CandidateCache
 from unmoor.policy.disruption.candidates.eligibility import ShouldDisrupt
+from unmoor.policy.disruption.capacity import pool_limits
+from unmoor.policy.disruption.capacity.availability import Availability
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.limits import (
     budget_accounting,
@@ -37,12 +39,14 @@ from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,
     CandidateScan,
+    Command,
     Proposal,
     reject_candidate,
 )
 from unmoor.policy.disruption.worth import savings
 from unmoor.policy.methods import drift, emptiness, expiration, repair
 from unmoor.policy.methods.rolling_replacement import RollingMethod
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 CommandValidator: TypeAlias = Callable[
@@ -143,11 +147,27 @@ def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
         verdicts += proposal.verdicts
         eligible |= proposal.eligible
         if (command := proposal.command) is not None:
+            command = _restrict_zones(ctx, spec, command)
             if command.saving_usd_per_h is None:
                 saving = savings.compute_saving_usd_per_h(ctx.view, command, ctx.bill)
                 command = replace(command, saving_usd_per_h=saving)
             return Proposal(command, tuple(verdicts), eligible)
     return Proposal(verdicts=tuple(verdicts), eligible=eligible)
+
+
+def _restrict_zones(ctx: DisruptionContext, spec: MethodSpec, command: Command) -> Command:
+    if command.is_repack or not command.replacements:
+        return command
+    node_names = [node.name for node in command.nodes]
+    plan = Availability(ctx, node_names).restrict_zones(command.plan)
+    nodes = [ctx.candidate_cache.candidates[name] for name in node_names]
+    if (
+        plan.node_claims == command.replacements
+        or pool_limits.check_launch_limits(ctx, nodes, plan.node_claims)
+        or predict_drain(ctx, Drain(node_names, plan, spec.is_cost_driven)).rejection
+    ):
+        return command
+    return replace(command, plan=plan)
 
 
 def get_method_spec(disruption: Disruption) -> MethodSpec | None:

@@ -34,6 +34,7 @@ from unmoor.policy.disruption.capacity import (
     causes,
     pool_limits,
 )
+from unmoor.policy.disruption.capacity.availability import Availability
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.limits import budget_accounting, concurrency, rollout
 from unmoor.policy.disruption.limits.backoff import check_backoff
@@ -108,7 +109,7 @@ def rank_outcomes(
     ``default`` is the outcome with all nodes schedulable. An outcome is better if it moves no pod
     onto a node that the method will replace later, but limits or capacity errors may rule it out.
     If kube-scheduler would leave a pod Pending in an outcome, or its drain would deadlock, a
-    variant with extra NodeClaims is yielded before it.
+    variant with extra NodeClaims is yielded before it. So is one that keeps replicas apart.
     """
     due = _find_avoided_nodes(ctx, spec)
     alternatives, ranks = [default], dict.fromkeys(due, Rank.GOING_SOON)
@@ -120,6 +121,10 @@ def rank_outcomes(
             yield prediction.with_extra_node_claims
         if prediction.without_deadlock is not None:
             yield prediction.without_deadlock
+        # Bin packing puts replicas together, but kube-scheduler spreads them over several nodes.
+        split = len(outcome.node_claims) == 1 and Availability(ctx, nodes).split(outcome)
+        if split and not predict_drain(ctx, Drain(nodes, split)).with_extra_node_claims:
+            yield split
         yield outcome
 
 
