@@ -2,6 +2,9 @@
 
 make bench BENCH=day
 make bench BENCH="day --day-traces quiet"
+make bench BENCH="day --day-traces services-packing,openb-packing"
+
+With ``-packing``, the scheduler scores by MostAllocated under both controllers.
 
 Each trace's result is saved in ``.benchmarks/day`` as soon as it is done. A trace that
 ``--day-traces`` leaves out is read from there, so an interrupted run can be continued.
@@ -30,6 +33,8 @@ from unmoor.app.replay.parallel import run_in_parallel
 from unmoor.app.replay.report import ReplayScenario
 from unmoor.app.replay.run import replay
 from unmoor.app.snapshot import loader
+from unmoor.model.config.settings import MOST_ALLOCATED
+from unmoor.model.state import scoring
 from unmoor.sim import virtual_time
 from unmoor.sim.traces.generator import PROFILES
 
@@ -37,6 +42,8 @@ NAME = "day"
 DIRECTORY = ROOT / ".benchmarks" / NAME
 LIMIT_S, PROGRESS_S = 6 * 3600, 60
 MODES = {"Karpenter": "karpenter", "unmoor": "beside"}
+PACKING = "-packing"
+RUNS = (*PROFILES, *(trace + PACKING for trace in PROFILES))
 MEASURES = {
     "spent": ("spend", "USD"),
     "evictions": ("evictions", ""),
@@ -54,7 +61,13 @@ MAX_MEMORY_GIB = 1.0
 
 def measure(trace: str, seed: int, hours: float, deployments: int) -> dict[str, Any]:
     """Run both halves as ``sim replay --compare`` does, and measure the process of each."""
-    scenario = ReplayScenario(trace=trace, seed=seed, hours=hours, deployments=deployments)
+    scenario = ReplayScenario(
+        trace=trace.removesuffix(PACKING),
+        seed=seed,
+        hours=hours,
+        deployments=deployments,
+        settings={scoring.SETTING: MOST_ALLOCATED} if trace.endswith(PACKING) else {},
+    )
     inventory = loader.SnapshotOptions(keeps_raw=True).inventory(lambda _: None)
     virtual_time.run(trace_cluster.provision(scenario.generate_trace(), seed, inventory))
     snapshot = loader.assemble(inventory, read_prices(SourceOptions()))
@@ -89,7 +102,7 @@ def run(size: BenchSize, directory: Path = DIRECTORY) -> dict[str, Any]:
     """Measure the selected traces, and return them with the saved results of the others."""
     sizes = {"seed": size.day_seed, "hours": size.day_hours, "deployments": size.day_deployments}
     args = [str(value) for value in sizes.values()]
-    files = {trace: directory / f"{trace}-{'-'.join(args)}.json" for trace in PROFILES}
+    files = {trace: directory / f"{trace}-{'-'.join(args)}.json" for trace in RUNS}
     selected = [trace for trace in size.day_traces.split(",") if trace]
     if unknown := [trace for trace in selected if trace not in files]:
         sys.exit(f"--day-traces has {unknown[0]!r}: choose from {', '.join(files)}")

@@ -258,11 +258,13 @@ def render_day(record: dict[str, Any]) -> str:
     text = {name: format_figure(figure)[0] for name, figure in load_figures(record).items()}
     run = f"{text['duration']} of {text['Deployments']} Deployments, with seed {text['seed']}"
     lines = [f"The run of {record['when'][:10]} covers {run}:"]
-    for trace in day.PROFILES:
+    for trace in day.RUNS:
         if f"{trace}: cautions" not in text:
-            lines.append(f"\nNo run of `{trace}` has been published.")
+            if trace in day.PROFILES:
+                lines.append(f"\nNo run of `{trace}` has been published.")
             continue
-        lines.append(f"\n| `{trace}` | model of Karpenter | unmoor beside it | ratio |")
+        title = f"`{trace}`".replace(f"{day.PACKING}`", "` with MostAllocated")
+        lines.append(f"\n| {title} | model of Karpenter | unmoor beside it | ratio |")
         lines.append("| --- | ---: | ---: | ---: |")
         for label, _ in day.MEASURES.values():
             if f"{trace}, unmoor: {label}" not in text:

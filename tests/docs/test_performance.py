@@ -185,7 +185,7 @@ def test_trace_head_to_head_is_published_with_its_spread_and_chart(tmp_path: Pat
 @pytest.mark.slow
 def test_day_is_continued_trace_by_trace_and_published(tmp_path: Path) -> None:
     size = BenchSize(day_seed=1, day_hours=0.02, day_deployments=3)
-    day.run(size._replace(day_traces="openb"), tmp_path)
+    day.run(size._replace(day_traces="openb-packing"), tmp_path)
     record = make_record(*day.read(day.run(size._replace(day_traces="quiet"), tmp_path)))
     (tmp_path / "measured.json").write_text(json.dumps({day.NAME: record}))
     (tmp_path / "page.json").write_text(json.dumps({"sync": PUBLISHED["sync"]}))
@@ -193,8 +193,9 @@ def test_day_is_continued_trace_by_trace_and_published(tmp_path: Path) -> None:
     assert page.write_page(tmp_path / "measured.json", tmp_path / "page.md") == 0
 
     text, figures = (tmp_path / "page.md").read_text(), page.load_figures(record)
-    assert figures["openb, unmoor: spend"].value > figures["quiet, unmoor: spend"].value > 0
+    assert figures["openb-packing, unmoor: spend"].value > figures["quiet, unmoor: spend"].value > 0
     assert f"| spend | {format_figure(figures['quiet, Karpenter: spend'])[0]} |" in text
+    assert "| `openb` with MostAllocated |" in text
     assert "No run of `services` has been published." in text
     assert "| time to sync |" in text
 

@@ -25,6 +25,7 @@ from unmoor.engine.kube_scheduler.schedule_one import (
 )
 from unmoor.engine.kube_scheduler.score import WEIGHTS, ScorePlugin
 from unmoor.engine.pods.pod_info import PodInfo, build_required_pod_info
+from unmoor.model.config.settings import MOST_ALLOCATED, Settings
 from unmoor.model.core.meta import JSON
 
 pytestmark = [pytest.mark.e2e]
@@ -49,9 +50,10 @@ BUGS = (
 class SimulatedScorer:
     """The simulated scheduler's cache of a cluster."""
 
-    def __init__(self, objects: Objects) -> None:
+    def __init__(self, objects: Objects, scoring: str = "") -> None:
         """Load the cluster."""
         self._view = decoding.build_view(objects)
+        self._view.settings = Settings(scheduler_scoring=scoring or None)
         self._cache = Cache(self._view)
         self._cache.refresh(())
 
@@ -81,15 +83,18 @@ def unchanged(objects: Objects) -> Objects:
 
 
 async def find_differences(
-    court: SchedulerHarness, seed: int, mutate: Callable[[Objects], Objects] = unchanged
+    court: SchedulerHarness,
+    seed: int,
+    mutate: Callable[[Objects], Objects] = unchanged,
+    scoring: str = "",
 ) -> list[str]:
     """Return each disagreement with kube-scheduler. ``mutate`` alters the simulated side."""
     objects, incoming = cluster(seed)
-    simulated = SimulatedScorer(mutate(objects))
+    simulated = SimulatedScorer(mutate(objects), scoring)
     court.extender.reset({})
     scores = ScoreLog(court.plane.log_file(SCHEDULER))
     problems: list[str] = []
-    async with court.session(objects, incoming) as seen:
+    async with court.session(objects, incoming, scoring) as seen:
         for body, mutated in zip(incoming, mutate(incoming), strict=True):
             uid = await court.create_pod(body)
             chosen = (await seen.wait_for_decision(uid)).node
@@ -143,6 +148,12 @@ def best_nodes(scores: Mapping[ScorePlugin, ByNode]) -> list[str]:
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_scores_match_kube_scheduler(scheduler_harness: SchedulerHarness, seed: int) -> None:
     assert await find_differences(scheduler_harness, seed) == []
+
+
+@on_one_loop
+@pytest.mark.parametrize("seed", SEEDS[:15])
+async def test_most_allocated_scores_match(scheduler_harness: SchedulerHarness, seed: int) -> None:
+    assert await find_differences(scheduler_harness, seed, scoring=MOST_ALLOCATED) == []
 
 
 @pytest.mark.timeout(300)  # Usually a few clusters, but the host may be busy.

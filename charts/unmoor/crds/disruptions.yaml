@@ -419,6 +419,19 @@ spec:
                 description: When the current phase began.
                 format: date-time
                 type: string
+              scoring:
+                description: Moved pods whose node only one of kube-scheduler's strategies
+                  would choose.
+                properties:
+                  leastAllocated:
+                    description: Number of pods that LeastAllocated explains.
+                    format: int64
+                    type: integer
+                  mostAllocated:
+                    description: Number of pods that MostAllocated explains.
+                    format: int64
+                    type: integer
+                type: object
               skipped:
                 description: Replacements that were not launched, since nodes were
                   dropped.

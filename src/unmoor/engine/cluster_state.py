@@ -35,6 +35,7 @@ from unmoor.model.kinds import (
 )
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
+from unmoor.model.state.scoring import get_scoring
 from unmoor.model.state.snapshot import View
 from unmoor.model.state.versioned_table import TableSnapshot
 
@@ -44,7 +45,7 @@ _WHOLE_KINDS = tuple(
 )
 """The kinds of which any change can affect a simulation. Of an owner, only the template can."""
 VIEW_KINDS = (*_WHOLE_KINDS, *OWNER_KINDS)
-"""The kinds that a simulation reads from the view, besides its label aliases.
+"""The kinds that a simulation reads from the view, besides its label aliases and scoring.
 
 All other input is in ``ClusterState``.
 """
@@ -295,6 +296,7 @@ def is_view_unchanged(current: View, previous: View) -> bool:
         all(_is_unchanged(current, previous, kind) for kind in _WHOLE_KINDS)
         and are_templates_unchanged(current, previous)
         and current.label_aliases == previous.label_aliases
+        and get_scoring(current) == get_scoring(previous)
     )
 
 

@@ -255,6 +255,13 @@ class ObservedOutcome(StrEnum):
     """The same decision would no longer be made."""
 
 
+class ScoringEvidence(Struct):
+    """How many moved pods were bound to a node that only this scoring strategy would choose."""
+
+    least_allocated: int = 0
+    most_allocated: int = 0
+
+
 class DisruptionStatus(Struct):
     """The progress of a Disruption.
 
@@ -292,6 +299,7 @@ class DisruptionStatus(Struct):
     last_unready_at: datetime | None = None
     outcome: str = ""
     matched_nodes: tuple[str, ...] = ()
+    scoring: ScoringEvidence | None = None
 
 
 class Disruption(Object):

@@ -152,8 +152,30 @@ def test_a_cluster_that_cannot_be_compared_is_refused_with_the_cause(items, caus
     assert cause in result.stderr
 
 
-def test_html_needs_a_comparison():
-    result = invoke(OVERSIZED, "-ohtml")
+@pytest.mark.slow
+@pytest.mark.parametrize("output", ["text", "markdown", "html"])
+def test_packing_shows_that_both_controllers_could_delete_the_empty_node(output):
+    pending = pod("web-0", "") | {"status": {"phase": "Pending"}}
+    pool = node_pool(disruption={"consolidationPolicy": "WhenEmpty", "consolidateAfter": "0s"})
+    items = (pool, *member("a"), *member("b"), pod("db-0", "a", "4"), pending)
+
+    packing = compare(items, "--packing", f"-o{output}").partition("with MostAllocated")[2]
+
+    assert re.search(r"final price(\D+0.384 USD/h\D+-50.0%){2}", packing)
+
+
+def test_packing_is_refused_if_the_scheduler_already_packs():
+    stated = "--set=settings.unmoor.schedulerScoring=MostAllocated"
+
+    result = invoke(OVERSIZED, "--compare", "--packing", stated)
+
+    assert result.exit_code == 1
+    assert "already scores by MostAllocated" in result.stderr
+
+
+@pytest.mark.parametrize("flag", ["-ohtml", "--packing"])
+def test_html_and_packing_need_a_comparison(flag):
+    result = invoke(OVERSIZED, flag)
 
     assert result.exit_code == 2
     assert "add --compare" in result.stderr

@@ -16,6 +16,7 @@ from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
 from unmoor.engine.kube_scheduler.schedule_one import select_node
 from unmoor.engine.removal.simulator import RemovalSimulator
 from unmoor.engine.results import SchedulingResult
+from unmoor.model.config.settings import MOST_ALLOCATED, Settings
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet
 
@@ -58,6 +59,18 @@ def test_prefers_least_allocated_node() -> None:
     assert scored_placements(full, make_state_node("b"), removed_node(owned("web-1", cpu="1"))) == {
         "web-1": "b"
     }
+
+
+def test_prefers_most_allocated_node_once_the_strategy_changes() -> None:
+    full = make_state_node("a", ZONES[0], owned("api-1", cpu="20", node="a"))
+    state = make_state(full, make_state_node("b"), removed_node(owned("web-1", cpu="1")))
+    simulator, view = RemovalSimulator(state), state.view.freeze()
+    assert _by_name(simulator.simulate_removal_with_scoring(["gone"])) == {"web-1": "b"}
+
+    view.settings = Settings(scheduler_scoring=MOST_ALLOCATED)
+    simulator.update(msgspec.structs.replace(state, view=view))
+
+    assert _by_name(simulator.simulate_removal_with_scoring(["gone"])) == {"web-1": "a"}
 
 
 def test_prefers_balanced_allocation_on_tie() -> None:

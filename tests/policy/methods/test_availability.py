@@ -113,6 +113,8 @@ def test_a_repack_launches_in_the_zones_with_the_fewest_nodes():
 def test_two_replacements_keep_replicas_apart_unless_one_is_much_cheaper(method, price, expected):
     objects = (replica("a", 0, method=method), replica("b", 1, method=method))
     ctx = build_context(*objects, types=(OLD, HALF, offered("whole", 8, price)))
+    # With a fixed order, consolidation does not consider replacing the nodes one by one.
+    ctx.view.settings = replace(SETTINGS, consolidation_order="fewest-pods")
 
     command = record(ctx)
 

@@ -50,8 +50,9 @@ class NominationExtender:
     async def __aexit__(self, *_: object) -> None:
         await self._runner.cleanup()
 
-    def configuration(self, kubeconfig: Path) -> JSON:
+    def configuration(self, kubeconfig: Path, scoring: str) -> JSON:
         """Return a KubeSchedulerConfiguration: this extender, no preemption, all nodes scored."""
+        fit = {"name": "NodeResourcesFit", "args": {"scoringStrategy": {"type": scoring}}}
         return {
             "apiVersion": "kubescheduler.config.k8s.io/v1",
             "kind": "KubeSchedulerConfiguration",
@@ -65,6 +66,7 @@ class NominationExtender:
                 {
                     "schedulerName": PROFILE,
                     "plugins": {"postFilter": {"disabled": [{"name": "DefaultPreemption"}]}},
+                    "pluginConfig": [fit] if scoring else [],
                 }
             ],
             "extenders": [

@@ -96,8 +96,6 @@ def _configuration(directory: Path) -> Path:
 async def open_harness(plane: ControlPlane) -> AsyncIterator[SchedulerHarness]:
     """Open a harness on a plane from :func:`control_plane`."""
     async with NominationExtender() as extender, RawClient(plane) as client:
-        configuration = extender.configuration(plane.kubeconfig)
-        _configuration(plane.directory).write_text(json.dumps(configuration))
         yield SchedulerHarness(plane, client, extender, HollowCluster(client))
 
 
@@ -126,9 +124,11 @@ class SchedulerHarness:
 
     @contextlib.asynccontextmanager
     async def session(
-        self, objects: Sequence[JSON], incoming: Sequence[JSON]
+        self, objects: Sequence[JSON], incoming: Sequence[JSON], scoring: str = ""
     ) -> AsyncIterator[SchedulingWatcher]:
         """Create the cluster and run a fresh kube-scheduler for the duration of the block."""
+        configuration = self.extender.configuration(self.plane.kubeconfig, scoring)
+        _configuration(self.plane.directory).write_text(json.dumps(configuration))
         try:
             await self.cluster.populate(objects, incoming)
             await asyncio.to_thread(self.plane.start_component, SCHEDULER)

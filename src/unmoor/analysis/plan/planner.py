@@ -96,7 +96,7 @@ class Planner:
     ) -> None:
         """``caches`` may come from a planner for a similar cluster.
 
-        With ``is_scored``, moved pods are placed by kube-scheduler's default scoring; otherwise
+        With ``is_scored``, moved pods are placed by kube-scheduler's scoring; otherwise
         they are bin packed. The plan is cut short after ``max_passes`` searches for a command.
         ``skips_cooldowns`` saves the passes that would find nothing, and does not change the plan.
         """

@@ -33,6 +33,7 @@ from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import escape_json
+from unmoor.model.state import scoring
 from unmoor.policy.disruption.worth import bill
 from unmoor.policy.methods.registry import METHODS
 
@@ -220,7 +221,7 @@ def _describe_input(
     redundant.update(bill.describe_ignored(snapshot.store, snapshot.moment.wall))
     if result.with_consolidation:
         redundant.update(map(consolidation_hint, result.with_consolidation.node_pools))
-    notes = overrides.remaining_notes(snapshot, projection)
+    notes = (*overrides.remaining_notes(snapshot, projection), *scoring.list_notes(projection))
     kept = tuple(line for line in notes if line not in redundant)
     input_warnings = msgspec.structs.replace(snapshot, notes=kept).warnings(with_skipped=False)
     return msgspec.structs.replace(

@@ -119,6 +119,11 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
     help="Also replay the same demand under a model of Karpenter, and compare the results.",
 )
 @click.option(
+    "--packing",
+    is_flag=True,
+    help="With --compare, also show what the scheduler's MostAllocated scoring would save.",
+)
+@click.option(
     "-o",
     "--output",
     type=click.Choice(["text", "markdown", "json", "html"]),
@@ -146,13 +151,16 @@ def replay(
 
     if output in {"markdown", "html"} and not compare:
         raise click.UsageError(f"-o {output} shows a comparison with Karpenter: add --compare")
+    if (packing := options.pop("packing")) and not compare:
+        raise click.UsageError("--packing extends a comparison with Karpenter: add --compare")
+    run_both = comparison.compare_with_packing if packing else comparison.compare
     expected = (
         expectations.read_expectations(expect) if expect else expectations.ReplayExpectations()
     )
     snapshot, scenario = _read_input(source, edits, options)
     gc.freeze()  # The snapshot lives until exit, so collections need not visit it.
     with status_line() as progress:
-        both = comparison.compare(snapshot, scenario, progress) if compare else None
+        both = run_both(snapshot, scenario, progress) if compare else None
         report = both.unmoor if both else virtual_time.run(run.replay(snapshot, scenario, progress))
     unmet = list(expectations.find_unmet(expected, report, snapshot.store))
     if output == "json":
@@ -162,7 +170,7 @@ def replay(
         _print_comparison(both, snapshot, output)
     else:
         terminal.echo("\n".join(format_report(report, snapshot)))
-    if crashes := (*report.crashes, *(both.karpenter.crashes if both else ())):
+    if crashes := (both or report).crashes:
         raise Failure("internal error, please report this bug:", crashes[0].splitlines())
     if unmet:
         raise Failure(f"{pluralize(len(unmet), 'expectation')} in {expect} failed:", unmet)

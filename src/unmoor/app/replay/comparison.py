@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from unmoor.app.errors import Failure
 from unmoor.app.replay.karpenter_objects import check_provisioners
-from unmoor.app.replay.objects import merge_settings
+from unmoor.app.replay.objects import get_replay_scoring, merge_settings
 from unmoor.app.replay.parallel import run_in_parallel
 from unmoor.app.replay.report import ReplayReport, ReplayScenario
 from unmoor.app.replay.run import replay
@@ -20,6 +20,7 @@ from unmoor.model import kinds, names
 from unmoor.model.config import settings
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.api import Origin
+from unmoor.model.state import scoring
 from unmoor.policy import pause
 from unmoor.policy.beside import permission
 from unmoor.policy.observe_mode import has_observe_annotation
@@ -63,6 +64,13 @@ class ReplayComparison(msgspec.Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...]
     karpenter: ReplayReport
     unmoor: ReplayReport
+    packing: ReplayComparison | msgspec.UnsetType = msgspec.UNSET
+    """The same comparison with a scheduler that scores by MostAllocated."""
+
+    @property
+    def crashes(self) -> tuple[str, ...]:
+        others = () if self.packing is msgspec.UNSET else self.packing.crashes
+        return (*self.unmoor.crashes, *self.karpenter.crashes, *others)
 
 
 def compare(
@@ -82,6 +90,22 @@ def compare(
     scenarios = {"Karpenter": replace(scenario, mode="karpenter"), "unmoor": scenario}
     reports = run_in_parallel({name: partial(run, s) for name, s in scenarios.items()}, progress)
     return compare_reports(snapshot, reports["Karpenter"], reports["unmoor"])
+
+
+def compare_with_packing(
+    snapshot: ClusterSnapshot, scenario: ReplayScenario, progress: Callable[[str], None]
+) -> ReplayComparison:
+    """Compare twice: with the cluster's scheduler, and with one that packs. Raises Failure."""
+    if get_replay_scoring(snapshot.store, scenario.settings) == settings.MOST_ALLOCATED:
+        raise Failure(
+            "the scheduler already scores by MostAllocated: remove --packing, or add "
+            f"--setting {scoring.SETTING}=LeastAllocated to see what that saves"
+        )
+    stated = {**scenario.settings, scoring.SETTING: settings.MOST_ALLOCATED}
+    usual = compare(snapshot, scenario, progress)
+    packing = compare(snapshot, replace(scenario, settings=stated), progress)
+    added = (f"With MostAllocated: {c}" for c in packing.cautions if c not in usual.cautions)
+    return replace(usual, packing=packing, cautions=(*usual.cautions, *added))
 
 
 def _check_cluster(snapshot: ClusterSnapshot) -> str:

@@ -8,6 +8,8 @@ from importlib.resources import files
 from string import Template
 from textwrap import wrap
 
+from msgspec import UNSET
+
 from unmoor.app.render.page import hash_for_csp
 from unmoor.app.render.plan_markdown import quote
 from unmoor.app.render.price_chart import PricePanel, render_price_chart
@@ -26,30 +28,30 @@ TEXT_WIDTH = 100
 TITLE = "unmoor compared with a model of Karpenter"
 CONTROLLERS = ("Karpenter (model)", "unmoor")
 _HEADER = ("measure", *CONTROLLERS, "change", "winner")
+_PACKING_HEADER = ("with MostAllocated", CONTROLLERS[0], "change", CONTROLLERS[1], "change")
 _WINNERS = {"karpenter": "Karpenter", "unmoor": "unmoor", "tie": "tie", None: "not compared"}
 
 
 def render_text(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> Iterator[str]:
     """Yield lines for ``terminal.echo_lines``."""
     yield from (*_wrap(_describe_scenario(comparison, snapshot)), "")
-    rows = [_HEADER, *map(_format_row, comparison.measures)]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for name, *values, winner in rows:
-        yield "  ".join((name.ljust(widths[0]), *map(str.rjust, values, widths[1:]), winner))
-    yield ""
+    yield from _format_text_table(_list_rows(comparison))
     for sentence in (*comparison.summary, *(f"Caution: {c}" for c in comparison.cautions)):
         yield from _wrap(sentence)
-    yield from ("", *_wrap(comparison.model))
+    yield ""
+    if packing := _list_packing_rows(comparison):
+        yield from _format_text_table(packing)
+    yield from _wrap(comparison.model)
     yield from (f"note: {note}" for note in _list_notes(comparison, snapshot))
 
 
 def render_markdown(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> str:
-    table = [_HEADER, ("---", "--:", "--:", "--:", "---"), *map(_format_row, comparison.measures)]
+    tables = filter(None, (_list_rows(comparison), _list_packing_rows(comparison)))
     blocks = (
         f"## {TITLE}",
         f"**{' '.join(comparison.summary)}**",
         *(f"> **Caution:** {quote(caution)}" for caution in comparison.cautions),
-        "\n".join(f"| {' | '.join(cells)} |" for cells in table),
+        *map(_format_markdown_table, tables),
         quote(_describe_scenario(comparison, snapshot)),
         comparison.model,
         "### Notes",
@@ -64,8 +66,7 @@ def render_html(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> str:
         files("unmoor.app.render").joinpath(name).read_text("ascii")
         for name in ("comparison.html", "page.css")
     )
-    rows = [_to_elements("th", _HEADER)]
-    rows += (_to_elements("td", _format_row(measure)) for measure in comparison.measures)
+    tables = {"Measures": _list_rows(comparison), "Packing": _list_packing_rows(comparison)}
     return Template(template).substitute(
         style=style,
         style_hash=hash_for_csp(style),
@@ -73,10 +74,46 @@ def render_html(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> str:
         summary=_to_elements("h1", [" ".join(comparison.summary)]),
         cautions=_to_elements("p", comparison.cautions, ' class="caution"'),
         scenario=_to_elements("p", [_describe_scenario(comparison, snapshot), comparison.model]),
-        rows="\n".join(f"<tr>{row}</tr>" for row in rows),
+        tables="\n".join(_format_html_table(name, rows) for name, rows in tables.items() if rows),
         chart=_render_chart(comparison),
         notes=_to_elements("li", _list_notes(comparison, snapshot)),
     )
+
+
+def _list_rows(comparison: ReplayComparison) -> list[Sequence[str]]:
+    return [_HEADER, *map(_format_row, comparison.measures)]
+
+
+def _list_packing_rows(comparison: ReplayComparison) -> list[Sequence[str]]:
+    """Return each controller's figures with MostAllocated, and how they differ from its own."""
+    if comparison.packing is UNSET:
+        return []
+    rows: list[Sequence[str]] = [_PACKING_HEADER]
+    for usual, packed in zip(comparison.measures, comparison.packing.measures, strict=True):
+        cells, is_compared = [usual.name], usual.winner and packed.winner
+        for before, after in (usual.karpenter, packed.karpenter), (usual.unmoor, packed.unmoor):
+            change = _format_change(before, after, usual.unit) if is_compared else ""
+            cells += [_format_value(after, usual.unit), change]
+        rows.append(cells)
+    return rows
+
+
+def _format_text_table(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for name, *values, last in rows:
+        yield "  ".join((name.ljust(widths[0]), *map(str.rjust, values, widths[1:]), last)).rstrip()
+    yield ""
+
+
+def _format_markdown_table(rows: Sequence[Sequence[str]]) -> str:
+    table = [rows[0], ("---", "--:", "--:", "--:", "---"), *rows[1:]]
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in table)
+
+
+def _format_html_table(label: str, rows: Sequence[Sequence[str]]) -> str:
+    cells = [_to_elements("th", rows[0]), *(_to_elements("td", row) for row in rows[1:])]
+    body = "\n".join(f"<tr>{row}</tr>" for row in cells)
+    return f'<section class="card" aria-label="{label}"><table>{body}</table></section>'
 
 
 def _wrap(text: str) -> list[str]:
@@ -116,14 +153,18 @@ def _list_notes(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> list
 
 
 def _format_row(measure: ComparedMeasure) -> tuple[str, ...]:
-    theirs, ours, change = measure.karpenter, measure.unmoor, ""
-    if measure.winner not in {None, "tie"} and theirs is not None and ours is not None:
-        if measure.unit == "share":
-            change = f"{100 * (ours - theirs):+.1f} points"
-        elif theirs:
-            change = f"{ours / theirs - 1:+,.1%}"
+    theirs, ours = measure.karpenter, measure.unmoor
+    change = _format_change(theirs, ours, measure.unit) if measure.winner else ""
     values = (_format_value(value, measure.unit) for value in (theirs, ours))
     return (measure.name, *values, change, _WINNERS[measure.winner])
+
+
+def _format_change(before: float | None, after: float | None, unit: str) -> str:
+    if before is None or after is None or before == after:
+        return ""
+    if unit == "share":
+        return f"{100 * (after - before):+.1f} points"
+    return f"{after / before - 1:+,.1%}" if before else ""
 
 
 def _format_value(value: float | None, unit: str) -> str:

@@ -13,10 +13,12 @@ from unmoor.app.manifests.reader import ManifestList
 from unmoor.app.snapshot import export
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds, names
+from unmoor.model.config import settings
 from unmoor.model.config.aliases import override
 from unmoor.model.core.meta import JSON, OwnerReference, Ref
 from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
+from unmoor.model.state.scoring import get_scoring
 from unmoor.model.state.snapshot import View
 from unmoor.sim.apiserver.create_defaults import SYSTEM_PRIORITY_CLASSES
 from unmoor.sim.fixtures import settings_config_map
@@ -71,6 +73,13 @@ def merge_settings(view: View, overrides: Mapping[str, str]) -> dict[str, str]:
     """Return the entries of the settings ConfigMap, with these overrides."""
     config = view.get(kinds.CONFIG_MAPS, view.identity.settings_name, view.identity.namespace)
     return override(config.data if config else {}, overrides)
+
+
+def get_replay_scoring(view: View, overrides: Mapping[str, str]) -> str:
+    """Return the strategy of the simulated scheduler: the one that unmoor starts by assuming."""
+    view = view.freeze()
+    view.settings, _ = settings.read(merge_settings(view, overrides))
+    return get_scoring(view)
 
 
 def _complete_pod(view: View, ref: Ref, objects: dict[Ref, JSON]) -> None:

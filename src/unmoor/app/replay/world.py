@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog
 from unmoor.app.replay import karpenter_objects
-from unmoor.app.replay.objects import PLACEHOLDER_LABEL, prepare_objects
+from unmoor.app.replay.objects import PLACEHOLDER_LABEL, get_replay_scoring, prepare_objects
 from unmoor.app.snapshot.export import choose_api
 from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.types import ClusterSnapshot, make_uid
@@ -22,6 +22,7 @@ from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
 from unmoor.model.cloudprovider import capacity_reservations
 from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest, OfferingName
+from unmoor.model.config.settings import MOST_ALLOCATED
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms
@@ -126,9 +127,12 @@ class Restored(Environment):
         )
         self.survey, self.mode = survey, mode
         self.stage = self.ctx  # `stage` is what `ctx` was called in release 0.1.0.
-        self.scheduler: SimController = SimScheduler(self.ctx)
+        scoring = get_replay_scoring(survey.store, settings)
+        self.scheduler: SimController = SimScheduler(self.ctx, scoring)
         self.successors = replay.PodReplacer(self.ctx, self.server.get)
         self.notes: list[str] = []
+        if scoring == MOST_ALLOCATED:
+            self.notes.append(f"the simulated scheduler scores nodes by {scoring}")
         self.rejected: list[str] = []
         self._compacted_at_version = 0
         objects = prepare_objects(survey, settings)

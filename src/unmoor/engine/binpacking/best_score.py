@@ -31,6 +31,7 @@ from unmoor.engine.pods.size_class import size_class
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import STATEFUL_SETS
+from unmoor.model.state.scoring import get_scoring
 
 MIN_NODES_TO_CACHE = 200
 """Scoring fewer nodes than this is faster than updating cached scores."""
@@ -51,7 +52,7 @@ class BestScore:
         """``batches`` is keyed by owner UID. Each ``seed`` reorders equal ``shuffled`` pods."""
         existing, tracker = self._packer.existing, self._packer.tracker
         if existing is not self._existing:
-            self._existing = existing
+            self._existing, self._scoring = existing, get_scoring(self._packer.state.view)
             self._bound: dict[str, list[int] | None] = {}
             self._spreads = [
                 (domains := tracker.domains(key), max_skew, existing.domain_ids(domains) + 1)
@@ -95,7 +96,7 @@ class BestScore:
 
     def _score(self, size: Sizes, siblings: list[int] | None, indices: Counts) -> Scores:
         if len(indices) < MIN_NODES_TO_CACHE:
-            totals = _score_resources(self._nodes.take(indices, axis=2), size)
+            totals = self._score_resources(self._nodes.take(indices, axis=2), size)
         else:
             totals = self._get_resource_scores(size)[indices]
         if siblings is not None:
@@ -114,10 +115,10 @@ class BestScore:
         if (key := size.tobytes()) not in self._by_size:
             if len(self._by_size) >= MAX_CACHED_SIZES:
                 self._by_size.clear()
-            self._by_size[key] = len(self._chosen), _score_resources(self._nodes, size)
+            self._by_size[key] = len(self._chosen), self._score_resources(self._nodes, size)
         seen, totals = self._by_size[key]
         if changed := self._chosen[seen:]:
-            totals[changed] = _score_resources(self._nodes.take(changed, axis=2), size)
+            totals[changed] = self._score_resources(self._nodes.take(changed, axis=2), size)
             self._by_size[key] = len(self._chosen), totals
         return totals
 
@@ -145,6 +146,5 @@ class BestScore:
             self._siblings[owner.uid] = [i for i in bound if i not in packer.existing.removed]
         return self._siblings.get(owner.uid)
 
-
-def _score_resources(nodes: Sizes, pod: Sizes) -> Scores:
-    return score.weighted_totals(score.score_resources(nodes, pod))
+    def _score_resources(self, nodes: Sizes, pod: Sizes) -> Scores:
+        return score.weighted_totals(score.score_resources(nodes, pod, self._scoring))

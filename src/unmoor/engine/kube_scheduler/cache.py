@@ -8,7 +8,7 @@ labels, so one more pod is cheap in a large cluster. The cache can be dropped at
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping
-from functools import partial
+from functools import cached_property, partial
 from itertools import compress
 
 from unmoor.engine.cluster_state import StateNode
@@ -35,6 +35,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import CSI_NODES, NODES, PODS
 from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Resources
+from unmoor.model.state.scoring import get_scoring
 from unmoor.model.state.snapshot import View
 
 MIN_REBUILD_CLASSES = 4_000
@@ -138,6 +139,10 @@ class Cache:
         cache.usage = usage
         return cache
 
+    @cached_property
+    def scoring(self) -> str:
+        return get_scoring(self.view)
+
     @property
     def node_sets(self) -> NodeSets[NodeInfo]:
         if self._node_sets is None:
@@ -200,7 +205,7 @@ class Cache:
         if node is None:
             self.nodes.pop(name, None)
         else:
-            info = self.nodes[name] = NodeInfo(self._to_state_node(node), self.view, self.usage)
+            info = self.nodes[name] = NodeInfo(self.to_state_node(node), self.view, self.usage)
             for pod in info.pods:
                 if removed.pop(id(pod), None) is None:
                     self._count(pod, {name: 1})
@@ -323,7 +328,7 @@ class Cache:
     def _count(self, pod: Pod, pods: Mapping[str, int], *, is_terminating: bool = False) -> None:
         self.pods.add(pod, pods, self.view, is_terminating=is_terminating)
 
-    def _to_state_node(self, node: Node) -> StateNode:
+    def to_state_node(self, node: Node) -> StateNode:
         pods = self.view.pods_on(node.name)
         try:
             allocatable: Resources = resources.parse_resources(node.status.allocatable)

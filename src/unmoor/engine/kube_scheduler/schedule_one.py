@@ -1,4 +1,4 @@
-"""Selects a node for one pod: the engine's filters, then kube-scheduler's default scores.
+"""Selects a node for one pod: the engine's filters, then kube-scheduler's scores.
 
 Only required constraints filter; preferences count in the score.
 """
@@ -102,7 +102,8 @@ def score_nodes(
 ) -> dict[ScorePlugin, Scores]:
     """Return each plugin's unweighted scores for the nodes."""
     size = score.to_sizes(info.requests, cache.usage.incoming_requests(info.pod))
-    return score.score_resources(np.concatenate([node.sizes for node in nodes], axis=2), size) | {
+    sizes = np.concatenate([node.sizes for node in nodes], axis=2)
+    return score.score_resources(sizes, size, cache.scoring) | {
         ScorePlugin.SPREAD: _score_topology_spread(info, nodes, cache),
         ScorePlugin.POD_AFFINITY: _score_pod_affinity(info, nodes, cache),
         ScorePlugin.NODE_AFFINITY: _score_node_affinity(info, nodes),

@@ -19,6 +19,7 @@ from typing import TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
+from unmoor.model.config.settings import MOST_ALLOCATED
 from unmoor.model.resources import CPU, MEMORY, Resources
 
 Scores: TypeAlias = NDArray[np.float64]
@@ -57,22 +58,31 @@ def to_sizes(*parts: Resources) -> Sizes:
     return np.array(amounts, dtype=np.float64).reshape(-1, 2, 1)
 
 
-def score_resources(nodes: Sizes, pod: Sizes) -> dict[ScorePlugin, Scores]:
-    """Score by cpu and memory.
+def score_resources(nodes: Sizes, pod: Sizes, strategy: str) -> dict[ScorePlugin, Scores]:
+    """Score by cpu and memory, with this scoring strategy of NodeResourcesFit.
 
     Both arguments stack the requests and the requests with defaults. ``nodes`` then has the
     allocatable.
     """
+    fit = most_allocated if strategy == MOST_ALLOCATED else least_allocated
     return {
-        ScorePlugin.FIT: least_allocated(nodes[1] + pod[1], nodes[2]),
+        ScorePlugin.FIT: fit(nodes[1] + pod[1], nodes[2]),
         ScorePlugin.BALANCED: balanced_allocation(nodes[0], pod[0], nodes[2]),
     }
 
 
 def least_allocated(requested: Sizes, allocatable: Sizes) -> Scores:
     """Score the average free share of the resources that a node has."""
-    free = np.maximum(allocatable - requested, 0.0)
-    shares = np.floor(free * MAX_NODE_SCORE / np.maximum(allocatable, 1.0))
+    return _average_share(np.maximum(allocatable - requested, 0.0), allocatable)
+
+
+def most_allocated(requested: Sizes, allocatable: Sizes) -> Scores:
+    """Score the average used share of the resources that a node has."""
+    return _average_share(np.minimum(requested, allocatable), allocatable)
+
+
+def _average_share(amounts: Sizes, allocatable: Sizes) -> Scores:
+    shares = np.floor(amounts * MAX_NODE_SCORE / np.maximum(allocatable, 1.0))
     scores: Scores = np.floor((shares[0] + shares[1]) / (1.0 + _has_both(allocatable)))
     return scores
 

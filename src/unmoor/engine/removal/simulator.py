@@ -187,7 +187,7 @@ class RemovalSimulator:
         return placements
 
     def simulate_removal_with_scoring(self, removed: Collection[str]) -> SchedulingResult:
-        """Like ``simulate_removal``, but choose nodes by default scoring, largest pods first."""
+        """Like ``simulate_removal``, but choose nodes by scoring, largest pods first."""
         key = self._filter_known(removed)
         if key not in self._scored_results:
             if len(self._scored_results) >= MAX_CACHED_SCORED_RESULTS:

@@ -70,12 +70,14 @@ from unmoor.model.disruption import (
     HealthResult,
     MovedOwner,
     NodeExclusion,
+    ScoringEvidence,
 )
 from unmoor.model.formatting import parse_usd
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.progress import workload_recovery
 from unmoor.policy.disruption.worth.savings import NodePricer
+from unmoor.policy.orchestration import scoring_evidence
 from unmoor.policy.verdict import Verdict
 
 MAX_NODE_EVENTS = 20
@@ -95,6 +97,7 @@ _STATUS_FIELDS = {
     "moved": "moved",
     "actual": "actual",
     "health": "health",
+    "scoring": "scoring",
     "evict_first": "evictFirst",
 }
 
@@ -234,9 +237,9 @@ def _transition(
             patch = _patch_status(command, DisruptionPhase.CANCELLED, moment, message=message)
             return Step(effects=(patch,))
         case NodesDeleted():
-            return Step(
-                effects=(_patch_status(command, DisruptionPhase.WORKLOAD_RECOVERY, moment),)
-            )
+            phase = DisruptionPhase.WORKLOAD_RECOVERY
+            scoring = scoring_evidence.collect(view, command)
+            return Step(effects=(_patch_status(command, phase, moment, scoring=scoring),))
         case CommandFinished():
             return Step()
         case never:
@@ -329,7 +332,7 @@ def _patch_status(
     *,
     message: str = "",
     metrics: tuple[MetricSample, ...] = (),
-    **fields: dict[str, Any] | tuple[Any, ...] | ActualCosts | bool,
+    **fields: dict[str, Any] | tuple[Any, ...] | ActualCosts | ScoringEvidence | bool | None,
 ) -> Patch:
     """Patch the status. Map values in ``fields`` are merged; other values are replaced."""
     status = events.phase_status(command, phase, moment)

@@ -107,6 +107,9 @@ LEAST_COST = "least-cost"
 CONSOLIDATION_ORDERS = (FEWEST_PODS, LEAST_COST)
 """How consolidation sorts candidates: by pod count, or by disruption cost."""
 
+LEAST_ALLOCATED, MOST_ALLOCATED = "LeastAllocated", "MostAllocated"
+SCORING_STRATEGIES = (LEAST_ALLOCATED, MOST_ALLOCATED)
+
 WAIT, EVICT = "wait", "evict"
 
 METHODS = ("repair", "expiration", "drift", "emptiness", "consolidation")
@@ -402,9 +405,16 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         bool,
         "unmoor.simulateDrains",
         parsers.parse_bool,
-        "simulate drains with kube-scheduler's default scoring; disable for a bin-packing "
-        "scheduler",
+        "simulate drains with kube-scheduler's scoring; disable if unmoor.schedulerScoring cannot "
+        "describe your scheduler",
     ] = True
+    scheduler_scoring: Annotated[
+        str | None,
+        "unmoor.schedulerScoring",
+        parsers.or_auto(parsers.choice_parser(SCORING_STRATEGIES)),
+        "kube-scheduler's NodeResourcesFit strategy: LeastAllocated or MostAllocated; auto: "
+        "recognized from where moved pods were scheduled",
+    ] = None
     instance_gc_startup_runs: Annotated[
         int,
         "unmoor.instanceGCStartupRuns",

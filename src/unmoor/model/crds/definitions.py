@@ -293,6 +293,11 @@ def _disruption_status() -> JSON:
             since=schema.time("When the command was marked as stalled."),
             remaining=schema.integer("Number of nodes to remove and pods to evict."),
         ),
+        scoring=schema.object_type(
+            "Moved pods whose node only one of kube-scheduler's strategies would choose.",
+            leastAllocated=schema.integer("Number of pods that LeastAllocated explains."),
+            mostAllocated=schema.integer("Number of pods that MostAllocated explains."),
+        ),
         startedAt=schema.time("When its nodes were first marked for disruption."),
         finishedAt=schema.time("When it finished."),
         outcome=schema.string("How an observed command ended: Matched, PartlyMatched, Withdrawn."),

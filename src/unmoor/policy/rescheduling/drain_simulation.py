@@ -1,4 +1,4 @@
-"""Simulates a drain with kube-scheduler's default scoring, before the drain begins.
+"""Simulates a drain with kube-scheduler's scoring, before the drain begins.
 
 It predicts the node of each replacement pod. kube-scheduler binds one pod at a time, so a pod that
 could run anywhere may take the only node that fits another. If pods stay Pending, their workloads

@@ -151,7 +151,7 @@ def _describe_fragmentation(pod: Pod) -> str:
     return (
         f"pod {'/'.join(pod.key)} would stay Pending: all pods fit when bin packed, but "
         "kube-scheduler is expected to leave no capacity for it in any eviction order that was "
-        "tried; free capacity on ready nodes, or disable unmoor.simulateDrains if your scheduler "
+        "tried; free capacity on ready nodes, or set unmoor.schedulerScoring if your scheduler "
         "bin packs"
     )
 

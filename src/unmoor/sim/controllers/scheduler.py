@@ -26,6 +26,7 @@ from unmoor.engine.pods.pod_info import PodInfo, build_required_pod_info
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.lifecycle.effects import Publish
 from unmoor.model import names
+from unmoor.model.config.settings import LEAST_ALLOCATED
 from unmoor.model.core.meta import JSON, find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.node_selector import FIELD_NAME, NodeSelectorTerm
@@ -79,7 +80,7 @@ class SimScheduler(SimController):
         STORAGE_CLASSES.kind,
     )
 
-    def __init__(self, ctx: ControllerContext) -> None:
+    def __init__(self, ctx: ControllerContext, scoring: str = LEAST_ALLOCATED) -> None:
         super().__init__(ctx)
         self._active: set[tuple[str, str]] = set()
         self._unschedulable: set[tuple[str, str]] = set()
@@ -88,6 +89,7 @@ class SimScheduler(SimController):
         self._reserved: dict[str, tuple[str, PodInfo]] = {}
         """Capacity reserved for pods whose volumes are being provisioned."""
         self._cache = Cache(self.store)
+        self._cache.scoring = scoring
         self._devices = devices.SimDevices(ctx)
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
