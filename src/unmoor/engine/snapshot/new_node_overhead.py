@@ -133,6 +133,13 @@ class OverheadCalculator:
         self._daemons = daemons
         self._keys = sorted({key for daemon in daemons for key in daemon.label_keys})
         self._reduced: dict[object, InstanceType] = {}
+        self._type_requirements = [
+            requirement
+            for daemon in daemons
+            for alternative in daemon.alternatives
+            if (requirement := alternative.by_key.get(names.INSTANCE_TYPE)) is not None
+        ]
+        self._equivalent_types: dict[tuple[bool, ...], str] = {}
 
     def compute(
         self,
@@ -199,6 +206,9 @@ class OverheadCalculator:
                 offerings = (o for o in instance_type.offerings if allows(*offering_values(o)))
                 values = label_values(key, offerings) or None
             elif (value := _fixed_label(instance_type, key)) is not None:
+                if key == names.INSTANCE_TYPE:  # One name stands for all that are selected alike.
+                    matches = tuple(r.allows(value) for r in self._type_requirements)
+                    value = self._equivalent_types.setdefault(matches, value)
                 values = frozenset((value,))
             elif requirement is not None:
                 values = None if requirement.is_complement else requirement.values
