@@ -138,23 +138,26 @@ class ExistingNodes:
         """
 
         def compute(indices: Sequence[int]) -> Flags:
-            samples, groups = self._group_equivalent(info, indices)
+            keys = tuple(sorted(filters.filter_label_keys(info)))
+            samples, groups = self._group_equivalent(keys, indices)
             return np.array([*map(predicate, samples)], dtype=bool)[groups]
 
         return self._static.get(key, compute)
 
     def _group_equivalent(
-        self, info: PodInfo, indices: Sequence[int]
+        self, keys: tuple[str, ...], indices: Sequence[int]
     ) -> tuple[list[StateNode], Counts]:
         """Group nodes by what the filters read; return one node per group and each node's group."""
-        keys = tuple(sorted(filters.filter_label_keys(info)))
         cache_key = (keys, len(indices))  # The indices are those of all nodes, or of the new ones.
         if cache_key not in self._groups:
             nodes, interner = [self.state_nodes[index] for index in indices], Interner[Hashable]()
-            columns = [
-                [n.name if k == FIELD_NAME else n.labels.get(k) for n in nodes] for k in keys
-            ]
-            inputs = zip(map(filters.node_filter_inputs, nodes), *columns, strict=True)
+            if keys:  # Refine the groups of the other keys, which many pods share.
+                *others, key = keys
+                values = [n.name if key == FIELD_NAME else n.labels.get(key) for n in nodes]
+                coarser = self._group_equivalent(tuple(others), indices)[1].tolist()
+                inputs: Iterable[Hashable] = zip(coarser, values, strict=True)
+            else:
+                inputs = map(filters.node_filter_inputs, nodes)
             groups = [*map(interner.intern, inputs)]
             samples = [*dict(zip(groups, nodes, strict=True)).values()]
             self._groups[cache_key] = samples, np.array(groups, dtype=np.int64)

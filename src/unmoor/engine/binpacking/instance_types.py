@@ -62,7 +62,8 @@ class InstanceTypeTable:
         offering_keys = {offering_values(offering) for it in self.all for offering in it.offerings}
         self.offering_keys = sorted(offering_keys)
         self._offering_index = {key: index for index, key in enumerate(self.offering_keys)}
-        self.available: Flags = np.zeros((len(self.all), len(self.offering_keys)), dtype=bool)
+        self.available: Flags = np.zeros((len(self.all), len(self.offering_keys)), bool, order="F")
+        """Column-major, since reducing many short rows is slow."""
         for index, instance_type in enumerate(self.all):
             for offering in instance_type.offerings:
                 if offering.is_available:
@@ -104,7 +105,7 @@ class InstanceTypeTable:
     @cached_property
     def prices_usd_per_h(self) -> Costs:
         """The price by type and offering key; infinite if unknown."""
-        prices: Costs = np.full((len(self.all), len(self.offering_keys)), np.inf)
+        prices: Costs = np.full(self.available.shape, np.inf, order="F")
         for index, instance_type in enumerate(self.all):
             for offering in instance_type.offerings:
                 if offering.price_usd_per_h is not None:
@@ -146,7 +147,7 @@ class InstanceTypeTable:
         if cached is None:
             if len(self._largest) >= MAX_CACHED_MASKS:
                 self._largest.clear()
-            cached = self._largest[cache_key] = self.allocatable[flags].max(axis=0, initial=0)
+            cached = self._largest[cache_key] = (self._by_column * flags).max(axis=1, initial=0)
         return cached
 
     def select(self, flags: Flags) -> tuple[InstanceType, ...]:

@@ -50,8 +50,6 @@ MAX_RETAINED_PODS_PER_NODE = 20
 """The caches keep old pods in memory, and are dropped at twice the bound pods plus this margin."""
 MAX_CACHED_RESULTS = 20_000
 """The most results that are cached, at about 3 kB each; enough for several per node."""
-MAX_CACHED_SCORED_RESULTS = 200
-"""Simulations with scoring remove many nodes at once, so fewer of their results are cached."""
 
 
 class _Compiled:
@@ -98,7 +96,6 @@ class RemovalSimulator:
     def _set_state(self, state: ClusterState) -> None:
         self.state = state
         self._results: dict[frozenset[str], SchedulingResult] = {}
-        self._scored_results: dict[frozenset[str], SchedulingResult] = {}
         self._stranded: dict[str, Stranded | None] = {}
         self._skewed: dict[str, list[BlockingPod]] = {}
         self._refusals: dict[tuple[frozenset[str], Key], Refusals | None] = {}
@@ -189,14 +186,10 @@ class RemovalSimulator:
     def simulate_removal_with_scoring(self, removed: Collection[str]) -> SchedulingResult:
         """Like ``simulate_removal``, but choose nodes by scoring, largest pods first."""
         key = self._filter_known(removed)
-        if key not in self._scored_results:
-            if len(self._scored_results) >= MAX_CACHED_SCORED_RESULTS:
-                self._scored_results.clear()
-            with self._checkout() as compiled:
-                pods, scorer = self.pods_to_reschedule(key), compiled.scorer.begin({})
-                self._begin(compiled.packer, key, pods, scorer).run()
-                self._scored_results[key] = self._finish(compiled, key, pods)
-        return reuse_result(self._scored_results[key])
+        pods = self.pods_to_reschedule(key)
+        with self._checkout() as compiled:
+            self._begin(compiled.packer, key, pods, compiled.scorer.begin({})).run()
+            return self._finish(compiled, key, pods)
 
     def simulate_ordered_removal(
         self, removed: Collection[str], batches: Mapping[str, int], seed: int
@@ -204,7 +197,7 @@ class RemovalSimulator:
         """Like ``simulate_removal_with_scoring``, but place pods by the ``batches`` of their owners
         and limit new NodeClaims to efficient types.
 
-        ``seed`` orders equal pods. The result is not cached.
+        ``seed`` orders equal pods.
         """
         key = self._filter_known(removed)
         pods = self.pods_to_reschedule(key)

@@ -48,6 +48,7 @@ class SingleNodeRemovals:
 
     def __init__(self, packer: BinPacker, prices: PriceIndex) -> None:
         self._packer, self._prices = packer, prices
+        self._allocatable = np.ascontiguousarray(np.maximum(packer.types.allocatable.T, 1))
         self._samples: dict[int, Pod] = {}
         self._classes: dict[int, EquivalenceClass] = {}
         """A class keeps its preferences until it matters, since relaxing one is slow."""
@@ -123,8 +124,8 @@ class SingleNodeRemovals:
             for req_group, flags in () if pod_class.failures else packer.launch_options(pod_class):
                 listed = self._prices.rank(req_group)[1]
                 np.minimum(prices, np.where(listed < inf, listed, 0.0), out=prices, where=flags)
-            per_unit = prices[:, None] / np.maximum(packer.types.allocatable, 1)
-            shares = np.where(pod_class.requests > 0, per_unit.min(axis=0, initial=inf), 0.0)
+            per_unit = prices / self._allocatable
+            shares = np.where(pod_class.requests > 0, per_unit.min(axis=1, initial=inf), 0.0)
             lowest = float(prices.min(initial=inf))
             self._launch_prices[number] = lowest, shares * pod_class.requests
         return self._launch_prices[number]

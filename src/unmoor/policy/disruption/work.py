@@ -10,7 +10,7 @@ from __future__ import annotations
 SEARCH_BUDGET = 60_000.0
 PREDICTION_BUDGET = 30_000.0
 EXPLANATION_BUDGET = 10_000.0
-RESERVE_BUDGET = 20_000.0
+RESERVE_BUDGET = 60_000.0
 """For trying nodes alone once the search has spent its share."""
 MAX_STEP_SHARE = 0.25
 """One simulation may take this much of a share."""
