@@ -10,7 +10,7 @@ from unmoor.analysis.check.runner import run_checks
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.taint import LESS_PREFERRED, SOFT_TAINT
-from unmoor.policy.ranking.ranks import HOLD_S, rank_nodes
+from unmoor.policy.ranking.ranks import HOLD_S, add_waves, rank_nodes
 from unmoor.policy.verdict import Method
 
 WEB = {"labelSelector": {"matchLabels": {"app": "web"}}}
@@ -59,6 +59,7 @@ def test_the_next_nodes_of_a_wave_come_last_at_once():
     wave = builders.replace_fields(wave, spec__next_nodes=("b",))
 
     assert rank(*map(used_node, "abc"), commands=[wave]).ranks == {"b": 2}
+    assert add_waves(rank(), [wave], builders.moment()).ranks == {"b": 2}
 
 
 def test_after_a_restart_a_node_stays_last_for_a_while_unless_it_is_protected():

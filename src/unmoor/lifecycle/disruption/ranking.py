@@ -17,7 +17,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.limits import concurrency
-from unmoor.policy.ranking.ranks import Ranking, is_outdated, rank_nodes
+from unmoor.policy.ranking.ranks import Ranking, add_waves, is_outdated, rank_nodes
 
 
 def rank_if_due(
@@ -30,9 +30,12 @@ def rank_if_due(
     """``known_commands`` has the UIDs of the commands that the last reconcile saw."""
     commands = [command for command in concurrency.list_running(view) if not command.stall]
     started = [command for command in commands if command.uid not in known_commands]
-    if view.identity.is_observing or (previous and not is_outdated(previous, started, moment)):
-        return Step(memory=previous)
-    ctx = DisruptionContext(view, moment, simulator, find_exclusions(view, {}, moment))
-    ranking = rank_nodes(ctx, commands, previous)
-    is_changed = ranking.ranks != get_recorded_ranks(view)
+    if view.identity.is_observing:
+        return Step()
+    if previous is None or is_outdated(previous, started, moment):
+        ctx = DisruptionContext(view, moment, simulator, find_exclusions(view, {}, moment))
+        ranking = rank_nodes(ctx, commands, previous)
+    else:
+        ranking = add_waves(previous, started, moment)
+    is_changed = ranking is not previous and ranking.ranks != get_recorded_ranks(view)
     return Step((RecordRanks(ranks=dict(ranking.ranks)),) if is_changed else (), ranking)

@@ -41,21 +41,21 @@ IMPROVED_S = 20 * MINUTE
 """A rank that was improved for a workload stays for this long, since free room comes and goes."""
 NEW_NODE_S = 1 * MINUTE
 """A node is left alone for this long after it is initialized, so that its pods are bound first."""
-INTERVAL_PER_NODE_S = 0.1
+INTERVAL_PER_NODE_S = 0.12
 """A large cluster is ranked less often, since a ranking reads all nodes and pods."""
 
 
 class Ranking(msgspec.Struct, frozen=True):
     """The nodes that are not preferred, by name. Times are monotonic.
 
-    ``leaving`` has the nodes that should go, whatever their rank. Those that should go to save
-    money are also in ``held_until``. ``surplus`` is that of the last estimate, and ``improved`` has
-    the ranks that workloads needed, each with its end.
+    ``held_until`` has the nodes that should go to save money, and ``wave_until`` those that a wave
+    has named as the next ones. ``surplus`` is that of the last estimate, and ``improved`` has the
+    ranks that workloads needed, each with its end.
     """
 
     ranks: Mapping[str, Rank]
     expires_at: float
-    leaving: frozenset[str] = frozenset()
+    wave_until: Mapping[str, float] = {}
     held_until: Mapping[str, float] = {}
     rollout_until: float = -inf
     surplus: frozenset[str] = frozenset()
@@ -91,11 +91,19 @@ def _is_new(claim: NodeClaim, moment: Moment) -> bool:
 
 
 def is_outdated(ranking: Ranking, started: Sequence[Disruption], moment: Moment) -> bool:
-    """Return whether the ranking is old, or did not foresee a command that has just started."""
-    return moment.mono >= ranking.expires_at or any(
-        not ranking.leaving.issuperset(command.spec.next_nodes)
-        or (_is_rolling(command) and moment.mono >= ranking.rollout_until)
-        for command in started
+    """Return whether the ranking is old, or a command that has just started begins a rollout."""
+    begins_rollout = moment.mono >= ranking.rollout_until and any(map(_is_rolling, started))
+    return begins_rollout or moment.mono >= ranking.expires_at
+
+
+def add_waves(ranking: Ranking, commands: Sequence[Disruption], moment: Moment) -> Ranking:
+    """Rank the next nodes of these commands last, which is much cheaper than a new ranking."""
+    if not (added := [name for command in commands for name in command.spec.next_nodes]):
+        return ranking
+    return msgspec.structs.replace(
+        ranking,
+        ranks={**ranking.ranks, **dict.fromkeys(added, Rank.GOING_SOON)},
+        wave_until={**ranking.wave_until, **dict.fromkeys(added, moment.after(HOLD_S))},
     )
 
 
@@ -127,23 +135,24 @@ def rank_nodes(
     # A command was predicted with the taints that its destinations had, so they get no new ones.
     destinations = {resolve_node_name(view, to) for c in commands for to in c.spec.moves}
     # A single estimate does not justify a write, so a node with pods must be found twice.
-    known = previous.surplus.union(previous.held_until)
+    known = previous.surplus.union(previous.held_until, previous.wave_until)
     confirmed = {n for n in surplus if n in known or not ctx.candidate_cache.get_counted_pods(n)}
-    confirmed.update(*(command.spec.next_nodes for command in commands))
     held |= dict.fromkeys(sorted(confirmed.intersection(nodes) - destinations), hold_until)
-    leaving = frozenset(due.union(n for n in held if n in nodes and not _is_protected(nodes[n])))
+    named = add_waves(previous, commands, moment).wave_until
+    waves = {name: until for name, until in named.items() if moment.mono < until}
+    leaving = due.union(n for n in (*held, *waves) if n in nodes and not _is_protected(nodes[n]))
     staying = [candidate for name, candidate in nodes.items() if name not in leaving]
     ranks = dict.fromkeys(_find_expensive(ctx, staying), Rank.LESS_PREFERRED)
     ranks |= {name: Rank.GOING_SOON for name in nodes if name in leaving}
     rollout_until = hold_until if any(map(_is_rolling, commands)) else previous.rollout_until
-    # A pod gains nothing from a node that a running rollout is about to drain.
+    # A pod gains nothing from a node that a rollout or the next wave is about to drain.
     ignored = due if moment.mono < rollout_until else set()
-    ignored = ignored.union(node.name for command in commands for node in command.nodes)
+    ignored = ignored.union(waves, (node.name for command in commands for node in command.nodes))
     improved = _improve_ranks(ctx, ranks, previous, ignored)
     ranks |= {name: rank for name, (rank, _) in improved.items()}
     tainted = {name: rank for name, rank in ranks.items() if rank}
     estimated = previous.surplus if commands else frozenset(surplus)
-    return Ranking(tainted, expires_at, leaving, held, rollout_until, estimated, improved)
+    return Ranking(tainted, expires_at, waves, held, rollout_until, estimated, improved)
 
 
 def _improve_ranks(
