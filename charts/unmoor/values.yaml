@@ -1,7 +1,8 @@
 # beside: Karpenter launches and terminates nodes, and unmoor disrupts the NodePools that you hand over.
 # standalone: unmoor replaces Karpenter.
+# rescue: unmoor only fails over the pods of powered-off nodes, without Karpenter or a cloud. See docs/bare-metal.md.
 mode: beside
-# Records what would be done, without permission to modify nodes, pods or claims. Works in either mode.
+# Records what would be done, without permission to modify nodes, pods or claims. Works in every mode.
 observe: false
 
 surge:
@@ -20,7 +21,7 @@ image:
   # Names of Secrets.
   pullSecrets: []
 
-# Required in standalone mode.
+# Required in standalone and rescue mode.
 clusterName: ""
 # Standalone only: aws, simulated or none.
 cloud: aws
@@ -34,6 +35,10 @@ aws:
   statusChecks: false
   # The role for IRSA. Leave it empty for Pod Identity.
   roleArn: ""
+
+redfish:
+  # Rescue and standalone only: the name of a Secret whose key "redfish.yaml" lists the BMCs. Other keys may hold CA files.
+  secret: ""
 
 karpenter:
   # Reads prices from Karpenter's metrics: a URL, or "leader", which grants get on pods/proxy in its namespace.

@@ -43,7 +43,7 @@ def test_mistyped_call_is_found(call):
 
 
 def test_every_block_is_run_or_says_why_not():
-    known = {"", guides.EXITS_WITH_1, guides.INSTALLS, guides.SIGNS}
+    known = {"", guides.EXITS_WITH_1, guides.INSTALLS, guides.SIGNS, guides.BARE_METAL}
 
     unknown = [
         (page, block.note)

@@ -73,7 +73,7 @@ def list_writes(manifests):
     } - {"create leases", "patch leases"}
 
 
-@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("mode", [*MODES, "rescue"])
 def test_lint(mode):
     monitoring = json.dumps(MONITORING)
     check("helm", "lint", "--strict", CHART, values_option(mode), "--values=-", stdin=monitoring)
@@ -103,6 +103,10 @@ def test_plain_manifest_is_up_to_date(file):
         ("beside", {"podLabels": {"app.kubernetes.io/name": "a"}}, "podLabels has"),
         ("beside", {"prices": PRICES, "karpenter": {"metrics": "leader"}}, "karpenter.metrics"),
         ("standalone", {"prices": PRICES, "cloud": "none"}, "cloud is none"),
+        ("beside", {"redfish": {"secret": "bmcs"}}, "mode beside does not fence"),
+        ("rescue", {"redfish": {"secret": ""}}, "redfish.secret is empty"),
+        ("rescue", {"surge": {"enabled": True}}, "surge.enabled is set"),
+        ("rescue", {"clusterName": ""}, "clusterName is empty"),
         ("standalone", {"clusterName": ""}, "clusterName is empty"),
         ("standalone", {"aws": {"region": ""}}, "aws.region is empty"),
         ("standalone", {"aws": {"roleArn": "unmoor"}}, "/aws/roleArn"),
@@ -170,6 +174,16 @@ def test_readiness_requires_the_writes_that_the_mode_is_granted(mode, api):
     }
 
     assert set(map(str, permissions.list_writes(options))) == granted
+
+
+def test_rescue_mode_may_only_patch_nodes_and_can_be_switched_off():
+    off = render("rescue", {"observe": True, "settings": {"unmoor.outOfService": False}})
+
+    assert list_writes(render("rescue")) == {"patch nodes"}
+    assert list_writes(off) == set()
+    assert find(off, "ConfigMap", settings.CONFIG_MAP_NAME)["data"] == {
+        "unmoor.outOfService": "false"
+    }
 
 
 def test_proxy_permission_is_optional_and_limited_to_one_namespace():

@@ -38,10 +38,21 @@ subjects:
 {{- define "unmoor.validate" -}}
 {{- $v := .Values }}
 {{- $aws := eq (include "unmoor.cloud" .) "aws" }}
+{{- if eq $v.mode "rescue" }}
+  {{- range $name, $value := dict "api" $v.api "aws.statusChecks" $v.aws.statusChecks "commitments" $v.commitments "karpenter.metrics" $v.karpenter.metrics
+    "prices" $v.prices "prometheus.url" ($v.prometheus).url "surge.enabled" ($v.surge).enabled "uiPort" $v.uiPort }}
+    {{- if $value }}{{ fail (printf "%s is set, but mode rescue has no use for it: remove it" $name) }}{{ end }}
+  {{- end }}
+  {{- if not (or ($v.redfish).secret (contains "--fencing" (toJson $v.extraArgs))) }}
+    {{- fail "redfish.secret is empty: mode rescue needs it, or --fencing in extraArgs" }}
+  {{- end }}
+{{- else if and (eq $v.mode "beside") ($v.redfish).secret }}
+  {{- fail "redfish.secret is set, but mode beside does not fence nodes: remove it, or set mode to rescue" }}
+{{- end }}
 {{- if not $v.image.repository }}
   {{- fail "image.repository is empty: build the Containerfile, push it and name it here" }}
-{{- else if and (eq $v.mode "standalone") (not $v.clusterName) }}
-  {{- fail "clusterName is empty: mode standalone needs the name of the cluster" }}
+{{- else if and (ne $v.mode "beside") (not $v.clusterName) }}
+  {{- fail (printf "clusterName is empty: mode %s needs the name of the cluster" $v.mode) }}
 {{- else if and $aws (not $v.aws.region) }}
   {{- fail "aws.region is empty: set the cluster's region, such as us-east-1" }}
 {{- else if and $v.aws.roleArn (not $aws) }}

@@ -6,7 +6,7 @@
 {{- range list "tokenSecret" "headers" "headersSecret" }}
 {{- if and (get $prometheus .) (not $prometheus.url) }}{{ fail (printf "prometheus.%s needs prometheus.url" .) }}{{ end }}
 {{- end }}
-{{- $hasSecrets := or $prometheus.tokenSecret $prometheus.headersSecret }}
+{{- $hasSecrets := or $prometheus.tokenSecret $prometheus.headersSecret ($v.redfish).secret }}
 {{- if and (get ($v.settings | default dict) "unmoor.alertQuery") (not $prometheus.url) }}
 {{- fail "the setting unmoor.alertQuery needs prometheus.url, or no command would start" }}
 {{- end }}
@@ -86,7 +86,7 @@ spec:
                   - key: karpenter.sh/nodepool
                     operator: In
                     values: [system, general-purpose]
-        {{- else }}
+        {{- else if eq $v.mode "standalone" }}
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             nodeSelectorTerms:
@@ -158,6 +158,10 @@ spec:
             {{- if $prometheus.headersSecret }}
             - --prometheus-headers-file=/var/run/secrets/prometheus-headers/headers
             {{- end }}
+            {{- if ($v.redfish).secret }}
+            - --fencing=redfish
+            - --redfish-config=/var/run/secrets/redfish/redfish.yaml
+            {{- end }}
             {{- if or $v.prices $hasSecrets $v.extraVolumeMounts }}
           volumeMounts:
             {{- if $v.prices }}
@@ -173,6 +177,11 @@ spec:
             {{- if $prometheus.headersSecret }}
             - name: prometheus-headers
               mountPath: /var/run/secrets/prometheus-headers
+              readOnly: true
+            {{- end }}
+            {{- if ($v.redfish).secret }}
+            - name: redfish-config
+              mountPath: /var/run/secrets/redfish
               readOnly: true
             {{- end }}
             {{- with $v.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
@@ -235,6 +244,11 @@ spec:
         {{- end }}
         {{- with $prometheus.headersSecret }}
         - name: prometheus-headers
+          secret:
+            secretName: {{ quote . }}
+        {{- end }}
+        {{- with ($v.redfish).secret }}
+        - name: redfish-config
           secret:
             secretName: {{ quote . }}
         {{- end }}

@@ -1,4 +1,5 @@
 {{- $standalone := eq .Values.mode "standalone" }}
+{{- $rescue := eq .Values.mode "rescue" }}
 {{- $acts := not .Values.observe }}
 {{- $apis := dict }}
 {{- if ne .Values.api "v1alpha5" }}
@@ -21,6 +22,21 @@ kind: ClusterRole
 metadata:
   name: {{ .Release.Name }}
 rules:
+  {{- if $rescue }}
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get, list, watch{{ if $acts }}, patch{{ end }}]
+  # What is left on a dead node.
+  - apiGroups: [""]
+    resources: [pods, persistentvolumeclaims, persistentvolumes]
+    verbs: [list, watch]
+  - apiGroups: [storage.k8s.io]
+    resources: [volumeattachments]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [get, create, patch]
+  {{- else }}
   - apiGroups: [""]
     resources: [nodes, pods]
     verbs: [get, list, watch]
@@ -116,6 +132,7 @@ rules:
     verbs: [patch]
   {{- end }}
   {{- end }}
+  {{- end }}
 ---
 {{ include "unmoor.binding" (list . .Release.Name "") }}
 ---
@@ -134,7 +151,7 @@ rules:
     verbs: [create]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    resourceNames: [{{ if $acts }}unmoor, {{ end }}unmoor-observe]
+    resourceNames: [{{ if $acts }}unmoor{{ if $rescue }}-rescue{{ end }}, {{ end }}unmoor-observe]
     verbs: [get, patch]
 ---
 {{ include "unmoor.binding" (list . .Release.Name .Release.Namespace) }}

@@ -6,8 +6,11 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "unmoor.label" . | nindent 4 }}
-{{- $commitments := empty .Values.commitments | ternary (dict) (dict "unmoor.commitments" .Values.commitments) }}
-{{- with merge $commitments .Values.settings }}
+{{- $implied := empty .Values.commitments | ternary (dict) (dict "unmoor.commitments" .Values.commitments) }}
+{{- if and (eq .Values.mode "rescue") (not (hasKey (.Values.settings | default dict) "unmoor.outOfService")) }}
+  {{- $_ := set $implied "unmoor.outOfService" "true" }}
+{{- end }}
+{{- with merge $implied .Values.settings }}
 data:
   {{- range $key, $value := . }}
   {{ $key }}: {{ kindIs "string" $value | ternary $value (toJson $value) | toJson }}

@@ -19,6 +19,7 @@ TUTORIALS = {
 EXITS_WITH_1 = "test: exits with 1"
 INSTALLS = "test: installs from the package index"
 SIGNS = "test: needs a cluster that signs certificates"
+BARE_METAL = "test: needs nodes with BMCs"
 NOT_RUN = "not run: "
 
 

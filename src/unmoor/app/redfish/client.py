@@ -16,6 +16,7 @@ from http import HTTPStatus
 from urllib.parse import urljoin
 
 import aiohttp
+from aiohttp.http_exceptions import HttpProcessingError
 
 from unmoor.app.redfish.config import RedfishError, RedfishSystem, get_origin, read_text
 from unmoor.kube.connection import ResponseTooLargeError, read_body
@@ -64,7 +65,7 @@ async def fetch_system(
     except OSError as error:
         reason = os.strerror(error.errno) if error.errno else "no route or no listener"
         problem = f"the connection failed ({reason}); check the BMC's power and network"
-    except (aiohttp.ClientError, aiohttp.http.HttpProcessingError, ValueError) as error:
+    except (aiohttp.ClientError, HttpProcessingError, ValueError) as error:
         problem = f"the request failed ({type(error).__name__}); check the address and the BMC"
     raise RedfishError(problem)
 

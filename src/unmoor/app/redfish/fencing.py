@@ -89,6 +89,7 @@ class RedfishFencing:
 
 
 def _decode(body: bytes) -> _ComputerSystem:
+    reply: _ComputerSystem | None
     try:
         reply = msgspec.json.decode(body, type=_ComputerSystem)
     except (msgspec.DecodeError, ValueError, RecursionError):

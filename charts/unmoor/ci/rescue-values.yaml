@@ -1,0 +1,4 @@
+image: {repository: registry.example/unmoor}
+mode: rescue
+clusterName: shop
+redfish: {secret: redfish}
