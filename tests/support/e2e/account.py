@@ -26,7 +26,11 @@ def audited_plane(directory, **options) -> ControlPlane:
         f"--audit-log-path={directory / 'audit.log'}",
         "--enable-admission-plugins=OwnerReferencesPermissionEnforcement",
     )
-    return ControlPlane(directory=directory, extra_args={"kube-apiserver": args}, **options)
+    # If kube-scheduler misses the event that makes a pod schedulable, it tries again only after
+    # five minutes by default, which is longer than the tests wait.
+    retry = ("--pod-max-in-unschedulable-pods-duration=30s",)
+    extra_args = {"kube-apiserver": args, "kube-scheduler": retry}
+    return ControlPlane(directory=directory, extra_args=extra_args, **options)
 
 
 def read_audit_log(plane: ControlPlane):

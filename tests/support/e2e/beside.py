@@ -88,7 +88,14 @@ class Beside:
             return eventually(what, checked, timeout_s=TIMEOUT_S, poll_s=POLL_S)
         except BaseException as error:
             error.add_note(self.log_tail())
+            error.add_note(self.describe_pending_pods())
             raise
+
+    def describe_pending_pods(self) -> str:
+        """Say whether each Pending pod waits for kube-scheduler or for its kubelet."""
+        columns = "POD:.metadata.name,NODE:.spec.nodeName,CAUSE:.status.conditions[*].message"
+        query = ("--field-selector=status.phase=Pending", f"--output=custom-columns={columns}")
+        return self.plane.kubectl("get", "pods", *query, check=False).stdout
 
     def log_tail(self) -> str:
         return self.log_file.read_text()[-6000:] if self.log_file.exists() else ""
