@@ -42,7 +42,8 @@ def add_pinned(
 ) -> list[NewNodeClaim] | None:
     """Append the ``planned`` claims, each with one offering. Return None if one has no price."""
     node_claims = list(pinned)
-    zones = Counter(m.requirements.labels().get(names.ZONE, "") for m in node_claims)
+    labels = (node_claim.requirements.labels() for node_claim in node_claims)
+    zones = Counter((own.get(names.ZONE), own.get(names.CAPACITY_TYPE)) for own in labels)
     for node_claim in planned:
         instance_type = simulation.get_instance_types(node_claim.node_pool)[
             node_claim.instance_types[0]
@@ -54,12 +55,17 @@ def add_pinned(
             return None
         limit = MAX_ZONE_MARKUP * min(prices.values())
         exposed = availability.count_exposed(node_claim.pods, node_claims)
-        ties = {o: (availability.count_nodes(o.zone, o.capacity_type), o.zone) for o in prices}
+        counts = {
+            o: availability.count_nodes(o.zone, o.capacity_type) + zones[o.zone, o.capacity_type]
+            for o, price in prices.items()
+            if price <= limit
+        }
+        # New pods prefer spot nodes, so their replicas would follow if one zone had most of them.
+        half = sum(counts.values()) / 2
         offering = min(
-            (o for o, price in prices.items() if price <= limit),
-            key=lambda o: (exposed[o.zone], prices[o], zones[o.zone], ties[o], o.capacity_type),
+            counts, key=lambda o: (exposed[o.zone], counts[o] > half, prices[o], counts[o], o.zone)
         )
-        zones[offering.zone] += 1
+        zones[offering.zone, offering.capacity_type] += 1
         pins = {names.ZONE: offering.zone, names.CAPACITY_TYPE: offering.capacity_type}
         required = Requirements.all_of(Requirement.parse(k, IN, [v]) for k, v in pins.items())
         node_claims.append(

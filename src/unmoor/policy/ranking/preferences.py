@@ -4,8 +4,11 @@ A soft taint outweighs kube-scheduler's other scores, which therefore only decid
 the same rank. Two rules leave them enough to decide, among the nodes that a workload may use:
 
 - A node that it prefers never ranks behind one that it does not prefer.
-- The best rank has room in enough domains: two zones and two nodes for any replicated workload,
-  and one domain per replica for a soft spread constraint or a preferred anti-affinity.
+- The best rank covers enough domains. Any replicated workload needs two zones and two nodes. A soft
+  spread constraint or a preferred anti-affinity needs a domain with free room for each replica.
+
+Without such a constraint, full nodes count too. Cheap nodes are nearly always full, so asking for
+room would improve one expensive node after another until the ranking had no effect.
 """
 
 from __future__ import annotations
@@ -29,12 +32,13 @@ MIN_DOMAINS = 2
 
 
 class _Spread(NamedTuple):
-    """The best of ``nodes`` need room for ``pod`` in this many ``domains`` of the label ``key``."""
+    """The best of ``nodes`` must cover this many ``domains`` of the label ``key``."""
 
     nodes: Sequence[Node]
     key: str
     domains: int
     pod: Pod
+    needs_room: bool
 
 
 class _Affinity(NamedTuple):
@@ -87,7 +91,7 @@ def _spread_honors_taints(pod: Pod) -> bool:
 
 def _list_spreads(fit: NodeFit, workloads: Sequence[Sequence[Pod]]) -> list[_Spread]:
     """Workloads that may use the same nodes share a rule, which has their pod of median size."""
-    groups: dict[tuple[int, str], list[_Spread]] = {}
+    groups: dict[tuple[int, str, bool], list[_Spread]] = {}
     for pods in workloads:
         pod, spec = pods[0], pods[0].spec
         keys = [c.topology_key for c in spec.topology_spread_constraints if not c.is_hard]
@@ -98,7 +102,8 @@ def _list_spreads(fit: NodeFit, workloads: Sequence[Sequence[Pod]]) -> list[_Spr
         counts |= dict.fromkeys(keys, len(pods) + 1)
         nodes = fit.list_allowed(pod) if counts else ()
         for key, domains in counts.items():
-            groups.setdefault((id(nodes), key), []).append(_Spread(nodes, key, domains, pod))
+            spread = _Spread(nodes, key, domains, pod, needs_room=key in keys)
+            groups.setdefault((id(nodes), key, spread.needs_room), []).append(spread)
     spreads = []
     for group in groups.values():
         group.sort(key=lambda spread: fit.usage.for_pod(spread.pod).get(resources.CPU, 0))
@@ -109,12 +114,12 @@ def _list_spreads(fit: NodeFit, workloads: Sequence[Sequence[Pod]]) -> list[_Spr
 def _fill_domains(
     fit: NodeFit, spread: _Spread, ranks: Mapping[str, Rank], previous: Mapping[str, Rank]
 ) -> dict[str, Rank]:
-    """Return the best node with room in each needed domain, with the best rank among them."""
+    """Return the best node in each needed domain, with the best rank among them."""
     chosen: dict[str | None, str] = {}
     # The nodes that were improved last time come first, which saves writes.
     for node in sorted(spread.nodes, key=lambda n: (ranks[n.name], previous.get(n.name, 0))):
         domain = node.name if spread.key == names.HOSTNAME else node.metadata.labels.get(spread.key)
-        if domain not in chosen and fit.has_room(node, spread.pod):
+        if domain not in chosen and (not spread.needs_room or fit.has_room(node, spread.pod)):
             chosen[domain] = node.name
             if len(chosen) == spread.domains:
                 break

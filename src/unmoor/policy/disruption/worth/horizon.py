@@ -30,7 +30,7 @@ from unmoor.policy.disruption.progress import workload_recovery
 
 DEFAULT_H = 2.0
 """The estimate without evidence. It lets clear savings through, and leaves marginal ones."""
-MIN_H, MAX_H = 0.25, 24.0
+MIN_H, MAX_H = 0.5, 24.0
 """The range of each piece of evidence, and so of the estimate."""
 SETUP_H = 0.25
 """Pods that were created this soon after the pool's oldest node are young because the pool is."""

@@ -41,6 +41,10 @@ SECOND_MOVE_REPAYMENT_H = 2.0
 """Moving a pod again must be repaid within this time plus the time since its last move. Otherwise a
 quiet pool would move the same pods several times in a row for ever smaller savings.
 """
+REPACK_REPAYMENT_H = 2.0
+"""A repack must repay its moves within this time. Karpenter would not make them, and a saving that
+lasts a day would otherwise justify moving nearly every pod of a quiet pool.
+"""
 MIN_WORTH_USD = 1e-6
 """Anything less is a rounding error."""
 
@@ -66,7 +70,7 @@ class Objective:
 
     def __init__(self, ctx: DisruptionContext) -> None:
         self._ctx, self._simulation = ctx, ctx.required_simulation
-        self._move_costs: dict[str, float] = {}
+        self._move_costs: dict[tuple[str, bool], float] = {}
         self._horizons: dict[str, tuple[float, float]] = {}
         self._estimator = ctx.get_cached(HorizonEstimator)
 
@@ -106,24 +110,25 @@ class Objective:
             return usd + sum(map(self._get_restart_cost, nodes))
         nodes = [c for c in nodes if applies_to(self._ctx.view, c.node_pool)]
         for candidate in nodes:
-            if candidate.node.name not in self._move_costs:
+            if (key := (candidate.node.name, is_repack)) not in self._move_costs:
                 usd_per_move = self.usd_per_move.get(candidate.node_pool.name, 0.0)
                 hours = self.get_horizon_h([candidate])
-                usd = usd_per_move * sum(self._get_weight(pod, hours) for pod in candidate.pods)
-                self._move_costs[candidate.node.name] = usd + self._get_restart_cost(candidate)
-        return sum(self._move_costs[candidate.node.name] for candidate in nodes)
+                min_factor = max(hours / REPACK_REPAYMENT_H, 1.0) if is_repack else 1.0
+                weight = sum(self._get_weight(pod, hours, min_factor) for pod in candidate.pods)
+                self._move_costs[key] = usd_per_move * weight + self._get_restart_cost(candidate)
+        return sum(self._move_costs[candidate.node.name, is_repack] for candidate in nodes)
 
     def _get_restart_cost(self, candidate: Candidate) -> float:
         """Lost work must be repaid within an hour, or a Job's age would justify its eviction."""
         usd = sum(usd for usd, _ in restart_cost.list_costs(self._ctx, candidate))
         return usd and usd * max(self.get_horizon_h([candidate]), 1.0)
 
-    def _get_weight(self, pod: Pod, horizon_h: float) -> float:
+    def _get_weight(self, pod: Pod, horizon_h: float, min_factor: float) -> float:
         factor, moved_at = 1.0, self._estimator.get_move_end(pod)
         if moved_at and cooldown.get_workload_cooldown_s(self._ctx.view.settings):
             within_h = SECOND_MOVE_REPAYMENT_H + self._ctx.moment.since_s(moved_at) / HOUR
             factor = max(horizon_h / within_h, RECENT_MOVE_FACTOR if self._was_moved(pod) else 1.0)
-        return factor * max(cost.get_eviction_cost(pod), 0.0)
+        return max(factor, min_factor) * max(cost.get_eviction_cost(pod), 0.0)
 
     def _was_moved(self, pod: Pod) -> bool:
         if (end := self._estimator.get_move_end(pod)) is None:
