@@ -64,7 +64,7 @@ def generate_rounds(
 
     sets = (_list_sets(ctx, order) for order in ([*needed, *fixed], surplus, ranked))
     others = _merge([*sets, [deletions + [NodeSet([c]) for c in singles]]])
-    waves = _list_waves(ctx, target.leaving, allowed, singles)
+    waves = _list_waves(ctx, target.leaving, allowed)
     yield from chain.from_iterable(zip_longest(waves, others, fillvalue=Round()))
 
     yield from ([NodeSet([candidate])] for candidate in fixed)
@@ -103,12 +103,9 @@ def _list_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[
 
 
 def _list_waves(
-    ctx: DisruptionContext,
-    leaving: Sequence[Candidate],
-    allowed: set[str],
-    others: Sequence[Candidate],
+    ctx: DisruptionContext, leaving: Sequence[Candidate], allowed: set[str]
 ) -> Iterator[Round]:
-    """A wave must be worth more than deleting one of the ``others``, which it might rule out."""
+    """No node that should stay competes with a wave, since later waves need its room."""
     node_names = [candidate.node.name for candidate in leaving]
     nodes = [candidate for candidate in leaving if candidate.node.name in allowed]
     if not (first := next(_split(ctx, nodes), ())):
@@ -116,7 +113,6 @@ def _list_waves(
     # The last wave may keep one of its nodes for the other pods, instead of launching one.
     closed = frozenset(node_names if len(first) < len(leaving) else ())
     singles = [NodeSet([candidate], closed=closed) for candidate in first]
-    singles += [NodeSet([c], may_launch=False) for c in others if c.node.name not in closed]
     for node_sets in _merge([_list_sets(ctx, nodes, closed), [singles]]):
         yield [replace(node_set, leaving=node_names) for node_set in node_sets]
 
