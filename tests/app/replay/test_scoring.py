@@ -60,12 +60,12 @@ def test_a_command_records_the_strategy_that_placed_its_pods(strategy, field):
     [
         ([(0, 4)], LEAST_ALLOCATED),
         ([(1, 3), (1, 2)], MOST_ALLOCATED),
-        ([(5, 9)], LEAST_ALLOCATED),
+        ([(9, 9)], LEAST_ALLOCATED),
         ([(30, 0), (0, 20)], MOST_ALLOCATED),
         ([(0, 50), (20, 0)], LEAST_ALLOCATED),
     ],
 )
-def test_a_clear_majority_of_the_recent_placements_decides(counts, expected):
+def test_a_majority_of_the_recent_placements_decides(counts, expected):
     assert get_scoring(load_snapshot(*CLUSTER, *history(*counts)).store) == expected
 
 

@@ -16,7 +16,7 @@ RECENT_PLACEMENTS = 20
 
 
 def get_scoring(view: View) -> str:
-    """Return the stated strategy, or MostAllocated if it explains two of three placements."""
+    """Return the stated strategy, or MostAllocated if it explains most recent placements."""
     if stated := view.settings.scheduler_scoring:
         return stated
     commands = view.all(DISRUPTIONS).values()
@@ -26,7 +26,7 @@ def get_scoring(view: View) -> str:
         least, most = least + evidence.least_allocated, most + evidence.most_allocated
         if least + most >= RECENT_PLACEMENTS:
             break
-    return MOST_ALLOCATED if most >= max(MIN_PLACEMENTS, 2 * least) else LEAST_ALLOCATED
+    return MOST_ALLOCATED if most >= max(MIN_PLACEMENTS, least + 1) else LEAST_ALLOCATED
 
 
 def list_notes(view: View) -> list[str]:
