@@ -78,8 +78,8 @@ def test_after_a_restart_a_node_stays_last_for_a_while_unless_it_is_protected():
     [
         ({"zone": 2}, {}, "cd"),
         ({"zone": 1}, {}, "c"),
-        ({"zone": 2, "cpu": "2"}, {}, "c"),
-        ({"zone": 1, "cpu": "2"}, {"nodeSelector": {names.ZONE: "test-zone-1"}}, "d"),
+        ({"zone": 2, "cpu": "2"}, {}, "cd"),
+        ({"zone": 2}, {"nodeSelector": {names.ZONE: "test-zone-1"}}, "d"),
         ({"zone": 2}, {"topologySpreadConstraints": [SOFT_SPREAD]}, "c"),
         ({"zone": 2}, prefer("podAntiAffinity", podAffinityTerm=NEAR_D | WEB), "c"),
         ({"zone": 2}, prefer("podAffinity", podAffinityTerm=NEAR_D), "c"),

@@ -22,6 +22,8 @@ from unmoor.policy.provisioning.reservations import find_pending_moves
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 BRIEF_BLOCKERS = frozenset({Reason.TTL_NOT_EXPIRED, Reason.NOMINATED, Reason.PDB_BLOCKED})
+BRIEF_S = 600.0
+"""A node that has to wait longer for ``consolidateAfter`` stays for now, so its room is used."""
 
 
 class Target:
@@ -108,7 +110,7 @@ def find_soon_deleted(ctx: DisruptionContext, name: str) -> Candidate | None:
 def _is_brief(view: View, verdict: Verdict) -> bool:
     """A PDB that allows nothing although all of its pods are ready is not expected to change."""
     if verdict.reason is not Reason.PDB_BLOCKED:
-        return verdict.reason in BRIEF_BLOCKERS
+        return verdict.reason in BRIEF_BLOCKERS and verdict.evidence.get("left_s", 0) <= BRIEF_S
     pdb = view.all(PDBS).get(parse_key(str(verdict.evidence["budget"])))
     return pdb is not None and pdb.status.current_healthy < pdb.status.expected_pods
 

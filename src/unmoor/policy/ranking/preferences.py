@@ -7,8 +7,8 @@ the same rank. Two rules leave them enough to decide, among the nodes that a wor
 - The best rank covers enough domains. Any replicated workload needs two zones and two nodes. A soft
   spread constraint or a preferred anti-affinity needs a domain with free room for each replica.
 
-Without such a constraint, full nodes count too. Cheap nodes are nearly always full, so asking for
-room would improve one expensive node after another until the ranking had no effect.
+Without such a constraint, a full node of the best rank counts too. Cheap nodes are nearly always
+full, so one expensive node after another would otherwise be improved until no taint was left.
 """
 
 from __future__ import annotations
@@ -116,10 +116,12 @@ def _fill_domains(
 ) -> dict[str, Rank]:
     """Return the best node in each needed domain, with the best rank among them."""
     chosen: dict[str | None, str] = {}
+    first_rank = min((ranks[node.name] for node in spread.nodes), default=Rank.PREFERRED)
     # The nodes that were improved last time come first, which saves writes.
     for node in sorted(spread.nodes, key=lambda n: (ranks[n.name], previous.get(n.name, 0))):
         domain = node.name if spread.key == names.HOSTNAME else node.metadata.labels.get(spread.key)
-        if domain not in chosen and (not spread.needs_room or fit.has_room(node, spread.pod)):
+        may_be_full = ranks[node.name] == first_rank and not spread.needs_room
+        if domain not in chosen and (may_be_full or fit.has_room(node, spread.pod)):
             chosen[domain] = node.name
             if len(chosen) == spread.domains:
                 break
