@@ -9,6 +9,7 @@ import pytest
 from tests.support.controlplane import eventually
 from tests.support.e2e.karpenter import deployment, node_pool, requirement
 from unmoor.model import names
+from unmoor.sim import fixtures
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -35,6 +36,8 @@ def create_pool(beside, name, *, is_ranked, expire_after="Never"):
     beside.patch("nodepool", name, {"spec": {"template": {"spec": claim}}})
     karpenter.deploy(deployment(name, pool=name, cpu="2"))
     beside.patch("deployment", f"{name}-fixed", {"spec": {"replicas": 1}})
+    # A pod that is evicted at once has a node again before Karpenter plans.
+    beside.plane.create(fixtures.pdb(name, "default", name, minAvailable=1)[1])
     claims = {c["metadata"]["labels"][names.CAPACITY_TYPE]: c for c in karpenter.claims(name)}
     return claims[names.SPOT]["metadata"]["name"]
 
@@ -45,18 +48,23 @@ def has_soft_taint(beside, pool) -> bool:
 
 
 def count_launches(beside, pool, claim) -> int:
-    """Wait until the claim is gone and its pod runs again. Count the claims after the first two."""
+    """Let the claim drain once Karpenter has planned, and count the claims after the first two."""
 
-    def is_gone():
-        return claim not in {c["metadata"]["name"] for c in beside.karpenter.claims(pool)}
+    def is_deleting():
+        return "deletionTimestamp" in beside.plane.get("nodeclaim", claim)["metadata"]
 
-    eventually(f"removal of {claim}", is_gone, timeout_s=2 * EXPIRE_AFTER_S, poll_s=5)
+    eventually(f"deletion of {claim}", is_deleting, timeout_s=2 * EXPIRE_AFTER_S, poll_s=5)
+    # The pass that launches a node for this pod also plans for the pods of deleted nodes.
+    beside.karpenter.deploy(deployment(f"after-{pool}", pool="other", cpu="3"))
+    beside.plane.kubectl("delete", "pdb", pool)
+    beside.karpenter.wait("nodeclaim", claim, "--for=delete")
     beside.karpenter.wait("deployment", pool, "--for=condition=Available")
     return beside.count_karpenters_claims(pool) - 2
 
 
 def test_an_interruption_and_an_expiry_launch_no_extra_node(beside):
     beside.configure(SETTINGS)
+    beside.karpenter.create_pool(node_pool("other", types=[TYPE]))
     ttl = f"{EXPIRE_AFTER_S}s"
     claims = {
         "spot-plain": create_pool(beside, "spot-plain", is_ranked=False),

@@ -87,15 +87,14 @@ def is_emptied(harness: CrashHarness) -> bool:
 
 
 async def soft_taint(harness: CrashHarness) -> None:
-    """Delete two empty nodes one at a time; the waiting one gets the soft taint."""
+    """Two empty nodes get soft taints while they wait, and are then deleted one at a time."""
     red = kinds.PROVISIONERS.ref("red")
     await harness.create_nodes(machine("m1"), machine("m2"), unmoor__maxDisruptedNodes="1")
-    await harness.env.api.patch(red, _spec(ttlSecondsAfterEmpty=EXPIRATION_S))
+    await harness.env.api.patch(red, _spec(ttlSecondsAfterEmpty=10 * EXPIRATION_S))
     await harness.until(lambda: all("MachineEmpty" in str(obj) for obj in harness.all("Machine")))
-    await harness.env.clock.sleep(EMPTY_FOR_S)
     harness.arm()
+    await harness.until(lambda: all(map(_has_soft_taint, harness.all("Node"))))
     await harness.env.api.patch(red, _spec(ttlSecondsAfterEmpty=EMPTY_FOR_S))
-    await harness.until(lambda: any(map(_has_soft_taint, harness.all("Node"))))
 
 
 def _has_soft_taint(node: JSON) -> bool:

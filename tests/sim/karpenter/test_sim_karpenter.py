@@ -181,3 +181,29 @@ def test_a_restart_forgets_the_command_and_removes_its_taint():
             assert (cluster.types, cluster.tainted) == (["m5.2xlarge", "m5.large"], [])
 
     run(scenario())
+
+
+@pytest.mark.parametrize("is_tainted", [False, True])
+def test_it_overlooks_the_room_behind_a_soft_taint(is_tainted):
+    async def scenario():
+        async with running(replicas=7) as cluster:
+            cluster.adopt()
+            (large,), (first,) = cluster.list(kinds.NODES), cluster.list(kinds.NODE_CLAIMS)
+            api = deployment("api", pool="default")
+            cluster.server.create(kinds.DEPLOYMENTS.ref("api", "default"), api)
+            # A pod that is evicted at once has a node again before Karpenter plans.
+            cluster.server.create(*fixtures.pdb("api", "default", "api", minAvailable=1))
+            await cluster.env.clock.sleep(30)
+            cluster.scale(0)
+            soft = {"key": names.LESS_PREFERRED, "value": "true", "effect": "PreferNoSchedule"}
+            patch = {"spec": {"taints": [soft] * is_tainted}}
+            cluster.server.patch(kinds.NODES.ref(large.name), patch)
+            await cluster.env.clock.sleep(30)
+
+            (second,) = (c for c in cluster.list(kinds.NODE_CLAIMS) if c.uid != first.uid)
+            cluster.server.delete(kinds.NODE_CLAIMS.ref(second.name))
+            await cluster.env.clock.sleep(60)
+
+            assert len(cluster.list(kinds.NODE_CLAIMS)) == 2 + is_tainted
+
+    run(scenario())
