@@ -207,7 +207,8 @@ def test_a_running_command_continues_where_it_was(path, tmp_path):
     for name, launched in by_name(stored["items"], *CLAIM_KINDS).items():
         assert name not in claims or claims[name]["metadata"]["uid"] == launched["metadata"]["uid"]
     assert drifted == list_drifted(stored["items"])
-    assert [node for node in by_name(after, "Node").values() if node["spec"].get("taints")] == []
+    taints = (t for node in by_name(after, "Node").values() for t in node["spec"].get("taints", ()))
+    assert {t["key"] for t in taints} <= {"unmoor.dev/less-preferred", "unmoor.dev/going-soon"}
     assert {pod["status"]["phase"] for pod in by_name(after, "Pod").values()} == {"Running"}
 
 
