@@ -14,6 +14,7 @@ from tests.support.policy.priced_cluster import (
     pod,
 )
 from tests.support.policy.rolling_replacement import due_node
+from unmoor.engine.cluster_state import Exclusions, NodePoolHold
 from unmoor.lifecycle.disruption.record import build_create_effect
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
@@ -21,6 +22,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
 from unmoor.model.kinds import to_core
+from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.methods import registry
 from unmoor.policy.orchestration.validation import validate_command
 from unmoor.policy.verdict import Method
@@ -121,6 +123,29 @@ def test_two_replacements_keep_replicas_apart_unless_one_is_much_cheaper(method,
     assert [new.instance_types[0] for new in command.replacements] == expected
     assert len({new.requirements for new in command.replacements}) == len(expected)
     assert validate_command(ctx, command, [*ctx.candidate_cache.candidates.values()]) is None
+
+
+@pytest.mark.parametrize("method", [Method.CONSOLIDATION, Method.DRIFT])
+@pytest.mark.parametrize(("cpu", "expected"), [("8", ["whole"]), ("100", ["wide", "wide"])])
+def test_two_replacements_stay_within_the_limits_of_the_pool(method, cpu, expected):
+    pool = replace(POOL, spec=replace(POOL.spec, limits={"cpu": cpu}))
+    objects = (replica("a", 0, method=method), replica("b", 1, method=method))
+    settings = replace(SETTINGS, consolidation_order="fewest-pods")
+    types = (OLD, offered("wide", 5, 0.3), WHOLE)
+
+    command = record(make_context(pool, *objects, types=types, settings=settings))
+
+    assert [new.instance_types[0] for new in command.replacements] == expected
+
+
+def test_a_pool_that_may_launch_only_one_node_gets_one_replacement():
+    objects = (replica("a", 0, method=Method.DRIFT), replica("b", 1, method=Method.DRIFT))
+    ctx = build_context(*objects, types=(OLD, HALF, WHOLE))
+    held = Exclusions(holds={POOL.name: NodePoolHold("its launches failed", allows_probe=True)})
+
+    command = record(DisruptionContext(ctx.view, ctx.moment, exclusions=held))
+
+    assert [new.instance_types[0] for new in command.replacements] == ["whole"]
 
 
 @pytest.mark.parametrize(("other", "removed"), [("web-b", []), ("api-b", ["a", "b"])])

@@ -50,7 +50,8 @@ from unmoor.policy.disruption.types import (
 from unmoor.policy.disruption.worth import committed_capacity
 from unmoor.policy.disruption.worth.removal import Removal, reject_infeasible, reject_unschedulable
 from unmoor.policy.methods import gangs, static_replacement
-from unmoor.policy.modes import uses_soft_taints
+from unmoor.policy.modes import get_mode, uses_soft_taints
+from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -123,9 +124,17 @@ def rank_outcomes(
             yield prediction.without_deadlock
         # Bin packing puts replicas together, but kube-scheduler spreads them over several nodes.
         split = len(outcome.node_claims) == 1 and Availability(ctx, nodes).split(outcome)
-        if split and not predict_drain(ctx, Drain(nodes, split)).with_extra_node_claims:
+        if split and _can_run_split(ctx, nodes, split):
             yield split
         yield outcome
+
+
+def _can_run_split(ctx: DisruptionContext, nodes: Sequence[str], split: SchedulingResult) -> bool:
+    """No simulation has planned these replacements, so their pool's limits are still unchecked."""
+    is_standalone = not get_mode(ctx.view.identity).limits_count_old_nodes
+    if is_standalone and find_over_limits(ctx.view, nodes, split.node_claims):
+        return False
+    return not predict_drain(ctx, Drain(nodes, split)).with_extra_node_claims
 
 
 def check_other_controller(candidate: Candidate, spec: RollingMethod) -> Verdict | None:

@@ -204,6 +204,8 @@ class Availability:
         """Deal the pods out in turn, which separates replicas and gives halves of similar size."""
         simulation, pods = self._ctx.required_simulation, self._ctx.view.all(PODS)
         template, _ = simulation.get_launch_options(claim.node_pool)
+        if template.hold:
+            return  # Such a pool may launch only one node, to find out whether it works again.
         moved = [pods[key] for key in claim.pods if key in pods]
         if any(pod.spec.affinity and pod.spec.affinity.pod_affinity for pod in moved):
             return
