@@ -19,6 +19,7 @@ from unmoor.app.bundled import find_example
 from unmoor.app.snapshot.loader import from_files
 from unmoor.app.ui import worker
 from unmoor.model import names
+from unmoor.model.config.settings import METHODS
 from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, PODS
 from unmoor.runtime.ports import Undecodable
@@ -52,12 +53,21 @@ def test_worker_plans_the_view_that_it_was_sent() -> None:
     assert replace(plan, bound=None) == replace(build_plan(store, moment, scope), bound=None)
 
 
-@pytest.mark.parametrize("is_beside", [False, True])
-def test_plan_of_an_observer_shows_what_it_would_do(*, is_beside: bool) -> None:
+@pytest.mark.parametrize(
+    ("observed_by", "is_beside"),
+    [("flag", False), ("flag", True), ("annotation", True), ("setting", False)],
+)
+def test_plan_of_an_observer_shows_what_it_would_do(observed_by: str, *, is_beside: bool) -> None:
     snapshot = from_files([find_example("sample-eks.json.gz")])
     store = snapshot.store
-    store.identity = replace(store.identity, is_observing=True, is_beside=is_beside)
+    store.identity = replace(
+        store.identity, is_observing=observed_by == "flag", is_beside=is_beside
+    )
+    if observed_by != "flag":
+        methods = METHODS if observed_by == "setting" else ()
+        store.configure(replace(store.settings, observe=methods, require_karpenter_lease=False))
     for pool in store.sorted(NODE_POOLS) if is_beside else ():
+        pool.metadata.annotations[names.OBSERVE] = str(observed_by == "annotation")
         pool.metadata.annotations.update(dict.fromkeys(names.KARPENTER_POOL_HASHES, "1"))
         store.put(NODE_POOLS, replace(pool, metadata=replace(pool.metadata, resource_version="7")))
     for claim in store.sorted(NODE_CLAIMS) if is_beside else ():
@@ -65,7 +75,9 @@ def test_plan_of_an_observer_shows_what_it_would_do(*, is_beside: bool) -> None:
     sent = b"".join(worker.encode_input(store.freeze(), snapshot.moment, "catalog", []))
 
     view, moment, _ = worker.decode_input(io.BytesIO(sent))
+    cautions = worker.include_observed(view)
 
+    assert bool(cautions) is (observed_by != "flag")
     assert build_plan(view, moment, PlanScope(steps=1)).commands
     assert worker.describe_skipped_pools(view) == ()
 

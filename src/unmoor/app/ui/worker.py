@@ -15,16 +15,18 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.model import names
-from unmoor.model.core.meta import with_annotations
+from unmoor.model.core.meta import with_annotations, with_meta
+from unmoor.model.formatting import format_names
 from unmoor.model.handover import ZERO_BUDGET
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.model.karpenter.node_pool import Budget
+from unmoor.model.karpenter.node_pool import Budget, NodePool, with_disruption
 from unmoor.model.kinds import KINDS, NODE_POOLS, PODS, for_api
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside.permission import is_handed_over
 from unmoor.policy.modes import get_mode
+from unmoor.policy.observe_mode import has_observe_annotation
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Undecodable
 
@@ -60,7 +62,7 @@ def _list_entries(view: View, extra: list[Observed]) -> Iterator[tuple[Any, ...]
     yield from extra
 
 
-def decode_input(stream: IO[bytes]) -> tuple[View, Moment, str]:
+def decode_input(stream: IO[bytes]) -> tuple[Store, Moment, str]:
     """Return the view, the moment and the name of the prices that ``encode_input`` was given."""
     settings, identity, moment, prices = pickle.load(stream)  # noqa: S301 - from the parent
     store = Store(settings, identity)
@@ -82,14 +84,29 @@ def _stop_observing(store: Store) -> None:
     store.identity = replace(store.identity, is_observing=False)
     store.configure(replace(store.settings, require_karpenter_lease=False, apply_only=False))
     for pool in store.sorted(NODE_POOLS):
-        if get_mode(store.identity).check_disruption(store, pool) and not is_handed_over(pool):
-            disruption = pool.spec.disruption
-            budgets = (*disruption.budgets, msgspec.convert(ZERO_BUDGET, Budget))
-            spec = replace(pool.spec, disruption=replace(disruption, budgets=budgets))
-            # The store would ignore an update with the same resourceVersion.
-            pool_meta = replace(pool.metadata, resource_version="")
-            adopted = replace(pool, metadata=pool_meta, spec=spec)
-            store.put(NODE_POOLS, with_annotations(adopted, {names.ADOPTED: names.TRUE}))
+        _act_on(store, pool)
+
+
+def include_observed(store: Store) -> tuple[str, ...]:
+    """Plan the observed pools and methods too, since the page lists their commands above the plan.
+
+    Return a caution that names them.
+    """
+    pools = [pool for pool in store.sorted(NODE_POOLS) if has_observe_annotation(pool)]
+    if not (observed := [*(pool.display_name for pool in pools), *store.settings.observe]):
+        return ()
+    store.configure(replace(store.settings, observe=()))
+    for pool in pools:
+        _act_on(store, with_annotations(pool, {names.OBSERVE: names.FALSE}))
+    return (f"unmoor only observes {format_names(observed)}, but this plan assumes that it acts",)
+
+
+def _act_on(store: Store, pool: NodePool) -> None:
+    if get_mode(store.identity).check_disruption(store, pool) and not is_handed_over(pool):
+        budgets = (*pool.spec.disruption.budgets, msgspec.convert(ZERO_BUDGET, Budget))
+        pool = with_annotations(with_disruption(pool, budgets=budgets), {names.ADOPTED: names.TRUE})
+    # The store would ignore an update with the same resourceVersion.
+    store.put(NODE_POOLS, with_meta(pool, resource_version=""))
 
 
 def describe_skipped_pools(view: View) -> tuple[str, ...]:
@@ -113,12 +130,12 @@ def main() -> None:
 
     with with_rare_gc():
         view, moment, prices = decode_input(sys.stdin.buffer)
+        notes = (*describe_mistakes(view), *include_observed(view), *describe_skipped_pools(view))
         # Further copies of the cluster would count against the controller's memory limit.
         plan = complete_plan(draft_plan(view, moment, PlanScope(), report), report, may_fork=False)
     source = f"cluster {view.identity.cluster}" if view.identity.cluster else "the live cluster"
-    skipped = (*describe_mistakes(view), *describe_skipped_pools(view))
-    cautions = (*skipped, *(plan.cautions or ()))
-    plan = replace(plan, cautions=cautions, warnings=(*skipped, *plan.warnings))
+    cautions = (*notes, *(plan.cautions or ()))
+    plan = replace(plan, cautions=cautions, warnings=(*notes, *plan.warnings))
     sys.stdout.write(render_page(replace(plan, source=source, prices=prices)))
 
 
