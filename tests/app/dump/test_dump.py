@@ -37,6 +37,7 @@ from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.karpenter.hash import node_class_hash
 from unmoor.policy.disruption.limits import alerts
 from unmoor.policy.drift.static import diff_template
+from unmoor.policy.modes import uses_soft_taints
 from unmoor.policy.provisioning import offerings
 from unmoor.runtime.operator import WATCHED_KINDS, OperatorOptions
 from unmoor.sim import virtual_time
@@ -54,6 +55,15 @@ def read(text: bytes) -> ClusterSnapshot:
 
 def generate_dump(seed: int) -> bytes:
     return encode_list(*(body for _, body in generator.generate(hard_profile(seed), ec2_types())))
+
+
+def test_anonymized_pool_keeps_its_soft_taints_in_any_letter_case() -> None:
+    annotated = pool()
+    annotated["metadata"]["annotations"] = {names.SOFT_TAINTS: "True"}
+
+    dumped = run_dump(encode_list(annotated, node("a")), "--anonymize")
+
+    assert uses_soft_taints(read(dumped).store)
 
 
 @pytest.mark.parametrize("seed", range(4))

@@ -428,7 +428,7 @@ class Anonymizer:
     def _annotation(self, key: str, value: str) -> str:
         if key in {names.PAUSED, names.BUDGETS, names.MAINTENANCE_WINDOWS}:
             return (_anonymize_pause if key == names.PAUSED else _drop_comments)(value)
-        if key == names.REPLACE:
+        if key in {names.REPLACE, names.SOFT_TAINTS}:
             value = value.strip().lower()
         if key == names.SURGE:
             value = spelling.normalize_choice(surge_eligibility.VALUES, value)
