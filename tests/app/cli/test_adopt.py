@@ -312,6 +312,19 @@ async def test_adopt_and_check_show_the_same_list(cluster):
     }
 
 
+async def test_configuration_without_effect_is_a_warning(cluster):
+    misspelled = {"metadata": {"annotations": {"unmoor.dev/pased": "true"}}}
+    await cluster.api.patch(Ref("NodePool", "web"), misspelled)
+    body = {"metadata": {"name": "own"}, "data": {"unmoor.paused": "true"}}
+    await cluster.api.create(Ref("ConfigMap", "own", namespace="default"), body)
+
+    result = await cluster.run("adopt", "web", "--settings-name=own")
+
+    assert result.exit_code == 0, result.output
+    assert result.stderr.count("did you mean unmoor.dev/paused?") == 1
+    assert result.stderr.count("its settings (unmoor.paused) are ignored") == 1
+
+
 async def test_the_settings_of_the_controller_count(cluster):
     await cluster.add_batch_pod("web")
     body = {"metadata": {"name": "own"}, "data": {"unmoor.equivalentSchedulers": "volcano"}}
