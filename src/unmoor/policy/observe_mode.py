@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import msgspec
 
-from unmoor.model import names
+from unmoor.model import names, spelling
 from unmoor.model.core.meta import Condition
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY, CLAIM_EXPIRED, NodeClaim
@@ -57,8 +57,7 @@ def is_any_observed(view: View) -> bool:
 
 
 def has_observe_annotation(node_pool: NodePool) -> bool:
-    value = node_pool.metadata.annotations.get(names.OBSERVE, "")
-    return value.strip().lower() not in {"", names.FALSE}
+    return spelling.get_word(node_pool.metadata.annotations, names.OBSERVE) not in {"", names.FALSE}
 
 
 def with_observed_conditions(view: View, node_claim: NodeClaim) -> NodeClaim:

@@ -10,8 +10,6 @@ a Job has not counted yet.
 
 from __future__ import annotations
 
-from datetime import datetime
-
 from unmoor.lifecycle.effects import MetricSample, delete_if_unchanged
 from unmoor.lifecycle.step import Step
 from unmoor.model.config.settings import observes_everything
@@ -37,7 +35,7 @@ def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
     if keep is None:
         return Step()
     pods = [pod for pod in view.pods_owned_by(key) if not pod.is_deleting]
-    terminated = sorted(filter(is_ended_by_shutdown, pods), key=lambda p: (_created_at(p), p.name))
+    terminated = sorted(filter(is_ended_by_shutdown, pods), key=lambda p: (p.created_at, p.name))
     surplus = terminated[: max(len(terminated) - keep, 0)]
     if not surplus:
         return Step()
@@ -73,8 +71,8 @@ def _filter_replaced(view: View, ended: list[Pod], pods: list[Pod]) -> list[Pod]
     if replica_set is not None and replica_set.uid == owner.uid:
         return ended if len(ready) >= replica_set.spec.desired else []
     healthy = (pod for pod in others if pod.is_ready or pod.status.phase == "Succeeded")
-    newest = max(map(_created_at, healthy), default=MIN_TIME)
-    return [pod for pod in ended if _created_at(pod) < newest]
+    newest = max((pod.created_at for pod in healthy), default=MIN_TIME)
+    return [pod for pod in ended if pod.created_at < newest]
 
 
 def _is_job_satisfied(job: Job, ready: int) -> bool:
@@ -84,7 +82,3 @@ def _is_job_satisfied(job: Job, ready: int) -> bool:
     if job.is_finished:
         return any(c.type == "Complete" and c.is_true for c in job.status.conditions)
     return ready >= job.desired_active
-
-
-def _created_at(pod: Pod) -> datetime:
-    return pod.metadata.creation_timestamp or MIN_TIME

@@ -67,8 +67,7 @@ def simulate(
         replace(template, hold=_ONE_NODE_CLAIM, weight=MAX_WEIGHT + 1)
     )
     for cordoned in (avoided, ()) if avoided else ((),):
-        simulation = opened.with_cordoned(cordoned) if cordoned else opened
-        plan = simulation.simulate_removal([candidate.node.name])
+        plan = opened.with_cordoned(cordoned).simulate_removal([candidate.node.name])
         if any(node_claim.node_pool == template.node_pool for node_claim in plan.node_claims):
             yield plan
         elif (empty := build_empty_node_claim(template, len(plan.node_claims))) is not None:

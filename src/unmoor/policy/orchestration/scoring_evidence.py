@@ -24,7 +24,6 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, ScoringEvidence
 from unmoor.model.kinds import NODES
-from unmoor.model.moment import MIN_TIME
 from unmoor.model.names import DEFAULT_SCHEDULER
 from unmoor.model.state.snapshot import View
 
@@ -40,25 +39,21 @@ def collect(view: View, command: Disruption) -> ScoringEvidence | None:
         return None
     since = since.replace(microsecond=0)
     owned = (pod for owner in command.moved for pod in view.pods_owned_by(owner.uid))
-    new = (pod for pod in owned if pod.node_name and _get_creation(pod) >= since)
+    new = (pod for pod in owned if pod.node_name and pod.created_at >= since)
     if not (moved := {pod.uid: pod.node_name for pod in islice(new, MAX_PODS)}):
         return None
     targets, reader = set(moved.values()), Cache(view)
     ready = (node for node in view.sorted(NODES) if _was_ready(node, since))
     sample = sorted(ready, key=lambda node: node.name not in targets)[:MAX_NODES]
     nodes = [reader.to_state_node(node) for node in sample]
-    before = (replace(n, pods=tuple(p for p in n.pods if _get_creation(p) < since)) for n in nodes)
+    before = (replace(n, pods=tuple(p for p in n.pods if p.created_at < since)) for n in nodes)
     cache, counts = Cache.from_nodes(view, before, reader.usage), Counter[str]()
-    later = (pod for node in nodes for pod in node.pods if _get_creation(pod) >= since)
-    for _, group in groupby(sorted(later, key=_get_creation), _get_creation):
+    later = (pod for node in nodes for pod in node.pods if pod.created_at >= since)
+    for _, group in groupby(sorted(later, key=lambda p: p.created_at), lambda p: p.created_at):
         pods = list(group)
         counts[_judge_and_bind(cache, pods, [pod for pod in pods if pod.uid in moved])] += 1
     least, most = counts[LEAST_ALLOCATED], counts[MOST_ALLOCATED]
     return ScoringEvidence(least, most) if least or most else None
-
-
-def _get_creation(pod: Pod) -> datetime:
-    return pod.metadata.creation_timestamp or MIN_TIME
 
 
 def _was_ready(node: Node, at: datetime) -> bool:
