@@ -30,6 +30,7 @@ STATED_SIZES = (
     "real_nodes",
     "real_minutes",
     "sizing_nodes",
+    "trace_deployments",
     "trace_seeds",
     "trace_minutes",
     "trace_jobs",

@@ -46,13 +46,14 @@ TOTALS = {
     "spent_usd": ("spend", "USD", None),
     "usd_per_h": ("price at the end", "USD/h", None),
     "evictions": ("evictions", "", None),
+    "launched_nodes": ("nodes launched", "", None),
     "single_replica_s": ("single-replica downtime", "s", None),
     "multi_replica_s": ("multi-replica downtime", "s", None),
     "multi_replica_workloads": ("multi-replica workloads down", "", 0),
     "unplanned_nodes": ("unplanned nodes", "", 0),
 }
 """The name and unit of each total, and unmoor's goal."""
-RATIO_GOALS = {"spent_usd": 0.9, "evictions": 1.0}
+RATIO_GOALS = {"spent_usd": 0.9, "evictions": 0.6, "launched_nodes": 1.1}
 
 
 def prepare_database(trace: Trace, database: Path) -> None:
@@ -87,12 +88,15 @@ class Recorder:
         for node in store.sorted(kinds.NODES):
             self._on_change(kinds.NODES.kind, None, node)
         self._before, self._nodes_before = self._costs.hourly_cost(), len(self._costs.running)
+        self._launched = 0
         store.subscribe(self._on_change)
 
     def _get_elapsed_s(self) -> float:
         return self._clock.now().mono - self._started_at
 
     def _on_change(self, kind: str, old: Any, new: Any) -> None:
+        if kind == kinds.NODE_CLAIMS.kind and old is None:
+            self._launched += 1
         if kind != kinds.NODES.kind:
             return
         if new is None:
@@ -114,6 +118,7 @@ class Recorder:
             "usd_per_h": cost.usd_per_h_after,
             "spent_usd": cost.spent_usd,
             "evictions": len(self._meter.evicted),
+            "launched_nodes": self._launched,
             "provisioned_nodes": len(claims),
             "unplanned_nodes": len(self._meter.launched_for_moves.intersection(claims)),
         }
