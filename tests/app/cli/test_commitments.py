@@ -45,7 +45,7 @@ def test_the_guides_plan_shows_the_unused_commitment():
 def test_a_commitment_that_does_not_count_is_a_caution_of_the_plan(report, row):
     text = " ".join(report("plan", text=f"{HEADER}\n{row}").stdout.split())
 
-    assert "so it does not count" in text.partition("pod moves")[0]
+    assert "so it does not count" in text.partition("pod moves workloads down")[0]
     assert text.count("so it does not count") == 1
     assert "Reserved Instances cost 0" not in text
 

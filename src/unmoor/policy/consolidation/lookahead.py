@@ -17,6 +17,7 @@ from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import check_drain, evaluate, get_worth
 from unmoor.policy.consolidation.karpenter_rules import sort_candidates
 from unmoor.policy.consolidation.node_sets import has_fixed_order, list_alternatives
+from unmoor.policy.disruption.capacity.availability import get_worth_factor
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
@@ -62,9 +63,9 @@ def reconsider(ctx: DisruptionContext, winner: Removal, nodes: Sequence[Candidat
 
 def _get_total_worth(ctx: DisruptionContext, first: Removal, nodes: Sequence[Candidate]) -> float:
     """Return the worth of a removal, and of then removing in turn each node that still can go."""
-    total, simulation = get_worth(ctx, first), _apply(ctx.required_simulation, first)
-    if simulation is None:
-        return total
+    if (simulation := _apply(ctx.required_simulation, first)) is None:
+        return get_worth(ctx, first)
+    total, whole = get_worth(ctx, first) / get_worth_factor(ctx, first), first
     for candidate in nodes:
         if not (pods := len(simulation.get_displaced_pods(name := candidate.node.name))):
             continue
@@ -74,10 +75,13 @@ def _get_total_worth(ctx: DisruptionContext, first: Removal, nodes: Sequence[Can
         if isinstance(removal := evaluate_outcome(ctx, simulation, (candidate,), outcome), Removal):
             arrived = max(pods / len(candidate.pods) - 1, 0) * RECENT_MOVE_FACTOR
             second_moves_usd = arrived * ctx.get_cached(Objective).get_move_cost([candidate])
-            worth = get_worth(ctx, removal) - second_moves_usd
+            worth = get_worth(ctx, removal) / get_worth_factor(ctx, removal) - second_moves_usd
             if worth > 0 and (after := _apply(simulation, removal)):
                 total, simulation = total + worth, after
-    return total
+                plan = replace(whole.plan, placements=whole.plan.placements | outcome.placements)
+                whole = replace(whole, nodes=(*whole.nodes, candidate), plan=plan)
+    # Replicas that end up together are no safer for having moved in several commands.
+    return total * get_worth_factor(ctx, whole)
 
 
 def _apply(simulation: SchedulingSimulation, removal: Removal) -> SchedulingSimulation | None:
