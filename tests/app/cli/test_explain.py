@@ -96,8 +96,11 @@ def test_explain_agrees_with_methods_after_every_command(seed: int, tmp_path: Pa
             )
         )
 
-    while (command := check_explanations(view)) is not None:
+    command = check_explanations(view)
+    assert command is not None
+    while command is not None:
         view.execute(command, 60)
+        command = check_explanations(view)
 
 
 def test_node_pool_cluster_is_explained_in_v1_terms() -> None:

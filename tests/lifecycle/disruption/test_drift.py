@@ -68,7 +68,7 @@ def test_drifted_node_is_uncordoned_when_replacement_times_out() -> None:
 
 
 def test_replacement_drifted_at_launch_cancels_command() -> None:
-    """Otherwise the rollout would never end. Covers D09."""
+    """Otherwise the rollout would never end."""
     env = FakeEnvironment(
         provisioner("default"),
         *due_node("a", Method.DRIFT),

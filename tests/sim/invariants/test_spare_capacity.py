@@ -1,4 +1,4 @@
-"""The spare capacity invariant: what excuses a new Machine and what does not."""
+"""The spare capacity invariant: what excuses a new NodeClaim and what does not."""
 
 from __future__ import annotations
 
@@ -140,7 +140,7 @@ def zone_spread_pod(harness: InvariantHarness) -> None:
 
 
 def create_in_flight_node_claim(harness: InvariantHarness, *types: str) -> None:
-    """Create an in-flight Machine with a nominated pod."""
+    """Create an in-flight NodeClaim with a nominated pod."""
     harness.pending_pod("w")
     harness.node_claim("m", *types)
     harness.nominate("m", w="machine/m")

@@ -22,6 +22,7 @@ from unmoor.policy.verdict import Reason
 
 
 def describe_allowed_evictions(view: View, selected: Iterable[Pod]) -> str:
+    """Describe what each PDB allows, for pods that none of them blocks."""
     pairs = [(pdb, pod) for pod in selected for pdb in drain.get_pdbs(view, pod)]
     pdbs = {pdb.key: pdb for pdb, _ in pairs}
     consumed = {pdb.key for pdb, pod in pairs if pdb.is_consumed_by(pod)}
@@ -30,15 +31,16 @@ def describe_allowed_evictions(view: View, selected: Iterable[Pod]) -> str:
         for pdb, pod in pairs
         if drain.is_pdb_exhausted(pdb, pod) and surge_eligibility.passes_pdb(view, pod, pdb)
     }
-    message = join_limited(
-        _describe_surge(key)
-        if key in surging
-        else f"{'/'.join(key)} allows {pluralize(pdbs[key].status.disruptions_allowed, 'eviction')}"
-        if key in consumed
-        else f"{'/'.join(key)} allows evicting pods that are not ready"
-        for key in sorted(pdbs)
-    )
-    return message or "no PodDisruptionBudget applies"
+
+    def describe(key: Key) -> str:
+        if key in surging:
+            return _describe_surge(key)
+        if key in consumed:
+            allowed = pluralize(pdbs[key].status.disruptions_allowed, "eviction")
+            return f"{'/'.join(key)} allows {allowed}"
+        return f"{'/'.join(key)} allows evicting pods that are not ready"
+
+    return join_limited(map(describe, sorted(pdbs))) or "no PodDisruptionBudget applies"
 
 
 def _describe_surge(pdb: Key) -> str:
@@ -46,6 +48,7 @@ def _describe_surge(pdb: Key) -> str:
 
 
 def build_pdb_gate(view: View, pod: Pod, *, offers_surge: bool = False) -> GateCheck:
+    """Return whether the pod's PDBs allow its eviction, directly or after a surge."""
     pdbs = drain.get_pdbs(view, pod)
     if not drain.is_blocked_by_pdbs(pod, pdbs):
         return GateCheck(gates.PDBS, GateResult.PASS, describe_allowed_evictions(view, [pod]))
@@ -60,6 +63,7 @@ def build_pdb_gate(view: View, pod: Pod, *, offers_surge: bool = False) -> GateC
 
 
 def build_drain_section(ctx: DisruptionContext, node: Node) -> GateSection:
+    """List everything that the node's drain is still waiting for."""
     return GateSection(f"Drain of {node.name}", tuple(_drain_gates(ctx, node)))
 
 

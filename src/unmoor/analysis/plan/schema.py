@@ -286,11 +286,13 @@ class PlanRepack(ReportStruct):
 class PlanBlocker(ReportStruct):
     """A cause that blocks nodes, and the saving from removing only this cause.
 
-    The saving is in addition to the plan's. Without isSimulated it is an upper bound: the price of
-    the nodes that nothing else blocks. With isReplanned it is the difference to a full plan without
-    the blocker, and may be negative. Otherwise it is an estimate for removing the blocker after the
-    last command, once workload cooldowns have expired. With isApproximate, it is neither simulated
-    nor a bound: it is the price of those nodes less the cost of their pods on well-filled nodes.
+    The saving is in addition to the plan's. The first flag that is set says what it is:
+
+    - isReplanned: the difference to a full plan without the blocker, which may be negative.
+    - isSimulated: an estimate for removing the blocker after the last command and its cooldowns.
+    - isApproximate: the price of the nodes, less the cost of their pods on well-filled nodes.
+    - none: an upper bound, the price of the nodes that nothing else blocks.
+
     nextObstacle says what would keep the nodes even without this blocker.
     """
 

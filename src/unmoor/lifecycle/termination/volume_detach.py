@@ -34,7 +34,7 @@ def pending_volumes(view: View, node: Node) -> tuple[str, ...]:
         if volume.persistent_volume_claim is not None
     }
     return tuple(
-        pv for pv in attached if pv and _blocks_termination(view.claims_by_volume(pv), local)
+        pv for pv in attached if pv and _blocks_termination(view.pvcs_by_volume(pv), local)
     )
 
 

@@ -41,7 +41,7 @@ def list_free(view: View, node: str, *, is_empty: bool = False) -> Iterator[tupl
     for pool in sorted({item.pool_id for item in view.slices_on(node)}):
         used = {
             result.device
-            for claim in view.claims_in_pool(pool)
+            for claim in view.resource_claims_in_pool(pool)
             for result in claim.allocated
             if result.pool_id == pool and not result.admin_access
         }
@@ -78,5 +78,5 @@ def is_consistent(view: View, node: str) -> bool:
     if any(get_devices(view, pool, node) is None for pool in pools):
         return False
     held = [find_allocated(view, pod, entry) for pod, entry in list_claims(view, node)]
-    claims = (claim for pool in pools for claim in view.claims_in_pool(pool))
+    claims = (claim for pool in pools for claim in view.resource_claims_in_pool(pool))
     return all(held) and all(c in held for c in claims if c.metadata.owner_references)

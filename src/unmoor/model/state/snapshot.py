@@ -119,7 +119,7 @@ def _index_without_daemon_set(pod: Pod) -> tuple[str, ...]:
 
 
 def _index_instance_ids(node_claim: NodeClaim) -> list[str]:
-    return [instance_id(claim) for claim in node_claim.provider_ids]
+    return [instance_id(provider_id) for provider_id in node_claim.provider_ids]
 
 
 def _index_unlaunched(node_claim: NodeClaim) -> tuple[str, ...]:
@@ -184,11 +184,11 @@ INDEXES: tuple[Index, ...] = (
     Index("policies_by_template_hash", "NetworkPolicy", _index_template_hash),
     Index("daemon_sets_without_template_hash", "DaemonSet", _index_without_template_hash),
     Index("replica_sets_without_template_hash", "ReplicaSet", _index_without_template_hash),
-    Index("claims_by_volume", "PersistentVolumeClaim", lambda c: _non_empty(c.spec.volume_name)),
+    Index("pvcs_by_volume", "PersistentVolumeClaim", lambda c: _non_empty(c.spec.volume_name)),
     Index("attachments_by_node", "VolumeAttachment", lambda a: _non_empty(a.spec.node_name)),
     Index("slices_by_node", "ResourceSlice", lambda s: _non_empty(s.spec.node_name)),
     Index("slices_by_pool", "ResourceSlice", lambda s: [s.pool_id]),
-    Index("claims_by_pool", "ResourceClaim", lambda c: [d.pool_id for d in c.allocated]),
+    Index("resource_claims_by_pool", "ResourceClaim", lambda c: [d.pool_id for d in c.allocated]),
 )
 _INDEXES_BY_KIND: dict[str, tuple[Index, ...]] = {
     kind: tuple(index for index in INDEXES if index.kind == stored_kind(kind))
@@ -292,7 +292,7 @@ class View:
         return served_as("NodePool", pool.api if pool else self.identity.api).ref(name)
 
     def claim_ref(self, name: str, uid: str = "") -> Ref:
-        """Return a reference to a claim that need not exist, in the cluster's API version."""
+        """Return a reference to a NodeClaim that need not exist, in the cluster's API version."""
         return served_as("NodeClaim", self.identity.api).ref(name, uid=uid)
 
     def disruption(self, name: str) -> Disruption | None:
@@ -402,9 +402,9 @@ class View:
     def attachments_on(self, node_name: str) -> tuple[VolumeAttachment, ...]:
         return self._lookup("attachments_by_node", "VolumeAttachment", node_name)
 
-    def claims_by_volume(self, volume: str) -> tuple[PersistentVolumeClaim, ...]:
+    def pvcs_by_volume(self, volume: str) -> tuple[PersistentVolumeClaim, ...]:
         """The PVCs whose ``spec.volumeName`` is this volume. At most one of them is bound to it."""
-        return self._lookup("claims_by_volume", "PersistentVolumeClaim", volume)
+        return self._lookup("pvcs_by_volume", "PersistentVolumeClaim", volume)
 
     def slices_on(self, node_name: str) -> tuple[ResourceSlice, ...]:
         return self._lookup("slices_by_node", "ResourceSlice", node_name)
@@ -413,8 +413,8 @@ class View:
         """The ResourceSlices of a device pool, which is named by its driver and its own name."""
         return self._lookup("slices_by_pool", "ResourceSlice", pool)
 
-    def claims_in_pool(self, pool: tuple[str, str]) -> tuple[ResourceClaim, ...]:
-        return self._lookup("claims_by_pool", "ResourceClaim", pool)
+    def resource_claims_in_pool(self, pool: tuple[str, str]) -> tuple[ResourceClaim, ...]:
+        return self._lookup("resource_claims_by_pool", "ResourceClaim", pool)
 
     @property
     def pool_devices(self) -> Mapping[str, PoolDevices]:

@@ -191,7 +191,7 @@ def _build_stuck_volume(
     effects: tuple[str, ...],
 ) -> StuckVolume:
     volume = attachment.spec.source.persistent_volume_name or ""
-    claims = {claim.key for claim in view.claims_by_volume(volume)}
+    claims = {claim.key for claim in view.pvcs_by_volume(volume)}
     users = [
         stuck_pod
         for pod, stuck_pod in pods

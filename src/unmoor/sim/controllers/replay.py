@@ -342,8 +342,6 @@ class NodeAgentController(SimController):
             if (claim := volume.persistent_volume_claim) or volume.ephemeral
         }
         for attachment in self.store.attachments_on(node):
-            claims = self.store.claims_by_volume(
-                attachment.spec.source.persistent_volume_name or ""
-            )
+            claims = self.store.pvcs_by_volume(attachment.spec.source.persistent_volume_name or "")
             if used.isdisjoint(claim.key for claim in claims):
                 await self.ctx.delete(attachment)

@@ -68,7 +68,7 @@ class VolumeProvisioner(SimController):
                 self._enqueue_pods(old)
         elif kind == VOLUMES.kind:
             if old is None and new is not None:
-                self._enqueue_claims(claim.key for claim in self.store.claims_by_volume(new.name))
+                self._enqueue_claims(claim.key for claim in self.store.pvcs_by_volume(new.name))
                 self.enqueue((_VOLUME, *new.key))
         elif (new is None) if kind == NODES.kind else (new is not None):
             self._enqueue_claims(self._unprovisioned)

@@ -51,7 +51,7 @@ class PodVolumeCache:
             return [p.node_name for p in (old, new) if p and p.node_name and has_claims(p)]
         if new is None:
             return []
-        claims = (new,) if kind == PVCS.kind else self._view.claims_by_volume(new.name)
+        claims = (new,) if kind == PVCS.kind else self._view.pvcs_by_volume(new.name)
         return sorted(
             node for claim in claims for node in self._nodes_by_unbound_claim.pop(claim.key, ())
         )
