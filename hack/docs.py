@@ -26,7 +26,7 @@ import yaml
 from unmoor.app.observability.metric_definitions import METRICS_BY_PREFIX
 from unmoor.lifecycle import effects
 from unmoor.lifecycle.effects import Effect
-from unmoor.model.config.settings import SETTINGS, STARTUP_KEYS, Setting
+from unmoor.model.config.settings import SETTINGS
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds import definitions, validation_rules
 from unmoor.model.karpenter.api import KarpenterApi
@@ -47,6 +47,7 @@ from hack import (  # noqa: E402
     plan_diagram,
     plan_schema,
     reasons,
+    settings,
 )
 from hack.markup import code, plain, table  # noqa: E402
 
@@ -73,92 +74,6 @@ def make_page(path: str, title: str, source: str, lines: Callable[[], Iterable[s
         return "\n".join((*head, *lines())).rstrip() + "\n"
 
     return Page(path, text)
-
-
-GROUPS = (
-    ("", "General"),
-    ("unmoor.", "unmoor"),
-    ("aws.", "AWS"),
-    ("timing.", "Intervals and timeouts"),
-)
-COMMON_SETTINGS = {
-    "unmoor.paused": "stop all new commands, for example during an incident",
-    "unmoor.observe": "try a method before it may remove nodes",
-    "unmoor.applyOnly": "review every command before it runs",
-    "unmoor.maxDisruptedNodes": "limit disruption across all pools",
-    "unmoor.minSavingsRatio": "replace nodes only for a larger saving",
-    "unmoor.workloadMoveCooldown": "move each workload less often",
-    "unmoor.runningJobs": "wait for every Job, or for none",
-    "unmoor.spotToSpot": "replace spot nodes with cheaper spot nodes",
-    "unmoor.lastReplicaWait": "give slow pods more time before their last ready replica is evicted",
-    "unmoor.loadBalancerWait": "let a load balancer deregister a node before its drain",
-    "unmoor.driftBakeTime": "test a new image for longer before the rollout goes on",
-    "unmoor.expirationLeadTime": "replace nodes earlier, before Karpenter expires them",
-    "unmoor.equivalentSchedulers": "let unmoor move the pods of another scheduler",
-}
-"""The settings that users need most, each with the reason for changing it."""
-
-
-def settings_lines() -> Iterator[str]:
-    """Most clusters need no settings, because the NodePools say what may be disrupted. To change
-    one, [put it into the chart's values](../install.md#settings), which the chart writes to the
-    ConfigMap `karpenter-global-settings`. Write durations as in `1h30m`, `2d` or `30 min`.
-    """
-    by_key = {setting.key: setting for setting in SETTINGS}
-    yield from ("", "## The settings that you are most likely to need")
-    yield from table(
-        ("to", "set", "default"),
-        (
-            (purpose, code(key), code(by_key[key].default_text()))
-            for key, purpose in COMMON_SETTINGS.items()
-        ),
-    )
-    yield ""
-    yield "The tables below describe every setting. A change to a *live* setting applies at once,"
-    yield "and the others are read when the process starts. You should rarely need to change an"
-    yield "interval or a timeout."
-    for prefix, title in GROUPS:
-        yield ""
-        yield f"## {title}"
-        rows = [s for s in SETTINGS if find_group(s.key) == prefix]
-        yield from table(
-            ("key", "default", "unit", "description", "read"),
-            (
-                (
-                    code(s.key),
-                    code(s.default_text()),
-                    infer_unit(s),
-                    plain(s.description),
-                    "at start" if s.key in STARTUP_KEYS else "live",
-                )
-                for s in rows
-            ),
-        )
-
-
-def find_group(key: str) -> str:
-    return next((prefix for prefix, _ in GROUPS if prefix and key.startswith(prefix)), "")
-
-
-def infer_unit(setting: Setting) -> str:
-    value = setting.default_text()
-    if setting.attribute.endswith("_s"):
-        return "duration"
-    match value:
-        case "true" | "false":
-            return "true, false"
-        case "{}":
-            return "JSON object"
-        case _ if value.isdecimal():
-            return "count"
-        case "off":
-            return "number, or off"
-        case _ if setting.attribute.endswith("_percent") or setting.key.endswith("Ratio"):
-            return "fraction"
-        case _ if setting.attribute.endswith("_enabled"):
-            return "true, false, or unset"
-        case _:
-            return "text"
 
 
 def reasons_lines() -> Iterator[str]:
@@ -374,7 +289,19 @@ PAGES = (
             ),
             ("reasons.md", "Reasons", "policy/verdict.py", reasons_lines),
             ("rules.md", "Validation rules", "model/crds/validation_rules.py", rules_lines),
-            ("settings.md", "Settings", "model/config/settings.py", settings_lines),
+            ("settings.md", "Settings", "model/config/settings.py", settings.render_settings),
+            (
+                "timings.md",
+                "Intervals and timeouts",
+                "model/config/timing.py",
+                settings.render_timings,
+            ),
+            (
+                "renamed-settings.md",
+                "Settings of earlier releases",
+                "model/config/aliases.py",
+                settings.render_aliases,
+            ),
         )
     ),
 )

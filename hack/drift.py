@@ -7,13 +7,41 @@ from collections.abc import Callable, Iterable, Iterator
 from hack.drift_examples import ACCOUNT, EXAMPLES, LABELS, Example
 from unmoor.model.karpenter.drift_fields import FIELDS, NODE_TEMPLATE, PROVISIONER, DriftField
 
+V1_FIELDS = (
+    (
+        "NodePool",
+        "static",
+        (
+            "`labels`, `annotations`, `taints`, `startupTaints`, `nodeClassRef.name`, "
+            "`expireAfter` and `terminationGracePeriod` of the template"
+        ),
+    ),
+    ("NodePool", "dynamic", "`requirements`"),
+    ("NodePool", "behavioural", "`disruption`, `limits`, `weight`, `replicas`"),
+    (
+        "EC2NodeClass",
+        "static",
+        (
+            "`role`, `instanceProfile`, `amiFamily`, `userData`, `kubelet`, `tags`, `context`, "
+            "`metadataOptions`, `blockDeviceMappings`, `instanceStorePolicy`, "
+            "`detailedMonitoring`, `associatePublicIPAddress`"
+        ),
+    ),
+    (
+        "EC2NodeClass",
+        "dynamic",
+        "`amiSelectorTerms`, `subnetSelectorTerms`, `securityGroupSelectorTerms`",
+    ),
+)
 Table = Callable[[tuple[str, ...], Iterable[tuple[str, ...]]], Iterator[str]]
 
 
 def render_lines(table: Table) -> Iterator[str]:
     """Yield the lines of the page below its title."""
-    yield "[Drift](../drift.md) explains the classes and what happens to a drifted node."
-    yield ""
+    yield "[Drift detection](../details/drift.md) explains the classes."
+    yield from ("", "## NodePool and EC2NodeClass")
+    yield from table(("kind", "class", "fields"), V1_FIELDS)
+    yield from ("", "## Examples on v1alpha5", "")
     labels = ", ".join(map(_quote, LABELS.values()))
     yield "In each example a machine was launched with the value under *before*, and the field"
     yield f"has the value under *now*. The machine is {labels}, in the first"

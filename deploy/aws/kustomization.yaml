@@ -1,4 +1,4 @@
-# The controller with `--cloud aws`. See docs/aws.md.
+# The controller with `--cloud aws`. See docs/standalone.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -43,8 +43,8 @@ NEVER_EFFECTIVE = {
 """The keys that 0.1.0 accepted without using them. No other key may lose its effect."""
 
 
-def read_section(title):
-    return PAGE.read_text().split(f"\n## {title}\n")[1].partition("\n## ")[0]
+def read_section(title, page=PAGE):
+    return page.read_text().split(f"\n## {title}\n")[1].partition("\n## ")[0]
 
 
 @pytest.mark.parametrize(
@@ -107,8 +107,13 @@ def test_settings_are_still_read_and_changed_defaults_are_documented(release):
 
 
 def test_the_page_lists_every_alias_and_every_ignored_key():
-    rows = re.findall(r"^\| `(\S+)` \| `(\S+)` \|$", read_section("Renamed settings"), re.MULTILINE)
-    ignored = re.findall(r"^- `(\S+)`$", read_section("Settings without effect"), re.MULTILINE)
+    page = PAGE.parent / "reference/renamed-settings.md"
+    rows = re.findall(
+        r"^\| `(\S+)` \| `(\S+)` \|$", read_section("Renamed settings", page), re.MULTILINE
+    )
+    ignored = re.findall(
+        r"^- `(\S+)`$", read_section("Settings without effect", page), re.MULTILINE
+    )
 
     assert sorted(rows) == sorted(aliases.ALIASES.items())
     assert set(ignored) == set(aliases.IGNORED_KEYS) == NEVER_EFFECTIVE

@@ -34,7 +34,7 @@ from unmoor.policy.disruption.types import Command, Proposal
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Method, Reason
 
-PAGES = ("disruption.md", "consolidation.md", "details/commands.md")
+PAGES = ("disruption.md", "consolidation.md", "details/commands.md", "troubleshooting.md")
 TEXT = "\n".join((tree.ROOT / "docs" / page).read_text() for page in PAGES)
 V1ALPHA5 = (tree.ROOT / "docs/v1alpha5.md").read_text()
 BLOCKS = FENCE.findall(TEXT)

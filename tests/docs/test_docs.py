@@ -1,16 +1,18 @@
 """Checks the docs: generated pages are fresh, and commands and cited rulings exist."""
 
+import fnmatch
 import re
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from hack import docs, reasons
+from hack import docs, reasons, settings
 from hack.docs import Page
 from tests.support.docs.docs import FENCE
 from tests.tidy import tree
 from unmoor.app.cli import COMMANDS
+from unmoor.model.config.settings import BY_KEY
 from unmoor.policy.verdict import Reason
 
 INLINE = re.compile(r"`([^`\n]+)`")
@@ -64,6 +66,14 @@ def test_every_reason_has_a_row_and_a_message() -> None:
     assert [row.reason for row in rows] == [reason.value for reason in Reason]
     without_message = [row.reason for row in rows if not any(row.messages)]
     assert without_message == [], "no message can be extracted: add a docstring to the Reason"
+
+
+def test_every_setting_has_a_row_and_every_mode_pattern_matches_one() -> None:
+    text = "\n".join((*settings.render_settings(), *settings.render_timings()))
+    patterns = [pattern for group in settings.MODES.values() for pattern in group]
+
+    assert [key for key in BY_KEY if f"\n| `{key}` |" not in text] == []
+    assert [pattern for pattern in patterns if not fnmatch.filter(BY_KEY, pattern)] == []
 
 
 def test_make_targets_exist() -> None:

@@ -44,6 +44,7 @@ BODIES = {
     for language, block in BLOCKS
     if language == "yaml"
     for body in yaml.safe_load_all(block)
+    if body["kind"] != "EC2NodeClass"
 }
 TEXT_BLOCKS = [block.strip() for language, block in BLOCKS if language == "text"]
 TOLERATES = [{"key": "dedicated", "operator": "Exists"}]

@@ -25,7 +25,7 @@ node=$(kubectl get pods -l app=web -o jsonpath='{.items[0].spec.nodeName}')
 """Removes what other pages have left, so that the pages can run in any order."""
 ADOPT = "unmoor adopt nodepool/default\n"
 PREPARATIONS = {
-    "docs/adoption.md": ADOPT,
+    "docs/karpenter.md": ADOPT,
     "docs/apply.md": ADOPT + "kubectl delete deployment spare --cascade=foreground",
     "docs/uninstall.md": ADOPT
     + "helm install unmoor charts/unmoor -n karpenter --set image.repository=REGISTRY/unmoor",

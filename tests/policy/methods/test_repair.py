@@ -29,16 +29,20 @@ from unmoor.app.dump.anonymize import _anonymize_repair_rules
 from unmoor.lifecycle.disruption.cleanup import find_prunable
 from unmoor.model import names
 from unmoor.model.config.settings import Settings, observes_everything
+from unmoor.model.core.node_faults import HEALTHY_STATUS
 from unmoor.model.disruption import DisruptionPhase, PoolShare
 from unmoor.model.moment import rfc3339
+from unmoor.policy.disruption.candidates.node_health import parse_rules
 from unmoor.policy.disruption.limits import repair_holds
 from unmoor.policy.disruption.limits.annotation_errors import validate_annotations
 from unmoor.policy.methods import registry, repair, waiting
 from unmoor.policy.verdict import Reason
 
+RULES = """[{"type": "Ready", "status": "Unknown", "for": "30m"},
+ {"type": "Ready", "status": "False", "for": "30m"},
+ {"type": "KernelReady", "status": "False", "for": "10m"}]"""
 GUIDE = (tree.ROOT / "docs/repair.md").read_text()
-[EXAMPLE] = re.findall(r"```yaml\n(.*?)```", GUIDE, re.DOTALL)
-RULES = yaml.safe_load(EXAMPLE)["metadata"]["annotations"][names.REPAIR]
+EKS_AGENT, PROBLEM_DETECTOR = re.findall(r"```yaml\n(.*?)```", GUIDE, re.DOTALL)
 REQUEST = {names.REPLACE: "true"}
 KEEP = {names.DO_NOT_REPAIR: "true"}
 
@@ -418,3 +422,15 @@ def test_explain_says_when_a_starting_node_is_due_for_repair(age_s, rules):
     assert "Node a stays: it has not finished starting." in report.answer
     assert (f"due for repair at {rfc3339(due_at)}" in report.answer) is bool(rules)
     assert [g.until for g in report.because if g.name == "repair"] == [due_at] * bool(rules)
+
+
+@pytest.mark.parametrize(
+    ("example", "count"), [(EKS_AGENT, 7), (PROBLEM_DETECTOR, 6)], ids=["eks", "problem-detector"]
+)
+def test_published_rules_are_valid_and_name_known_conditions(example, count):
+    text = yaml.safe_load(example)["metadata"]["annotations"][names.REPAIR]
+
+    rules, errors = parse_rules(pool(text))
+
+    assert (len(rules), errors) == (count, ())
+    assert {rule["type"] for rule in yaml.safe_load(text)} <= HEALTHY_STATUS.keys()

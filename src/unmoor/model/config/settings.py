@@ -146,7 +146,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         bool | None,
         "featureGates.driftEnabled",
         parsers.parse_bool,
-        "false: drift is off; true: includes adopted nodes; unset: only nodes that unmoor created",
+        "false: drift is off; unset: it is on, except for v1alpha5 Machines that unmoor did not "
+        "launch; true: it is on for those too",
     ] = None
     drain_deadline_s: Annotated[
         float | None,
@@ -206,7 +207,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         int,
         "unmoor.returningPodsThreshold",
         parsers.int_parser(1),
-        "how often pods may return to a draining node before it is reported",
+        "how often pods may return to a draining node before that is reported; beside Karpenter, "
+        "the node is then removed anyway",
     ] = 3
     disruption_history_limit: Annotated[
         int,
