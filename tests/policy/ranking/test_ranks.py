@@ -3,13 +3,20 @@
 import pytest
 
 from tests.support import builders
-from tests.support.policy.priced_cluster import LARGE, SMALL, make_context, node, pod
+from tests.support.policy.priced_cluster import (
+    LARGE,
+    SMALL,
+    consolidating_pool,
+    make_context,
+    node,
+    pod,
+)
 from tests.support.policy.rolling_replacement import due_node
 from unmoor.analysis.check.adoption import HandoverFacts
 from unmoor.analysis.check.runner import run_checks
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
-from unmoor.model.core.taint import LESS_PREFERRED, SOFT_TAINT
+from unmoor.model.core.taint import LESS_PREFERRED, SOFT_TAINT, Taint
 from unmoor.policy.ranking.ranks import HOLD_S, add_waves, rank_nodes
 from unmoor.policy.verdict import Method
 
@@ -42,6 +49,27 @@ def test_spot_comes_first_and_nodes_that_should_go_come_last():
     assert rank(*nodes, spot).ranks == {"a": 1, "empty": 2, "old": 2}
     assert rank(*nodes, spot, settings=Settings(observe=("consolidation",))).ranks == {"old": 2}
     assert rank(*nodes, spot, settings=Settings(apply_only=True)).ranks == {}
+
+
+@pytest.mark.parametrize(
+    ("pool", "taints", "expected"),
+    [
+        ("other", (), {}),
+        ("other", (Taint(key="gpu", effect="PreferNoSchedule"),), {}),
+        ("other", (Taint(key="gpu", effect="NoSchedule"),), {"a": 1}),
+        ("", (), {"a": 1}),
+    ],
+)
+def test_pods_are_not_sent_to_a_pool_that_is_not_ranked(pool, taints, expected):
+    opt_out = {names.SOFT_TAINTS: "false"}
+    other = builders.replace_fields(consolidating_pool("other"), metadata__annotations=opt_out)
+    unranked, claim = node("b", SMALL, node_pool=pool, taints=taints)
+    claim = builders.replace_fields(claim, spec__taints=taints)
+    nodes = (used_node("a"), used_node("spot", kind=names.SPOT), node("empty", SMALL))
+
+    ranking = rank(consolidating_pool(), other, unranked, claim, *nodes)
+
+    assert ranking.ranks == {"empty": 2, **expected}
 
 
 def test_a_surplus_node_comes_last_once_it_is_found_twice():

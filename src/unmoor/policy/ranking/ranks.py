@@ -7,7 +7,7 @@ surplus of the search's target. Among the others, spot and prepaid nodes come be
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from math import inf
 
 import msgspec
@@ -142,7 +142,7 @@ def rank_nodes(
     waves = {name: until for name, until in named.items() if moment.mono < until}
     leaving = due.union(n for n in (*held, *waves) if n in nodes and not _is_protected(nodes[n]))
     staying = [candidate for name, candidate in nodes.items() if name not in leaving]
-    ranks = dict.fromkeys(_find_expensive(ctx, staying), Rank.LESS_PREFERRED)
+    ranks = dict.fromkeys(_find_expensive(ctx, staying, pools), Rank.LESS_PREFERRED)
     ranks |= {name: Rank.GOING_SOON for name in nodes if name in leaving}
     rollout_until = hold_until if any(map(_is_rolling, commands)) else previous.rollout_until
     # A pod gains nothing from a node that a rollout or the next wave is about to drain.
@@ -230,7 +230,9 @@ def _is_prepaid(ctx: DisruptionContext, node: Node) -> bool:
     return is_covered or names.is_reserved(node.metadata.labels)
 
 
-def _find_expensive(ctx: DisruptionContext, staying: Sequence[Candidate]) -> Iterator[str]:
+def _find_expensive(
+    ctx: DisruptionContext, staying: Sequence[Candidate], pools: set[str]
+) -> Iterator[str]:
     """Yield the on-demand nodes of consolidated pools whose pods may also go to a cheaper node."""
     specs = (spec for spec in methods_registry.METHODS if spec.is_cost_driven)
     if all(spec.method in ctx.view.settings.observe for spec in specs):
@@ -243,4 +245,19 @@ def _find_expensive(ctx: DisruptionContext, staying: Sequence[Candidate]) -> Ite
             cheap.add(taints)
         elif candidate.node_pool.is_consolidation_enabled:
             others.append((node.name, taints))
+    # The taint would send pods to the pools that are not ranked, whatever their price, and keep
+    # Karpenter from consolidating those pools onto the tainted nodes.
+    unranked = set(_list_unranked_taints(ctx.view, pools))
+    cheap = {taints for taints in cheap if _select_hard(taints) not in unranked}
     yield from (name for name, taints in others if taints in cheap)
+
+
+def _list_unranked_taints(view: View, ranked: set[str]) -> Iterator[frozenset[taint.Taint]]:
+    """Yield the permanent hard taints of each node whose pool is not ranked."""
+    for node in view.all(NODES).values():
+        if node.node_pool_name not in ranked and view.node_pool(node.node_pool_name):
+            yield _select_hard((view.node_claim_for_node(node) or node).spec.taints)
+
+
+def _select_hard(taints: Iterable[taint.Taint]) -> frozenset[taint.Taint]:
+    return frozenset(t for t in taints if t.effect in taint.HARD_EFFECTS)
