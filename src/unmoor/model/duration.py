@@ -36,6 +36,8 @@ _UNIT_WORDS = {
 _LENIENT_PART = re.compile(
     rf"{_NUMBER}\s*({'|'.join(_UNIT_WORDS)})(?![a-z])\s*", re.IGNORECASE | re.ASCII
 )
+_MAYBE_MONTHS = re.compile(r"[+-]?[0-9.]+\s*M\s*($|[0-9.]+\s*[dDwW])")
+MONTH_HINT = "use m for minutes, or 30d for a month, since M could mean either"
 _LARGE_UNITS = (("h", 3600 * 10**9), ("m", 60 * 10**9))
 
 
@@ -61,8 +63,11 @@ def parse(text: str) -> float:
 def parse_lenient(text: str) -> float:
     """Like :func:`parse`, but also accept days, weeks, words and any case: 1d12h, 30 Min.
 
-    It is for the values that only unmoor reads.
+    It is for the values that only unmoor reads. A lone capital M is refused, since it may mean a
+    month.
     """
+    if _MAYBE_MONTHS.match(text.strip()):
+        raise DurationError(text, MONTH_HINT)
     return _parse_ns(text.strip(), _LENIENT_PART) / 10**9
 
 

@@ -317,3 +317,21 @@ def test_timing_defaults() -> None:
     actual = {name: getattr(timing, name) for name in Timing.__struct_fields__}
 
     assert actual == UPSTREAM_TIMINGS | UNMOOR_TIMINGS
+
+
+def test_name_of_a_tag_is_not_a_misspelled_setting():
+    assert settings.read({"aws.tags.cluster-name": "prod", "aws.tags.paused": "no"})[1] == ()
+
+
+@pytest.mark.parametrize("text", ["1M", " 6 M ", "1.5M", "1M15d"])
+def test_duration_that_may_mean_months_is_refused(text):
+    _, (error,) = settings.read({"unmoor.expirationLeadTime": text})
+
+    assert "use m for minutes, or 30d for a month" in error.remedy
+
+
+@pytest.mark.parametrize("text", ["1H30M", "90M0S", "90 MIN"])
+def test_capital_m_is_minutes_where_that_is_clear(text):
+    key = "unmoor.expirationLeadTime"
+
+    assert settings.read({key: text}) == settings.read({key: "90m"})

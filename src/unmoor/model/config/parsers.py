@@ -63,8 +63,10 @@ def duration_parser(min_s: float) -> Callable[[str], float]:
     def parse_duration(raw: str) -> float:
         try:
             seconds = duration.parse_lenient(raw)
-        except duration.DurationError:
-            raise ValueError("use a duration, e.g. 1h30m or 300ms") from None
+        except duration.DurationError as error:
+            is_month = error.hint == duration.MONTH_HINT
+            remedy = error.hint if is_month else "use a duration, e.g. 1h30m or 300ms"
+            raise ValueError(remedy) from None
         if seconds < min_s:
             raise ValueError(f"use at least {duration.format_duration(min_s)}")
         return seconds

@@ -552,6 +552,8 @@ def suggest_key(key: str) -> str:
     """Return the setting that a key is or resembles, whatever its prefix and its case, or ""."""
     if key in ACCEPTED_KEYS:
         return current_key(key)
+    if key.startswith("aws.tags."):  # The rest is the name of a tag, which can be anything.
+        return ""
     known = {name: current_key(name) for name in (*ALIASES, *BY_KEY)}
     # A shared prefix would make any two short names look alike.
     by_name = {name.rpartition(".")[2]: current for name, current in known.items()}
