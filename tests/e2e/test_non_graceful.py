@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from unmoor.model.core.meta import JSON
-from unmoor.policy.shutdown.attach_detach import FORCED_DETACHES_METRIC
-from unmoor.policy.shutdown.pod_gc import DELETIONS_METRIC, GCReason
+from unmoor.sim.controllers.attach_detach_rules import FORCED_DETACHES_METRIC
+from unmoor.sim.controllers.pod_gc_rules import DELETIONS_METRIC, GCReason
 
 pytestmark = pytest.mark.timeout(960)  # Selected alone, the first test waits for the whole run.
 

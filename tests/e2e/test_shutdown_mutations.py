@@ -102,7 +102,7 @@ MUTATIONS = {
         9,
     ),
     "detach does not wait": Mutation(
-        "policy/shutdown/attach_detach.py",
+        "sim/controllers/attach_detach_rules.py",
         "if is_expired and not is_healthy else",
         "if not is_healthy else",
         "a-volume-has-one-live-node",

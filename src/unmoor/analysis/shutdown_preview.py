@@ -12,10 +12,10 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import CSI_NODES
 from unmoor.model.state.snapshot import View
 from unmoor.policy.shutdown import agent_annotation
-from unmoor.policy.shutdown.attach_detach import get_pod_volumes
 from unmoor.policy.shutdown.config import Config
 from unmoor.policy.shutdown.non_graceful import format_items
 from unmoor.policy.shutdown.schedule import ScheduledPod, ShutdownSchedule, build_schedule
+from unmoor.policy.shutdown.volumes import get_pod_volumes
 
 RAISE_LIMIT_REMEDY = (
     "shorten the periods or raise InhibitDelayMaxSec; run `unmoor agent --check-config` on the "

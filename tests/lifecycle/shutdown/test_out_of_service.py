@@ -20,8 +20,8 @@ from unmoor.model.core.meta import Object
 from unmoor.model.core.taint import Taint, Toleration
 from unmoor.model.fencing import PowerState
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.policy.shutdown.attach_detach import AttachableVolume
 from unmoor.policy.shutdown.out_of_service_taint import TAINT
+from unmoor.policy.shutdown.volumes import AttachableVolume
 from unmoor.policy.verdict import Reason
 
 TERMINATION = FakeReconciler("termination", termination_controller.reconcile, lambda _: ["a"])

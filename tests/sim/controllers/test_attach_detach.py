@@ -12,12 +12,12 @@ import pytest
 from tests.support.sim.cluster import in_virtual_time
 from tests.support.sim.storage import RecordedCluster, add_node, add_volume, set_taint
 from unmoor.model.kinds import ATTACHMENTS, NODES, PODS, PVCS
-from unmoor.policy.shutdown.attach_detach import FORCED_DETACHES_METRIC as FORCED
-from unmoor.policy.shutdown.pod_gc import DELETIONS_METRIC
 from unmoor.sim.controller import ControllerContext
 from unmoor.sim.controllers.attach_detach import AttachDetachController
+from unmoor.sim.controllers.attach_detach_rules import FORCED_DETACHES_METRIC as FORCED
 from unmoor.sim.controllers.csi_attacher import AttacherDelays, CsiAttacher
 from unmoor.sim.controllers.pod_gc import PodGCController
+from unmoor.sim.controllers.pod_gc_rules import DELETIONS_METRIC
 from unmoor.sim.controllers.volume_provisioner import VolumeProvisioner
 from unmoor.sim.node import kubelet_status
 

@@ -15,10 +15,10 @@ from tests.support.sim.storage import FOREVER_S, RecordedCluster, add_node, add_
 from unmoor.model import names
 from unmoor.model.core.meta import find_condition
 from unmoor.model.kinds import ATTACHMENTS, DAEMON_SETS, DEPLOYMENTS, NODES, PODS, Resource
-from unmoor.policy.shutdown.attach_detach import FORCED_DETACHES_METRIC as FORCED
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver import WriteRecord
 from unmoor.sim.components import control_plane_controllers
+from unmoor.sim.controllers.attach_detach_rules import FORCED_DETACHES_METRIC as FORCED
 from unmoor.sim.faults.injectors import FaultyApi
 from unmoor.sim.node.kubelet import HollowKubelets, KubeletDelays
 

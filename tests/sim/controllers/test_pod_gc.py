@@ -13,9 +13,13 @@ from tests.support.sim.storage import RecordedCluster, set_taint
 from unmoor.model.core.meta import JSON, ConditionState
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import NODES, PODS
-from unmoor.policy.shutdown.pod_gc import DELETIONS_METRIC, ERRORS_METRIC, is_blocked_on_finalizers
 from unmoor.sim import fixtures
 from unmoor.sim.controllers.pod_gc import PodGCController
+from unmoor.sim.controllers.pod_gc_rules import (
+    DELETIONS_METRIC,
+    ERRORS_METRIC,
+    is_blocked_on_finalizers,
+)
 
 PHASES = {phase[0]: phase for phase in ("Failed", "Succeeded", "Running", "Pending", "Unknown")}
 TRAITS: dict[str, tuple[str, JSON]] = {

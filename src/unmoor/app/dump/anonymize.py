@@ -49,8 +49,8 @@ from unmoor.policy import pause
 from unmoor.policy.disruption.candidates import expiry, node_health
 from unmoor.policy.disruption.limits import alerts
 from unmoor.policy.shutdown import agent_annotation, out_of_service_taint, status
-from unmoor.policy.shutdown.attach_detach import from_unique_name
 from unmoor.policy.shutdown.out_of_service_taint import TAINT
+from unmoor.policy.shutdown.volumes import from_unique_name
 from unmoor.policy.termination import surge_eligibility
 
 _WORD = re.compile(r"[^-./:,= ]+")

@@ -24,11 +24,12 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import VolumeAttachment
 from unmoor.model.kinds import ATTACHMENTS, NODES, VOLUMES, object_ref
 from unmoor.model.moment import Moment, earliest
-from unmoor.policy.shutdown import attach_detach
-from unmoor.policy.shutdown.attach_detach import AttachableVolume, AttachmentState, DetachDecision
+from unmoor.policy.shutdown.volumes import AttachableVolume, from_unique_name, to_attachable
 from unmoor.runtime.reconcile.reconciler import new_or_old
 from unmoor.sim import fixtures
 from unmoor.sim.controller import ControllerContext, Key, SimController
+from unmoor.sim.controllers import attach_detach_rules
+from unmoor.sim.controllers.attach_detach_rules import AttachmentState, DetachDecision
 from unmoor.sim.node import pod_volumes
 
 RECONCILER_PERIOD_S = 0.1
@@ -62,7 +63,7 @@ class AttachDetachController(SimController):
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         if kind == NODES.kind:
-            is_new = old is None or not attach_detach.is_controller_attach_enabled(old)
+            is_new = old is None or not attach_detach_rules.is_controller_attach_enabled(old)
             self._on_node_event(new_or_old(old, new), is_new=is_new)
         elif kind == ATTACHMENTS.kind:
             if old is None and new is not None:
@@ -73,9 +74,9 @@ class AttachDetachController(SimController):
                 self.enqueue((name,))
 
     def _on_node_event(self, node: Node, *, is_new: bool) -> None:
-        if is_new and attach_detach.is_controller_attach_enabled(node):
+        if is_new and attach_detach_rules.is_controller_attach_enabled(node):
             for entry in node.status.volumes_attached:
-                if volume := attach_detach.from_unique_name(entry.name):
+                if volume := from_unique_name(entry.name):
                     self._add(node.name, AttachmentState(volume, is_reported=True))
             self.enqueue((node.name,))
         if volumes := self.attached.get(node.name):
@@ -84,15 +85,13 @@ class AttachDetachController(SimController):
 
     def _adopt(self, attachment: VolumeAttachment) -> None:
         name, source = attachment.spec.node_name, attachment.spec.source
-        volume = attach_detach.to_attachable(
-            self.store.get(VOLUMES, source.persistent_volume_name or "")
-        )
+        volume = to_attachable(self.store.get(VOLUMES, source.persistent_volume_name or ""))
         node = self.store.node(name)
         is_canonical = volume is not None and attachment.name == volume.get_attachment_name(name)
         if (
             volume
             and is_canonical
-            and (node is None or attach_detach.is_controller_attach_enabled(node))
+            and (node is None or attach_detach_rules.is_controller_attach_enabled(node))
         ):
             self._add(name, AttachmentState(volume, is_detaching=attachment.is_deleting))
 
@@ -121,7 +120,7 @@ class AttachDetachController(SimController):
         """
         (name,) = key
         node = self.store.node(name)
-        is_managed = node is not None and attach_detach.is_controller_attach_enabled(node)
+        is_managed = node is not None and attach_detach_rules.is_controller_attach_enabled(node)
         desired = {
             volume.unique_name: volume
             for pod in self._pods_needing_volumes(name)
@@ -152,7 +151,7 @@ class AttachDetachController(SimController):
         return wake_at
 
     def _pods_needing_volumes(self, name: str) -> list[Pod]:
-        return [pod for pod in self.store.pods_on(name) if attach_detach.needs_volumes(pod)]
+        return [pod for pod in self.store.pods_on(name) if attach_detach_rules.needs_volumes(pod)]
 
     def _get_attachment(self, name: str, volume: AttachableVolume) -> VolumeAttachment | None:
         return self.store.get(ATTACHMENTS, volume.get_attachment_name(name))
@@ -180,10 +179,10 @@ class AttachDetachController(SimController):
                 volumes[unique_name] = state.mark_desired(is_attached=is_attached)
             else:
                 updated = volumes[unique_name] = state.mark_undesired(moment.mono)
-                mode = attach_detach.decide_detach(
+                mode = attach_detach_rules.decide_detach(
                     updated, self.store.node(name), moment.mono, self.ctx.options
                 )
-                expires_at = attach_detach.get_unmount_deadline(updated, self.ctx.options)
+                expires_at = attach_detach_rules.get_unmount_deadline(updated, self.ctx.options)
                 if mode is not DetachDecision.WAIT:
                     detaching[unique_name] = mode
                 elif expires_at is not None and moment.mono <= expires_at:
@@ -195,7 +194,7 @@ class AttachDetachController(SimController):
         volumes = self.attached.get(name, {})
         if node := self.store.node(name):
             listed = node.status.volumes_attached
-            desired = [entry for entry in listed if not attach_detach.from_unique_name(entry.name)]
+            desired = [entry for entry in listed if not from_unique_name(entry.name)]
             reported = sorted(
                 key for key, state in volumes.items() if state.is_reported and key not in detaching
             )
@@ -218,10 +217,10 @@ class AttachDetachController(SimController):
         self.attached[name][unique_name] = replace(state, is_detaching=True)
         self.enqueue((name,))
         if mode is not DetachDecision.VERIFY:
-            self.ctx.increment(attach_detach.FORCED_DETACHES_METRIC, reason=mode.value)
+            self.ctx.increment(attach_detach_rules.FORCED_DETACHES_METRIC, reason=mode.value)
         if mode is DetachDecision.TIMEOUT and state.is_mounted:
             waited_s = self.ctx.options.max_wait_for_unmount_s
-            message = attach_detach.format_forced_detach(state.volume.name, name, waited_s)
+            message = attach_detach_rules.format_forced_detach(state.volume.name, name, waited_s)
             ref = object_ref(node) if (node := self.store.node(name)) else NODES.ref(name)
             self.ctx.record_event(
                 Publish(regarding=ref, reason="ForceDetached", message=message, is_warning=True)
@@ -255,7 +254,9 @@ class AttachDetachController(SimController):
         warned.add(volume.unique_name)
         users = [pod.key for other in sorted(others) for pod in self._pods_using(other, volume)]
         for pod in self._pods_using(name, volume):
-            message = attach_detach.format_multi_attach_error(volume.name, pod.namespace, users)
+            message = attach_detach_rules.format_multi_attach_error(
+                volume.name, pod.namespace, users
+            )
             ref = object_ref(pod)
             self.ctx.record_event(
                 Publish(

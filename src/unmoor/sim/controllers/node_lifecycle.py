@@ -25,10 +25,10 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import NO_EXECUTE, NO_SCHEDULE, Taint
 from unmoor.model.kinds import LEASES, NODES, PODS, object_ref
 from unmoor.model.moment import Moment, earliest, rfc3339
-from unmoor.policy.shutdown.pod_gc import build_disruption_target
 from unmoor.runtime.ports import ApiError
 from unmoor.runtime.reconcile.reconciler import new_or_old
 from unmoor.sim.controller import NOT_FOUND, ControllerContext, Key, SimController
+from unmoor.sim.controllers.pod_gc_rules import build_disruption_target
 
 NODE_MONITOR_GRACE_S = 50.0
 """The default of ``--node-monitor-grace-period`` since Kubernetes 1.32."""

@@ -14,12 +14,12 @@ from typing import Any, ClassVar
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment
-from unmoor.policy.shutdown import pod_gc
 from unmoor.policy.shutdown.controller_manager import is_out_of_service
-from unmoor.policy.shutdown.pod_gc import GCReason
 from unmoor.runtime.ports import PortError
 from unmoor.runtime.reconcile.reconciler import new_or_old
 from unmoor.sim.controller import ControllerContext, Key, SimController
+from unmoor.sim.controllers import pod_gc_rules
+from unmoor.sim.controllers.pod_gc_rules import GCReason
 
 _TERMINATED: Key = ("terminated",)
 
@@ -56,7 +56,7 @@ class PodGCController(SimController):
         self._schedule(new)
 
     def _reason(self, pod: Pod) -> GCReason | None:
-        return pod_gc.get_gc_reason(pod, self.store.node(pod.node_name), self.ctx.options)
+        return pod_gc_rules.get_gc_reason(pod, self.store.node(pod.node_name), self.ctx.options)
 
     def _schedule(self, pod: Pod) -> None:
         options = self.ctx.options
@@ -91,7 +91,7 @@ class PodGCController(SimController):
         del self._due[key]
         if key == _TERMINATED:
             threshold = self.ctx.options.terminated_pod_gc_threshold
-            for excess in pod_gc.select_over_threshold(self._terminated.values(), threshold):
+            for excess in pod_gc_rules.select_over_threshold(self._terminated.values(), threshold):
                 self._select(excess, GCReason.TERMINATED, moment)
         elif pod := self.store.get(PODS, key[2], key[1]):
             selected = self._selected.pop(pod.uid, None)
@@ -114,13 +114,13 @@ class PodGCController(SimController):
 
     async def _force_delete(self, pod: Pod, reason: GCReason, moment: Moment) -> None:
         labels = {"namespace": pod.namespace, "reason": reason.value}
-        self.ctx.increment(pod_gc.DELETIONS_METRIC, **labels)
+        self.ctx.increment(pod_gc_rules.DELETIONS_METRIC, **labels)
         try:
-            if body := pod_gc.build_status_patch(pod, reason, moment.wall):
+            if body := pod_gc_rules.build_status_patch(pod, reason, moment.wall):
                 await self.ctx.patch(pod, body, how="strategic", subresource="status")
             if not await self.ctx.delete(pod, grace_s=0):
-                self.ctx.increment(pod_gc.ERRORS_METRIC, **labels)
+                self.ctx.increment(pod_gc_rules.ERRORS_METRIC, **labels)
         except PortError:
-            self.ctx.increment(pod_gc.ERRORS_METRIC, **labels)
+            self.ctx.increment(pod_gc_rules.ERRORS_METRIC, **labels)
             self._schedule(pod)
             raise

@@ -11,7 +11,7 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import PODS, PVCS, VOLUMES
 from unmoor.model.state.snapshot import View
-from unmoor.policy.shutdown.attach_detach import AttachableVolume, get_pod_volumes
+from unmoor.policy.shutdown.volumes import AttachableVolume, get_pod_volumes
 
 KINDS = (PODS.kind, PVCS.kind, VOLUMES.kind)
 

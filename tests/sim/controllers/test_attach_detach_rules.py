@@ -12,14 +12,14 @@ from unmoor.model.core.meta import Condition, ObjectMeta, parse_key
 from unmoor.model.core.node import Node, NodeSpec, NodeStatus
 from unmoor.model.core.pod import Pod, PodSpec, PodStatus
 from unmoor.model.core.taint import Taint
-from unmoor.policy.shutdown import attach_detach, pod_gc
-from unmoor.policy.shutdown.attach_detach import (
-    AttachableVolume,
+from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
+from unmoor.policy.shutdown.volumes import AttachableVolume, from_unique_name
+from unmoor.sim.controllers import attach_detach_rules, pod_gc_rules
+from unmoor.sim.controllers.attach_detach_rules import (
     AttachmentState,
     DetachDecision,
     decide_detach,
 )
-from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.sim.virtual_time import EPOCH
 
 VOLUME = AttachableVolume("v", "driver", "handle")
@@ -74,7 +74,7 @@ def test_timeout_needs_more_than_six_minutes() -> None:
     ],
 )
 def test_multi_attach_messages(users: str, text: str) -> None:
-    message = attach_detach.format_multi_attach_error(
+    message = attach_detach_rules.format_multi_attach_error(
         "volume-name", "ns1", [*map(parse_key, users.split())]
     )
 
@@ -86,7 +86,7 @@ def test_multi_attach_messages(users: str, text: str) -> None:
 def test_terminating_pod_needs_volumes_while_container_runs(field: str, state: str) -> None:
     body = {"metadata": {"deletionTimestamp": EPOCH}, "status": {field: [{"state": {state: {}}}]}}
 
-    assert attach_detach.needs_volumes(msgspec.convert(body, Pod)) is (state == "running")
+    assert attach_detach_rules.needs_volumes(msgspec.convert(body, Pod)) is (state == "running")
 
 
 TAINTS = st.builds(Taint, key=st.just(names.OUT_OF_SERVICE), effect=st.text(max_size=2))
@@ -134,17 +134,17 @@ def test_mounted_volume_detaches_only_by_taint_or_timeout(
 def test_pod_gc_never_deletes_live_pods(
     pods: list[Pod], node: Node | None, threshold: int, options: ControllerManagerOptions
 ) -> None:
-    chosen = pod_gc.select_over_threshold(pods, threshold)
+    chosen = pod_gc_rules.select_over_threshold(pods, threshold)
 
     assert all(pod.is_terminal for pod in chosen)
     assert not chosen or sum(pod.is_terminal for pod in pods) - len(chosen) >= threshold > 0
     for pod in pods:
-        if node and pod_gc.get_gc_reason(pod, node, options):
+        if node and pod_gc_rules.get_gc_reason(pod, node, options):
             assert (pod.is_deleting, node.is_ready, len(node.spec.taints)) == (True, False, 1)
 
 
 @given(st.sampled_from(["", "kubernetes.io/csi/"]), st.text("a^/"))
 def test_unique_volume_name_round_trips_or_is_ignored(prefix: str, suffix: str) -> None:
-    volume = attach_detach.from_unique_name(prefix + suffix)
+    volume = from_unique_name(prefix + suffix)
 
     assert volume is None or volume.unique_name == prefix + suffix
