@@ -226,6 +226,20 @@ def test_a_plan_that_costs_more_than_the_estimate_names_its_protections() -> Non
     assert "moves. unmoor keeps 1 node to avoid evictions that save too little" in output
 
 
+def test_a_shortened_summary_still_names_the_protections() -> None:
+    plan, estimate = halving_plan(4), PlanOutcome(PlanTotals(3, 0, 0.3, 219), 7, True, ())
+    reasons = (Reason.LOW_SAVINGS_OR_COOLDOWN, Reason.SPOT_TO_SPOT)
+    skips = tuple(PlanSkipReason("consolidation", reason, "it stays") for reason in reasons)
+    nodes = (*plan.nodes[:-1], replace(plan.nodes[-1], skip_reasons=skips))
+    cautions = tuple(f"caution {index} {'is long ' * 50}" for index in range(3))
+    plan = replace(plan, karpenter_estimate=estimate, nodes=nodes, cautions=cautions)
+
+    output = render_flat(plan, is_verbose=False)
+
+    assert "unmoor keeps 1 node to avoid evictions" in output
+    assert "packs pods tightly" not in output
+
+
 def test_an_estimate_that_is_cut_short_is_not_compared_and_its_row_fits() -> None:
     estimate = PlanOutcome(PlanTotals(3, 0, 0.5, 365), 7, False, ())
 

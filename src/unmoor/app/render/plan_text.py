@@ -17,7 +17,7 @@ from rich.console import Console
 from rich.text import Text
 
 from unmoor.analysis.plan.schema import PlanDocument, PlanNode, PlanPod
-from unmoor.app.render import plan_details, plan_summary
+from unmoor.app.render import plan_comparison, plan_details, plan_summary
 from unmoor.app.render.plan_wording import (
     LabeledText,
     Section,
@@ -31,8 +31,6 @@ from unmoor.model.names import SPOT
 SCREEN_COLUMNS = 80
 SCREEN_LINES = 38
 """The summary fits on a screen of 40 lines, between the command and the next prompt."""
-SHORT_COMPARISON_CHARS = 280
-"""This keeps the figures of the comparison with Karpenter, and drops the causes that follow."""
 MAX_COLUMNS = 120
 MIN_TEXT_COLUMNS = 20
 MAX_NAME_COLUMNS = 63
@@ -223,8 +221,10 @@ def _shorten_summary(plan: PlanDocument, limits: _Limits) -> plan_summary.Summar
         caution if caution in (plan.cautions or ()) else shorten(caution, limits.paragraph_chars)
         for caution in summary.cautions
     ]
-    is_short = limits.fixes < plan_summary.MAX_FIXES
-    comparison = shorten(summary.comparison, SHORT_COMPARISON_CHARS if is_short else None)
+    comparison = summary.comparison
+    if limits.fixes < plan_summary.MAX_FIXES:
+        # Only the general note may go, since the protections explain this plan's higher cost.
+        comparison = comparison.removesuffix(f" {plan_comparison.TIGHT_PACKING_NOTE}")
     return summary._replace(comparison=comparison, sections=sections, cautions=cautions)
 
 
