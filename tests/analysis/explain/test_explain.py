@@ -41,6 +41,7 @@ from unmoor.analysis.plan.projection import Projection
 from unmoor.lifecycle.disruption import controller as disruption_controller
 from unmoor.lifecycle.effects import Create
 from unmoor.model import kinds, names
+from unmoor.model.core.taint import LESS_PREFERRED
 from unmoor.model.disruption import (
     ActualCosts,
     DisruptionPhase,
@@ -405,3 +406,10 @@ def test_user_text_is_not_rewritten_in_node_pool_terms() -> None:
     reason = "moving provisioner default off ttlSecondsUntilExpired"
 
     assert reason in render_reports(NODE_A, converted_pool(annotations={names.PAUSED: reason}))
+
+
+def test_soft_taints_are_explained() -> None:
+    tainted = explain_node_a(node("a", taints=(LESS_PREFERRED,)))
+
+    assert tainted.facts["soft taints"].startswith(f"{names.LESS_PREFERRED}: new pods try")
+    assert "soft taints" not in explain_node_a(node("a")).facts

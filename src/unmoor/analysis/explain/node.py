@@ -26,6 +26,7 @@ from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
+from unmoor.model.core.taint import is_soft_taint
 from unmoor.model.formatting import format_cost, join_limited, pluralize
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, rfc3339
@@ -441,4 +442,12 @@ def _summarize(ctx: DisruptionContext, node: Node) -> dict[str, str]:
             + (f" ({used.get(name, 0) / allocatable[name]:.0%})" if allocatable.get(name) else "")
             for name in (resources.CPU, resources.MEMORY)
         ),
+        **_describe_soft_taints(node),
     }
+
+
+def _describe_soft_taints(node: Node) -> dict[str, str]:
+    if not node.rank:
+        return {}
+    keys = join_limited(t.key for t in node.spec.taints if is_soft_taint(t))
+    return {"soft taints": f"{keys}: new pods try cheaper or longer-lived nodes first"}

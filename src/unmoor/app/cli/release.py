@@ -24,5 +24,7 @@ def release(**kwargs: Any) -> None:
 
     Removes the budget and the annotation that `unmoor adopt` added. Your own budgets stay as they
     are, including any that you have changed since.
+
+    Also removes unmoor's soft taints from the nodes of these pools.
     """
     run_handover("release", HandoverOptions(**kwargs))
