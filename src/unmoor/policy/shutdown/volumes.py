@@ -10,7 +10,9 @@ import hashlib
 import msgspec
 
 from unmoor.engine.pods.volumes import get_claim_names
+from unmoor.model import names
 from unmoor.model.core.meta import Key
+from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import PersistentVolume
 from unmoor.model.kinds import PVCS, VOLUMES
@@ -65,3 +67,7 @@ def get_pod_volumes(pod: Pod, view: View) -> tuple[tuple[AttachableVolume, ...],
         elif csi_volume := to_attachable(volume):
             volumes.append(csi_volume)
     return tuple(volumes), tuple(unbound)
+
+
+def is_controller_attach_enabled(node: Node) -> bool:
+    return names.CONTROLLER_MANAGED_ATTACH in node.metadata.annotations

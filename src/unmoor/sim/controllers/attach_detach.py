@@ -24,7 +24,12 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import VolumeAttachment
 from unmoor.model.kinds import ATTACHMENTS, NODES, VOLUMES, object_ref
 from unmoor.model.moment import Moment, earliest
-from unmoor.policy.shutdown.volumes import AttachableVolume, from_unique_name, to_attachable
+from unmoor.policy.shutdown.volumes import (
+    AttachableVolume,
+    from_unique_name,
+    is_controller_attach_enabled,
+    to_attachable,
+)
 from unmoor.runtime.reconcile.reconciler import new_or_old
 from unmoor.sim import fixtures
 from unmoor.sim.controller import ControllerContext, Key, SimController
@@ -63,7 +68,7 @@ class AttachDetachController(SimController):
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         if kind == NODES.kind:
-            is_new = old is None or not attach_detach_rules.is_controller_attach_enabled(old)
+            is_new = old is None or not is_controller_attach_enabled(old)
             self._on_node_event(new_or_old(old, new), is_new=is_new)
         elif kind == ATTACHMENTS.kind:
             if old is None and new is not None:
@@ -74,7 +79,7 @@ class AttachDetachController(SimController):
                 self.enqueue((name,))
 
     def _on_node_event(self, node: Node, *, is_new: bool) -> None:
-        if is_new and attach_detach_rules.is_controller_attach_enabled(node):
+        if is_new and is_controller_attach_enabled(node):
             for entry in node.status.volumes_attached:
                 if volume := from_unique_name(entry.name):
                     self._add(node.name, AttachmentState(volume, is_reported=True))
@@ -88,11 +93,7 @@ class AttachDetachController(SimController):
         volume = to_attachable(self.store.get(VOLUMES, source.persistent_volume_name or ""))
         node = self.store.node(name)
         is_canonical = volume is not None and attachment.name == volume.get_attachment_name(name)
-        if (
-            volume
-            and is_canonical
-            and (node is None or attach_detach_rules.is_controller_attach_enabled(node))
-        ):
+        if volume and is_canonical and (node is None or is_controller_attach_enabled(node)):
             self._add(name, AttachmentState(volume, is_detaching=attachment.is_deleting))
 
     def _add(self, name: str, new: AttachmentState) -> None:
@@ -120,7 +121,7 @@ class AttachDetachController(SimController):
         """
         (name,) = key
         node = self.store.node(name)
-        is_managed = node is not None and attach_detach_rules.is_controller_attach_enabled(node)
+        is_managed = node is not None and is_controller_attach_enabled(node)
         desired = {
             volume.unique_name: volume
             for pod in self._pods_needing_volumes(name)

@@ -11,7 +11,6 @@ from enum import StrEnum
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.model import names
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -19,10 +18,6 @@ from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions, 
 from unmoor.policy.shutdown.volumes import AttachableVolume
 
 FORCED_DETACHES_METRIC = "attach_detach_controller_attachdetach_controller_forced_detaches"
-
-
-def is_controller_attach_enabled(node: Node) -> bool:
-    return names.CONTROLLER_MANAGED_ATTACH in node.metadata.annotations
 
 
 def needs_volumes(pod: Pod) -> bool:

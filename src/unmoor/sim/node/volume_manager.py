@@ -16,8 +16,8 @@ import msgspec
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment, earliest
+from unmoor.policy.shutdown.volumes import is_controller_attach_enabled
 from unmoor.sim.controller import ControllerContext, Key, Seconds
-from unmoor.sim.controllers.attach_detach_rules import is_controller_attach_enabled
 from unmoor.sim.node.pod_volumes import PodVolumeCache, has_claims
 
 
