@@ -25,8 +25,11 @@ def create_pool(beside, name, *, is_ranked, expire_after="Never"):
     disruption = {"consolidateAfter": "1h", "budgets": [{"nodes": "0"}]}
     pool = node_pool(name, types=[TYPE], disruption=disruption)
     pool["metadata"]["annotations"] = {names.SOFT_TAINTS: str(is_ranked).lower()}
+    # Nodes are not ranked by price beside an unranked pool with the same hard taints.
+    taints = [{"key": "dedicated", "value": name, "effect": "NoSchedule"}]
+    pool["spec"]["template"]["spec"]["taints"] = taints
     karpenter.create_pool(pool)
-    karpenter.deploy(deployment(f"{name}-fixed", pool=name, replicas=3))
+    karpenter.deploy(deployment(f"{name}-fixed", pool=name, replicas=3, tolerations=taints))
     beside.cli("adopt", f"nodepool/{name}")
     requirements = [
         requirement(names.INSTANCE_TYPE, TYPE),
@@ -34,7 +37,7 @@ def create_pool(beside, name, *, is_ranked, expire_after="Never"):
     ]
     claim = {"requirements": requirements, "expireAfter": expire_after}
     beside.patch("nodepool", name, {"spec": {"template": {"spec": claim}}})
-    karpenter.deploy(deployment(name, pool=name, cpu="2"))
+    karpenter.deploy(deployment(name, pool=name, cpu="2", tolerations=taints))
     beside.patch("deployment", f"{name}-fixed", {"spec": {"replicas": 1}})
     # A pod that is evicted at once has a node again before Karpenter plans.
     beside.plane.create(fixtures.pdb(name, "default", name, minAvailable=1)[1])
