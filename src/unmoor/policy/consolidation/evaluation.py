@@ -137,11 +137,12 @@ def check_drain(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | 
         cause = pdb_deadlock.describe_returning_pods(pdb_key, needed)
         message = f"the drain might never finish: {cause}"
         return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb_key)})
-    if rejection := check_backoff(ctx, removal, Method.CONSOLIDATION) or _check_targets(
-        ctx, removal
+    if rejection := (
+        check_backoff(ctx, removal, Method.CONSOLIDATION)
+        or _check_targets(ctx, removal)
+        or _check_terminating(ctx, removal)
+        or availability.check_saving(ctx, removal)
     ):
-        return rejection
-    if rejection := availability.check_saving(ctx, removal):
         return rejection
     node_names = [candidate.node.name for candidate in removal.nodes]
     drain = Drain(node_names, removal.plan, is_cost_driven=True, is_repack=removal.is_repack)
@@ -162,6 +163,19 @@ def _check_targets(ctx: DisruptionContext, removal: Removal) -> RemovalRejection
         return None
     message = f"its pods would move to the empty node {empty[0].node.name}, which should go first"
     return RemovalRejection(Reason.NOT_CHEAPER, message)
+
+
+def _check_terminating(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
+    """During a scale-in, a node that is about to have room must not be replaced by an equal one."""
+    if len(removal.plan.node_claims) != 1:
+        return None
+    for node in (candidate.node for candidate in removal.nodes):
+        price = ctx.required_simulation.get_price(node.metadata.labels)
+        ends = (pod.gone_by for pod in ctx.view.pods_on(node.name) if pod.gone_by)
+        if price == removal.plan.price_usd_per_h and any(end > ctx.moment.wall for end in ends):
+            message = f"node {node.name} may have room once its terminating pods are gone"
+            return RemovalRejection(Reason.NOT_CHEAPER, message)
+    return None
 
 
 def get_worth(ctx: DisruptionContext, removal: Removal) -> float:

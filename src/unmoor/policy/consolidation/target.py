@@ -110,7 +110,8 @@ def find_soon_deleted(ctx: DisruptionContext, name: str) -> Candidate | None:
 def _is_brief(view: View, verdict: Verdict) -> bool:
     """A PDB that allows nothing although all of its pods are ready is not expected to change."""
     if verdict.reason is not Reason.PDB_BLOCKED:
-        return verdict.reason in BRIEF_BLOCKERS and verdict.evidence.get("left_s", 0) <= BRIEF_S
+        left_s = float(verdict.evidence.get("left_s", 0))
+        return verdict.reason in BRIEF_BLOCKERS and left_s <= BRIEF_S
     pdb = view.all(PDBS).get(parse_key(str(verdict.evidence["budget"])))
     return pdb is not None and pdb.status.current_healthy < pdb.status.expected_pods
 
