@@ -28,6 +28,7 @@ from unmoor.model.kinds import NODE_CLAIMS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
+from unmoor.policy.disruption.limits import concurrency
 from unmoor.policy.provisioning import nomination
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -127,6 +128,9 @@ def _describe_use(view: View, node_claim: NodeClaim, moment: Moment) -> str:
     for node in view.nodes_by_provider_id(node_claim.provider_id):
         if names.DO_NOT_DISRUPT in node.metadata.annotations:
             return f'node {node.name} has the annotation "{names.DO_NOT_DISRUPT}"'
+        for command in concurrency.list_running(view):
+            if any(own.uid == node.uid for own in command.nodes):
+                return f"{command.name} is removing node {node.name}"
         if view.unreadable_pods_on(node.name):
             return f"a pod on node {node.name} cannot be decoded"
         for pod in pods.filter_counted(view.pods_on(node.name), moment, timeouts):
