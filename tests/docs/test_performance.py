@@ -167,7 +167,7 @@ def test_trace_head_to_head_is_published_with_its_spread_and_chart(tmp_path: Pat
 
     seeds = {
         "1": {"Karpenter": totals(10, 100), "unmoor": totals(8, 50), "load": 1},
-        "2": {"Karpenter": totals(10, 300), "unmoor": totals(9, 330), "load": 1},
+        "2": {"Karpenter": totals(10, 300), "unmoor": totals(9, 180), "load": 1},
     }
     raw = {"minutes": 30, "seeds": seeds}
     record = make_record(*trace_head_to_head.read(raw)) | {"raw": raw}
@@ -176,7 +176,7 @@ def test_trace_head_to_head_is_published_with_its_spread_and_chart(tmp_path: Pat
     assert page.write_page(tmp_path / "measured.json", tmp_path / "page.md") == 0
     text = (tmp_path / "page.md").read_text()
     assert "| spend | 10 USD | 8.5 USD | 0.85 (0.8 to 0.9) |" in text
-    assert "| evictions | 200 | 190 | 0.95 (0.5 to 1.1) |" in text
+    assert "| evictions | 200 | 115 | 0.575 (0.5 to 0.6) |" in text
     lines = ET.parse(tmp_path / page.CHART).findall(".//{*}polyline")  # noqa: S314 - own output
     heights = [[float(p.split(",")[1]) for p in line.get("points").split()] for line in lines]
     assert [last > first for first, _, last in heights] == [False, True, False, True]

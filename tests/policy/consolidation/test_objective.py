@@ -149,7 +149,7 @@ def next_nodes_beside(change, *, is_recent=False, node_annotations=None):
     other = replace(to_core(consolidating_pool("other")), origin=Origin.NODE_POOL)
     other = with_disruption(other, budgets=(Budget(nodes="1"),))
     if is_recent:
-        other = with_disruption(other, consolidate_after="9000h")
+        other = with_disruption(other, consolidate_after="24h1m")
     nodes = [node(name, SMALL) for name in "abcdefgh"]
     nodes += [node(n, SMALL, node_pool="other", annotations=node_annotations or {}) for n in "stuv"]
     pods = [pod(f"{name}-1", name, "300m") for name in "abcdefghstuv"]

@@ -128,7 +128,8 @@ def _describe_use(view: View, node_claim: NodeClaim, moment: Moment) -> str:
     for node in view.nodes_by_provider_id(node_claim.provider_id):
         if names.DO_NOT_DISRUPT in node.metadata.annotations:
             return f'node {node.name} has the annotation "{names.DO_NOT_DISRUPT}"'
-        for command in concurrency.list_running(view):
+        # Karpenter would drain a deleted NodeClaim before that command has validated its node.
+        for command in concurrency.list_running(view) if view.identity.is_beside else ():
             if any(own.uid == node.uid for own in command.nodes):
                 return f"{command.name} is removing node {node.name}"
         if view.unreadable_pods_on(node.name):
