@@ -44,8 +44,8 @@ class BenchSize(NamedTuple):
     trace: str = "services"
     trace_seeds: str = "101,102,103"
     """Tune on other seeds, so that the published figures are not fitted to these."""
-    trace_minutes: int = 30
-    trace_deployments: int = 120
+    trace_minutes: int = 60
+    trace_deployments: int = 60
     trace_jobs: int = 1
     """How many seeds, or traces of a day, run at the same time."""
     day_traces: str = "services,openb,quiet"

@@ -245,7 +245,7 @@ def render_trace_head_to_head(record: dict[str, Any]) -> str:
             f"These are the means of {text['seeds']} seeds of {text['duration']}, from "
             f"{text['nodes before']} nodes, at a mean load of {text['mean load']}:\n"
         ),
-        "| | Karpenter 1.14 | unmoor beside it | ratio (range over the seeds) |",
+        "| | Karpenter 1.15 | unmoor beside it | ratio (range over the seeds) |",
         "| --- | ---: | ---: | ---: |",
         *rows,
         f"\n![The hourly price over time, with Karpenter and with unmoor]({CHART})",
@@ -278,7 +278,7 @@ def render_day(record: dict[str, Any]) -> str:
 def render_calibration(record: dict[str, Any]) -> str:
     """Return the model's figures beside real Karpenter's."""
     figures = load_figures(record)
-    lines = ["| | Karpenter 1.14 | the model | difference |", "| --- | ---: | ---: | ---: |"]
+    lines = ["| | real Karpenter | the model | difference |", "| --- | ---: | ---: | ---: |"]
     for name in (name.removesuffix(", real") for name in figures if name.endswith(", real")):
         real, model = figures[f"{name}, real"], figures[f"{name}, model"]
         values = " | ".join(format_figure(figure)[0] for figure in (real, model))

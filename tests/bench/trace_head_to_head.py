@@ -1,6 +1,6 @@
 """Plays a seeded trace on two real control planes: with Karpenter, and with unmoor beside it.
 
-make bench BENCH="head-to-head-trace --trace-seeds 101,102,103 --trace-minutes 30 --trace-jobs 1"
+make bench BENCH="head-to-head-trace --trace-seeds 101,102,103 --trace-minutes 60 --trace-jobs 1"
 
 Karpenter provisions the trace's workloads, and both runs start from a copy of that cluster. They
 get the same events at the same time, with default settings and a budget of 10 %. Each seed is a
