@@ -123,7 +123,7 @@ MISS_REASONS = {
     (
         "consolidation",
         "first pass without a command",
-    ): "not traced",
+    ): "it reads every pod, and simulates each of about a thousand candidates",
     (
         "consolidation",
         "pass after 1 % of the pods changed",
@@ -144,6 +144,7 @@ MISS_REASONS = {
         "rollout",
         "moves per moved pod",
     ): "the scheduler spreads pods over the new nodes, so a few large ones fit only on old nodes",
+    ("planning", "time to the whole plan"): "each command needs a search that places pods singly",
     ("planning", "reading"): "not traced; the run shared two saturated cores",
     ("planning", "explain a protected node, after reading"): (
         "it indexes every pod, to tell whether the node could go without its protection"
@@ -172,6 +173,7 @@ MISS_REASONS = {
     ("head-to-head", "unmoor: moves per moved pod"): "the cause was not investigated",
     ("head-to-head", "unmoor: unplanned nodes"): "the cause was not investigated",
     ("interruption", "warning to launch, first after startup"): _GIL,
+    ("interruption", "warning to launch, median"): _GIL,
     ("interruption", "warning to launch, slowest"): f"{_GIL}, and waits for its own running pass",
 }
 """Why a goal is missed, by benchmark and figure. Shown only while it is missed."""
