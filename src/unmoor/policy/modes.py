@@ -30,6 +30,8 @@ class Mode:
     """The value of ``--mode`` that selects these rules."""
     launches_instances = True
     """Whether unmoor reads node classes, launches instances and enforces a pool's limits itself."""
+    drains_deleted_nodes = True
+    """Whether unmoor, and not Karpenter, drains a node whose NodeClaim is deleted."""
     writes_conditions = True
     """Whether the Empty, Expired and Drifted conditions of a NodeClaim are unmoor's own."""
     provisioner_avoids_soft_taints = False
@@ -97,6 +99,7 @@ class BesideMode(Mode):
 
     name = "beside"
     launches_instances = False
+    drains_deleted_nodes = False
     writes_conditions = False
     provisioner_avoids_soft_taints = True
     limits_count_old_nodes = True

@@ -29,6 +29,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
 from unmoor.policy.disruption.limits import concurrency
+from unmoor.policy.modes import get_mode
 from unmoor.policy.provisioning import nomination
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -129,7 +130,8 @@ def _describe_use(view: View, node_claim: NodeClaim, moment: Moment) -> str:
         if names.DO_NOT_DISRUPT in node.metadata.annotations:
             return f'node {node.name} has the annotation "{names.DO_NOT_DISRUPT}"'
         # Karpenter would drain a deleted NodeClaim before that command has validated its node.
-        for command in concurrency.list_running(view) if view.identity.is_beside else ():
+        is_own_drain = get_mode(view.identity).drains_deleted_nodes
+        for command in () if is_own_drain else concurrency.list_running(view):
             if any(own.uid == node.uid for own in command.nodes):
                 return f"{command.name} is removing node {node.name}"
         if view.unreadable_pods_on(node.name):
