@@ -152,6 +152,10 @@ async def test_demand_that_returns_costs_no_more_than_without_the_wave(phase):
         pods += await cluster.wait_for_pods(POOL, "api", 2)
         nodes = await cluster.list_objects(kinds.NODES)
         assert not [n.name for n in nodes if n.is_cordoned or n.has_command_marks or n.disruption]
+        assert {t.key for n in nodes for t in n.spec.taints} <= {
+            names.LESS_PREFERRED,
+            names.SOFT_TAINT,
+        }
         assert {pod.node_name for pod in pods} == {node.name for node in nodes}
         assert await cluster.get_price() <= cluster.price_before
 

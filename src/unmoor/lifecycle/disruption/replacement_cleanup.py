@@ -4,6 +4,7 @@ If the command succeeded, the replacement annotation is removed. If it was cance
 NodeClaim is deleted unless it is in use: a pod is bound or nominated to it, or its node is
 annotated do-not-disrupt. The pods, and a missing Disruption, are confirmed with live reads first.
 The annotation is only on the NodeClaim, so a user who removes it keeps the NodeClaim.
+Beside Karpenter, a NodeClaim whose node another command is removing is left to that command.
 """
 
 from __future__ import annotations
