@@ -31,15 +31,16 @@ NODES = [*members(4), pod("web", "main-0"), pod("kept", "main-1", {names.DO_NOT_
 ON = [node_pool(), *NODES]
 OFF = [node_pool(disruption={"consolidateAfter": "Never"}), *NODES]
 WITH_ENDLESS_ESTIMATE = """
-import os, signal, click
-from tests.app.test_plan_estimates import ON, finish, prepare, showing_draft
+import signal, click
+from tests.app.test_plan_estimates import ON, prepare, run_estimates, showing_draft
 signal.signal(signal.SIGINT, signal.default_int_handler)
 @click.command()
 def main():
     draft, jobs = prepare(ON)
-    jobs["endless estimate"] = lambda _: (os.write(2, b"estimating\\n"), signal.pause())
+    jobs["endless estimate"] = lambda progress: (progress("running"), signal.pause())
+    report = lambda status: click.echo(status, err=True)
     with showing_draft(draft.document):
-        finish(draft, jobs, is_parallel=True)
+        run_estimates(draft, jobs, report, is_parallel=True, with_bound=True)
 main()
 """
 
@@ -185,7 +186,8 @@ def test_a_terminal_has_the_result_first_and_no_process_is_left(send, signum):
         start_new_session=True,
     ) as process:
         try:
-            assert "estimating\n" in process.stderr
+            # Until then the parent imports modules, during which Python can lose an interrupt.
+            assert "endless estimate: running\n" in process.stderr
             send(process.pid, signum)
             # Every process holds the pipe, so it ends only after the last of them.
             _, errors = process.communicate(timeout=60)

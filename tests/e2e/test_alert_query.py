@@ -1,13 +1,13 @@
 """The alert query against a real Prometheus on loopback, which evaluates alerting rules."""
 
 import asyncio
-import socket
 import subprocess
 from contextlib import suppress
 
 import pytest
 import yaml
 
+from tests.support import ports
 from tests.support.app import loopback_cluster
 from tests.support.app.run import run_controller
 from tests.support.docs.maintenance import HEARTBEAT, QUERY
@@ -24,11 +24,12 @@ SEVERITIES = {"CheckoutDown": "critical", "Watchdog": "none"}
 FIRING = 'ALERTS{alertname="CheckoutDown",alertstate="firing",severity="critical"}'
 
 
-async def wait_for_alert(url):
+async def wait_for_alerts(url):
+    client = PrometheusClient(url)
     async with asyncio.timeout(120):
         while True:
             with suppress(Unreachable):
-                if await PrometheusClient(url).query(QUERY):
+                if await client.query(QUERY) and await client.query(HEARTBEAT):
                     return
             await asyncio.sleep(0.25)
 
@@ -43,13 +44,12 @@ def url(tmp_path_factory):
     config = {"global": {"evaluation_interval": "1s"}, "rule_files": ["rules.yaml"]}
     (directory / "rules.yaml").write_text(yaml.dump({"groups": [{"name": "a", "rules": rules}]}))
     (directory / "config.yaml").write_text(yaml.dump(config))
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+    address = f"127.0.0.1:{ports.free()}"
     flags = ["--config.file=config.yaml", "--storage.tsdb.path=data"]
     command = [binary, *flags, f"--web.listen-address={address}"]
     with subprocess.Popen(command, cwd=directory) as process:
         try:
-            asyncio.run(wait_for_alert(f"http://{address}"))
+            asyncio.run(wait_for_alerts(f"http://{address}"))
             yield f"http://{address}"
         finally:
             process.kill()

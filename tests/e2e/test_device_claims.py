@@ -55,23 +55,27 @@ async def submit(client, name, node_name, template="gpus"):
     await create(client, pod(name, "", resourceClaims=claims, **spec))
 
 
-async def get_result(client, name):
-    """Return whether the pod is bound, or "error" if one of its selectors has failed."""
+async def get_result(client, name, expected):
+    """Return whether the pod is bound, or "error" if one of its selectors has failed.
+
+    kube-scheduler also refuses a pod until it has seen the node's ResourceSlice, so a refusal is
+    final only if it is expected.
+    """
 
     async def get_decided():
         body = await client.get(kinds.PODS.path("shop", name))
         if "CEL runtime error" in str(body["status"]):
             return ["error"]
-        if "cannot allocate all claims" in str(body["status"]):
+        if expected is False and "cannot allocate all claims" in str(body["status"]):
             return [False]
         return [True] if body["spec"].get("nodeName") else None
 
     return (await wait_until(f"pod {name} is scheduled", get_decided))[0]
 
 
-async def schedule(client, name, node_name):
+async def schedule(client, name, node_name, *, expected=True):
     await submit(client, name, node_name)
-    return await get_result(client, name)
+    return await get_result(client, name, expected)
 
 
 async def check_selectors(client):
@@ -86,7 +90,7 @@ async def check_selectors(client):
     for index in range(len(SELECTOR_RESULTS)):
         await submit(client, *[f"selector-{index}"] * 3)
     for index, (expression, expected) in enumerate(SELECTOR_RESULTS):
-        result = await get_result(client, f"selector-{index}")
+        result = await get_result(client, f"selector-{index}", expected)
         assert result == (expected if isinstance(expected, bool) else "error"), expression
 
 
@@ -118,7 +122,11 @@ async def test_kube_scheduler_allocates_where_unmoor_finds_a_free_device(tmp_pat
             assert await schedule(client, "second", "half-used")
 
             predicted = await predict(client)
-            bound = {name for name in NODES if await schedule(client, f"on-{name}", name)}
+            bound = {
+                name
+                for name in NODES
+                if await schedule(client, f"on-{name}", name, expected=name in predicted)
+            }
             await check_selectors(client)
 
     assert predicted == bound == {"half-used", "new-driver"}

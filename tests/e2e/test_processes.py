@@ -136,8 +136,12 @@ def test_drain_command_works_on_any_cluster(plane: ControlPlane) -> None:
         node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}}
         plane.create(node)
     with run_process(plane.kubeconfig, plane.directory / "sim.log", "sim", "nodes", "--speed=20"):
+        # Otherwise all pods go to the node that is ready first, and a may have none to drain.
+        plane.kubectl("cordon", "b")
         plane.create(*workload(replicas=4, available=3))
         eventually("four pods", lambda: len(ready_pod_nodes(plane)) == 4, timeout_s=TIMEOUT_S)
+        plane.kubectl("uncordon", "b")
+        plane.kubectl("wait", "pdb/web", "--for=jsonpath={.status.disruptionsAllowed}=1")
         on_a = [pod for pod, node in ready_pod_nodes(plane).items() if node == "a"]
         drain = (UNMOOR, "drain", "node/a", "--kubeconfig", str(plane.kubeconfig), "-o", "json")
 

@@ -10,10 +10,12 @@ from unmoor.model.disruption import DisruptionPhase
 
 async def emptiness(cluster: ScenarioCluster) -> None:
     """An empty node is deleted after its TTL; a node with a workload is kept."""
-    pool = await cluster.create_pool("emptiness", ttlSecondsAfterEmpty=5)
+    pool = await cluster.create_pool("emptiness")
     await cluster.create_nodes(pool, "full-1")
     await cluster.apply(objects.deployment("web", namespace=pool, replicas=1))
     (pod,) = await cluster.wait_for_pods(pool, "web", 1)
+    # With an earlier TTL, the first node could be deleted before it gets its pod.
+    await cluster.api.patch(kinds.PROVISIONERS.ref(pool), {"spec": {"ttlSecondsAfterEmpty": 5}})
     await cluster.apply(
         objects.machine("empty-1", node_pool=pool, pool=f"{pool}-none"),
     )

@@ -23,7 +23,7 @@ async def pending_pods_get_a_node_claim(cluster: ScenarioCluster) -> None:
     assert node_object is not None
     assert node_object.metadata.labels[objects.POOL_LABEL] == pool
     assert len(await cluster.instances(node_claim.name)) == 1
-    assert await cluster.events("Nominated", pods[0].name) != []
+    await cluster.wait_for_events("Nominated", pods[0].name)
 
 
 async def deleted_node_is_replaced(cluster: ScenarioCluster) -> None:
@@ -31,12 +31,13 @@ async def deleted_node_is_replaced(cluster: ScenarioCluster) -> None:
     pool = await cluster.create_pool("moving", labels={objects.POOL_LABEL: "moving"})
     await cluster.deploy_with_pdb(pool, 2, maxUnavailable=1)
     (old,) = await list_node_claims(cluster, pool)
-    await cluster.delete(kinds.NODES.ref(old.node_name))
+    old_node = kinds.NODES.ref(await cluster.wait_for_node(old.name))
+    await cluster.delete(old_node)
 
-    await cluster.wait_until_gone(kinds.NODES.ref(old.node_name), kinds.MACHINES.ref(old.name))
+    await cluster.wait_until_gone(old_node, kinds.MACHINES.ref(old.name))
     pods = await cluster.wait_for_pods(pool, "web", 2)
     (new,) = await list_node_claims(cluster, pool)
-    assert {pod.node_name for pod in pods} == {new.node_name}
+    assert {pod.node_name for pod in pods} == {await cluster.wait_for_node(new.name)}
     await cluster.eventually(
         "all instances are terminated", lambda: cluster.has_no_instance(old.name)
     )

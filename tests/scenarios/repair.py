@@ -52,13 +52,13 @@ async def repair_with_unready_pods(cluster: ScenarioCluster) -> None:
 
     await cluster.eventually("the unready pods are running", are_running)
     await cluster.api.patch(node, {"metadata": {"annotations": {names.REPLACE: "true"}}})
-    await cluster.eventually("the event", lambda: cluster.events("DeprovisioningBlocked", old))
+    await cluster.wait_for_events("DeprovisioningBlocked", old)
     assert await cluster.is_running(pool, ready.uid)
 
     await cluster.api.patch(strict, {"spec": {"maxUnavailable": 1}})
     [command] = await wait_for_commands(cluster, "cut-off-old")
 
     assert (command.action, command.phase) == ("repair/replace", DisruptionPhase.SUCCEEDED)
-    assert await cluster.events("Evicted", ready.name)
+    await cluster.wait_for_events("Evicted", ready.name)
     assert await cluster.find(node) is None
     await cluster.wait_for_pods(pool, "api", 2)

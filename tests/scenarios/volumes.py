@@ -7,8 +7,8 @@ from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.model import kinds
 
 
-async def _draining_with_volume(cluster: ScenarioCluster, name: str) -> str:
-    """Return a drained, terminating node that still has a volume attached."""
+async def _create_node_with_volume(cluster: ScenarioCluster, name: str) -> str:
+    """Return a node with one pod, and a volume that stays attached when the pod is gone."""
     pool = await cluster.create_pool(name)
     (node_name,) = await cluster.create_nodes(pool, f"{name}-1")
     await cluster.apply(
@@ -18,16 +18,14 @@ async def _draining_with_volume(cluster: ScenarioCluster, name: str) -> str:
     attached = {"status": {"attached": True}}
     await cluster.api.patch(kinds.ATTACHMENTS.ref(name), attached, subresource="status")
     await cluster.wait_for_pods(pool, "db", 1)
-
-    await cluster.delete(kinds.NODES.ref(node_name))
-
-    await cluster.wait_until_gone(kinds.PODS.ref("db", pool))
     return node_name
 
 
 async def volume_detached(cluster: ScenarioCluster) -> None:
     """The instance is terminated once the volume is detached."""
-    node_name = await _draining_with_volume(cluster, "volume")
+    node_name = await _create_node_with_volume(cluster, "volume")
+    await cluster.delete(kinds.NODES.ref(node_name))
+    await cluster.wait_until_gone(kinds.PODS.ref("db", "volume"))
     await cluster.consistently(
         "termination waits for the volume", lambda: cluster.is_draining(node_name), for_s=2.0
     )
@@ -40,11 +38,12 @@ async def volume_detached(cluster: ScenarioCluster) -> None:
 
 async def volume_never_detached(cluster: ScenarioCluster) -> None:
     """The instance is terminated anyway after ``timing.volumeDetachTimeout``."""
-    node_name = await _draining_with_volume(cluster, "volume-stuck")
+    node_name = await _create_node_with_volume(cluster, "volume-stuck")
     start_s = cluster.clock.now().mono
 
-    await cluster.wait_until_gone(kinds.NODES.ref(node_name))
+    await cluster.delete(kinds.NODES.ref(node_name))
+    await cluster.wait_until_gone(kinds.PODS.ref("db", "volume-stuck"), kinds.NODES.ref(node_name))
 
-    assert cluster.clock.now().mono - start_s >= 5.0
+    assert cluster.clock.now().mono - start_s >= 6.0
     assert await cluster.find(kinds.ATTACHMENTS.ref("volume-stuck")) is not None
     await cluster.delete(kinds.ATTACHMENTS.ref("volume-stuck"))

@@ -17,7 +17,9 @@ SAMPLE = find_example("sample-eks.json.gz")
 
 def pod_for(instance_type):
     containers, selector = [{"name": "a", "image": "a"}], {names.INSTANCE_TYPE: instance_type}
-    return {"metadata": {"name": "a"}, "spec": {"containers": containers, "nodeSelector": selector}}
+    # Otherwise Karpenter may evict the pod, and remove its node, before the test has read them.
+    metadata = {"name": "a", "annotations": {names.DO_NOT_DISRUPT: "true"}}
+    return {"metadata": metadata, "spec": {"containers": containers, "nodeSelector": selector}}
 
 
 def list_conditions(obj):

@@ -23,7 +23,9 @@ async def test_unschedulable_pod_gets_timeline_entry_and_event(tmp_path: Path) -
 
         async def events() -> list[JSON]:
             all_events = await cluster.list_all(EVENTS)
-            return [entry for entry in all_events if entry["reason"] == "FailedScheduling"]
+            failed = (entry for entry in all_events if entry["reason"] == "FailedScheduling")
+            # unmoor publishes its own event with this reason a moment after the scheduler.
+            return [entry for entry in failed if entry["source"] != {"component": "unmoor"}]
 
         (event,) = await wait_until("an event", events)
         await cluster.stop()

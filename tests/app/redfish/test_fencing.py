@@ -163,7 +163,7 @@ async def test_each_failure_gives_one_event_and_no_taint(bmc, tmp_path):
         "password": ({"password": f"not-{PASSWORD}"}, "login was rejected"),
         "untrusted": ({"caFile": "other/ca.crt"}, "certificate is not trusted"),
         "redirected": ({}, "redirects to another host"),
-        "slow": ({}, "no answer within 2 s"),
+        "slow": ({}, "no answer within 5 s"),
         "stopping": ({}, "PoweringOff"),
         "large": ({}, "longer than 256 KiB"),
         "first": ({}, "2 nodes (first, second) have the same"),
@@ -180,7 +180,7 @@ async def test_each_failure_gives_one_event_and_no_taint(bmc, tmp_path):
 
     async with serve_redfish(tmp_path) as elsewhere:
         bmc.replies["redirected"] = redirect(f"{elsewhere.address}/redfish/v1/Systems/redirected")
-        async with run_rescue_mode(env, load(bmc, timeout_s=2), "1s", observers=(steps.append,)):
+        async with run_rescue_mode(env, load(bmc, timeout_s=5), "1s", observers=(steps.append,)):
             while Counter(r.path for r in bmc.requests)["/redfish/v1/Systems/slow"] < 3:
                 await env.clock.sleep(POLL_S)
 

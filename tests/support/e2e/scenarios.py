@@ -47,6 +47,10 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.Con
         yield started
 
 
+class _RealCluster(ScenarioCluster):
+    needs_service_accounts = True
+
+
 class _RealProcess:
     """An in-process unmoor whose API access can be cut off."""
 
@@ -121,7 +125,7 @@ async def real_scenario_env(
         unmoor = _RealProcess(own_api)
         await unmoor.start()
         try:
-            yield ScenarioCluster(
+            yield _RealCluster(
                 api,
                 clock,
                 SimulatedCloud(api),

@@ -17,6 +17,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import Resource
 from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, DeleteOptions, Query, Unreachable
+from unmoor.sim.apiserver.passive_kinds import PASSIVE_KINDS
 
 T = TypeVar("T")
 Restart: TypeAlias = Callable[[], Awaitable[None]]
@@ -42,6 +43,9 @@ class Unmoor(Protocol):
 
 class ScenarioCluster:
     """A cluster that scenarios can share, each in its own namespace."""
+
+    needs_service_accounts = False
+    """A real API server refuses a pod until its namespace has the default ServiceAccount."""
 
     def __init__(
         self, api: Api, clock: Clock, cloud: Cloud, unmoor: Unmoor, restart_server: Restart
@@ -115,10 +119,13 @@ class ScenarioCluster:
         """Create a namespace and a Provisioner with the same name, and return the name."""
         node_pool = objects.provisioner(name, annotations=annotations, **spec)
         await self.apply(objects.namespace(name), node_pool)
-        await self.eventually(
-            f"the default service account of {name}",
-            lambda: self.find(Ref("Namespace", name)),
-        )
+
+        async def has_service_account() -> bool:
+            page = await self.api.list(PASSIVE_KINDS["ServiceAccount"], Query(namespace=name))
+            return bool(page.items)
+
+        if self.needs_service_accounts:
+            await self.eventually(f"the default service account of {name}", has_service_account)
         return name
 
     async def create_nodes(self, pool: str, *node_claims: str, **node_claim: Any) -> list[str]:
@@ -245,6 +252,12 @@ class ScenarioCluster:
     async def has_no_instance(self, *node_claims: str) -> bool:
         """Return whether none of these Machines has a live instance."""
         return not await self.instances(*node_claims)
+
+    async def wait_for_events(self, reason: str, object_name: str) -> list[str]:
+        """Wait for such an event, since events are sent from a queue after the step's writes."""
+        return await self.eventually(
+            f"an event {reason} on {object_name}", lambda: self.events(reason, object_name)
+        )
 
     async def events(self, reason: str, object_name: str) -> list[str]:
         """Return the messages of an object's events with this reason."""

@@ -91,6 +91,8 @@ class ControllerProcess:
 class Cluster(ScenarioCluster):
     """The scenario harness, with an AWS account in place of the simulated cloud."""
 
+    needs_service_accounts = True
+
     def __init__(self, api, account, controller):
         super().__init__(api, SystemClock(), None, controller, None)
         self.account, self.aws = account, account.aws
