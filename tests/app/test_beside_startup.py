@@ -6,6 +6,7 @@ from click.testing import CliRunner
 from tests.support.app.loopback_cluster import serve_cluster
 from tests.support.app.run import run_controller
 from tests.support.kube.fake_server import FakeServer, respond
+from tests.support.scenarios import objects
 from unmoor.app import karpenter
 from unmoor.app.cli.run import run
 from unmoor.app.connect import check_served, connect
@@ -83,6 +84,27 @@ async def test_it_starts_without_the_aws_kinds_and_says_that_nothing_is_handed_o
             await controller.wait_for_log(cluster, warning)
 
     assert (started["mode"], started["prices"]) == ("beside", "the bundled catalog")
+
+
+@pytest.mark.slow
+async def test_it_names_its_settings_and_those_that_it_ignores(tmp_path):
+    async with serve_cluster(tmp_path, "v1") as cluster:
+        for namespace in ("ops", "other"):
+            await cluster.api.create(*objects.namespace(namespace))
+        await cluster.api.create(*objects.settings("other", unmoor__paused="true"))
+        flags = ("--mode=beside", "--cloud=none", "--namespace=ops")
+        async with run_controller(cluster, *flags) as controller:
+            absent, started, ignored = [
+                await controller.wait_for_log(cluster, message)
+                for message in (
+                    "settings ConfigMap not found, using defaults",
+                    "starting",
+                    "settings in another namespace are ignored",
+                )
+            ]
+
+    assert started["settings"] == absent["configmap"] == "ops/karpenter-global-settings"
+    assert ignored["configmap"] == "other/karpenter-global-settings"
 
 
 def build_catalog(metrics="", cloud=None):

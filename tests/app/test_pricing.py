@@ -103,14 +103,14 @@ def test_book_name_is_sanitized(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("spec", "expected"),
     [
-        ("10%", "--prices: '10%' is not a valid percentage; include a sign, e.g. +10% or -25%"),
+        ("10%", "--prices '10%' is not a valid percentage; include a sign, e.g. +10% or -25%"),
         (
             "no-such.json",
-            "no-such.json: No such file or directory: check the path and its permissions",
+            "no-such.json: No such file or directory; check the path and its permissions",
         ),
-        ("10", "--prices: file 10 not found: write +10% for a percentage"),
-        ("-2.5", "--prices: file -2.5 not found: write -2.5% for a percentage"),
-        (".", "--prices: .: Is a directory"),
+        ("10", "--prices: file 10 not found; write +10% for a percentage"),
+        ("-2.5", "--prices: file -2.5 not found; write -2.5% for a percentage"),
+        (".", "--prices .: Is a directory"),
         ("a\0b", "embedded null byte"),
     ],
 )
@@ -174,7 +174,7 @@ def test_invalid_price_file_is_one_line_error(tmp_path: Path) -> None:
 
     assert result.exit_code == 1
     assert result.stderr.startswith(
-        "unmoor: --prices: p.json: m5.large/*/spot is '0.0': zero or near-zero price; specify its"
+        "unmoor: --prices p.json: m5.large/*/spot is '0.0': zero or near-zero price; specify its"
     )
     assert result.stderr.count("\n") == 1
 

@@ -60,13 +60,13 @@ def test_unpacked_size_is_estimated_early(tmp_path: Path) -> None:
         file.write(gzip.compress(header("logs.txt", 2**40)) + block * 200)
         file.truncate(len(block) * 20_000)  # sparse
         file.seek(0)
-        with pytest.raises(LimitError, match="limit of 4 GiB: it would unpack to about 19 GiB"):
+        with pytest.raises(LimitError, match="limit of 4 GiB; it would unpack to about 19 GiB"):
             unpack(file)
 
 
 def test_text_that_is_not_json_has_the_yaml_limit() -> None:
     stream = Endless(b"a" * MIB)
-    with pytest.raises(LimitError, match=r"limit of 100 MiB: it is not JSON.*-o json"):
+    with pytest.raises(LimitError, match=r"limit of 100 MiB; it is not JSON.*-o json"):
         unpack(stream)
     assert stream.count <= 102 * MIB
 
@@ -96,7 +96,7 @@ def test_json_on_a_pipe_is_refused_at_a_third_of_the_memory_limit() -> None:
     script = 'ulimit -v 900000; (echo "["; yes) | "$0" plan --from -'
     unmoor = Path(sys.executable).with_name("unmoor")
     result = subprocess.run(["/bin/sh", "-c", script, unmoor], capture_output=True, check=False)
-    assert b"limit of 292 MiB: that is a third" in result.stderr
+    assert b"limit of 292 MiB; that is a third" in result.stderr
 
 
 def test_layer_limit() -> None:

@@ -79,7 +79,7 @@ def load_price_book(
             text = read_price_text(spec) if text is None else text
             book = _parse_price_file(spec, text, base if keep_rest else None)
     except PriceError as error:
-        raise Failure(f"--prices: {error}") from None
+        raise Failure(f"--prices {error}") from None
     return book
 
 
@@ -93,8 +93,8 @@ def read_price_text(spec: str) -> str:
     except InputError as error:
         if number := _NUMBER.fullmatch(spec):
             remedy = f"write {spec if number[1] else f'+{spec}'}% for a percentage"
-            raise Failure(f"--prices: file {spec} not found: {remedy}") from None
-        raise Failure(f"--prices: {spec}: {error}") from None
+            raise Failure(f"--prices: file {spec} not found; {remedy}") from None
+        raise Failure(f"--prices {spec}: {error}") from None
 
 
 def read_commitments(file: str) -> str:
@@ -104,8 +104,8 @@ def read_commitments(file: str) -> str:
             parse_commitments(text)
             return text
     except (InputError, CommitmentError) as error:
-        raise Failure(f"--commitments: {file}: {error}") from None
-    raise Failure(f"--commitments: {file}: it is empty; for no commitments, keep only the header")
+        raise Failure(f"--commitments {file}: {error}") from None
+    raise Failure(f"--commitments {file}: it is empty; for no commitments, keep only the header")
 
 
 def _parse_price_file(file: str, text: str, fallback: PriceBook | None) -> PriceBook:

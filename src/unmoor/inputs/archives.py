@@ -99,7 +99,7 @@ class Unpacker:
             raise files.too_large(MAX_BYTES)
         if self._expanded_bytes > FREE_EXPANSION_BYTES + MAX_EXPANSION * self._read_bytes:
             raise LimitError(
-                f"expands beyond the limit of {MAX_EXPANSION} times its size: unpack it first"
+                f"expands beyond the limit of {MAX_EXPANSION} times its size; unpack it first"
             )
         estimate = size * self._file_bytes // max(self._read_bytes, 1)
         if size > ESTIMATE_AFTER_BYTES and estimate > MAX_BYTES:
@@ -110,7 +110,7 @@ class Unpacker:
     def _unpack(self, stream: _Stream, name: str, layer: int) -> Iterator[tuple[str, bytes]]:
         head = stream.head
         if layer > MAX_LAYERS:
-            raise LimitError(f"exceeds the limit of {MAX_LAYERS} nested archives: unpack it first")
+            raise LimitError(f"exceeds the limit of {MAX_LAYERS} nested archives; unpack it first")
         if head.startswith(b"\x1f\x8b"):
             yield from self._unpack(self._decompress(stream, name), name, layer + 1)
         elif head[257:262] == b"ustar" and b"\0" in head[: tarfile.BLOCKSIZE]:
@@ -166,7 +166,7 @@ class Unpacker:
             limit = f"{MAX_SKIPPED_MEMBERS:,} archive members that are not read"
         else:
             return
-        raise LimitError(f"exceeds the limit of {limit}: unpack it, and pass the directory")
+        raise LimitError(f"exceeds the limit of {limit}; unpack it, and pass the directory")
 
     def _unpack_tar(self, stream: Any, name: str, layer: int) -> Iterator[tuple[str, bytes]]:
         try:
@@ -181,7 +181,7 @@ class Unpacker:
                         yield from self._unpack(content, f"{name}:{member.name}", layer)
             # tarfile also stops at a corrupt header; the end marker has a second empty block.
             if stream.read(tarfile.BLOCKSIZE) != bytes(tarfile.BLOCKSIZE):
-                self._report(name, InputError("the archive has no end marker: copy it again"))
+                self._report(name, InputError("the archive has no end marker; copy it again"))
             stream.seek(sys.maxsize)  # gzip verifies its checksum at the end.
         except _CORRUPTION_ERRORS as error:
             self._report(name, InputError(f"corrupt archive ({error}): copy it again"))

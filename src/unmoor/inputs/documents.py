@@ -58,7 +58,7 @@ def _load_yaml(text: str, *, splits_objects: bool) -> list[Any]:
 
 def _parse_float(text: str) -> float:
     if not isfinite(value := float(text)):
-        raise InputError(f"{value} is not a valid JSON number: use a finite one, or quote it")
+        raise InputError(f"{value} is not a valid JSON number; use a finite one, or quote it")
     return value
 
 

@@ -23,18 +23,18 @@ MAX_DEPTH = 100
 CHUNK_BYTES = 2**20
 KUBECTL_NOISE = rb"\s*+(?:Warning: |[EWI]\d{4} |Cluster info dumped)[^\n]*"
 """A line that kubectl prints beside its output."""
-OUT_OF_MEMORY = "larger than this process's memory limit: split it"
+OUT_OF_MEMORY = "larger than this process's memory limit; split it"
 
 _SIZE_REMEDY = "check the path, or split the file"
 _LEADING_NOISE = re.compile(rb"(?:%b)*\s*" % KUBECTL_NOISE)
 _JSON_START = re.compile(rb'\{\s*+["}]|\[')
 _PACKED = {
-    b"\x1f\x8b": "a gzip archive: unpack it first",
-    b"BZh": "a bzip2 archive: unpack it first",
-    b"\xfd7zXZ": "an xz archive: unpack it first",
-    b"\x28\xb5\x2f\xfd": "a zstd archive: unpack it first",
-    b"PK\3\4": "a zip archive or a workbook: unpack it first, or save it as CSV",
-    b"\xd0\xcf\x11\xe0": "an Excel workbook: save it as CSV",
+    b"\x1f\x8b": "a gzip archive; unpack it first",
+    b"BZh": "a bzip2 archive; unpack it first",
+    b"\xfd7zXZ": "an xz archive; unpack it first",
+    b"\x28\xb5\x2f\xfd": "a zstd archive; unpack it first",
+    b"PK\3\4": "a zip archive or a workbook; unpack it first, or save it as CSV",
+    b"\xd0\xcf\x11\xe0": "an Excel workbook; save it as CSV",
 }
 
 
@@ -52,19 +52,19 @@ class LimitError(InputError):
 
 def too_large(limit: int, remedy: str = _SIZE_REMEDY) -> LimitError:
     size = f"{limit / 2**30:.2g} GiB" if limit >> 30 else f"{limit >> 20} MiB"
-    return LimitError(f"larger than the limit of {size}: {remedy}")
+    return LimitError(f"larger than the limit of {size}; {remedy}")
 
 
 @contextmanager
 def open_file(path: str | Path) -> Iterator[IO[bytes]]:
     """Open a file; a failure to open or read it raises InputError."""
     if "\0" in str(path):
-        raise InputError("embedded null byte: correct the path")
+        raise InputError("embedded null byte; correct the path")
     try:
         with Path(path).open("rb") as stream:
             yield stream
     except OSError as error:
-        raise InputError(f"{error.strerror}: check the path and its permissions") from None
+        raise InputError(f"{error.strerror}; check the path and its permissions") from None
 
 
 def is_special(path: Path) -> bool:

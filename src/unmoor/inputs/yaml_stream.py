@@ -177,7 +177,7 @@ def _check_json_compatible(event: Any) -> None:
         raise ValueError(f"a value tagged {tag} is not a valid JSON value")
     is_plain = isinstance(event, yaml.ScalarEvent) and event.implicit[0]
     if is_plain and _NOT_FINITE.fullmatch(event.value):
-        raise ValueError(f"{event.value} is not a valid JSON number: use a finite one, or quote it")
+        raise ValueError(f"{event.value} is not a valid JSON number; use a finite one, or quote it")
 
 
 def _locate(error: Exception, event: Any, text: str, line: int) -> InputError:
@@ -194,4 +194,4 @@ def _locate(error: Exception, event: Any, text: str, line: int) -> InputError:
         near = text[max(mark.index - 100, 0) : mark.index + 1]
         hints = (hint for chars, hint in _HINTS.items() if chars in near)
         problem += next(hints, hint_at_pasted_lines(near + text[mark.index + 1 : mark.index + 3]))
-    return InputError(f"neither JSON nor valid YAML: {truncate_text(problem)}", position)
+    return InputError(f"neither JSON nor valid YAML; {truncate_text(problem)}", position)

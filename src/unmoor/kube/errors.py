@@ -156,7 +156,8 @@ class ConfigError(Exception):
         """Build the message. ``problem`` must never contain a secret."""
         location = _sanitize(location, MAX_LOCATION_CHARS)
         problem, remedy = _sanitize(problem, MAX_DETAIL_CHARS), _sanitize(remedy, MAX_DETAIL_CHARS)
-        super().__init__(f"{location}: {field}: {problem}; {remedy}")
+        place = f"{location}: {field}" if field else location
+        super().__init__(f"{place}: {problem}; {remedy}")
         self.location = location
         self.field = field
         self.problem = problem

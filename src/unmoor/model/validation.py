@@ -59,8 +59,21 @@ class FieldError(msgspec.Struct, frozen=True, order=True):
         value = f" is {self.value!r}" if self.value else ""
         return f"{self.field}{value}: {self.problem}"
 
+    @property
+    def clause(self) -> str:
+        """The whole error, worded to follow "because" in another message."""
+        value = repr(self.value) if self.value else "wrong"
+        return f"{self.field} of {self.object} is {value}: {self.problem}; {self.remedy}"
+
     def __str__(self) -> str:
         return f"{self.object}: {self.cause}; {self.remedy}"
+
+
+def describe_input_problem(file: str, position: str, subject: str, problem: str) -> str:
+    """Return ``file (position), subject: problem``, without the parts that are empty."""
+    place = f"{file} ({position})" if file and position else file or position
+    place = ", ".join(filter(None, (place, subject)))
+    return f"{place}: {problem}" if place else problem
 
 
 def truncate_text(text: str, max_chars: int = MAX_SHOWN_CHARS) -> str:
@@ -96,7 +109,7 @@ class ErrorList:
         """Check a label, annotation or taint key; True if it is valid."""
         problem = names.check_qualified_name(key) if key else "must not be empty"
         if problem:
-            self.add(field, key, f"invalid key {key!r}: {problem}", "rename the key")
+            self.add(field, key, f"invalid key {key!r} ({problem})", "rename the key")
         return not problem
 
     def check_label_value(self, field: str, value: str) -> None:

@@ -359,7 +359,7 @@ NODE_POOL_TERMS: dict[str, tuple[Any, ...]] = {
         converted_pool(consolidation={}, ttlSecondsAfterEmpty=0),
     ),
     "it belongs to a NodePool": (converted_pool(),),
-    "its NodePool is invalid: nodepool/default: spec.weight": (converted_pool(weight=500),),
+    "its NodePool is invalid, because spec.weight of nodepool/": (converted_pool(weight=500),),
     "NodePool default is paused": (converted_pool(annotations={names.PAUSED: "true"}),),
     "(0.1 USD/h) of NodePool default": (converted_pool(), WEB),
     "raise spec.limits": (converted_pool(limits={"resources": {"cpu": "0"}}), WEB),

@@ -46,7 +46,7 @@ def test_entry_inherits_defaults_and_hides_its_password(tmp_path, encoding):
 def test_invalid_entry_affects_only_its_node(tmp_path, entry, problem):
     config = load(tmp_path, f"{VALID}  {entry}\n")
 
-    with pytest.raises(RedfishError, match=f"nodes.b: .*{problem}") as raised:
+    with pytest.raises(RedfishError, match=f"nodes.b in .*{problem}") as raised:
         config.get_system("b")
     assert "hidden" not in str(raised.value)
     assert config.get_system("a").origin == "https://a.invalid"

@@ -255,6 +255,7 @@ def test_markdown_keeps_an_example_in_one_code_span() -> None:
     assert quote(f"correct it (use {example}).") == f"correct it (use `{example}`)."
     assert quote("run `unmoor dump` first") == "run `` `unmoor dump` `` first"
     assert quote("an open [ ends here") == "an open `[` ends here"
+    assert quote(f"it is '[1, 2'; use {example}") == f"it is `'[1, 2'`; use `{example}`"
 
 
 def test_the_lower_bound_is_left_out_if_a_fix_would_end_below_it() -> None:

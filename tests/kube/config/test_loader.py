@@ -152,7 +152,7 @@ def test_home_kubeconfig_is_the_fallback(tmp_path: Path) -> None:
 
 
 def test_missing_config_error_lists_locations(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match=r"KUBECONFIG: not set.*--kubeconfig"):
+    with pytest.raises(ConfigError, match=r"KUBECONFIG is not set.*--kubeconfig"):
         load(environ={"HOME": str(tmp_path)})
 
 

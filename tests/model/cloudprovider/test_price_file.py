@@ -115,7 +115,7 @@ FORMAT_HINT = price_file.JSON_FORMAT_HINT
         pytest.param(json_with_price("null"), "contains no prices", id="null"),
         pytest.param(json_with_price("[1]"), f"{LOCATION} is '...': not a number", id="a list"),
         pytest.param(json_with_price("{}"), f"{LOCATION} is '...': not a number", id="an object"),
-        pytest.param("{}", "p.json: the file: contains no prices", id="empty"),
+        pytest.param("{}", "p.json: contains no prices", id="empty"),
         pytest.param('{"m5.large": {}}', "contains no prices", id="a type without prices"),
         pytest.param("[]", f"top level is '...': not a JSON object; {FORMAT_HINT}", id="a list"),
         pytest.param("3", "top level is '3.0': not a JSON object", id="a number"),
@@ -216,7 +216,7 @@ HEADER = "type,zone,capacity type,USD per hour\n"
         pytest.param(
             HEADER + "m5.large,a,od,1", "row 2, capacity type is 'od'", id="capacity type"
         ),
-        pytest.param(HEADER, "p.csv: the file: contains no prices", id="header only"),
+        pytest.param(HEADER, "p.csv: contains no prices", id="header only"),
         pytest.param("", "contains no prices; add at least one", id="empty file"),
         pytest.param(
             "m5.large,a,spot,1", "row 1 is 'm5.large,a,spot,1': invalid header", id="no header"

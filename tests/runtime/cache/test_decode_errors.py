@@ -34,11 +34,11 @@ def test_identity_and_node_are_extracted() -> None:
         ({"priority": "high"}, 'got `str` - at `$.spec.priority` (value: "high")'),
         (
             {"tolerations": [{"key": "a"}, {"key": 5}]},
-            "spec.tolerations[1].key is 5, but it must be a string: put the value in quotes",
+            "spec.tolerations[1].key is 5, but it must be a string; put the value in quotes",
         ),
         (
             {"nodeSelector": {"zone": "a", "disk": 5}},
-            "spec.nodeSelector[disk] is 5, but it must be a string: put the value in quotes",
+            "spec.nodeSelector[disk] is 5, but it must be a string; put the value in quotes",
         ),
         ({"containers": [{"name": {"x": "y" * 500}}]}, "... (509 characters))"),
         (7, "got `int` - at `$.spec` (value: 7)"),

@@ -110,4 +110,4 @@ def _write(file: str, text: bytes) -> int:
     try:
         return Path(file).write_bytes(data)
     except OSError as error:
-        raise Failure(f"{file}: {error.strerror}: check the path and the free space") from None
+        raise Failure(f"{file}: {error.strerror}; check the path and the free space") from None

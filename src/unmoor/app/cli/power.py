@@ -52,6 +52,9 @@ def power(
         print_json({"nodes": [row._asdict() for row in rows]})
     else:
         for row in rows:
-            terminal.echo(f"node/{row.node} is {row.power}" + (row.problem and f": {row.problem}"))
+            state = "has an unknown power state" if row.power == "unknown" else f"is {row.power}"
+            terminal.echo(f"node/{row.node} {state}")
+            if row.problem:
+                terminal.echo(f"  {row.problem}")
     if failed := sum(bool(row.problem) for row in rows):
         raise Failure(f"the power state of {failed} of {len(rows)} nodes cannot be relied on")

@@ -159,7 +159,7 @@ def _list_files(folder: Path) -> list[Path]:
             if file.suffix.lower() in SUFFIXES and not files.is_special(file)
         )
     except OSError as error:
-        raise Failure(f"{folder}: {error.strerror}: check the path and its permissions") from None
+        raise Failure(f"{folder}: {error.strerror}; check the path and its permissions") from None
 
 
 def _fail(file: str, error: files.InputError) -> NoReturn:

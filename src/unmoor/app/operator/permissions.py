@@ -28,7 +28,7 @@ _MAX_REVIEW_BYTES = 2**16
 log = structlog.get_logger()
 
 
-class Write(NamedTuple):
+class Permission(NamedTuple):
     """One permission. An empty ``namespace`` means all namespaces."""
 
     verb: str
@@ -49,7 +49,7 @@ class _Review(msgspec.Struct):
     status: _ReviewStatus
 
 
-def list_writes(options: OperatorOptions) -> list[Write]:
+def list_writes(options: OperatorOptions) -> list[Permission]:
     """Return the writes that the chart grants in this mode.
 
     Leader election reports its own Lease, and only some API servers check ``finalizers``.
@@ -58,29 +58,29 @@ def list_writes(options: OperatorOptions) -> list[Write]:
         kinds.served_as(resource.kind, options.api)
         for resource in (kinds.PROVISIONERS, kinds.MACHINES, kinds.NODE_TEMPLATES)
     )
-    writes = [Write(verb, kinds.EVENTS) for verb in ("create", "patch")]
+    writes = [Permission(verb, kinds.EVENTS) for verb in ("create", "patch")]
     if options.is_rescue_only:
-        return writes if options.is_observing else [*writes, Write("patch", kinds.NODES)]
-    writes += [Write(verb, kinds.DISRUPTIONS) for verb in ("create", "delete")]
-    writes.append(Write("patch", kinds.DISRUPTIONS, "status"))
+        return writes if options.is_observing else [*writes, Permission("patch", kinds.NODES)]
+    writes += [Permission(verb, kinds.DISRUPTIONS) for verb in ("create", "delete")]
+    writes.append(Permission("patch", kinds.DISRUPTIONS, "status"))
     if options.is_observing:
         return writes
-    writes += [Write("patch", kinds.NODES), Write("create", kinds.PODS, "eviction")]
-    writes += [Write(verb, claims) for verb in ("create", "patch", "delete")]
+    writes += [Permission("patch", kinds.NODES), Permission("create", kinds.PODS, "eviction")]
+    writes += [Permission(verb, claims) for verb in ("create", "patch", "delete")]
     if options.is_beside:
         return writes
-    writes += [Write("delete", resource) for resource in (kinds.NODES, kinds.PODS)]
-    writes += [Write("patch", resource) for resource in (pools, classes)]
-    writes += [Write("patch", resource, "status") for resource in (pools, claims, classes)]
-    return [*writes, Write("delete", kinds.LEASES, namespace=names.NODE_LEASES)]
+    writes += [Permission("delete", resource) for resource in (kinds.NODES, kinds.PODS)]
+    writes += [Permission("patch", resource) for resource in (pools, classes)]
+    writes += [Permission("patch", resource, "status") for resource in (pools, claims, classes)]
+    return [*writes, Permission("delete", kinds.LEASES, namespace=names.NODE_LEASES)]
 
 
 class WritePermissions:
     """Tracks the missing permissions. It does not stop the controller from using the others."""
 
-    def __init__(self, api: KubeApi, clock: Clock, writes: list[Write]) -> None:
+    def __init__(self, api: KubeApi, clock: Clock, writes: list[Permission]) -> None:
         self._api, self._clock, self._writes = api, clock, writes
-        self._missing: list[Write] = []
+        self._missing: list[Permission] = []
 
     @property
     def problem(self) -> str:
@@ -104,20 +104,26 @@ class WritePermissions:
             await self._clock.sleep(RETRY_S if self._missing else REVIEW_INTERVAL_S)
             await self.review()
 
-    async def _is_denied(self, write: Write) -> bool:
+    async def _is_denied(self, write: Permission) -> bool:
         """Ask the API server. If it does not answer, keep the previous result."""
-        attributes = {
-            "verb": write.verb,
-            "group": write.resource.group,
-            "resource": write.resource.plural,
-            "subresource": write.subresource,
-            "namespace": write.namespace,
-        }
-        body = msgspec.json.encode({"spec": {"resourceAttributes": attributes}})
-        try:
-            response = await self._api.send(
-                ApiRequest(method="POST", path=_REVIEW_PATH, body=body), _MAX_REVIEW_BYTES
-            )
-            return not msgspec.json.decode(response, type=_Review).status.allowed
-        except (PortError, msgspec.MsgspecError):
-            return write in self._missing
+        allowed = await review_access(self._api, write)
+        return write in self._missing if allowed is None else not allowed
+
+
+async def review_access(api: KubeApi, permission: Permission) -> bool | None:
+    """Return whether the permission is granted, or None if the API server does not answer."""
+    attributes = {
+        "verb": permission.verb,
+        "group": permission.resource.group,
+        "resource": permission.resource.plural,
+        "subresource": permission.subresource,
+        "namespace": permission.namespace,
+    }
+    body = msgspec.json.encode({"spec": {"resourceAttributes": attributes}})
+    try:
+        response = await api.send(
+            ApiRequest(method="POST", path=_REVIEW_PATH, body=body), _MAX_REVIEW_BYTES
+        )
+        return msgspec.json.decode(response, type=_Review).status.allowed
+    except (PortError, msgspec.MsgspecError):
+        return None

@@ -6,6 +6,7 @@ watch, write or Lease request is forbidden, whether or not this replica is the l
 
 from __future__ import annotations
 
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from http import HTTPStatus
@@ -70,8 +71,10 @@ async def listen(
         try:
             await web.TCPSite(runner, address, port).start()
         except OSError as error:
+            code = error.errno or 0  # Name resolution errors are negative.
+            reason = os.strerror(code) if code > 0 else error.strerror
             raise ListenError(
-                f"{option}: cannot listen on {address}:{port}: {error.strerror}; choose another "
+                f"{option}: cannot listen on {address}:{port}: {reason}; choose another "
                 "port, or 0 for a free one"
             ) from None
         yield int(runner.addresses[0][1])

@@ -6,7 +6,6 @@ import asyncio
 import importlib
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
-from http import HTTPStatus
 from random import Random
 from typing import Any
 
@@ -23,6 +22,7 @@ from unmoor.app.observability.metrics import Metrics
 from unmoor.app.observability.pod_startup import PodStartupObserver
 from unmoor.app.observability.pool_log import PoolLog, log_pools
 from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog, check_crds, log_handover
+from unmoor.app.operator.initial_settings import log_misplaced_settings, read_initial_settings
 from unmoor.app.operator.permissions import WritePermissions, list_writes
 from unmoor.app.operator.probes import BoundPorts, ProbeHandlers, serve_probes
 from unmoor.app.operator.prometheus import PrometheusClient
@@ -57,7 +57,6 @@ from unmoor.runtime.operator import (
 )
 from unmoor.runtime.ports import (
     Api,
-    ApiError,
     Clock,
     Cloud,
     CloudError,
@@ -206,7 +205,10 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         _attach_metrics(metrics, controller, clock)
         _log_startup(options, controller)
         permissions = WritePermissions(api, clock, list_writes(controller.options))
-        await permissions.review()
+        await asyncio.gather(
+            permissions.review(),
+            log_misplaced_settings(api, options.namespace, options.settings_name),
+        )
         scrape_executor = ThreadExecutor("unmoor-metrics")
         handlers = ProbeHandlers(readiness.get_problem, lambda: metrics.scrape(scrape_executor))
         async with _serve_probes(handlers, options) as bound:
@@ -225,7 +227,9 @@ async def _await_setup(api: Api, clock: Clock, options: RunOptions) -> tuple[Run
         while True:
             try:
                 checked = await _check_cluster(api, clock, options)
-                return checked, await _read_initial_settings(api, options)
+                return checked, await read_initial_settings(
+                    api, options.namespace, options.settings_name
+                )
             except Failure as failure:
                 if not options.wait_for_setup:
                     raise
@@ -358,6 +362,7 @@ def _log_startup(options: RunOptions, controller: Operator) -> None:
         api=str(options.api),
         mode=options.mode,
         prices=options.price_source,
+        settings=f"{options.namespace}/{options.settings_name}",
         identity=options.identity,
         lease=f"{options.namespace}/{_lease_name(options)}" if options.has_lease else "none",
     )
@@ -462,24 +467,3 @@ def _lease_times(initial_settings: Settings) -> LeaseTimes:
         renew_deadline_s=timing.lease_renew_timeout_s,
         retry_s=timing.lease_retry_interval_s,
     )
-
-
-async def _read_initial_settings(api: Api, options: RunOptions) -> Settings:
-    """Read the settings once; the controller then watches them and reports invalid values."""
-    ref = kinds.CONFIG_MAPS.ref(options.settings_name, options.namespace)
-    try:
-        body = await api.get(ref)
-    except ApiError as error:
-        if error.code == HTTPStatus.FORBIDDEN:
-            raise Failure(
-                f"cannot read the settings ({error.message}): grant get, list and watch on {ref}, "
-                "or check --namespace and --settings-name"
-            ) from None
-        if not error.is_not_found(ref):
-            raise
-        log.info(
-            "settings ConfigMap not found, using defaults", configmap=f"{ref.namespace}/{ref.name}"
-        )
-        return Settings()
-    initial_settings, _ = settings.read(body.get("data") or {})
-    return initial_settings

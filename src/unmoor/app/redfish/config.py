@@ -73,7 +73,7 @@ class RedfishConfig:
         """Raises RedfishError if the node has no valid entry."""
         entry = self._read().get(node, "there is no such entry; add it")
         if isinstance(entry, str):
-            raise RedfishError(f"{self._path}: nodes.{node}: {entry}")
+            raise RedfishError(f"nodes.{node} in {self._path}: {entry}")
         return entry
 
     def _read(self) -> dict[str, RedfishSystem | str]:

@@ -21,7 +21,7 @@ LARGE_COMMAND_SHARE = 0.25
 
 def list_cautions(plan: PlanDocument, limit: int | None = None) -> list[str]:
     """List the cautions, worst first. Each kind that can repeat is cut to ``limit``."""
-    messages = [f"Incomplete input: {plan.unsafe_cause}"] if plan.unsafe_cause else []
+    messages = [plan.unsafe_cause] if plan.unsafe_cause else []
     if not plan.is_safe:
         messages.append(UNSAFE_WARNING)
     if unpriced := plan.before.unpriced_nodes:

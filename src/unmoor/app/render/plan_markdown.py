@@ -18,6 +18,7 @@ MAX_LISTED = 10
 """The most names and warnings in a list, unless the output is verbose."""
 _WORD = re.compile(r'([("]?)(.+?)([.,:;)"]{0,3})')
 _PLAIN = re.compile(r"[A-Za-z]+(['-][A-Za-z]+)*|[0-9][0-9,.:-]*[%a-z]?|USD/h")
+_QUOTED_OR_WORD = re.compile(r"'(?:[^'\\]|\\.)*'(?!\w)\S*|(\S+)")
 _LIST_MARKER = re.compile(r"^([0-9]+)([.)])(?= |$)")
 
 
@@ -74,11 +75,12 @@ def quote(text: str) -> str:
 
 
 def _split_words(text: str) -> Iterator[str]:
-    """Split at spaces, but keep a JSON value or a command in backticks together."""
+    """Split at spaces, but keep a quoted value, a JSON value or a command in backticks together."""
     group: list[str] = []
     depth = backticks = 0
-    for word in text.split():
-        group.append(word)
+    for match in _QUOTED_OR_WORD.finditer(" ".join(text.split())):
+        group.append(match[0])
+        word = match[1] or ""  # The brackets in a quoted value may be unbalanced.
         depth += sum(map(word.count, "[{")) - sum(map(word.count, "]}"))
         backticks += word.count("`")
         if depth <= 0 and backticks % 2 == 0:

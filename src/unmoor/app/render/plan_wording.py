@@ -18,6 +18,7 @@ from unmoor.analysis.plan.schema import (
     RiskKind,
 )
 from unmoor.model.formatting import CENTS_BELOW_USD, HOURS_PER_MONTH, format_monthly
+from unmoor.model.validation import describe_input_problem
 from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Reason
 
@@ -246,9 +247,7 @@ def group_rollouts(plan: PlanDocument) -> dict[str, list[PlanCommand]]:
 def list_warnings(plan: PlanDocument) -> list[str]:
     """List the warnings about the input, and the problems in its parts."""
     skipped = (
-        ": ".join(
-            filter(None, ("Input problem", part.file, part.position, part.object, part.problem))
-        )
+        describe_input_problem(part.file, part.position, part.object, part.problem)
         for part in plan.left_out
         if f"{part.object}: {part.problem}" not in plan.warnings
     )

@@ -80,7 +80,7 @@ def compare(
 ) -> ReplayComparison:
     """Run both replays in parallel. ``scenario.mode`` is that of unmoor. Raises Failure."""
     if problem := _check_cluster(snapshot):
-        damage = [f"input problem: {gap}" for gap in snapshot.left_out if not gap.is_safe]
+        damage = [str(gap) for gap in snapshot.left_out if not gap.is_safe]
         raise Failure(f"cannot compare with Karpenter: {problem}", damage[:1])
 
     def run(own: ReplayScenario, send: Callable[[str], None]) -> ReplayReport:
@@ -192,7 +192,7 @@ def _list_cautions(
     snapshot: ClusterSnapshot, karpenter: ReplayReport, unmoor: ReplayReport
 ) -> Iterator[str]:
     if not snapshot.is_safe:
-        yield f"The input is incomplete, so both results are unverified: {snapshot.unsafe_cause}."
+        yield f"The input is incomplete, so both results are unverified ({snapshot.unsafe_cause})."
     yield from _describe_pauses(snapshot, unmoor.scenario)
     if not _are_costs_comparable(karpenter, unmoor):
         yield (

@@ -269,7 +269,7 @@ class Sandbox:
                 ("--port", PORT_REMEDY) if code in PORT_ERRNOS else ("--host", HOST_REMEDY)
             )
             raise Failure(
-                f"{flag}: cannot listen on {options.host}:{options.port}: {reason}: {remedy}"
+                f"{flag}: cannot listen on {options.host}:{options.port}: {reason}; {remedy}"
             ) from None
 
     async def _start_controller(self, stack: AsyncExitStack) -> ControllerProcess | None:

@@ -146,7 +146,7 @@ def _report_missing_pods(inventory: Inventory) -> None:
             has_pods = obj.namespace in seen if by_namespace else (kind, *obj.key) in owners
             if getattr(obj.status, field) and not has_pods and obj.namespace not in reported:
                 reported.add(obj.namespace)
-                problem = "it has ready pods, but the input has none: list with -A and no selector"
+                problem = "it has ready pods, but the input has none; list with -A and no selector"
                 inventory.report(obj, problem, is_safe=False)
 
 

@@ -81,17 +81,17 @@ def read_type_file(file: str, text: str) -> tuple[InstanceType, ...] | None:
             strict=False,
         )
     except (InputError, msgspec.ValidationError) as error:
-        raise Failure(f"--prices: {file}: {error}; {FORMAT_HINT}") from None
+        raise Failure(f"--prices {file}: {error}; {FORMAT_HINT}") from None
     by_name: dict[str, InstanceType] = {}
     for index, entry in enumerate(map(_normalize, entries)):
         if problem := _check_label_values(entry):
-            raise Failure(f"--prices: {file}: $[{index}].{problem}")
+            raise Failure(f"--prices {file}: $[{index}].{problem}")
         if entry.name in by_name:
-            raise Failure(f"--prices: {file}: {entry.name} is listed twice; remove one")
+            raise Failure(f"--prices {file}: {entry.name} is listed twice; remove one")
         try:
             by_name[entry.name] = _to_instance_type(entry, Path(file).name)
         except QuantityError as error:
-            raise Failure(f"--prices: {file}: {entry.name}: {error}") from None
+            raise Failure(f"--prices {file}: {entry.name}: {error}") from None
     return tuple(by_name.values())
 
 

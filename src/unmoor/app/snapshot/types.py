@@ -32,7 +32,7 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment, rfc3339
-from unmoor.model.validation import truncate_text
+from unmoor.model.validation import describe_input_problem, truncate_text
 from unmoor.runtime.cache.store import Store, resource_version
 from unmoor.runtime.ports import Undecodable
 
@@ -63,8 +63,8 @@ class SkippedInput(msgspec.Struct, frozen=True, rename="camel"):
     is_safe: bool = True
 
     def __str__(self) -> str:
-        """Return ``file: position: object: problem``, without control characters."""
-        text = ": ".join(filter(None, (self.file, self.position, self.object, self.problem)))
+        """Return the problem and its place, without control characters."""
+        text = describe_input_problem(self.file, self.position, self.object, self.problem)
         return escape_unprintable(text)
 
 
@@ -148,7 +148,7 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
         """Return the lines to print with any result, worst first."""
         lines = [] if self.is_safe else ["the input is incomplete, so savings are unverified"]
         worst_first = sorted(self.left_out if with_skipped else (), key=lambda gap: gap.is_safe)
-        lines += [f"input problem: {gap}" for gap in worst_first[:MAX_SKIPPED_SHOWN]]
+        lines += map(str, worst_first[:MAX_SKIPPED_SHOWN])
         if omitted := worst_first[MAX_SKIPPED_SHOWN:]:
             lines.append(f"input problems: {len(omitted):,} more; -o json lists them")
         return [*lines, *map(str, self.unread), *self.notes]
@@ -323,20 +323,20 @@ class Inventory:
             head = _KUBECTL_PREFIX.match(text)
             type_meta = _TYPE_META.decode(head[0] + b"}" if head else text)
         except DECODE_ERRORS as error:
-            self.report_unusable(location, f"not a Kubernetes object: {error}")
+            self.report_unusable(location, f"not a Kubernetes object ({error})")
             return
         type_meta = type_meta if type_meta.kind else default
         if not type_meta.kind:
-            self.report_unusable(location, "not a Kubernetes object: it has no kind")
+            self.report_unusable(location, "not a Kubernetes object, because it has no kind")
         elif type_meta.kind in _NON_OBJECT_KINDS:
             remedy = "pass the unmodified output of `kubectl get -o json`"
-            self.report_unusable(location, f"found a {type_meta.kind} instead of objects: {remedy}")
+            self.report_unusable(location, f"found a {type_meta.kind} instead of objects; {remedy}")
         elif (meant := _KIND_BY_LOWER.get(type_meta.kind.strip(" .").lower())) not in {
             None,
             type_meta.kind,
         }:
             kind = truncate_text(type_meta.kind)
-            self.report_unusable(location, f"unknown kind {kind!r}: did you mean {meant}?")
+            self.report_unusable(location, f"unknown kind {kind!r}; did you mean {meant}?")
         elif (resource := resolve_resource(type_meta)) is None:
             group = type_meta.api_version.rpartition("/")[0]
             self.ignored[
@@ -404,10 +404,10 @@ class Inventory:
         # A PDB in a misspelled namespace would silently protect no pod.
         checked = meta.name if resource is kinds.NAMESPACES else namespace
         if checked and (remedy := names.check_namespace(checked)):
-            problem = f"the namespace {truncate_text(checked)!a} is invalid: {remedy}"
+            problem = f"the namespace {truncate_text(checked)!a} is invalid; {remedy}"
         for timestamp in (*times, meta.deletion_timestamp):
             if timestamp is not None and timestamp.tzinfo is None:
-                problem = f"timestamp {timestamp.isoformat()} has no time zone: append Z"
+                problem = f"timestamp {timestamp.isoformat()} has no time zone; append Z"
         if problem:
             node = getattr(getattr(obj, "spec", None), "node_name", "")
             ref = resource.ref(meta.name, meta.namespace, meta.uid)

@@ -46,8 +46,8 @@ def load(
         return kubeconfig.load([home], context, environ=environ)
     raise ConfigError(
         "no cluster",
-        "KUBECONFIG",
-        f"not set, {home} does not exist, and unmoor is not running in a pod",
+        "",
+        f"KUBECONFIG is not set, {home} does not exist, and unmoor is not running in a pod",
         "specify a file with --kubeconfig",
     )
 

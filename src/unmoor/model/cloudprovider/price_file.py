@@ -357,5 +357,7 @@ def _find_price_columns(cells: list[str], *, has_capacity_type: bool) -> dict[in
 
 
 def _error(file: str, location: str, value: object, problem: str, remedy: str) -> PriceError:
+    if not location and not value:
+        return PriceError(f"{file}: {problem}; {remedy}")
     shown = "..." if isinstance(value, list) else truncate_text(str(value))
     return PriceError(str(FieldError(file, location or "the file", shown, problem, remedy)))

@@ -93,7 +93,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
         message = f"node {node.name} is due for repair at {until} if {fault.cause}"
         return reject_candidate(candidate, Method.REPAIR, Reason.FAULT_RECENT, message, until=until)
     if errors := node_health.parse_rules(pool)[1]:
-        message = f"no node is repaired, because a rule is invalid: {errors[0]}"
+        message = f"no node is repaired, because {errors[0].clause}"
         return reject_candidate(candidate, Method.REPAIR, Reason.REPAIR_INVALID, message)
     if not node_health.is_enabled(pool):
         message = f'{pool.display_name} has no annotation "{names.REPAIR}"'

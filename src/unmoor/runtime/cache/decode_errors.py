@@ -82,4 +82,4 @@ def _advise_quotes(field: str, value: object) -> str:
     if isinstance(value, list | dict):
         remedy = "put the value in single quotes, or write | after the key and indent it below"
     shown = truncate_text(json.dumps(value))
-    return f"{truncate_text(field)} is {shown}, but it must be a string: {remedy}"
+    return f"{truncate_text(field)} is {shown}, but it must be a string; {remedy}"

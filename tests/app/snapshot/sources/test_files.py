@@ -166,7 +166,7 @@ def test_non_kubernetes_file_is_rejected(tmp_path: Path, problem: str) -> None:
         ),
         ({"kind": "Status", "code": 403}, "found a Status instead of objects", False),
         ({"kind": "PodList", "items": PODS}, "found a PodList instead of objects", False),
-        (node("x") | {"kind": "NODE"}, "unknown kind 'NODE': did you mean Node?", False),
+        (node("x") | {"kind": "NODE"}, "unknown kind 'NODE'; did you mean Node?", False),
         (
             obj("PodDisruptionBudget", "x", {"namespace": "Shop"}),
             "poddisruptionbudget/Shop/x: the namespace 'Shop' is invalid",
@@ -178,7 +178,8 @@ def test_non_kubernetes_file_is_rejected(tmp_path: Path, problem: str) -> None:
 )
 def test_invalid_item_is_reported(item: Any, message: str, *, is_safe: bool) -> None:
     snapshot = load_snapshot(item, node("c"), *ITEMS)
-    assert str(*snapshot.left_out).startswith(f"dump: items[0]: {message}")
+    [skipped] = snapshot.left_out
+    assert str(skipped).startswith(f"dump (items[0]){',' if skipped.object else ':'} {message}")
     assert snapshot.is_safe is is_safe
     assert first_command(snapshot)
 

@@ -268,7 +268,7 @@ def test_an_unknown_field_does_not_make_a_pool_look_skipped():
     output = run([pool({"requirements": [ON_DEMAND]}, novelty=1), *node_with_claim("a")], "plan")
 
     assert "spec.disruption.novelty is unknown" in output
-    assert "Input problem:" in output
+    assert "! standard input (" in output
     assert "Skipped" not in output
 
 

@@ -103,7 +103,7 @@ def _check_duration(inventory: Inventory, obj: Object, field: str, text: str) ->
         return text
     inventory.report(
         obj,
-        f"{field} is {truncate_text(text)!r}, treated as Never: expected a duration such as 1h30m",
+        f"{field} is {truncate_text(text)!r}, treated as Never; use a duration such as 1h30m",
     )
     return NEVER
 

@@ -85,7 +85,7 @@ def read_documents(data: bytes, file: str, inventory: Inventory) -> None:
     offset = files.content_start(data)
     if offset == len(data):
         inventory.report_unusable(
-            InputLocation(file), "the file is empty: check the command that wrote it"
+            InputLocation(file), "the file is empty; check the command that wrote it"
         )
     elif files.is_json(data):
         _read_json(data, offset, file, inventory)
@@ -152,10 +152,10 @@ def _value_end(view: memoryview, offset: int) -> tuple[int, str]:
         # The decoder gives the offset in its message only.
         match = _BYTE.search(str(error))
         if match is None:
-            return len(view), "the JSON is truncated: dump or copy it again"
+            return len(view), "the JSON is truncated; dump or copy it again"
         if "trailing characters" in str(error):
             return offset + int(match[1]) - 1, ""
-        return offset + int(match[1]), f"{_BYTE.sub('', str(error))}: correct it, or dump again"
+        return offset + int(match[1]), f"{_BYTE.sub('', str(error))}; correct it, or dump again"
     return len(view), ""
 
 
@@ -203,7 +203,7 @@ def _read_document(text: memoryview, location: InputLocation, inventory: Invento
     try:
         decoded = _DOCUMENT.decode(text)
     except DECODE_ERRORS as error:
-        inventory.report_unusable(location, f"not a Kubernetes object or list: {error}")
+        inventory.report_unusable(location, f"not a Kubernetes object or list ({error})")
     else:
         _add_document(decoded, text, location, inventory)
 
@@ -219,13 +219,13 @@ def _add_document(
         if document.kind:
             inventory.add(msgspec.Raw(bytes(text)), location)
         else:
-            problem = "not a Kubernetes object or list: it has neither kind nor items"
+            problem = "not a Kubernetes object or list, because it has neither kind nor items"
             inventory.report_unusable(location, problem, is_safe=document.metadata is None)
         return
     if document.api_version and not document.kind:
         # Truncated YAML is often valid, but kubectl writes the kind after the items.
         inventory.report_unusable(
-            location, "the list has no kind, so it is probably truncated: dump or copy it again"
+            location, "the list has no kind, so it is probably truncated; dump or copy it again"
         )
     default = TypeMeta(document.api_version, document.kind.removesuffix("List"))
     if resolve_resource(default) is not None:

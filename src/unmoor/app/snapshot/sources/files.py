@@ -28,7 +28,7 @@ def read_paths(paths: Sequence[str | Path], inventory: Inventory) -> None:
     for path in unique:
         if path != STDIN and not os.path.exists(path):  # noqa: PTH110 - never raises
             raise Failure(
-                f"--from: {path} does not exist: specify a file, a directory, or - for stdin"
+                f"--from {path} does not exist; specify a file, a directory, or - for stdin"
             )
     requested = inventory.settings_key
     for path in unique:
@@ -47,7 +47,7 @@ def read_paths(paths: Sequence[str | Path], inventory: Inventory) -> None:
         inventory.settings_key = requested
     if not inventory and not inventory.listed:
         summary = (
-            f"{inventory.source} contains no nodes, pods or other usable objects: create a dump "
+            f"{inventory.source} contains no nodes, pods or other usable objects; create a dump "
             "with `unmoor dump`, or `kubectl get nodes,pods,pdb,ds,rs,sts,pvc,pv -A -o json`"
         )
         first, *rest = (*map(str, inventory.skipped[:5]), summary)  # The cause comes first.
@@ -61,7 +61,7 @@ def _list_files(path: Path, inventory: Inventory) -> list[Path]:
     def report(error: OSError) -> None:
         inventory.report_unusable(
             InputLocation(str(error.filename)),
-            f"{error.strerror}: check the directory's permissions",
+            f"{error.strerror}; check the directory's permissions",
         )
 
     matches = []
@@ -79,4 +79,4 @@ def _read_stream(stream: IO[bytes], name: str, inventory: Inventory) -> None:
         for part, data in archives.Unpacker(report, inventory.progress).unpack(stream, name):
             documents.read_documents(to_utf8(data), part, inventory)
     except LimitError as error:
-        raise Failure(f"--from: {name}: {error}") from None
+        raise Failure(f"--from {name}: {error}") from None

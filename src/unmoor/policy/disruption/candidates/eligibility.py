@@ -264,7 +264,7 @@ def _check_node_state(
         evidence |= {"until": rfc3339(end)} if end else {}
         yield RemovalRejection(Reason.PAUSED, paused, evidence)
     if errors := cache.get_errors(candidate.node_pool):
-        message = f"its {candidate.node_pool.terms.noun} is invalid: {errors[0]}"
+        message = f"its {candidate.node_pool.terms.noun} is invalid, because {errors[0].clause}"
         yield RemovalRejection(Reason.NODE_POOL_INVALID, message)
     elif holds := unknown_values.describe_holds(candidate.node_pool):
         message = f"{candidate.node_pool.display_ref}: {holds[0]}"

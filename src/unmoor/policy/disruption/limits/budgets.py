@@ -100,7 +100,8 @@ def get_allowed(node_pool: NodePool, reason: str, nodes: int, now: datetime) -> 
     """Return how many of the NodePool's ``nodes`` may be disrupted for this reason."""
     parsed, errors = parse_budgets(node_pool)
     if errors:
-        return AllowedDisruptions(0, f"disruption is blocked by an invalid budget: {errors[0]}")
+        message = f"disruption is blocked by an invalid budget, because {errors[0].clause}"
+        return AllowedDisruptions(0, message)
     return get_most_restrictive(parsed, reason, nodes, now)
 
 

@@ -113,7 +113,7 @@ def explain_closed(pool: NodePool, reason: str, now: datetime) -> str:
     if (opens_at := get_next_open_time(pool, reason, now)) == now:
         return ""
     if errors := parse_windows(pool)[1]:
-        return f"disruption is blocked by an invalid maintenance window: {errors[0]}"
+        return f"disruption is blocked by an invalid maintenance window, because {errors[0].clause}"
     message = f"no maintenance window of {pool.display_name} is open for {reason}"
     return f"{message} until {rfc3339(opens_at)}" if opens_at else message
 
