@@ -46,7 +46,8 @@ def test_the_text_says_where_karpenter_wins_and_that_it_is_a_model():
     assert "Caution: unmoor does not act on NodePool main" in text
     assert "Karpenter is a model" in text
     assert "had no changes in demand" in " ".join(text.split())
-    assert re.search(r"in one zone +n/a +n/a +not compared", text)
+    assert re.search(r"in\s+one\s+zone +n/a +n/a +not compared", text)
+    assert max(map(len, text.splitlines())) <= 80
 
 
 def test_the_cause_of_a_caution_is_not_repeated_as_a_note():

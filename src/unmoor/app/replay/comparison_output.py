@@ -24,7 +24,8 @@ from unmoor.model.formatting import (
     pluralize,
 )
 
-TEXT_WIDTH = 100
+TEXT_WIDTH = 80
+MIN_NAME_WIDTH = 14
 TITLE = "unmoor compared with a model of Karpenter"
 CONTROLLERS = ("Karpenter (model)", "unmoor")
 _HEADER = ("measure", *CONTROLLERS, "change", "winner")
@@ -42,7 +43,8 @@ def render_text(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> Iter
     if packing := _list_packing_rows(comparison):
         yield from _format_text_table(packing)
     yield from _wrap(comparison.model)
-    yield from (f"note: {note}" for note in _list_notes(comparison, snapshot))
+    for note in _list_notes(comparison, snapshot):
+        yield from _wrap(f"note: {note}")
 
 
 def render_markdown(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> str:
@@ -100,7 +102,11 @@ def _list_packing_rows(comparison: ReplayComparison) -> list[Sequence[str]]:
 
 def _format_text_table(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for name, *values, last in rows:
+    room = TEXT_WIDTH - sum(width + 2 for width in widths[1:])
+    widths[0] = min(widths[0], max(room, MIN_NAME_WIDTH))
+    for full_name, *values, last in rows:
+        *first_lines, name = wrap(full_name, widths[0], subsequent_indent="  ")
+        yield from first_lines
         yield "  ".join((name.ljust(widths[0]), *map(str.rjust, values, widths[1:]), last)).rstrip()
     yield ""
 
