@@ -132,11 +132,11 @@ quiz: $(STAMP) ## Check the reports on five prepared clusters against known answ
 	@$(PY) -m tests.analysis.quiz
 
 .PHONY: bench
-bench: $(STAMP) ## Run all benchmarks, or some (BENCH="sync watch")
+bench: $(STAMP) ## Run the benchmarks, or some (BENCH="speed day")
 	@$(PY) -m tests.bench $(BENCH)
 
 .PHONY: performance
-performance: $(STAMP) ## Write docs/performance.md from the latest benchmark results
+performance: $(STAMP) ## Write the latest benchmark results into the docs and the README
 	@$(PY) -m tests.bench.page
 
 .PHONY: manifests

@@ -1,108 +1,58 @@
-"""Runs the benchmarks and saves the results (``make bench``, ``make performance``).
+"""Runs the benchmarks and saves the results, which ``make performance`` then publishes.
 
-    python -m tests.bench              all benchmarks, several hours
-    python -m tests.bench sync watch   selected benchmarks
-
-A missed goal is reported but does not fail the run, since results depend on the machine.
+make bench                          all but head-to-head, within two hours
+make bench BENCH=speed              those of speed and memory
+make bench BENCH="sync planning"    the named ones
 """
 
 from __future__ import annotations
 
 import argparse
-import json
-import os
-import platform
-from datetime import UTC, datetime
-from importlib import metadata
-from pathlib import Path
-from typing import Any
+import sys
+import traceback
 
-from tests.bench.consolidation import BENCHMARKS
-from tests.bench.harness import ROOT, BenchSize, Figure
+from tests.bench import results
+from tests.bench.harness import Benchmark, BenchSize
+from tests.bench.instruments import Stopwatch
+from tests.bench.registry import BENCHMARKS, DEFAULT, SPEED
 
-RESULTS_FILE = ROOT / ".benchmarks" / "measured.json"
-"""The latest results, by benchmark."""
-STATED_SIZES = (
-    "day_deployments",
-    "day_hours",
-    "day_seed",
-    "day_traces",
-    "real_nodes",
-    "real_minutes",
-    "sizing_nodes",
-    "trace_deployments",
-    "trace_seeds",
-    "trace_minutes",
-    "trace_jobs",
-)
-"""Results state these, so any value is saved. Other sizes must have their defaults."""
+STATED_SIZES = ("day_", "real_", "trace")
+"""The page states the sizes with these prefixes. It assumes the defaults of the others."""
 
 
-def describe_machine() -> dict[str, str]:
-    """Describe the hardware and software versions."""
-    model_line = Path("/proc/cpuinfo").read_text().partition("model name")[2].partition("\n")[0]
-    model = model_line.partition(":")[2].strip()
-    memory_kb = int(Path("/proc/meminfo").read_text().split()[1])
-    return {
-        "processor": f"{os.cpu_count()} x {model}",
-        "memory": f"{memory_kb / 2**20:.0f} GiB",
-        "system": f"{platform.system()} {platform.release()}",
-        "python": f"{platform.python_implementation()} {platform.python_version()}",
-    } | {name: metadata.version(name) for name in ("unmoor", "aiohttp", "msgspec")}
-
-
-def format_figure(figure: Figure) -> tuple[str, str, str]:
-    """Return the formatted value, goal and verdict."""
-    if figure.goal is None:
-        return format_number(figure.value, figure.unit), "", ""
-    bound = "at most" if figure.is_most else "at least"
-    goal = f"{bound} {format_number(figure.goal, figure.unit)}"
-    return format_number(figure.value, figure.unit), goal, "met" if figure.is_met else "MISSED"
-
-
-def format_number(value: float, unit: str) -> str:
-    """Format a value with three significant digits and its unit."""
-    text = f"{value:,.0f}" if abs(value) >= 100 or value == int(value) else f"{value:.3g}"
-    return f"{text} {unit}".replace(" /", "/").strip()
-
-
-def save_result(name: str, record: dict[str, Any]) -> None:
-    """Save one benchmark's result without discarding the others."""
-    RESULTS_FILE.parent.mkdir(exist_ok=True)
-    saved = json.loads(RESULTS_FILE.read_text()) if RESULTS_FILE.exists() else {}
-    RESULTS_FILE.write_text(json.dumps(saved | {name: record}, indent=1) + "\n")
+def run_benchmark(benchmark: Benchmark, size: BenchSize) -> bool:
+    """Print the figures, and return whether the benchmark ran without errors."""
+    stated = {key: value for key, value in size._asdict().items() if key.startswith(STATED_SIZES)}
+    directory = (
+        results.DIRECTORY if size == BenchSize(**stated) else results.DIRECTORY / "other-sizes"
+    )
+    print(f"\n{benchmark.name}", flush=True)
+    watch = Stopwatch()
+    try:
+        figures = list(benchmark.read(results.run_and_save(benchmark, size, directory)))
+    except Exception:  # noqa: BLE001 - the remaining benchmarks must still run
+        traceback.print_exc()
+        return False
+    for figure in figures:
+        print(f"  {figure.name:72} {figure!s:>14}")
+    print(f"{benchmark.name} took {watch.wall_s:.0f} s, and is saved in {directory}", flush=True)
+    return not any(figure.counts_errors and figure.value for figure in figures)
 
 
 def main() -> None:
     """Run the selected benchmarks."""
-    parser = argparse.ArgumentParser(description="Run benchmarks.")
-    names = [benchmark.name for benchmark in BENCHMARKS]
-    parser.add_argument("names", nargs="*", choices=[*names, []], metavar="|".join(names))
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    groups = {"speed": SPEED} | {name: (benchmark,) for name, benchmark in BENCHMARKS.items()}
+    parser.add_argument("names", nargs="*", choices=[*groups, []], metavar="|".join(groups))
     for field, value in BenchSize()._asdict().items():
         parser.add_argument(f"--{field.replace('_', '-')}", type=type(value), default=value)
     args = vars(parser.parse_args())
-    selected = args.pop("names") or names
+    selected = [benchmark for name in args.pop("names") for benchmark in groups[name]] or DEFAULT
     size = BenchSize(**args)
-    for benchmark in BENCHMARKS:
-        if benchmark.name not in selected:
-            continue
-        print(f"\n{benchmark.title} ({benchmark.name})", flush=True)
-        load = os.getloadavg()[0]
-        raw = benchmark.run(size)
-        figures = list(benchmark.read(raw))
-        for figure in figures:
-            value, goal, verdict = format_figure(figure)
-            print(f"  {figure.name:48} {value:>14}  {goal:18} {verdict}", flush=True)
-        record = {
-            "when": f"{datetime.now(UTC):%Y-%m-%d %H:%M} UTC",
-            "load": load,
-            "machine": describe_machine(),
-            "size": size._asdict(),
-            "figures": [figure._asdict() for figure in figures],
-            "raw": raw,
-        }
-        if size == BenchSize(**{field: args[field] for field in STATED_SIZES}):
-            save_result(benchmark.name, record)
+    if failed := [n for n, b in BENCHMARKS.items() if b in selected and not run_benchmark(b, size)]:
+        sys.exit(f"these benchmarks had errors: {', '.join(failed)}")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Measures the node agent's shutdown latency and idle resource use."""
+"""Measures the node agent's shutdown latency and idle memory."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ async def reboot(machine: AgentHost) -> list[float]:
     return times
 
 
-async def measure_in_process(machine: AgentHost, _size: BenchSize) -> dict[str, float]:
+async def measure_in_process(machine: AgentHost) -> dict[str, float]:
     clock, telemetry, harness = SystemClock(), AgentTelemetry(), machine.harness
     async with (
         connect(f"{harness.root}/kubeconfig", "", clock) as api,
@@ -77,48 +77,39 @@ async def measure_in_process(machine: AgentHost, _size: BenchSize) -> dict[str, 
     return {"kill_s": killer.times[0] - started_at, "spread_s": killer.times[-1] - killer.times[0]}
 
 
-async def measure_subprocess(machine: AgentHost, size: BenchSize) -> dict[str, float]:
+async def measure_subprocess(machine: AgentHost) -> dict[str, float]:
     watch = Stopwatch()
     pid = (await machine.start()).pid
     figures = {"start_s": watch.wall_s, "start_cpu_s": cpu_s(pid)}
     await until(machine.settings)
-    before_s, idle_s = cpu_s(pid), size.seconds / ROUNDS
-    await asyncio.sleep(idle_s)
-    figures |= {"idle": (cpu_s(pid) - before_s) / idle_s, "mb": memory_mb("VmRSS", str(pid))}
+    figures["mb"] = memory_mb("VmRSS", str(pid))
     times = await reboot(machine)
     return figures | {"first_s": times[0], "last_s": times[-1]}
 
 
-async def run_round(size: BenchSize) -> dict[str, float]:
+async def run_round() -> dict[str, float]:
     figures: dict[str, float] = {}
     for measure in (measure_in_process, measure_subprocess):
-        async with embedded_agent_host() as node_claim:
+        async with embedded_agent_host() as machine:
             for number in range(COUNT):
-                await node_claim.add_pod(f"web-{number}")
-            figures |= await measure(node_claim, size)
+                await machine.add_pod(f"web-{number}")
+            figures |= await measure(machine)
     return figures
 
 
-def run(size: BenchSize) -> dict[str, Any]:
-    rounds = [asyncio.run(run_round(size)) for _ in range(ROUNDS)]
+def run(_: BenchSize) -> dict[str, Any]:
+    rounds = [asyncio.run(run_round()) for _ in range(ROUNDS)]
     return {name: median(measured[name] for measured in rounds) for name in rounds[0]}
 
 
 def read(raw: dict[str, Any]) -> Iterator[Figure]:
-    yield Figure("signal to first kill", raw["kill_s"] * 1e3, "ms", goal=100.0)
-    yield Figure("spread of one phase's kills", raw["spread_s"] * 1e3, "ms", goal=50.0)
+    yield Figure("signal to first kill", raw["kill_s"] * 1e3, "ms")
+    yield Figure("spread of one phase's kills", raw["spread_s"] * 1e3, "ms")
     yield Figure("signal to first deletion on the server", raw["first_s"] * 1e3, "ms")
     yield Figure("signal to all 250 deletions", raw["last_s"] * 1e3, "ms")
-    yield Figure("idle memory", raw["mb"] * 1e6 / 2**20, "MiB", goal=60.0)
-    yield Figure("idle CPU", raw["idle"] * 100, "%", goal=0.1)
-    yield Figure("start: lock held and pods listed", raw["start_s"], "s", goal=1.0)
+    yield Figure("idle memory", raw["mb"] * 1e6 / 2**20, "MiB")
+    yield Figure("start: lock held and pods listed", raw["start_s"], "s")
     yield Figure("start: CPU time", raw["start_cpu_s"], "s")
 
 
-BENCHMARK = Benchmark(
-    "agent",
-    "Node agent",
-    "250 pods and a real systemd-logind. Median of three runs.",
-    run,
-    read,
-)
+BENCHMARK = Benchmark("agent", run, read)

@@ -1,9 +1,10 @@
-"""Repeats the published runs of real Karpenter with the simulated one, and compares the results.
+"""Repeats the runs of real Karpenter with the simulated one, and compares the results.
 
 make bench BENCH=calibration
 
-Real Karpenter's figures are those of ``head-to-head-trace`` and ``head-to-head`` in
-``docs/performance.json``. The model provisions its own starting cluster, as the real one did.
+Real Karpenter's figures are the saved results of ``head-to-head-trace`` and ``head-to-head``.
+Without the latter, ``RECORDED_STATIC`` takes its place. The model provisions its own starting
+cluster, as the real one did.
 """
 
 from __future__ import annotations
@@ -14,8 +15,8 @@ from collections.abc import Iterator
 from statistics import mean
 from typing import Any
 
-from tests.bench import head_to_head, trace_head_to_head
-from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
+from tests.bench import head_to_head, results, trace_head_to_head
+from tests.bench.harness import Benchmark, BenchSize, Figure
 from unmoor.app.replay import trace_cluster
 from unmoor.app.replay.report import ReplayScenario
 from unmoor.app.replay.run import replay
@@ -34,13 +35,24 @@ KWOK_DELAYS = SimDelays(
 )
 """The kwok provider of the real runs creates a node at once, and it is Ready within seconds."""
 MEASURES = {
-    "nodes before": ("nodes_before", "", None),
-    "spend": ("spent", "USD", 5.0),
-    "price at the end": ("price_per_hour_after", "USD/h", None),
-    "evictions": ("evictions", "", 25.0),
-    "single-replica downtime": ("single_replica_downtime_seconds", "s", None),
+    "nodes before": ("nodes_before", ""),
+    "spend": ("spent", "USD"),
+    "price at the end": ("price_per_hour_after", "USD/h"),
+    "evictions": ("evictions", ""),
+    "single-replica downtime": ("single_replica_downtime_seconds", "s"),
 }
-"""The field of a replay, its unit, and the greatest difference in percent that is aimed at."""
+"""The field of a replay, and its unit."""
+RECORDED_SIZE = {"real_nodes": 100, "real_minutes": 20}
+RECORDED_STATIC = {
+    "nodes before": 127,
+    "spend": 14.653,
+    "price at the end": 33.061,
+    "evictions": 414,
+}
+"""What real Karpenter 1.14 did in one run of ``head-to-head``, on two overloaded cores.
+
+These figures do not depend on unmoor. Record them again if the workloads of that benchmark change.
+"""
 
 
 def _provision(trace: Any, seed: int, *batches: SetupBatch) -> Any:
@@ -52,15 +64,15 @@ def _provision(trace: Any, seed: int, *batches: SetupBatch) -> Any:
 def _replay(snapshot: Any, scenario: ReplayScenario) -> dict[str, float]:
     report = virtual_time.run(replay(snapshot, scenario, delays=KWOK_DELAYS))
     assert not report.crashes, report.crashes
-    figures = {name: getattr(report.stats, field) for name, (field, _, _) in MEASURES.items()}
+    figures = {name: getattr(report.stats, field) for name, (field, _) in MEASURES.items()}
     print(f"{scenario.trace or 'static'}, seed {scenario.seed}: {figures}", file=sys.stderr)
     return figures
 
 
-def play_trace(size: dict[str, Any]) -> dict[str, float]:
+def play_trace(size: dict[str, Any], seeds: list[str]) -> dict[str, float]:
     """Return the means over the seeds."""
     runs = []
-    for seed in map(int, size["trace_seeds"].split(",")):
+    for seed in map(int, seeds):
         scenario = ReplayScenario(
             mode="karpenter",
             trace=size["trace"],
@@ -92,38 +104,34 @@ def play_static(size: dict[str, Any]) -> dict[str, float]:
     return _replay(snapshot, scenario)
 
 
-def _get_real_figures(record: dict[str, Any]) -> dict[str, float]:
-    values = {f["name"].removeprefix("Karpenter: "): f["value"] for f in record["figures"]}
-    if last := values.get(f"price at minute {values['duration']}"):
-        values["price at the end"] = last
+def _get_real_figures(figures: Iterator[Figure]) -> dict[str, float]:
+    values = {figure.name.removeprefix("Karpenter: "): figure.value for figure in figures}
     return {name: values[name] for name in MEASURES if name in values}
 
 
 def run(_: BenchSize) -> dict[str, Any]:
-    published = json.loads((ROOT / "docs/performance.json").read_text())
-    clusters = {
-        "trace": (published[trace_head_to_head.NAME], play_trace),
-        "static cluster": (published[head_to_head.BENCHMARK.name], play_static),
-    }
+    saved = results.load_results()
+    if not (traced := saved.get(trace_head_to_head.NAME)):
+        raise LookupError(f"calibration needs real figures: run {trace_head_to_head.NAME} first")
+    name, real, size = "static cluster (recorded)", RECORDED_STATIC, RECORDED_SIZE
+    if static := saved.get(head_to_head.BENCHMARK.name):
+        name, size = "static cluster", static["size"]
+        real = _get_real_figures(head_to_head.read(static["raw"]))
     return {
-        name: {"real": _get_real_figures(record), "model": play(record["size"])}
-        for name, (record, play) in clusters.items()
+        "trace": {
+            "real": _get_real_figures(trace_head_to_head.read(traced["raw"])),
+            "model": play_trace(traced["size"], [*traced["raw"]["seeds"]]),
+        },
+        name: {"real": real, "model": play_static(size)},
     }
 
 
 def read(raw: dict[str, Any]) -> Iterator[Figure]:
     for cluster, runs in raw.items():
         for name, real in runs["real"].items():
-            model, (_, unit, goal) = runs["model"][name], MEASURES[name]
+            _, unit = MEASURES[name]
             yield Figure(f"{cluster}: {name}, real", real, unit)
-            yield Figure(f"{cluster}: {name}, model", model, unit)
-            yield Figure(f"{cluster}: {name}, difference", 100 * abs(model / real - 1), "%", goal)
+            yield Figure(f"{cluster}: {name}, model", runs["model"][name], unit)
 
 
-BENCHMARK = Benchmark(
-    "calibration",
-    "The model of Karpenter",
-    "The simulated Karpenter repeats the published runs of the real one.",
-    run,
-    read,
-)
+BENCHMARK = Benchmark("calibration", run, read)

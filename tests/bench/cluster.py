@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
-from functools import cached_property
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -17,31 +16,19 @@ import msgspec
 
 from tests.bench.pods import JsonTemplate, encode_values, pod_template, stable_hash
 from tests.support import builders
-from unmoor.model import names
-from unmoor.model.cluster import Instance, InstanceSpec, InstanceStatus, Lease, LeaseSpec
-from unmoor.model.core.meta import JSON, ObjectMeta, OwnerReference
+from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import (
-    INSTANCES,
-    JOBS,
-    LEASES,
-    MACHINES,
     NODES,
     PODS,
-    PROVISIONERS,
-    REPLICA_SETS,
-    STATEFUL_SETS,
     Resource,
 )
 
 PAGE_SIZE = 500
 FIRST_VERSION = 1_000_000_000
 LIST_VERSION = 1_900_000_000
-CHANGES_FROM = 2_000_000_000
-"""Resource versions of objects, lists and later changes. All have ten digits."""
+"""Resource versions of objects and lists. All have ten digits."""
 NAMESPACES = 97
 DAEMON_SETS = 6
-DRAINING = 3
-"""Nodes that are being drained. The server rejects every eviction."""
 ZONE = "z1"
 MONTH_S = 30 * 86_400
 NEW_YEAR = datetime(2026, 1, 1, tzinfo=UTC)
@@ -91,9 +78,9 @@ class BenchCluster:
                 yield BenchPod(owner.namespace, f"{owner.name}-{suffix}", number, index)
                 number += 1
 
-    def pod(self, pod: BenchPod, **overrides: str) -> bytes:
-        """Return one pod's JSON. ``overrides`` replace placeholder values."""
-        return self.owners[pod.owner].template.fill(encode_values(self._values(pod) | overrides))
+    def pod(self, pod: BenchPod) -> bytes:
+        """Return one pod's JSON."""
+        return self.owners[pod.owner].template.fill(encode_values(self._values(pod)))
 
     def _values(self, pod: BenchPod) -> dict[str, Any]:
         number = pod.number
@@ -119,16 +106,8 @@ class BenchCluster:
         """The objects of a kind, in the order of a list."""
         if resource is PODS:
             return (self.pod(pod) for pod in self.pods)
-        generators = {
-            NODES: self._nodes,
-            MACHINES: self._node_claims,
-            INSTANCES: self._instances,
-            LEASES: self._leases,
-            PROVISIONERS: self._node_pools,
-        }
-        if resource in generators:
-            return map(msgspec.json.encode, generators[resource]())
-        return map(msgspec.json.encode, self._workloads(resource))
+        assert resource is NODES
+        return map(msgspec.json.encode, self._nodes())
 
     def pages(self, resource: Resource[Any]) -> Iterator[list[bytes]]:
         """Yield the pages of a list, each as the chunks that a server writes.
@@ -153,80 +132,13 @@ class BenchCluster:
     def _nodes(self) -> Iterator[Any]:
         for number in range(self.nodes):
             name = self.node_name(number)
-            is_draining = number < DRAINING
             node = builders.node(
                 name,
                 provider_id=_provider_id(name),
                 created_at=NEW_YEAR,
                 owners=(builders.owner("Machine", f"m-{name}", f"uid-machine-m-{name}"),),
-                deleted_at=NEW_YEAR if is_draining else None,
-                is_cordoned=is_draining,
-                labels={names.EXCLUDE_FROM_LOAD_BALANCERS: "karpenter"} if is_draining else {},
             )
             yield _add_unused_node_fields(msgspec.to_builtins(node), number)
-
-    def _node_claims(self) -> Iterator[Any]:
-        for number in range(self.nodes):
-            name = self.node_name(number)
-            yield builders.machine(
-                f"m-{name}",
-                node_name=name,
-                provider_id=_provider_id(name),
-                created_at=NEW_YEAR,
-                deleted_at=NEW_YEAR if number < DRAINING else None,
-                owners=(_PROVISIONER,),
-            )
-
-    def _instances(self) -> Iterator[Any]:
-        for number in range(self.nodes):
-            name = self.node_name(number)
-            yield Instance(
-                metadata=ObjectMeta(name=name, uid=f"uid-{name}", resource_version="1"),
-                spec=InstanceSpec(cluster=builders.CLUSTER, node_claim=f"m-{name}", zone=ZONE),
-                status=InstanceStatus(phase="Running", node_name=name, launched_at=NEW_YEAR),
-            )
-
-    def _leases(self) -> Iterator[Any]:
-        for number in range(self.nodes):
-            name = self.node_name(number)
-            owner = builders.owner("Node", name, f"uid-node-{name}")
-            meta = ObjectMeta(
-                name=name,
-                namespace=names.NODE_LEASES,
-                uid=f"uid-lease-{name}",
-                resource_version="1",
-                owner_references=(owner,),
-            )
-            yield Lease(metadata=meta, spec=LeaseSpec(holder_identity=name, renew_time=NEW_YEAR))
-
-    def _node_pools(self) -> Iterator[Any]:
-        yield builders.provisioner(ttl_after_empty_s=30)
-
-    def _workloads(self, resource: Resource[Any]) -> Iterator[JSON]:
-        kind = resource.kind if resource in (REPLICA_SETS, STATEFUL_SETS, JOBS) else ""
-        for owner in self.owners:
-            if owner.kind == kind:
-                meta = {
-                    "name": owner.name,
-                    "namespace": owner.namespace,
-                    "uid": owner.uid,
-                    "resourceVersion": str(FIRST_VERSION),
-                }
-                yield {"metadata": meta, "spec": {"replicas": owner.pods}}
-
-    @cached_property
-    def churning_owners(self) -> list[int]:
-        """Indexes of the workloads whose pods churn in the event stream."""
-        return [index for index, owner in enumerate(self.owners) if owner.kind == "ReplicaSet"]
-
-
-_PROVISIONER = OwnerReference(
-    kind="Provisioner",
-    name="default",
-    uid="uid-provisioner-default",
-    api_version=PROVISIONERS.api_version,
-    block_owner_deletion=True,
-)
 
 
 def _provider_id(node: str) -> str:

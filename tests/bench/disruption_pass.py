@@ -3,8 +3,9 @@
 python -m tests.bench.disruption_pass --nodes 5000 --pods 100000
 
 First the multi-node search runs alone. Then full passes run in which every simulation is computed
-but treated as infeasible, so that all nodes are visited. Finally such a pass runs next to an idle
-event loop to measure its latency. Generating and changing the cluster is not timed.
+but treated as infeasible, so that all nodes are visited. Next, such a pass runs next to an idle
+event loop to measure its latency. Last, the nodes are ranked. Generating and changing the cluster
+is not timed.
 """
 
 from __future__ import annotations
@@ -15,11 +16,13 @@ import time
 from collections.abc import Collection
 from typing import Any
 
-from tests.bench.incremental_update import change_pods
+import msgspec
+
 from tests.bench.instruments import LoopLatency, Stopwatch, memory_mb, print_measured
 from tests.bench.projected_cluster import ProjectedCluster
 from unmoor.engine.results import SchedulingResult
 from unmoor.model import kinds
+from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.policy.consolidation.method import propose, should_disrupt
 from unmoor.policy.consolidation.settled import MAX_SETTLED_S
@@ -27,11 +30,15 @@ from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.ranking.ranks import rank_nodes
 from unmoor.policy.verdict import Method
+from unmoor.runtime.cache.store import Store
 from unmoor.runtime.gc_tuning import GcTuner
 from unmoor.runtime.reconcile.executor import ThreadExecutor
 from unmoor.sim.clusters.profile import ClusterProfile
 
+CHANGE_ONE_IN = 100
+"""One pod in this many changes between two passes."""
 INFEASIBLE_PLAN: SchedulingResult = SchedulingResult(unschedulable={("", "nonexistent"): ()})
 
 
@@ -46,6 +53,31 @@ class RejectingSimulation(SchedulingSimulation):
         """Run the simulation and discard its result."""
         super().simulate_removal(nodes)
         return INFEASIBLE_PLAN
+
+
+def with_metadata(obj: Pod, meta: dict[str, Any]) -> Pod:
+    """The same object with some of its metadata changed."""
+    return msgspec.structs.replace(obj, metadata=msgspec.structs.replace(obj.metadata, **meta))
+
+
+def change_pods(store: Store, nodes: list[str], round_: int) -> int:
+    """Change one pod in ``CHANGE_ONE_IN``, and return the count."""
+    pods = [pod for pod in store.sorted(kinds.PODS) if pod.node_name][round_::CHANGE_ONE_IN]
+    for index, pod in enumerate(pods):
+        if index % 2 or pod.spec.resource_claims:  # A claim cannot follow its pod to another node.
+            annotations = {**pod.metadata.annotations, "round": str(round_)}
+            store.put(
+                kinds.PODS,
+                with_metadata(pod, {"annotations": annotations, "resource_version": "2"}),
+            )
+            continue
+        store.drop(kinds.PODS, pod)
+        meta = {"name": f"{pod.name}-{round_}", "uid": f"{pod.metadata.uid}-{round_}"}
+        replacement = with_metadata(pod, meta)
+        node = nodes[(index * 7 + round_) % len(nodes)]
+        spec = msgspec.structs.replace(replacement.spec, node_name=node)
+        store.put(kinds.PODS, msgspec.structs.replace(replacement, spec=spec))
+    return len(pods)
 
 
 def measure(nodes: int, pods: int) -> dict[str, Any]:
@@ -64,7 +96,22 @@ def measure(nodes: int, pods: int) -> dict[str, Any]:
     cluster.moment = Moment(cluster.moment.wall, cluster.moment.after(MAX_SETTLED_S))
     figures |= {f"rested_{key}": value for key, value in measure_pass(cluster).items()}
     figures |= {"peak_mb": memory_mb()}
-    return figures | asyncio.run(_measure_loop_latency(cluster, names))
+    figures |= asyncio.run(_measure_loop_latency(cluster, names))
+    return figures | _measure_ranking(cluster, names)
+
+
+def _measure_ranking(cluster: ProjectedCluster, names: list[str]) -> dict[str, Any]:
+    """Measure a ranking as a running controller repeats it: after another, and after a change."""
+    previous = rank_nodes(cluster.new_context(), (), None)
+    change_pods(cluster.store, names, 3)
+    cluster.moment = Moment(cluster.moment.wall, previous.expires_at)
+    watch = Stopwatch()
+    ranking = rank_nodes(cluster.new_context(), (), previous)
+    return {
+        "ranking_s": watch.cpu_s,
+        "ranking_interval_s": ranking.expires_at - cluster.moment.mono,
+        "ranked_nodes": len(ranking.ranks),
+    }
 
 
 async def _measure_loop_latency(cluster: ProjectedCluster, names: list[str]) -> dict[str, Any]:

@@ -319,7 +319,7 @@ def run(size: BenchSize) -> dict[str, Any]:
 
 
 def read(raw: dict[str, Any]) -> Iterator[Figure]:
-    """Yield the same figures for both controllers. Only unmoor's have goals."""
+    """Yield the same figures for both controllers."""
     minutes = len(raw[ALONE]) - 1
     yield Figure("duration", minutes, "min")
     yield Figure("nodes before", raw[ALONE][0]["nodes"], "")
@@ -327,30 +327,20 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
     cpu = {name: raw[name][-1][f"{name} cpu_s"] - raw[name][0][f"{name} cpu_s"] for name in RUNS}
     for name in RUNS:
         first, last = raw[name][0], raw[name][-1]
-        zero, max_cpu_s = (0, cpu[ALONE]) if name == BESIDE else (None, None)
-        for minute, row in enumerate(raw[name]):
-            yield Figure(f"{name}: price at minute {minute}", row["usd_per_h"], "USD/h")
         yield Figure(f"{name}: spend", last["spent_usd"], "USD")
+        yield Figure(f"{name}: price at the end", last["usd_per_h"], "USD/h")
         yield Figure(f"{name}: nodes after", last["nodes"], "")
         yield Figure(f"{name}: evictions", last["evictions"], "")
         moves = last["evictions"] / max(last["moved_pods"], 1)
-        yield Figure(f"{name}: moves per moved pod", moves, "", 1.1 if name == BESIDE else None)
+        yield Figure(f"{name}: moves per moved pod", moves, "")
         yield Figure(f"{name}: pod-seconds without a node", last["pending_pod_s"], "")
-        yield Figure(f"{name}: multi-replica workloads down", last["workloads_down"], "", zero)
+        yield Figure(f"{name}: multi-replica workloads down", last["workloads_down"], "")
         unplanned = last["unplanned_nodes"] - first["unplanned_nodes"]
-        yield Figure(f"{name}: unplanned nodes", unplanned, "", zero)
-        yield Figure(f"{name}: CPU time", cpu[name], "s", max_cpu_s)
+        yield Figure(f"{name}: unplanned nodes", unplanned, "")
+        yield Figure(f"{name}: CPU time", cpu[name], "s")
         yield Figure(f"{name}: peak memory", last[f"{name} peak_mb"], "MB")
-    ratio = raw[BESIDE][-1]["spent_usd"] / raw[ALONE][-1]["spent_usd"]
-    yield Figure("spend / Karpenter's", ratio, "", 1.0)
     beside_s = raw[BESIDE][-1][f"{ALONE} cpu_s"] - raw[BESIDE][0][f"{ALONE} cpu_s"]
     yield Figure("CPU time of Karpenter beside unmoor", beside_s, "s")
 
 
-BENCHMARK = Benchmark(
-    "head-to-head",
-    "Beside Karpenter",
-    "Real Karpenter consolidates a cluster on a real control plane, and unmoor a copy of it.",
-    run,
-    read,
-)
+BENCHMARK = Benchmark("head-to-head", run, read)

@@ -7,10 +7,9 @@ import asyncio
 import gc
 import json
 import sys
+from datetime import UTC, datetime
 
-from tests.bench.convergence import build_mix
-from tests.bench.embedded_server import wall
-from tests.bench.end_to_end import build_instance
+from tests.bench.generated_cluster import build_instance, build_mix
 from unmoor.app.manifests import seed
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import kinds, names
@@ -56,7 +55,7 @@ async def serve(scenario, nodes, pods):
     objects += [build_instance(body, mix.cluster) for body in bodies]
     objects.append(fixtures.provisioner(SPARE, taints=[{"key": SPARE, "effect": "NoSchedule"}]))
     objects += [_pod_needing_new_node(index, node) for index, node in enumerate(instances[:WARNED])]
-    server = ApiServer(wall, seed=1, features=LENIENT_ALL_KINDS)
+    server = ApiServer(lambda: datetime.now(UTC), seed=1, features=LENIENT_ALL_KINDS)
     await seed.seed_cluster(server, objects, cluster=mix.cluster)
     del objects, bodies
     gc.freeze()

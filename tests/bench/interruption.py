@@ -101,24 +101,19 @@ def run(size):
 def read(raw):
     flood, warnings = raw["flood"], raw["warnings"]
     yield Figure("flood: messages", flood["messages"], "")
-    yield Figure("flood: time to handle all", flood["wall_s"], "s", goal=30.0)
+    yield Figure("flood: time to handle all", flood["wall_s"], "s")
     yield Figure("flood: CPU time of the controller", flood["cpu_s"], "s")
-    yield Figure("flood: Machines that were not deleted", flood["lost"], "", goal=0.0)
-    yield Figure("flood: messages left in the queue", flood["left"], "", goal=0.0)
+    yield Figure("flood: Machines that were not deleted", flood["lost"], "", counts_errors=True)
+    yield Figure("flood: messages left in the queue", flood["left"], "", counts_errors=True)
     first, *later = warnings["launch_s"]
-    yield Figure("warning to launch, first after startup", first, "s", goal=2.0)
-    yield Figure("warning to launch, median", percentile(sorted(later), 50), "s", goal=2.0)
-    yield Figure("warning to launch, slowest", max(later), "s", goal=2.0)
+    yield Figure("warning to launch, first after startup", first, "s")
+    yield Figure("warning to launch, median", percentile(sorted(later), 50), "s")
+    yield Figure("warning to launch, slowest", max(later), "s")
     yield Figure("longest completed consolidation pass", warnings["pass_s"], "s")
-    yield Figure("peak memory of the controller", warnings["peak_mb"] / GIB, "GiB", goal=1.5)
-    yield Figure("steps that crashed", flood["crashes"] + warnings["crashes"], "", goal=0.0)
+    yield Figure("peak memory of the controller", warnings["peak_mb"] / GIB, "GiB")
+    yield Figure(
+        "steps that crashed", flood["crashes"] + warnings["crashes"], "", counts_errors=True
+    )
 
 
-BENCHMARK = Benchmark(
-    "interruption",
-    "Interruptions",
-    "Fake SQS. Flood: 1,000 spot warnings. Single warnings: 5,000 nodes under constant "
-    "consolidation.",
-    run,
-    read,
-)
+BENCHMARK = Benchmark("interruption", run, read)

@@ -6,13 +6,12 @@ Replacements launch as the cheapest offering that the plan allows.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
 
-from tests.bench.removal_pass import RESOURCES_BY_KIND
 from tests.support import builders
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.engine.results import NewNodeClaim
@@ -32,8 +31,12 @@ from unmoor.policy.disruption.types import Command
 from unmoor.runtime.cache.store import Store
 from unmoor.sim.clusters import generator
 from unmoor.sim.clusters.profile import ClusterProfile
-from unmoor.sim.fixtures import Manifest
 
+RESOURCES_BY_KIND = {
+    resource.kind: resource
+    for resource in vars(kinds).values()
+    if isinstance(resource, kinds.Resource)
+}
 MOMENT = Moment(datetime(2026, 2, 1, tzinfo=UTC), 1e6)
 
 
@@ -54,15 +57,9 @@ def get_node_price(types: Mapping[str, InstanceType], node: Node) -> float | Non
 class ProjectedCluster:
     """A generated cluster and the commands applied to it."""
 
-    def __init__(
-        self,
-        mix: ClusterProfile,
-        settings: Settings = Settings(),
-        identity: OperatorIdentity | None = None,
-        edit: Callable[[Iterable[Manifest]], Iterable[Manifest]] = iter,
-    ) -> None:
-        """Generate the cluster and ``edit`` it, with equal fields shared as after a list."""
-        identity = identity or OperatorIdentity(cluster=mix.cluster, scheme=builders.SCHEME)
+    def __init__(self, mix: ClusterProfile, settings: Settings = Settings()) -> None:
+        """Generate the cluster, with equal fields shared as after a list."""
+        identity = OperatorIdentity(cluster=mix.cluster, scheme=builders.SCHEME)
         self.types = {instance_type.name: instance_type for instance_type in ec2_types()}
         self.store = Store(settings, identity)
         observation: Observation[Any] = Observation(MOMENT, tuple(self.types.values()))
@@ -72,7 +69,7 @@ class ProjectedCluster:
         self._launched = 0
         self.moment = MOMENT
         sharing = {kind.type: ObjectInterner(kind.type) for kind in RESOURCES_BY_KIND.values()}
-        for ref, body in edit(generator.generate(mix, self.types.values())):
+        for ref, body in generator.generate(mix, self.types.values()):
             kind = RESOURCES_BY_KIND.get(ref.kind)
             if kind is not None:
                 body["metadata"]["resourceVersion"] = "1"

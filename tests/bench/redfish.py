@@ -4,23 +4,39 @@ from __future__ import annotations
 
 import asyncio
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from tests.bench.harness import Benchmark, BenchSize, Figure
-from tests.bench.zone_outage import RateLimitedApi
 from tests.support.app.redfish import add_node, run_rescue_mode, serve_redfish
 from unmoor.app.redfish.config import RedfishConfig
 from unmoor.app.redfish.fencing import RedfishFencing
 from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.kube.client import ClientSettings
 from unmoor.model.kinds import NODES
 from unmoor.model.names import OUT_OF_SERVICE
-from unmoor.runtime.ports import ObjectChange
+from unmoor.runtime.middleware import ApiCall, ApiMiddleware
+from unmoor.runtime.ports import Api, Clock, ObjectChange
+from unmoor.runtime.rate_limit import TokenBucket
 from unmoor.sim.environment import Environment
 
 RESPONSE_S = 2.0
 TIMEOUT_S = 180.0
+T = TypeVar("T")
+
+
+class RateLimitedApi(ApiMiddleware):
+    """A client at the default request rate."""
+
+    def __init__(self, api: Api, clock: Clock) -> None:
+        super().__init__(api)
+        self._clock = clock
+        self._bucket = TokenBucket(ClientSettings().rate_per_s, ClientSettings().burst)
+
+    async def _intercept(self, _call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
+        await self._clock.sleep(self._bucket.reserve(self._clock.now().mono))
+        return await send()
 
 
 async def measure(directory: Path, dead: int, silent: int) -> float:
@@ -54,16 +70,9 @@ def run(size: BenchSize) -> dict[str, Any]:
 
 
 def read(raw: dict[str, Any]) -> Iterator[Figure]:
-    yield Figure("NotReady to taint, one node", raw["one_s"], "s", goal=15.0)
-    yield Figure("the same, while another BMC hangs", raw["beside_silent_s"], "s", goal=15.0)
-    yield Figure("until all nodes are tainted", raw["all_s"], "s", goal=60.0)
+    yield Figure("NotReady to taint, one node", raw["one_s"], "s")
+    yield Figure("the same, while another BMC hangs", raw["beside_silent_s"], "s")
+    yield Figure("until all nodes are tainted", raw["all_s"], "s")
 
 
-BENCHMARK = Benchmark(
-    "redfish",
-    "Power failure on bare metal",
-    "1,000 nodes are off, and their BMCs answer over TLS in 2 s. The controller, the simulated API "
-    "server and the mock BMCs share one process.",
-    run,
-    read,
-)
+BENCHMARK = Benchmark("redfish", run, read)

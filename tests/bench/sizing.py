@@ -1,6 +1,6 @@
 """Measures what a process of `unmoor run` uses while it consolidates. Runs as its own process.
 
-python -m tests.bench.sizing --nodes 1000 --seconds 120
+python -m tests.bench.sizing --nodes 1000 --seconds 60
 
 This process simulates the cluster in real time and serves it over HTTPS. Requests for Instances
 stand for calls to the cloud, so they are not counted.
@@ -12,10 +12,10 @@ import argparse
 import asyncio
 import gc
 import json
-import os
 import sys
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -23,23 +23,29 @@ from random import Random
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from tests.bench.churn import is_recreated
-from tests.bench.end_to_end import build_environment
+from tests.bench.generated_cluster import build_environment
 from tests.bench.harness import Benchmark, BenchSize, Figure, run_client
 from tests.bench.instruments import Stopwatch, cpu_s, memory_mb
 from unmoor.app.snapshot.loader import without_gc
 from unmoor.model import kinds
+from unmoor.model.core.pod import Pod
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import paced_time
 from unmoor.sim.clusters.profile import ClusterProfile
-from unmoor.sim.environment import Environment, SimDelays
+from unmoor.sim.environment import Environment
 from unmoor.sim.http import HttpApiServer, RequestInfo
 
-CLUSTERS = (100, 1_000, 5_000)
+CLUSTERS = (100, 1_000)
+"""In a larger cluster, the simulated API server would be the bottleneck."""
 PODS_PER_NODE = 20
 REPLACED_PER_S = 0.01 / 60
 WARMUP_S = 15.0
 MIB = 2**20 / 1e6
+
+
+def is_recreated(pod: Pod) -> bool:
+    is_excluded = pod.is_daemon_or_static or pod.is_terminal or pod.is_deleting or pod.is_unmanaged
+    return bool(pod.node_name) and not is_excluded
 
 
 async def replace_pods(env: Environment, per_s: float) -> None:
@@ -75,7 +81,6 @@ async def measure_controller(kubeconfig: Path, calls: Counter[str], seconds: flo
             "simulator_cpu_s": watch.cpu_s,
             "peak_mb": memory_mb("VmHWM", str(process.pid)),
             "calls": dict(calls),
-            "load": os.getloadavg()[0],
         }
     finally:
         with suppress(ProcessLookupError):
@@ -92,7 +97,7 @@ async def measure(nodes: int, seconds: float, kubeconfig: Path) -> dict[str, Any
 
     profile = ClusterProfile(seed=1, nodes=nodes, pods=nodes * PODS_PER_NODE)
     with without_gc():
-        env = await build_environment(profile, {}, SimDelays(), epoch=datetime.now(UTC))
+        env = await build_environment(profile, datetime.now(UTC))
         gc.freeze()
     loop = paced_time.get_running_loop()
     loop.skip((datetime.now(UTC) - env.clock.wall()).total_seconds())
@@ -108,12 +113,14 @@ async def measure(nodes: int, seconds: float, kubeconfig: Path) -> dict[str, Any
 
 
 def run(size: BenchSize) -> dict[str, Any]:
-    """Measure each cluster that ``size`` allows."""
-    seconds = ("--seconds", str(2 * size.seconds))
-    return {
-        f"{nodes:,} nodes": run_client(__name__, "--nodes", str(nodes), *seconds, limit_s=1800)
-        for nodes in sorted({min(nodes, size.sizing_nodes) for nodes in CLUSTERS})
-    }
+    """Measure the clusters at the same time, since the small one mostly waits."""
+    seconds = f"--seconds={size.seconds}"
+    with ThreadPoolExecutor() as pool:
+        jobs = {
+            f"{nodes:,} nodes": pool.submit(run_client, __name__, f"--nodes={nodes}", seconds)
+            for nodes in sorted({min(nodes, size.nodes) for nodes in CLUSTERS})
+        }
+    return {name: job.result() for name, job in jobs.items()}
 
 
 def read(raw: dict[str, Any]) -> Iterator[Figure]:
@@ -121,19 +128,11 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
     for name, measured in raw.items():
         wall_s = measured["wall_s"]
         yield Figure(f"{name}: CPU", measured["cpu_s"] / wall_s, "cores")
-        yield Figure(f"{name}: peak memory", measured["peak_mb"] / MIB, "MiB", goal=1536.0)
+        yield Figure(f"{name}: peak memory", measured["peak_mb"] / MIB, "MiB")
         yield Figure(f"{name}: API calls", sum(measured["calls"].values()) * 60 / wall_s, "/min")
-        yield Figure(f"{name}: load", measured["load"], "")
 
 
-BENCHMARK = Benchmark(
-    "sizing",
-    "Sizing",
-    "The first two minutes of `unmoor run` on a half-empty simulated cluster, in real time. "
-    "See [sizing](install.md#sizing).",
-    run,
-    read,
-)
+BENCHMARK = Benchmark("sizing", run, read)
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()

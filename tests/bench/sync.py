@@ -10,7 +10,6 @@ import asyncio
 import json
 import random
 
-from tests.bench import memory_usage
 from tests.bench.instruments import TICK_S, LoopLatency, Stopwatch, memory_mb
 from unmoor.kube.client import KubeApi
 from unmoor.kube.rest_config import RestConfig
@@ -21,10 +20,10 @@ from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.gc_tuning import pause_gc_until_synced
 
 
-async def measure(url: str, authority: str, *, profile_memory: bool) -> dict[str, float]:
+async def measure(url: str) -> dict[str, float]:
     """List nodes and pods into an indexed store, and return the measurements."""
     clock = SystemClock()
-    config = RestConfig(server=url, ca_data=authority)
+    config = RestConfig(server=url)
     store = Store()
     before_mb = memory_mb("VmRSS")
     async with (
@@ -38,24 +37,25 @@ async def measure(url: str, authority: str, *, profile_memory: bool) -> dict[str
         figures = {"wall_s": watch.wall_s, "cpu_s": watch.cpu_s}
         await asyncio.sleep(2 * TICK_S)  # record the last batch's pause
         informer_task.cancel()
-    figures |= {
-        "pods": len(store.all(PODS)),
-        "nodes": len(store.all(NODES)),
-        "before_mb": before_mb,
-        "peak_mb": memory_mb(),
-        "after_mb": memory_mb("VmRSS"),
-    } | pauses.percentiles_ms()
-    return figures | (memory_usage.measure_store(store) if profile_memory else {})
+    return (
+        figures
+        | {
+            "pods": len(store.all(PODS)),
+            "nodes": len(store.all(NODES)),
+            "before_mb": before_mb,
+            "peak_mb": memory_mb(),
+            "after_mb": memory_mb("VmRSS"),
+        }
+        | pauses.percentiles_ms()
+    )
 
 
 def main() -> None:
     """Print the figures as JSON."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--url", required=True)
-    parser.add_argument("--authority", default="", help="the server's CA certificate, as PEM")
-    parser.add_argument("--weigh", action="store_true", help="report memory use by field")
     args = parser.parse_args()
-    print(json.dumps(asyncio.run(measure(args.url, args.authority, profile_memory=args.weigh))))
+    print(json.dumps(asyncio.run(measure(args.url))))
 
 
 if __name__ == "__main__":

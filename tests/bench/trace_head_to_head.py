@@ -1,10 +1,10 @@
 """Plays a seeded trace on two real control planes: with Karpenter, and with unmoor beside it.
 
-make bench BENCH="head-to-head-trace --trace-seeds 101,102,103 --trace-minutes 60 --trace-jobs 1"
+make bench BENCH="head-to-head-trace --trace-seeds 101,102,103 --trace-minutes 60 --trace-jobs 3"
 
 Karpenter provisions the trace's workloads, and both runs start from a copy of that cluster. They
 get the same events at the same time, with default settings and a budget of 10 %. Each seed is a
-process with its own ports. Logs and ``price.svg`` stay in ``.benchmarks/head-to-head-trace``.
+process with its own ports. The logs stay in ``.benchmarks/head-to-head-trace``.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import os
 import shutil
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
 from pathlib import Path
 from statistics import mean
@@ -23,7 +24,6 @@ from typing import Any
 from tests.bench import head_to_head
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure, run_client
 from tests.bench.head_to_head import ALONE, BESIDE, RUNS
-from tests.bench.price_chart import render_chart
 from tests.bench.projected_cluster import get_node_price
 from tests.support.e2e.karpenter import NO_LEADER_ELECTION, NODE_CLASS, Karpenter
 from unmoor.app.demo.cost_report import CostTracker
@@ -43,17 +43,20 @@ WATCHED = (kinds.NODES, kinds.NODE_CLAIMS, kinds.PODS, kinds.REPLICA_SETS, kinds
 SAMPLES_PER_MINUTE = 6
 SETUP_SPEED, SETUP_LIMIT_S = 30, 3600
 TOTALS = {
-    "spent_usd": ("spend", "USD", None),
-    "usd_per_h": ("price at the end", "USD/h", None),
-    "evictions": ("evictions", "", None),
-    "launched_nodes": ("nodes launched", "", None),
-    "single_replica_s": ("single-replica downtime", "s", None),
-    "multi_replica_s": ("multi-replica downtime", "s", None),
-    "multi_replica_workloads": ("multi-replica workloads down", "", 0),
-    "unplanned_nodes": ("unplanned nodes", "", 0),
+    "spent_usd": ("spend", "USD"),
+    "usd_per_h": ("price at the end", "USD/h"),
+    "evictions": ("evictions", ""),
+    "launched_nodes": ("nodes launched", ""),
+    "single_replica_s": ("single-replica downtime", "s"),
+    "multi_replica_s": ("multi-replica downtime", "s"),
+    "multi_replica_workloads": ("multi-replica workloads down", ""),
+    "unplanned_nodes": ("unplanned nodes", ""),
+    "single_node_percent": ("replicated workloads on one node at the end", "%"),
+    "single_zone_percent": ("replicated workloads in one zone at the end", "%"),
+    "ranking_writes": ("ranking writes per node and hour", ""),
 }
-"""The name and unit of each total, and unmoor's goal."""
-RATIO_GOALS = {"spent_usd": 0.9, "evictions": 0.6, "launched_nodes": 1.1}
+"""The name and unit of each total."""
+WITH_RANGE = ("spent_usd", "evictions", "launched_nodes")
 
 
 def prepare_database(trace: Trace, database: Path) -> None:
@@ -88,7 +91,8 @@ class Recorder:
         for node in store.sorted(kinds.NODES):
             self._on_change(kinds.NODES.kind, None, node)
         self._before, self._nodes_before = self._costs.hourly_cost(), len(self._costs.running)
-        self._launched = 0
+        self._launched = self._ranking_writes = 0
+        self._node_counts: list[int] = []
         store.subscribe(self._on_change)
 
     def _get_elapsed_s(self) -> float:
@@ -99,6 +103,8 @@ class Recorder:
             self._launched += 1
         if kind != kinds.NODES.kind:
             return
+        if old and new:
+            self._ranking_writes += old.rank != new.rank
         if new is None:
             self._costs.stop(old.name, self._get_elapsed_s())
         else:
@@ -106,6 +112,7 @@ class Recorder:
 
     def take_sample(self) -> None:
         head_to_head.check_running(self._karpenter)
+        self._node_counts.append(len(self._costs.running))
         self._prices.append((self._get_elapsed_s(), self._costs.hourly_cost().usd))
 
     def get_totals(self) -> dict[str, float]:
@@ -113,6 +120,7 @@ class Recorder:
         cost = self._costs.report("", self._before, self._get_elapsed_s())
         assert not cost.unpriced, f"nodes without a price: {cost.unpriced}"
         claims = head_to_head.list_provisioned_claims(self._karpenter)
+        node_hours = mean(self._node_counts) * self._get_elapsed_s() / 3600
         return self._meter.get_downtime()._asdict() | {
             "nodes": len(self._costs.running),
             "usd_per_h": cost.usd_per_h_after,
@@ -121,6 +129,9 @@ class Recorder:
             "launched_nodes": self._launched,
             "provisioned_nodes": len(claims),
             "unplanned_nodes": len(self._meter.launched_for_moves.intersection(claims)),
+            "single_node_percent": 100 * (self._meter.get_single_domain_share(names.HOSTNAME) or 0),
+            "single_zone_percent": 100 * (self._meter.get_single_domain_share(names.ZONE) or 0),
+            "ranking_writes": _divide(self._ranking_writes, node_hours),
         }
 
     def get_result(self) -> dict[str, Any]:
@@ -169,7 +180,7 @@ async def _drive(trace: Trace, api: Api) -> None:
 
 
 def measure(name: str, seed: int, minutes: int, deployments: int) -> dict[str, Any]:
-    """Measure one seed. The result is also saved, so that a failure of another seed keeps it."""
+    """Measure one seed. The result is also saved, so that an interrupted run keeps it."""
     trace, directory = generate_trace(name, seed, minutes * 60, deployments), DIRECTORY / str(seed)
     shutil.rmtree(directory, ignore_errors=True)
     database = directory / "database"
@@ -182,14 +193,18 @@ def measure(name: str, seed: int, minutes: int, deployments: int) -> dict[str, A
 
 
 def run(size: BenchSize) -> dict[str, Any]:
-    """Measure each seed in a process of its own, and draw the chart."""
+    """Measure each seed in a process of its own. A seed that fails is counted and left out."""
     sizes = (str(size.trace_minutes), str(size.trace_deployments))
     limit_s = SETUP_LIMIT_S + size.trace_minutes * 60
-    seeds = size.map_seeds(
-        lambda seed: run_client(__name__, size.trace, seed, *sizes, limit_s=limit_s)
-    )
-    (DIRECTORY / "price.svg").write_text(render_chart(seeds))
-    return {"minutes": size.trace_minutes, "seeds": seeds}
+    with ThreadPoolExecutor(size.trace_jobs) as pool:
+        jobs = {
+            seed: pool.submit(run_client, __name__, size.trace, seed, *sizes, limit_s=limit_s)
+            for seed in dict.fromkeys(str(int(seed)) for seed in size.trace_seeds.split(","))
+        }
+    seeds = {seed: job.result() for seed, job in jobs.items() if not job.exception()}
+    failed = [str(job.exception()) for job in jobs.values() if job.exception()]
+    assert seeds, failed
+    return {"minutes": size.trace_minutes, "seeds": seeds, "failed": failed}
 
 
 def read(raw: dict[str, Any]) -> Iterator[Figure]:
@@ -197,6 +212,7 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
     seeds = raw["seeds"]
     yield Figure("duration", raw["minutes"], "min")
     yield Figure("seeds", len(seeds), "")
+    yield Figure("seeds that failed", len(raw["failed"]), "", counts_errors=True)
     yield Figure("nodes before", mean(run[ALONE]["nodes_before"] for run in seeds.values()), "")
     yield Figure("mean load", mean(run["load"] for run in seeds.values()), "")
     means = {
@@ -205,12 +221,12 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
         for key in TOTALS
     }
     for (name, key), value in means.items():
-        label, unit, goal = TOTALS[key]
-        yield Figure(f"{name}: {label}", value, unit, goal if name == BESIDE else None)
-    for key, goal in RATIO_GOALS.items():
+        label, unit = TOTALS[key]
+        yield Figure(f"{name}: {label}", value, unit)
+    for key in WITH_RANGE:
         label = f"{TOTALS[key][0]} / Karpenter's"
         ratios = {seed: _divide(run[BESIDE][key], run[ALONE][key]) for seed, run in seeds.items()}
-        yield Figure(label, _divide(means[BESIDE, key], means[ALONE, key]), "", goal)
+        yield Figure(label, _divide(means[BESIDE, key], means[ALONE, key]), "")
         yield Figure(f"{label}, lowest", min(ratios.values()), "")
         yield Figure(f"{label}, highest", max(ratios.values()), "")
         yield from (Figure(f"{label}, seed {seed}", ratio, "") for seed, ratio in ratios.items())
@@ -221,13 +237,7 @@ def _divide(value: float, baseline: float) -> float:
     return value / (baseline or 1)
 
 
-BENCHMARK = Benchmark(
-    NAME,
-    "Beside Karpenter, on a trace",
-    "Real Karpenter runs a cluster whose workloads scale and deploy, and unmoor a copy of it.",
-    run,
-    read,
-)
+BENCHMARK = Benchmark(NAME, run, read)
 
 if __name__ == "__main__":
     print(json.dumps(measure(sys.argv[1], *map(int, sys.argv[2:]))))

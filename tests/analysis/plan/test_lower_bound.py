@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.bench.convergence import build_mix
+from tests.bench.generated_cluster import build_mix
 from tests.bench.projected_cluster import ProjectedCluster
 from tests.support import builders
 from tests.support.builders import IDENTITY, moment

@@ -5,7 +5,7 @@ import threading
 
 import msgspec
 
-from tests.bench.watch import NullRecorder
+from tests.support.runtime.loop_harness import NullRecorder
 from unmoor.lifecycle.step import Step
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts

@@ -1,4 +1,4 @@
-"""Compare plan and run on a range of random dumps (docs/performance.md)."""
+"""Compare plan and run on a range of random dumps (CONTRIBUTING.md)."""
 
 from __future__ import annotations
 

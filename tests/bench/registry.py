@@ -1,0 +1,24 @@
+"""All benchmarks, in the order in which they run."""
+
+from tests.bench import (
+    agent,
+    calibration,
+    day,
+    head_to_head,
+    interruption,
+    redfish,
+    sizing,
+    speed,
+    trace_head_to_head,
+)
+
+SPEED = (
+    *speed.BENCHMARKS,
+    interruption.BENCHMARK,
+    redfish.BENCHMARK,
+    agent.BENCHMARK,
+    sizing.BENCHMARK,
+)
+COMPARISONS = (day.BENCHMARK, trace_head_to_head.BENCHMARK, calibration.BENCHMARK)
+DEFAULT = (*SPEED, *COMPARISONS)
+BENCHMARKS = {benchmark.name: benchmark for benchmark in (head_to_head.BENCHMARK, *DEFAULT)}

@@ -1,0 +1,156 @@
+"""Formats published figures as Markdown. A figure that was not measured gets no row."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple, TypeAlias
+
+from tests.bench import day
+from tests.bench.harness import Figure
+
+Figures: TypeAlias = Mapping[str, Figure]
+
+HEADLINE = ("spend", "evictions", "single-replica downtime")
+ONLY_UNMOOR = "ranking writes per node and hour"
+SPEED_ROWS = {
+    "sync": {
+        "time to sync": "Listing 5,000 nodes and 150,000 pods at startup",
+        "peak memory of the client": "Peak memory of that cache",
+    },
+    "consolidation": {
+        "first pass without a command": "The first disruption pass over the large cluster (CPU)",
+        "pass after 1 % of the pods changed": "A pass after 1 % of its pods changed (CPU)",
+        "multi-node search": "The search for a wave (CPU)",
+        "one ranking": "One ranking of its nodes (CPU)",
+        "ranking, share of a core": "That ranking as a share of one core over its interval",
+    },
+    "interruption": {
+        "warning to launch, median": "From a spot warning to the launch during passes, median",
+        "warning to launch, slowest": "The slowest of those launches",
+        "peak memory of the controller": "Peak memory of the controller in the large cluster",
+        "flood: time to handle all": "Handling 1,000 spot warnings at once",
+    },
+    "binpacking": {"CPU time": "Choosing nodes for 10,000 pending pods (CPU)"},
+    "planning": {
+        "time to the first command": "`unmoor plan` of the large cluster, first command (CPU)",
+        "time to the whole plan": "The whole plan (CPU)",
+        "peak memory": "Peak memory of that plan",
+    },
+    "small-plans": {
+        "whole `unmoor plan` on the recorded cluster": "A plan of 103 recorded nodes (CPU)",
+        "whole `unmoor plan` at 300 nodes": "A plan of 300 generated nodes (CPU)",
+    },
+    "redfish": {
+        "NotReady to taint, one node": "From NotReady to the out-of-service taint on bare metal",
+        "until all nodes are tainted": "The same for 1,000 nodes at once",
+    },
+    "agent": {
+        "signal to first kill": "From the shutdown signal until the agent stops the first pod",
+        "idle memory": "Memory of the idle agent, with 250 pods",
+    },
+}
+"""The label of each figure in the table of speed and memory, by benchmark."""
+
+
+def render_table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
+    rule = ["---", *("---" if name == "command" else "---:" for name in header[1:])]
+    return "\n".join(f"| {' | '.join(map(str, row))} |" for row in (header, rule, *rows))
+
+
+class Comparison(NamedTuple):
+    """The figures of both controllers on one cluster, whose names start with ``prefix``."""
+
+    title: str
+    baseline: str
+    figures: Figures
+    prefix: str = ""
+
+    def list_labels(self) -> list[str]:
+        """Return the measures. The cost of a replay is the simulator's, so it is left out."""
+        start = f"{self.prefix}unmoor: "
+        return [
+            name.removeprefix(start)
+            for name, figure in self.figures.items()
+            if name.startswith(start) and not (figure.counts_errors or name.endswith("the replay"))
+        ]
+
+    def get_pair(self, label: str) -> list[Figure]:
+        """Return Karpenter's figure and unmoor's."""
+        return [self.figures[f"{self.prefix}{name}: {label}"] for name in day.MODES]
+
+    def format_change(self, label: str) -> str:
+        """Return unmoor's difference from Karpenter, with its range if there are several seeds."""
+        text = format_difference(*self.get_pair(label))
+        ends = [self.figures.get(f"{label} / Karpenter's, {end}") for end in ("lowest", "highest")]
+        spread = " to ".join(f"{100 * (end.value - 1):+.1f}" for end in ends if end)
+        return f"{text} ({spread})" if text and spread else text
+
+    def list_losses(self) -> Iterator[str]:
+        """Yield the measures in which Karpenter is better. Lower is better in all of them."""
+        for label in self.list_labels():
+            theirs, ours = self.get_pair(label)
+            if label != ONLY_UNMOOR and theirs.value < ours.value:
+                yield label
+
+    def render(self) -> str:
+        rows = ((n, *self.get_pair(n), self.format_change(n)) for n in self.list_labels())
+        return render_table((self.title, self.baseline, "unmoor beside it", "difference"), rows)
+
+
+def format_difference(baseline: Figure, other: Figure) -> str:
+    if baseline.unit == "%":
+        return f"{other.value - baseline.value:+.1f} points"
+    return f"{100 * (other.value / baseline.value - 1):+.1f} %" if baseline.value else ""
+
+
+def list_days(figures: Figures) -> Iterator[Comparison]:
+    for trace in day.RUNS:
+        title = f"A day of `{trace}`".replace(f"{day.PACKING}`", "` with MostAllocated")
+        if f"{trace}, unmoor: spend" in figures:
+            yield Comparison(title, "model of Karpenter", figures, f"{trace}, ")
+
+
+def render_losses(comparisons: Iterable[Comparison]) -> str:
+    lines = [f"- {c.title}: {text}." for c in comparisons if (text := ", ".join(c.list_losses()))]
+    if not lines:
+        return "Karpenter does better in none of the measures."
+    return "\n".join(("**Karpenter does better in these measures:**\n", *lines))
+
+
+def render_headline(comparisons: Iterable[Comparison]) -> str:
+    rows = (
+        (c.title, c.baseline, *(format_difference(*c.get_pair(label)) for label in HEADLINE))
+        for c in comparisons
+    )
+    return render_table(("run", "compared with", *HEADLINE), rows)
+
+
+def render_calibration(figures: Figures) -> str:
+    names = (name.removesuffix(", real") for name in figures if name.endswith(", real"))
+    pairs = {name: (figures[f"{name}, real"], figures[f"{name}, model"]) for name in names}
+    rows = ((name, *pair, format_difference(*pair)) for name, pair in pairs.items())
+    table = render_table(("measure", "real Karpenter", "the model", "difference"), rows)
+    if not any("(recorded)" in name for name in pairs):
+        return table
+    return (
+        f"{table}\n\nIn the rows marked as recorded, only the model was measured in this run. The "
+        "real figures are a fixed reference:\none run of Karpenter 1.14 for 20 minutes, on "
+        "overloaded cores that delayed its first removals."
+    )
+
+
+def render_speed(results: Mapping[str, Figures]) -> str:
+    rows = (
+        (label, results[benchmark][name], f"`make bench BENCH={benchmark}`")
+        for benchmark, labels in SPEED_ROWS.items()
+        for name, label in labels.items()
+        if name in results.get(benchmark, ())
+    )
+    return render_table(("measure", "result", "command"), rows)
+
+
+def render_sizing(figures: Figures) -> str:
+    columns = ("CPU", "peak memory", "API calls")
+    clusters = dict.fromkeys(name.partition(":")[0] for name in figures)
+    rows = ((name, *(figures[f"{name}: {column}"] for column in columns)) for name in clusters)
+    return render_table(("cluster", *columns), rows)
