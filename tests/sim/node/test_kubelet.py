@@ -131,6 +131,22 @@ async def test_a_pod_starts_and_is_ready() -> None:
         assert cluster.status(PODS, "sick")["phase"] == "Running"
 
 
+@in_virtual_time
+async def test_a_pod_becomes_ready_when_the_label_of_its_node_allows_it() -> None:
+    cluster = Cluster()
+    async with cluster.run_controllers(kubelets(cluster)):
+        await cluster.add_node("a")
+        await cluster.api.patch(NODES.ref("a"), {"metadata": {"labels": {READY: "false"}}})
+        await cluster.add_pod("web", "a")
+        await cluster.wait(10)
+        assert cluster.running("web") == []
+
+        await cluster.api.patch(NODES.ref("a"), {"metadata": {"labels": {READY: None}}})
+        await cluster.wait(1)
+
+        assert cluster.running("web") == ["web"]
+
+
 @pytest.mark.parametrize(
     ("stop_s", "grace_s", "delete_grace_s", "gone_after_s"),
     [

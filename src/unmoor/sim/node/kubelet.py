@@ -119,7 +119,7 @@ class HollowKubelets(SimController):
                 self._on_pod_event(old, new)
         elif new is not None:
             self.enqueue(("node", new.name))
-            if kind == INSTANCES.kind or old is None or old.is_ready != new.is_ready:
+            if kind == INSTANCES.kind or old is None or _affects_pods(old, new):
                 for pod in self.store.pods_on(new.name):
                     self.enqueue(("pod", *pod.key))
         elif kind == NODES.kind and old is not None:
@@ -381,6 +381,11 @@ class HollowKubelets(SimController):
             await self.ctx.patch(pod, body, how="strategic", subresource="status")
         await self.ctx.delete(pod, grace_s=0)
         return None
+
+
+def _affects_pods(old: Node, new: Node) -> bool:
+    is_repaired = old.metadata.labels.get(READY) == "false" != new.metadata.labels.get(READY)
+    return is_repaired or old.is_ready != new.is_ready
 
 
 def _numeric_annotation(pod: Pod, annotation: str) -> float | None:
