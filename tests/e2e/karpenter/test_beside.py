@@ -50,6 +50,9 @@ def test_it_deletes_and_replaces_nodes_until_the_pool_is_released(karpenter, bes
         return is_small and claims[0]
 
     beside.until("one small node", find_small)
+    beside.until(
+        "end of the command", lambda: get_phase(beside.commands(before)[-1]) == "Succeeded"
+    )
     beside.wait_until_clean("shop")
     karpenter.wait(
         "nodeclaims", f"--selector={names.NODE_POOL}=shop", "--for=condition=Consolidatable"
@@ -123,14 +126,16 @@ def test_it_rolls_drifted_nodes_although_it_is_killed_in_each_phase(karpenter, b
 
 
 def test_it_runs_an_applied_plan(karpenter, beside, tmp_path):
-    pool = node_pool(
-        "plan", types=["c6a.large", "c6a.xlarge"], disruption={"consolidateAfter": "Never"}
-    )
+    # With the small type, Karpenter would launch several nodes if it got the pods in two batches.
+    pool = node_pool("plan", types=["c6a.xlarge"], disruption={"consolidateAfter": "Never"})
     karpenter.create_pool(pool)
     karpenter.deploy(deployment("plan", pool="plan", replicas=3))
     old = karpenter.claims("plan")
     karpenter.plane.kubectl("scale", "deployment/plan", "--replicas=1")
-    beside.configure({"unmoor.applyOnly": "true"})
+    karpenter.wait("deployment/plan", "--for=jsonpath={.status.replicas}=1")
+    beside.configure({"unmoor.applyOnly": "true", "timing.karpenterNominationTTL": "1ms"})
+    wider = node_pool("plan", types=["c6a.large", "c6a.xlarge"])
+    beside.patch("nodepool", "plan", {"spec": wider["spec"]})
     beside.cli("adopt", "nodepool/plan")
     beside.patch("nodepool", "plan", {"spec": {"disruption": {"consolidateAfter": "0s"}}})
     karpenter.wait(
@@ -176,6 +181,7 @@ def test_karpenter_deletes_the_unready_pods_that_a_pdb_keeps_from_a_repair(karpe
         return {p["metadata"]["name"]: p["status"]["phase"] for p in pods}
 
     beside.until("two running pods", lambda: [*list_phases().values()] == ["Running"] * 2)
+    karpenter.wait("pdb/sick", "--for=jsonpath={.status.expectedPods}=2")
     karpenter.wait("pdb/sick", "--for=jsonpath={.status.currentHealthy}=0")
     beside.cli("replace", f"node/{node}")
 
@@ -198,7 +204,7 @@ def test_an_observer_needs_exactly_the_granted_writes(karpenter, beside):
         observer.configure(NO_HISTORY | {"timing.eventDedupeTTL": "100ms"})
         first = observer.wait_for_phase(claims, "Observed")
         # The decision is recorded again, which repeats its event.
-        kubectl("delete", "disruption", first["metadata"]["name"])
+        kubectl("delete", "disruption", first["metadata"]["name"], "--wait=false")
         observer.wait_for_phase(claims, "Observed")
         kubectl("scale", "deployment/trial", "--replicas=1")
 

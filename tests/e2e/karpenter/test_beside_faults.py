@@ -83,7 +83,7 @@ def test_a_claim_that_karpenter_cannot_launch_is_withdrawn(beside, pool, instanc
 def test_a_rollout_goes_on_after_a_replacement_finds_no_capacity(beside, pool, sold_out):
     """The kwok provider never runs out of capacity, so the test deletes the claim for Karpenter."""
     old = beside.karpenter.claims(pool)
-    beside.configure({"timing.replacementBackoff": "1s", "timing.karpenterLaunchTimeout": "10m"})
+    beside.configure({"timing.replacementBackoff": "30m", "timing.karpenterLaunchTimeout": "10m"})
 
     def allow_only(instance_type):
         template = node_pool(pool, types=[instance_type])["spec"]["template"]["spec"]
@@ -103,6 +103,8 @@ def test_a_rollout_goes_on_after_a_replacement_finds_no_capacity(beside, pool, s
     assert beside.count_evictions(pool) == 0
 
     allow_only("m5.large")
+    # An earlier retry would ask for the sold-out type again.
+    beside.configure({"timing.replacementBackoff": "1s"})
 
     beside.wait_for_phase(old, "Succeeded")
     beside.wait_until_clean(pool)
@@ -134,6 +136,7 @@ def test_a_drain_is_announced_before_the_first_eviction(beside, pool, ending):
     else:
         beside.configure()
         beside.wait_for_phase(old, "Succeeded")
+        beside.wait_until_clean(pool)
         assert beside.count_evictions(pool) == 1
         assert beside.count_karpenters_claims(pool) == len(karpenter.claims(pool)) == 1
 

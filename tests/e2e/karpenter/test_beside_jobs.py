@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.e2e.karpenter import conditions, deployment, node_pool
+from tests.support.e2e.karpenter import deployment, node_pool
 from unmoor.model import names
 
 pytestmark = pytest.mark.timeout(600)
@@ -47,6 +47,7 @@ def start_job(beside, name, **spec):
     spec |= {"template": template}
     beside.plane.create({"apiVersion": "batch/v1", "kind": "Job", "metadata": meta, "spec": spec})
     beside.until("running pods", lambda: len(list_running(beside, name)) == spec["parallelism"])
+    beside.karpenter.wait_until_initialized(name)
     return list_running(beside, name)
 
 
@@ -74,8 +75,9 @@ def drift(beside, pool) -> str:
 def test_a_job_that_could_not_repeat_a_pod_finishes_before_its_node_goes(beside, name, spec, cause):
     beside.configure()
     *early, last = start_job(beside, name, **spec)
-    for pod in early:
+    for count, pod in enumerate(early, 1):
         finish(beside, pod)
+        beside.karpenter.wait(f"job/{name}", f"--for=jsonpath={{.status.succeeded}}={count}")
     claims = beside.karpenter.claims(name)
 
     assert cause in drift(beside, name)
@@ -83,11 +85,8 @@ def test_a_job_that_could_not_repeat_a_pod_finishes_before_its_node_goes(beside,
     finish(beside, last)
 
     beside.wait_for_phase(claims, "Succeeded")
-    job = beside.plane.get("job", name)
-    assert (conditions(job)["Complete"], job["status"]["succeeded"]) == (
-        "True",
-        spec["parallelism"],
-    )
+    beside.karpenter.wait(f"job/{name}", "--for=condition=Complete")
+    assert beside.plane.get("job", name)["status"]["succeeded"] == spec["parallelism"]
     assert beside.count_evictions(name) == 0
 
 
@@ -114,12 +113,16 @@ def test_the_pods_of_a_group_are_consolidated_once_it_needs_only_one(karpenter, 
     beside.plane.create(group | {"metadata": meta, "spec": spec})
     disruption = {"budgets": [{"nodes": "100%"}]}
     karpenter.create_pool(node_pool("loose", types=["c6a.2xlarge"], disruption=disruption))
-    workload = deployment("loose", pool="loose", replicas=8)
+    workload = deployment("loose", pool="loose", replicas=7)
     workload["spec"]["template"]["metadata"]["annotations"] = {names.VOLCANO_GROUP: "loose"}
     beside.cli("adopt", "nodepool/loose")
     karpenter.deploy(workload)
+    # The first node is full before the second exists, so kube-scheduler has no choice.
+    beside.plane.kubectl("scale", "deployment/loose", "--replicas=8")
+    karpenter.wait("deployment/loose", "--for=jsonpath={.status.readyReplicas}=8")
+    karpenter.wait_until_initialized("loose")
     node = beside.nodes("loose")[0]["metadata"]["name"]
-    assert "gang default/loose" in beside.wait_for_event(node, "DeprovisioningBlocked")
+    beside.wait_for_event(node, "DeprovisioningBlocked", "gang default/loose")
     claims = karpenter.claims("loose")
 
     beside.patch("podgroup", "loose", {"spec": {"minMember": 1}})

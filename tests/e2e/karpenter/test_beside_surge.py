@@ -132,7 +132,8 @@ async def protect_pods_while_the_new_one_is_ready(web):
     await web.deploy(2, minReadySeconds=300)
     await web.drift()
     await web.until("the new pod", lambda: len(web.ready()) == 3)
-    for pod in web.old:
+    # The first annotation starts the undo, whose event says whether the released pod is protected.
+    for pod in sorted(web.old, key=lambda name: name not in web.marked()):
         await web.annotate(pod, PROTECTED)
 
 
@@ -227,6 +228,7 @@ async def briefly_refused_pod_is_waited_for(web):
     await web.until("the refusal", web.is_creation_failing)
 
     await web.remove_policy()
+    await web.resync_replica_sets()
 
     await web.expect_moved()
     await web.expect_replaced()
@@ -257,17 +259,18 @@ async def two_deployments_share_a_quota(web):
 @case
 async def unready_replica_is_not_awaited(web):
     await web.deploy()
-    await web.set_quota(3)
     node = f"/api/v1/nodes/{web.node}"
-    await web.client.patch(node, {"spec": {"unschedulable": True}})
+    await web.client.patch(node, {"spec": {"taints": [{"key": "closed", "effect": "NoSchedule"}]}})
     await web.client.patch(web.pool, {"spec": {"limits": {"cpu": "2"}}})
+    await web.set_quota(3)
     await web.edit({"replicas": 2})
     await web.until("the second replica", lambda: len(web.pods) == 2)
     [unready] = web.pods.keys() - web.old
     await web.annotate(unready, {READY: "false"})
     await web.client.patch(web.pool, {"spec": {"limits": None}})
     await web.until("its node", lambda: web.pods[unready]["status"]["phase"] == "Running")
-    await web.client.patch(node, {"spec": {"unschedulable": None}})
+    await web.wait_until_initialized()
+    await web.client.patch(node, {"spec": {"taints": None}})
     await web.client.patch(node, {"metadata": {"annotations": {names.REPLACE: "true"}}})
 
     await web.expect_moved()
@@ -297,7 +300,8 @@ async def scale_to_zero_gives_no_warning(web):
     await web.edit({"replicas": 0})
 
     await web.expect_moved()
-    assert (web.pods, await web.events("SurgeSkipped")) == ({}, [])
+    await web.until("the removal of the pods", lambda: not web.pods)
+    assert await web.events("SurgeSkipped") == []
 
 
 @case
@@ -379,7 +383,7 @@ async def fail_over_while_restored(web, fail_over):
     await fail_over()
     assert web.get_owners(old) == {"Deployment"}
     await web.remove_policy()
-    await web.annotate(old, {"retry": "now"})  # The ReplicaSet backs off after each refusal.
+    await web.resync_replica_sets()
     await web.expect_undone()
 
 

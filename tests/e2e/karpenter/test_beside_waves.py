@@ -30,7 +30,7 @@ def create_fleet(beside, pool, *, instance_type=SMALL, pods, budget):
     workloads = [deployment(f"{pool}-{number}", pool=pool, cpu=CPU) for number in range(pods)]
     beside.plane.create(*workloads)
     karpenter.wait("deployments", *map(get_name, workloads), "--for=condition=Available")
-    karpenter.wait("nodeclaims", f"--selector={names.NODE_POOL}={pool}", "--for=condition=Ready")
+    karpenter.wait_until_initialized(pool)
     return karpenter.claims(pool)
 
 
@@ -139,12 +139,9 @@ def halt_rollout(beside, pool, old):
 
     name = get_name(beside.until("canary that waits for its pod", find_canary))
     beside.configure({"timing.workloadRecoveryTimeout": "1s"})
-
-    def find_event():
-        messages = beside.wait_for_event(pool, "RolloutHalted").splitlines()
-        return next((m for m in messages if f"halted after {name}" in m), None)
-
-    message = beside.until("event of the halt", find_event)
+    text = f"halted after {name}"
+    messages = beside.wait_for_event(pool, "RolloutHalted", text).splitlines()
+    message = next(m for m in messages if text in m)
     # The command can end while Karpenter still removes its node.
     [removed] = beside.plane.get("disruption", name)["spec"]["nodes"]
     wait_until_replaced(
@@ -206,13 +203,16 @@ def test_a_preview_pod_does_not_let_all_active_pods_of_a_rollout_go(karpenter, b
 
     set_template(beside, "active", {"metadata": {"labels": {"edition": "2"}}})
 
-    waiting = beside.wait_for_event(old["status"]["nodeName"], "AwaitingReadyReplica")
-    assert "another replica of ReplicaSet default/active" in waiting
-    beside.until("the unready new pod", lambda: READY in json.dumps(list_pods(beside, "active")))
+    awaited = "another replica of ReplicaSet default/active"
+    beside.wait_for_event(old["status"]["nodeName"], "AwaitingReadyReplica", awaited)
+    [new] = beside.until(
+        "the unready new pod",
+        lambda: [pod for pod in list_pods(beside, "active") if READY in json.dumps(pod)],
+    )
     assert beside.count_evictions("active-") == 1
     beside.patch(
         "replicaset", "active", {"spec": {"template": {"metadata": {"annotations": None}}}}
     )
-    beside.plane.kubectl("annotate", "pods", "--selector=app=active", f"{READY}-")
+    beside.plane.kubectl("annotate", "pod", get_name(new), f"{READY}-")
     karpenter.wait(f"nodeclaim/{get_name(old)}", "--for=delete")
     assert beside.count_evictions("active-") == 2

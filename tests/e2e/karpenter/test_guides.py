@@ -36,6 +36,12 @@ EXPECTED = {"docs/apply.md": "1. [done]"}
 
 
 @pytest.fixture(scope="module")
+def has_node_lifecycle():
+    """The guides cordon nodes."""
+    return True
+
+
+@pytest.fixture(scope="module")
 def cluster(karpenter):
     """A pool called default with two full nodes, and a PDB about which `unmoor check` warns."""
     # A cluster on EKS serves this kind, and Karpenter's kwok provider does not.

@@ -5,7 +5,6 @@ import subprocess
 
 import pytest
 
-from tests.support.controlplane import eventually
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import NAMESPACE, TIMEOUT_S, conditions, deployment, node_pool
 from unmoor.app.connect import connect
@@ -33,10 +32,9 @@ def test_karpenter_keeps_an_empty_node_from_adopt_until_release(karpenter):
     plane.kubectl("delete", "deployment", "web")
 
     query = ("events", "--field-selector=reason=DisruptionBlocked,involvedObject.kind=NodePool")
-    eventually(
+    karpenter.until(
         "event on the budget",
         lambda: any("Empty" in event["message"] for event in plane.get(*query)["items"]),
-        timeout_s=TIMEOUT_S,
     )
     [kept] = karpenter.claims("web")
     assert "deletionTimestamp" not in kept["metadata"]
@@ -72,7 +70,7 @@ def test_the_lease_is_stale_from_a_freeze_of_karpenter_until_its_restart(karpent
 
     assert (status().state, status().namespace) == ("alive", NAMESPACE)
     karpenter.pause()
-    eventually("stale Lease", lambda: status().state == "stale", timeout_s=TIMEOUT_S)
+    karpenter.until("stale Lease", lambda: status().state == "stale")
     karpenter.restart()
     assert status().state == "alive"
 

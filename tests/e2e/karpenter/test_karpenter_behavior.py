@@ -4,9 +4,7 @@ import json
 
 import pytest
 
-from tests.support.controlplane import eventually
 from tests.support.e2e.karpenter import (
-    TIMEOUT_S,
     conditions,
     deployment,
     node_pool,
@@ -95,7 +93,7 @@ def test_it_removes_its_own_taint_and_condition_at_budget_zero_but_no_others(kar
         found = conditions(plane.get("nodeclaim", "marks"))
         return taints == ["ours"] and "DisruptionReason" not in found
 
-    eventually("removal of Karpenter's marks", is_cleaned, timeout_s=TIMEOUT_S)
+    karpenter.until("removal of Karpenter's marks", is_cleaned)
 
 
 def test_it_launches_a_node_for_the_pods_of_a_deleting_claim_before_they_are_pending(karpenter):
@@ -109,7 +107,7 @@ def test_it_launches_a_node_for_the_pods_of_a_deleting_claim_before_they_are_pen
 
     plane.kubectl("delete", "nodeclaim", old["metadata"]["name"], "--wait=false")
 
-    eventually("second claim", lambda: karpenter.claims("deleting")[1:], timeout_s=TIMEOUT_S)
+    karpenter.until("second claim", lambda: karpenter.claims("deleting")[1:])
     [pod] = plane.get("pods", "--selector=app=deleting")["items"]
     assert pod["spec"]["nodeName"] == old["status"]["nodeName"]
 
@@ -127,10 +125,9 @@ def test_one_claim_that_is_not_launched_stops_all_provisioning(karpenter):
     plane.create(deployment("starved", pool="starved"))
 
     # Karpenter logs this after 30 s. Otherwise it launches a node within 10 s.
-    eventually(
+    karpenter.until(
         "log line on the cluster state",
         lambda: "waiting on cluster sync" in karpenter.log_file.read_text(),
-        timeout_s=TIMEOUT_S,
     )
     assert karpenter.claims("starved") == []
     plane.kubectl("delete", "nodeclaim", "stuck")

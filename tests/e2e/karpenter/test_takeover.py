@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.controlplane import eventually
 from tests.support.e2e.deployment import UNMOOR
-from tests.support.e2e.karpenter import TIMEOUT_S, conditions, deployment, node_pool
+from tests.support.e2e.karpenter import POLL_S, TIMEOUT_S, conditions, deployment, node_pool
 from unmoor.app.connect import connect
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names
@@ -23,6 +23,12 @@ from unmoor.runtime.recorder import EventRecorder
 
 pytestmark = pytest.mark.timeout(300)
 NO_DISRUPTION = {"budgets": [{"nodes": "0"}]}
+
+
+@pytest.fixture(scope="module")
+def has_node_lifecycle():
+    """The nodes of the simulated cloud register with the not-ready taint."""
+    return True
 
 
 class KwokCloud(SimulatedCloud):
@@ -65,7 +71,7 @@ async def running_unmoor(plane, cloud):
 
 
 async def until(description, probe):
-    await asyncio.to_thread(eventually, description, probe, timeout_s=TIMEOUT_S)
+    await asyncio.to_thread(eventually, description, probe, timeout_s=TIMEOUT_S, poll_s=POLL_S)
 
 
 def drifted(plane):

@@ -14,7 +14,7 @@ V1_RESOURCES = ("nodepools", "nodeclaims", "ec2nodeclasses")
 RBAC_KINDS = {"ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding"}
 
 
-def audited_plane(directory, **options) -> ControlPlane:
+def audited_plane(directory, *, apiserver_args=(), manager_args=(), **options) -> ControlPlane:
     """A control plane that audits ServiceAccounts and evictions, and checks owner references."""
     policy = directory / "audit-policy.json"
     rule = {"level": "Metadata", "userGroups": ["system:serviceaccounts"]}
@@ -29,7 +29,11 @@ def audited_plane(directory, **options) -> ControlPlane:
     # If kube-scheduler misses the event that makes a pod schedulable, it tries again only after
     # five minutes by default, which is longer than the tests wait.
     retry = ("--pod-max-in-unschedulable-pods-duration=30s",)
-    extra_args = {"kube-apiserver": args, "kube-scheduler": retry}
+    extra_args = {
+        "kube-apiserver": (*args, *apiserver_args),
+        "kube-controller-manager": manager_args,
+        "kube-scheduler": retry,
+    }
     return ControlPlane(directory=directory, extra_args=extra_args, **options)
 
 

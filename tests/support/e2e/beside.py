@@ -8,13 +8,11 @@ from contextlib import contextmanager
 from tests.support.controlplane import eventually
 from tests.support.e2e.account import Account, list_evicted_pods
 from tests.support.e2e.deployment import UNMOOR
-from tests.support.e2e.karpenter import NAMESPACE, Karpenter, conditions
+from tests.support.e2e.karpenter import NAMESPACE, POLL_S, Karpenter, conditions
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 
 TIMEOUT_S = 150.0
-POLL_S = 0.5
-"""Each probe starts kubectl, which would otherwise take the CPU from the cluster."""
 FAST_SETTINGS = {
     "timing.disruptionInterval": "1s",
     "timing.consolidationValidationDelay": "1s",
@@ -123,26 +121,31 @@ class Beside:
         return self.until(f"Disruption in phase {phase}", find)
 
     def wait_until_clean(self, pool) -> None:
-        """Wait until the pool has no taint of unmoor's, and no replacement that awaits cleanup."""
+        """Wait until the pool has no taint of unmoor's, and no NodeClaim that awaits cleanup.
+
+        A command ends when its nodes are gone, and Karpenter removes their NodeClaims after that.
+        """
 
         def is_clean():
             is_marked = any(is_tainted(n) or any(get_signals(n)) for n in self.nodes(pool))
             return not is_marked and not any(
                 names.REPLACEMENT_FOR in claim["metadata"].get("annotations", {})
+                or "deletionTimestamp" in claim["metadata"]
                 for claim in self.karpenter.claims(pool)
             )
 
         self.until("removal of taints and unused replacements", is_clean)
 
-    def wait_for_event(self, name: str, reason: str) -> str:
-        """Return the messages of an object's events with this reason, once there are any."""
+    def wait_for_event(self, name: str, reason: str, text: str = "") -> str:
+        """Return the messages of an object's events with this reason, once one has the text."""
         selector = f"--field-selector=involvedObject.name={name},reason={reason}"
 
         def read():
             events = self.plane.get("events", "--all-namespaces", selector)["items"]
-            return "\n".join(event["message"] for event in events)
+            messages = "\n".join(event["message"] for event in events)
+            return messages if text in messages else ""
 
-        return self.until(f"{reason} event of {name}", read)
+        return self.until(f"{reason} event of {name} with {text!r}", read)
 
     def count_evictions(self, prefix: str) -> int:
         """Count the evictions of pods whose names start with the prefix, by the audit log."""
@@ -171,10 +174,14 @@ def get_signals(node) -> tuple[bool, bool]:
 
 
 def find_starting(beside: Beside, pool) -> list[str]:
-    """Name the pool's registered nodes that a startup taint keeps from being initialized."""
-    labels = {n["metadata"]["name"]: n["metadata"]["labels"] for n in beside.nodes(pool)}
+    """Name the pool's nodes that only a startup taint keeps from being initialized."""
     return [
-        n for n, own in labels.items() if names.REGISTERED in own and names.INITIALIZED not in own
+        claim["status"]["nodeName"]
+        for claim in beside.karpenter.claims(pool)
+        if any(
+            c["reason"] == "StartupTaintsExist"
+            for c in claim.get("status", {}).get("conditions", ())
+        )
     ]
 
 

@@ -36,6 +36,8 @@ NODE_CLASS = {"group": "karpenter.kwok.sh", "kind": "KWOKNodeClass", "name": "de
 KWOK_OVERHEAD = {resources.CPU: 100, resources.MEMORY: 10 * 2**20}
 """What the kwok provider subtracts from a type's resources to get its allocatable."""
 TIMEOUT_S = 90.0
+POLL_S = 0.5
+"""Each probe starts kubectl, which would otherwise take the CPU from the cluster."""
 
 
 def requirement(key, *values):
@@ -158,7 +160,7 @@ class Karpenter:
             return self.leader() not in {"", previous}
 
         if NO_LEADER_ELECTION not in self.args:
-            eventually("Karpenter that leads", leads, timeout_s=TIMEOUT_S)
+            self.until("Karpenter that leads", leads)
 
     def stop(self) -> None:
         """Kill Karpenter. Its Lease is left to expire, as it is after SIGTERM with kwok."""
@@ -202,7 +204,10 @@ class Karpenter:
             has_hash = "karpenter.sh/nodepool-hash" in stored["metadata"].get("annotations", {})
             return has_hash and conditions(stored).get("Ready") == "True" and stored
 
-        return eventually("ready NodePool", ready_pool, timeout_s=TIMEOUT_S)
+        return self.until("ready NodePool", ready_pool)
+
+    def until(self, what: str, probe):
+        return eventually(what, probe, timeout_s=TIMEOUT_S, poll_s=POLL_S)
 
     def wait(self, *args) -> None:
         """Run ``kubectl wait``, which watches and so costs less CPU time than polling."""
@@ -214,13 +219,47 @@ class Karpenter:
         ready = f"--for=jsonpath={{.status.readyReplicas}}={workload['spec']['replicas']}"
         self.wait(workload["kind"], workload["metadata"]["name"], ready)
         pool = workload["spec"]["template"]["spec"]["nodeSelector"][names.NODE_POOL]
+        self.wait_until_initialized(pool)
+
+    def wait_until_initialized(self, pool) -> None:
+        """Pods can run on a node before Karpenter has initialized it."""
         self.wait("nodeclaims", f"--selector={names.NODE_POOL}={pool}", "--for=condition=Ready")
+
+    def describe(self) -> str:
+        """Return the state of the cluster and the end of its logs, for the report of a failure."""
+        queries = (
+            ("nodeclaims,disruptions,pods,pdb", "--output=wide"),
+            ("nodes", "--output=custom-columns=NODE:.metadata.name,TAINTS:.spec.taints[*].key"),
+            ("events", "--field-selector=type=Warning"),
+        )
+        results = (self.plane.kubectl("get", "--all-namespaces", *q, check=False) for q in queries)
+        parts = [result.stdout + result.stderr for result in results]
+        logs = (self.plane.directory / f"{n}.log" for n in ("kubelets", "karpenter", "beside"))
+        parts += (f"The end of {log}:\n{log.read_text()[-4000:]}" for log in logs if log.exists())
+        return "\n".join(parts)
+
+
+def _build_plane(directory, *, has_node_lifecycle: bool) -> ControlPlane:
+    """Leave out the controllers that act on an outdated state of a new node.
+
+    A kwok node runs pods a second after its creation, which kube-controller-manager's caches may
+    lag behind. Taint eviction then deletes the pods because of karpenter.sh/unregistered, and the
+    node lifecycle controller marks them as not ready, or taints a node that is initialized.
+    """
+    controllers, apiserver_args = "--controllers=*,-taint-eviction-controller", ()
+    if not has_node_lifecycle:
+        controllers += ",-node-lifecycle-controller"
+        # Nothing would remove the not-ready taint that this plugin gives to each new node.
+        apiserver_args = ("--disable-admission-plugins=TaintNodesByCondition",)
+    return audited_plane(directory, apiserver_args=apiserver_args, manager_args=[controllers])
 
 
 @contextmanager
-def karpenter_cluster(directory, *, args=(), type_names=TYPES, speed=10) -> Iterator[Karpenter]:
+def karpenter_cluster(
+    directory, *, args=(), type_names=TYPES, speed=10, has_node_lifecycle=False
+) -> Iterator[Karpenter]:
     """Run a control plane, hollow kubelets and Karpenter. ``args`` are flags for Karpenter."""
-    plane = audited_plane(directory)
+    plane = _build_plane(directory, has_node_lifecycle=has_node_lifecycle)
     karpenter = Karpenter(plane, args)
     with plane:
         karpenter.install(type_names)

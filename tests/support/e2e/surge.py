@@ -47,8 +47,21 @@ class SurgeCase:
             if result := await result if asyncio.iscoroutine(result) else result:
                 return result
             await asyncio.sleep(POLL_S)
+        raise AssertionError(f"timed out waiting for {what}")
+
+    def describe(self) -> str:
         log = [line for line in self.beside.log_file.read_text().splitlines() if self.name in line]
-        raise AssertionError("\n".join((f"timed out waiting for {what}", *log[-25:])))
+        pods = f"pods: {sorted(self.pods)}, ready: {self.ready()}, released: {self.marked()}"
+        return "\n".join((f"{pods}, at the start: {self.old}", *log[-25:]))
+
+    async def wait_until_initialized(self) -> None:
+        """Pods can run on a node before it is initialized, but unmoor does not count on it yet."""
+
+        async def are_ready():
+            claims = await self.list_in_pool("/apis/karpenter.sh/v1/nodeclaims")
+            return all(conditions(claim).get("Ready") == "True" for claim in claims)
+
+        await self.until("initialized NodeClaims", are_ready)
 
     async def deploy(self, replicas=1, *, surge="true", pdb=None, apps=("web",), **spec) -> None:
         """Start the Deployments on one node of an adopted pool. ``spec`` extends their spec."""
@@ -68,7 +81,9 @@ class SurgeCase:
             path = f"/apis/policy/v1/namespaces/{self.name}/poddisruptionbudgets"
             await self.client.post(path, {"metadata": {"name": "web"}, "spec": spec})
         await self.until("ready pods", lambda: len(self.ready()) == replicas * len(apps))
+        await self.wait_until_initialized()
         self.old, self.fewest_ready = self.ready(), len(self.ready())
+        # Karpenter adds the pods of a later batch to the node that it has already launched.
         [self.node] = {pod["spec"]["nodeName"] for pod in self.pods.values()}
         await self.client.patch(self.pool, handover.adopt_patch(await self.client.get(self.pool)))
 
@@ -87,11 +102,18 @@ class SurgeCase:
         await self.until("the new pod", is_waiting)
 
     async def let_pods_start(self) -> None:
-        for node in await self.list_in_pool("/api/v1/nodes"):
-            body = {"metadata": {"labels": {READY: "true"}}}
-            await self.client.patch(f"/api/v1/nodes/{node['metadata']['name']}", body)
-        for name in self.pods.keys() - self.old:
-            await self.annotate(name, {READY: "true", "resync": "now"})
+        """Once one pod is ready, the others and the old node may be deleted at any time."""
+        nodes = (node["metadata"]["name"] for node in await self.list_in_pool("/api/v1/nodes"))
+        fields = {f"/api/v1/nodes/{name}": "labels" for name in nodes}
+        fields |= {
+            f"{self.core}/pods/{name}": "annotations" for name in self.pods.keys() - self.old
+        }
+        for path, field in fields.items():
+            try:
+                await self.client.patch(path, {"metadata": {field: {READY: "true"}}})
+            except RequestError as error:
+                if error.status != 404:
+                    raise
 
     async def annotate(self, pod: str, annotations) -> None:
         body = {"metadata": {"annotations": annotations}}
@@ -170,6 +192,17 @@ class SurgeCase:
     async def remove_policy(self) -> None:
         await self.client.delete(f"{ADMISSION}/validatingadmissionpolicybindings/{self.name}")
 
+        async def is_unloaded():
+            return not await self._is_policy_loaded()
+
+        await self.until("the removal of the policy", is_unloaded)
+
+    async def resync_replica_sets(self) -> None:
+        """End the backoff of the ReplicaSet controller, which doubles with each refusal."""
+        path, body = f"{self.apps}/replicasets", {"metadata": {"annotations": {"resync": "now"}}}
+        for replica_set in (await self.client.get(path))["items"]:
+            await self.client.patch(f"{path}/{replica_set['metadata']['name']}", body)
+
     async def list_in_pool(self, path: str):
         return (await self.client.get(f"{path}?labelSelector={names.NODE_POOL}={self.name}"))[
             "items"
@@ -181,19 +214,22 @@ class SurgeCase:
 
     async def events(self, reason: str) -> list[str]:
         selector = f"fieldSelector=involvedObject.name={self.node},reason={reason}"
-        return [
-            e["message"] for e in (await self.client.get(f"/api/v1/events?{selector}"))["items"]
-        ]
+        events = await self.client.get(f"/api/v1/namespaces/default/events?{selector}")
+        return [event["message"] for event in events["items"]]
 
     async def expect_event(self, reason: str) -> str:
-        [message] = await self.until(f"the event {reason}", lambda: self.events(reason))
-        return message
+        messages = await self.until(f"the event {reason}", lambda: self.events(reason))
+        assert len(messages) == 1, messages
+        return messages[0]
+
+    async def list_cancellations(self) -> list[str]:
+        commands = await self.list_commands()
+        return [c["status"].get("message", "") for c in commands if get_phase(c) == "Cancelled"]
 
     async def expect_moved(self) -> None:
         """Wait until the first command has removed the node."""
 
         async def is_gone():
-            assert not await self.events("SurgeFailed")
             try:
                 await self.client.get(f"/api/v1/nodes/{self.node}")
             except RequestError as error:
@@ -201,7 +237,8 @@ class SurgeCase:
             return False
 
         await self.until("the removal of the node", is_gone)
-        assert "Cancelled" not in map(get_phase, await self.list_commands())
+        failures = await self.events("SurgeFailed") + await self.list_cancellations()
+        assert not failures, failures
 
     async def expect_undone(self) -> None:
         await self.until("the undo", lambda: sorted(self.pods) == self.old and not self.marked())
@@ -214,6 +251,7 @@ class SurgeCase:
 
     async def expect_refused_before_launch(self) -> str:
         message = await self.expect_event("SurgeFailed")
+        await self.until("the cancellation", self.list_cancellations)
         [command] = await self.list_commands()
         assert command["spec"]["replacements"]
         assert not command["status"].get("launched")
@@ -231,6 +269,9 @@ async def open_case(beside: Beside, name: str):
         try:
             yield case
             assert not watch.done(), watch.exception()
+        except Exception as error:
+            error.add_note(case.describe())
+            raise
         finally:
             watch.cancel()
             await asyncio.wait([watch])
