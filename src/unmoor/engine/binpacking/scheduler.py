@@ -80,10 +80,10 @@ class Diagnoser:
         self._unplaced = {pod.key: (pod, relaxation) for pod, relaxation in packer.queue}
         self._by_class: dict[int, tuple[FilterFailure, ...]] = {}
 
+    def is_cached(self, key: Key) -> bool:
+        return key in self._invalid or self._get_class(key).number in self._by_class
+
     def estimate_cost(self, key: Key) -> int:
-        """Return the cost of diagnosing this pod, or 0 if it is cached."""
-        if key in self._invalid or self._get_class(key).number in self._by_class:
-            return 0
         return _estimate_cost(self._reference, self._get_class(key))
 
     def diagnose(self, key: Key) -> tuple[FilterFailure, ...]:
@@ -145,10 +145,12 @@ class LazyFailures(Mapping[Key, tuple[FilterFailure, ...]]):
             raise KeyError(key)
         if key not in self._cache:
             diagnoser = self._get_diagnoser()
-            cost = diagnoser.estimate_cost(key)
-            if cost and self._spent and self._spent + cost > self._max_cost:
-                return ()
-            self._spent += cost
+            if not diagnoser.is_cached(key):
+                # An estimate reads every node, so the first one that is too high is the last.
+                if (spent := self._spent) <= self._max_cost:
+                    self._spent += diagnoser.estimate_cost(key)
+                if spent and self._spent > self._max_cost:
+                    return ()
             self._cache[key] = diagnoser.diagnose(key)
         return self._cache[key]
 
