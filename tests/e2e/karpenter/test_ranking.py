@@ -14,8 +14,8 @@ from unmoor.sim import fixtures
 pytestmark = pytest.mark.timeout(1200)
 
 TYPE = "c6a.xlarge"
-EXPIRE_AFTER_S = 240
-SETTINGS = {"timing.softTaintTTL": "5s", "unmoor.observe": "expiration,drift"}
+EXPIRE_AFTER_S = 300
+SETTINGS = {"unmoor.observe": "expiration,drift"}
 """unmoor must leave the expiring nodes to Karpenter."""
 
 

@@ -16,8 +16,9 @@ from unmoor.analysis.check.adoption import HandoverFacts
 from unmoor.analysis.check.runner import run_checks
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
+from unmoor.model.config.timing import Timing
 from unmoor.model.core.taint import LESS_PREFERRED, SOFT_TAINT, Taint
-from unmoor.policy.ranking.ranks import HOLD_S, add_waves, rank_nodes
+from unmoor.policy.ranking.ranks import add_waves, rank_nodes
 from unmoor.policy.verdict import Method
 
 WEB = {"labelSelector": {"matchLabels": {"app": "web"}}}
@@ -87,7 +88,20 @@ def test_the_next_nodes_of_a_wave_come_last_at_once():
     wave = builders.replace_fields(wave, spec__next_nodes=("b",))
 
     assert rank(*map(used_node, "abc"), commands=[wave]).ranks == {"b": 2}
-    assert add_waves(rank(), [wave], builders.moment()).ranks == {"b": 2}
+    assert add_waves(make_context().view, rank(), [wave], builders.moment()).ranks == {"b": 2}
+
+
+def test_a_longer_ttl_keeps_the_taints_after_a_command_and_delays_no_ranking():
+    wave = builders.disruption(nodes=("a",), method="consolidation")
+    wave = builders.replace_fields(wave, spec__next_nodes=("b",))
+    nodes = [used_node(name, kind=names.SPOT, cpu="2") for name in "abc"]
+    usual = rank(*nodes, commands=[wave])
+    longer = rank(*nodes, commands=[wave], settings=Settings(timing=Timing(soft_taint_ttl_s=1800)))
+
+    later = [rank(*nodes, previous=first, after_s=1800).ranks for first in (usual, longer)]
+
+    assert later == [{}, {"b": 2}]
+    assert longer.expires_at == usual.expires_at
 
 
 def test_after_a_restart_a_node_stays_last_for_a_while_unless_it_is_protected():
@@ -98,7 +112,7 @@ def test_after_a_restart_a_node_stays_last_for_a_while_unless_it_is_protected():
     )
     first = rank(*nodes)
 
-    assert (first.ranks, rank(*nodes, previous=first, after_s=HOLD_S).ranks) == ({"a": 2}, {})
+    assert (first.ranks, rank(*nodes, previous=first, after_s=300).ranks) == ({"a": 2}, {})
 
 
 @pytest.mark.parametrize(

@@ -138,7 +138,7 @@ class PlacementPredictor:
         started = [msgspec.convert(body, Disruption)]
         if self._ranking is None or ranks.is_outdated(self._ranking, started, ctx.moment):
             self._ranking = ranks.rank_nodes(ctx, started, self._ranking)
-        self._ranking = ranks.add_waves(self._ranking, started, ctx.moment)
+        self._ranking = ranks.add_waves(ctx.view, self._ranking, started, ctx.moment)
         untainted = dict.fromkeys(ranks.read_ranks(ctx.view), taint.Rank.PREFERRED)
         return {**untainted, **self._ranking.ranks}
 

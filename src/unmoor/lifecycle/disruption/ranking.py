@@ -36,6 +36,6 @@ def rank_if_due(
         ctx = DisruptionContext(view, moment, simulator, find_exclusions(view, {}, moment))
         ranking = rank_nodes(ctx, commands, previous)
     else:
-        ranking = add_waves(previous, started, moment)
+        ranking = add_waves(view, previous, started, moment)
     is_changed = ranking is not previous and ranking.ranks != get_recorded_ranks(view)
     return Step((RecordRanks(ranks=dict(ranking.ranks)),) if is_changed else (), ranking)

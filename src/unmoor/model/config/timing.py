@@ -58,7 +58,9 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     drain_stall_timeout_s: Annotated[
         float, "a command whose drain makes no progress for this long lets other commands start"
     ] = 10 * MINUTE
-    soft_taint_ttl_s: Annotated[float, "how long a ranking by soft taints is valid"] = 1 * MINUTE
+    soft_taint_ttl_s: Annotated[
+        float, "how long soft taints stay after a command, on top of a fixed four minutes"
+    ] = 1 * MINUTE
     rejected_write_timeout_s: Annotated[
         float, "a command drops a node whose updates the API server has rejected for this long"
     ] = 1 * MINUTE

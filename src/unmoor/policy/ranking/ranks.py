@@ -35,8 +35,9 @@ from unmoor.policy.orchestration.placement_accuracy import resolve_node_name
 from unmoor.policy.ranking import preferences
 from unmoor.policy.verdict import Reason
 
-HOLD_S = 5 * MINUTE
-"""A node stays last for this long after it was last found surplus, since the estimate varies."""
+INTERVAL_S = 1 * MINUTE
+MIN_HOLD_S = 4 * MINUTE
+"""The estimate varies, so a surplus node stays last for this long, plus ``timing.softTaintTTL``."""
 IMPROVED_S = 20 * MINUTE
 """A rank that was improved for a workload stays for this long, since free room comes and goes."""
 NEW_NODE_S = 1 * MINUTE
@@ -96,14 +97,20 @@ def is_outdated(ranking: Ranking, started: Sequence[Disruption], moment: Moment)
     return begins_rollout or moment.mono >= ranking.expires_at
 
 
-def add_waves(ranking: Ranking, commands: Sequence[Disruption], moment: Moment) -> Ranking:
+def _get_hold_end(view: View, moment: Moment) -> float:
+    return moment.after(MIN_HOLD_S + view.settings.timing.soft_taint_ttl_s)
+
+
+def add_waves(
+    view: View, ranking: Ranking, commands: Sequence[Disruption], moment: Moment
+) -> Ranking:
     """Rank the next nodes of these commands last, which is much cheaper than a new ranking."""
     if not (added := [name for command in commands for name in command.spec.next_nodes]):
         return ranking
     return msgspec.structs.replace(
         ranking,
         ranks={**ranking.ranks, **dict.fromkeys(added, Rank.GOING_SOON)},
-        wave_until={**ranking.wave_until, **dict.fromkeys(added, moment.after(HOLD_S))},
+        wave_until={**ranking.wave_until, **dict.fromkeys(added, _get_hold_end(view, moment))},
     )
 
 
@@ -112,9 +119,8 @@ def rank_nodes(
 ) -> Ranking:
     """Rank the nodes while ``commands`` run. Without ``previous``, the taints take its place."""
     view, moment = ctx.view, ctx.moment
-    interval_s = INTERVAL_PER_NODE_S * len(view.all(NODES))
-    expires_at = moment.after(max(view.settings.timing.soft_taint_ttl_s, interval_s))
-    pools, hold_until = list_ranked_pools(view), moment.after(HOLD_S)
+    expires_at = moment.after(max(INTERVAL_S, INTERVAL_PER_NODE_S * len(view.all(NODES))))
+    pools, hold_until = list_ranked_pools(view), _get_hold_end(view, moment)
     if not pools or (circuit_breakers.check_apply_only_mode(view) and not commands):
         return Ranking({}, expires_at)
     if previous is None:
@@ -138,7 +144,7 @@ def rank_nodes(
     known = previous.surplus.union(previous.held_until, previous.wave_until)
     confirmed = {n for n in surplus if n in known or not ctx.candidate_cache.get_counted_pods(n)}
     held |= dict.fromkeys(sorted(confirmed.intersection(nodes) - destinations), hold_until)
-    named = add_waves(previous, commands, moment).wave_until
+    named = add_waves(view, previous, commands, moment).wave_until
     waves = {name: until for name, until in named.items() if moment.mono < until}
     leaving = due.union(n for n in (*held, *waves) if n in nodes and not _is_protected(nodes[n]))
     staying = [candidate for name, candidate in nodes.items() if name not in leaving]
