@@ -184,6 +184,13 @@ e2e-karpenter-1.14: $(STAMP) chart-tools ## Run a short part of those tests agai
 e2e-nodes: $(STAMP) controlplane chart-tools ## Run the image, the chart and the agent on real kubelets (needs root)
 	@PYTHONDONTWRITEBYTECODE= hack/nodes/run.sh $(BIN)/pytest -v -m soak_nodes tests/e2e/nodes
 
+# The tests share one machine, so the first failure ends the run.
+.PHONY: e2e-vm
+e2e-vm: $(STAMP) chart-tools ## Reboot a virtual machine with a real kubelet, and cut its power (needs root)
+	@hack/controlplane/build.sh
+	@PYTHONDONTWRITEBYTECODE= hack/nodes/run.sh --vm timeout --foreground --signal=INT --kill-after=30s 25m \
+	  $(BIN)/pytest -v --exitfirst --durations=10 -m vm tests/e2e/vm
+
 ##@ Stages of .ci/run and make soak
 
 .PHONY: ci-slow

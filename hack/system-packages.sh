@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs programs that tests need with apt-get, unless they are already there.
 #
-#   hack/system-packages.sh [dbus] [systemd] [chromium] [containers]
+#   hack/system-packages.sh [dbus] [systemd] [chromium] [containers] [vm]
 set -euo pipefail
 
 provide() { # provide <program> <package...>
@@ -27,6 +27,11 @@ for name in "$@"; do
       provide ip iproute2
       provide gcc gcc libc6-dev
       ;;
-    *) echo "unknown package $name: choose from dbus, systemd, chromium and containers" >&2 && exit 2 ;;
+    vm)
+      provide qemu-system-x86_64 qemu-system-x86
+      provide mke2fs e2fsprogs
+      provide openssl openssl
+      ;;
+    *) echo "unknown package $name: choose from dbus, systemd, chromium, containers and vm" >&2 && exit 2 ;;
   esac
 done

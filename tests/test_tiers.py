@@ -34,7 +34,8 @@ def test_every_stage_runs_in_exactly_one_tier():
     soak = re.search(r"^SOAK \?= (.*)", MAKEFILE, re.MULTILINE)[1]
 
     assert stages_run_by("test") == ["quick"]
-    assert sorted([*stages_run_by(ci), *stages_run_by(soak), "bench"]) == sorted(tiers.STAGES)
+    assert stages_run_by("e2e-vm") == ["vm"]
+    assert sorted([*stages_run_by(ci), *stages_run_by(soak), "vm", "bench"]) == sorted(tiers.STAGES)
 
 
 def test_every_collected_test_has_exactly_one_stage(request):
@@ -64,6 +65,7 @@ def test_the_table_lists_existing_tests_once_under_known_stages():
         ("analysis/plan/test_plan_validity.py::test_new", {"e2e"}, "ci_e2e"),
         ("analysis/plan/test_plan_validity.py::test_sample_cluster_plan_is_valid", set(), "quick"),
         ("e2e/karpenter/test_new.py::test_new", {"e2e"}, "ci_karpenter"),
+        ("e2e/vm/test_new.py::test_new", {"e2e"}, "vm"),
         ("chaos/e2e/test_new.py::test_new", {"e2e"}, "soak_e2e"),
     ],
 )

@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
-# Puts a kubelet and the images of `make e2e-nodes` into a directory, and keeps what is up to date.
+# Puts what `make e2e-nodes` or `make e2e-vm` runs into a directory, and keeps what is up to date.
 # It needs root, micromamba and `hack/system-packages.sh containers`, but no image registry.
 #
-#   hack/nodes/build.sh DIRECTORY
+#   hack/nodes/build.sh DIRECTORY [vm]
 set -euo pipefail
 
 # This version works with the control plane, and still supports cgroup v1.
 readonly kubelet_version=1.34.3
 readonly base_packages=python3,python3-venv,python3-pip,python-is-python3,ca-certificates,tzdata,libstdc++6
+readonly vm_packages=python3-venv,libstdc++6,systemd-sysv,dbus,linux-image-cloud-amd64,iproute2,containerd,containernetworking-plugins
+readonly sushy_version=2.2.0
 
 fail() { echo "hack/nodes/build.sh: $*" >&2; exit 1; }
 
@@ -40,15 +42,32 @@ build_kubelet() {
   cp -L "$stage/conda/bin/kubelet" "$stage/kubelet"
 }
 
-build_base() {
+bootstrap() { # bootstrap <archive> <packages>
   local mirror suite
   # shellcheck disable=SC2016  # apt expands these
   read -r mirror suite < <(apt-get indextargets --format '$(REPO_URI) $(RELEASE)' 'Label: Debian') ||
     fail "apt knows no Debian mirror; run apt-get update on Debian 12."
   apt-config dump Acquire::http Acquire::https >"$stage/apt.conf"
-  TMPDIR=$stage unshare --mount mmdebstrap --quiet --variant=essential --include="$base_packages" \
+  TMPDIR=$stage unshare --mount mmdebstrap --quiet --variant=essential --include="$2" \
     --aptopt="$stage/apt.conf" --aptopt='Acquire::Retries "3"' --dpkgopt=force-unsafe-io \
-    --customize-hook='rm "$1/etc/apt/apt.conf.d/99mmdebstrap"' "$suite" "$stage/base.tar" "$mirror"
+    --customize-hook='rm "$1/etc/apt/apt.conf.d/99mmdebstrap"' "$suite" "$stage/$1" "$mirror"
+}
+
+build_base() { bootstrap base.tar "$base_packages"; }
+
+# This kernel has NVMe and ext4 built in, so it needs no initrd.
+build_vm() { INITRD=No bootstrap vm.tar "$vm_packages"; }
+
+# The virtual machine has Debian 12's Python, and cannot reach a package index.
+build_wheels() {
+  local download=(python3 -m pip download --quiet --python-version 3.11 --only-binary :all: --dest "$stage/wheels")
+  "${download[@]}" --requirement requirements/runtime.txt --requirement requirements/build.txt
+  "${download[@]}" "$(grep -o '^editables==[^ ]*' requirements/dev.txt)" # pyproject.toml requires it for every build
+}
+
+build_sushy() {
+  python3 -m venv "$stage/sushy"
+  "$stage/sushy/bin/pip" install --quiet "sushy-tools==$sushy_version"
 }
 
 build_pod() {
@@ -77,6 +96,7 @@ provide() { # provide <file> <description of its inputs>
   [ -e "$dir/$1" ] && [ "$(cat "$dir/$1.inputs" 2>/dev/null)" = "$2" ] && return
   echo "building $dir/$1" >&2
   "build_${1%.tar}"
+  rm -rf "${dir:?}/$1"
   mv "$stage/$1" "$dir/$1"
   echo "$2" >"$dir/$1.inputs"
 }
@@ -85,5 +105,11 @@ digest() { find "$@" -name __pycache__ -prune -o -type f -print0 | sort -z | xar
 
 provide kubelet "$kubelet_version"
 provide pod.tar "$(digest hack/nodes/pod.c)"
-provide base.tar "$base_packages"
-provide unmoor.tar "$base_packages $(digest Containerfile requirements pyproject.toml README.md LICENSE examples src)"
+if [ "${2:-}" = vm ]; then
+  provide vm.tar "$vm_packages $(declare -f bootstrap build_vm | sha256sum)"
+  provide wheels "$(digest requirements)"
+  provide sushy "$sushy_version $(python3 --version)"
+else
+  provide base.tar "$base_packages"
+  provide unmoor.tar "$base_packages $(digest Containerfile requirements pyproject.toml README.md LICENSE examples src)"
+fi

@@ -3,10 +3,15 @@
  *   pod           waits for SIGTERM, as a sandbox container does
  *   pod serve     answers every request on port 8080 with 200, and exits at once on SIGTERM
  *   pod linger    logs SIGTERM, and keeps running until it is killed
+ *   pod record FILE SECONDS
+ *                 exits that long after SIGTERM, and logs its progress to the file with Unix times
  */
 #include <netinet/in.h>
 #include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
+#include <time.h>
 #include <unistd.h>
 
 static void stop(int signum) { _exit(0); }
@@ -26,9 +31,36 @@ static int serve(void) {
   }
 }
 
+static void log_message(FILE *file, const char *message) {
+  struct timespec now;
+  clock_gettime(CLOCK_REALTIME, &now);
+  fprintf(file, "%ld.%09ld %s\n", now.tv_sec, now.tv_nsec, message);
+  fflush(file);
+}
+
+static int record(const char *path, int seconds) {
+  int signum;
+  sigset_t signals;
+  sigemptyset(&signals);
+  sigaddset(&signals, SIGTERM);
+  sigprocmask(SIG_BLOCK, &signals, NULL);
+  FILE *file = fopen(path, "a");
+  if (!file) return 1;
+  log_message(file, "start");
+  sigwait(&signals, &signum);
+  log_message(file, "SIGTERM");
+  while (seconds--) {
+    sleep(1);
+    log_message(file, "stopping"); /* The last of these lines shows when the process was killed. */
+  }
+  log_message(file, "exit");
+  return 0;
+}
+
 int main(int argc, char **argv) {
   const char *mode = argc > 1 ? argv[1] : "";
   signal(SIGTERM, strcmp(mode, "linger") ? stop : log_signal);
   if (!strcmp(mode, "serve")) return serve();
+  if (!strcmp(mode, "record") && argc == 4) return record(argv[2], atoi(argv[3]));
   for (;;) pause();
 }

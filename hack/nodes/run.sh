@@ -2,7 +2,7 @@
 # Installs what real nodes need, and runs a command in network, mount and PID namespaces of its own.
 # Every process, mount and interface ends with the command. The cgroups and files are removed here.
 #
-#   hack/nodes/run.sh COMMAND...
+#   hack/nodes/run.sh [--vm] COMMAND...    --vm prepares a virtual machine instead of unmoor's image
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -12,8 +12,17 @@ skip() { echo "The tests on real nodes are SKIPPED: $*" >&2; exit 0; }
 [ -d /sys/fs/cgroup/memory ] || skip "they need cgroup v1, and this machine has only cgroup v2."
 
 export UNMOOR_NODES_CACHE=${UNMOOR_NODES_CACHE:-$HOME/.cache/unmoor/nodes}
-hack/system-packages.sh containers dbus systemd >/dev/null
-hack/nodes/build.sh "$UNMOOR_NODES_CACHE"
+if [ "$1" = --vm ]; then
+  shift
+  [ "$(uname -m)" = x86_64 ] || skip "the virtual machine is built from this machine's packages, and needs x86-64."
+  [ -c /dev/net/tun ] || skip "the virtual machine's network needs /dev/net/tun."
+  hack/system-packages.sh containers vm >/dev/null
+  hack/nodes/build.sh "$UNMOOR_NODES_CACHE" vm
+  export UNMOOR_NODES_VM=true
+else
+  hack/system-packages.sh containers dbus systemd >/dev/null
+  hack/nodes/build.sh "$UNMOOR_NODES_CACHE"
+fi
 
 TMPDIR=$(mktemp -d -t unmoor-nodes.XXXXXX)
 export TMPDIR UNMOOR_NODES_CGROUP=${TMPDIR##*/}

@@ -43,7 +43,14 @@ def test_mistyped_call_is_found(call):
 
 
 def test_every_block_is_run_or_says_why_not():
-    known = {"", guides.EXITS_WITH_1, guides.INSTALLS, guides.SIGNS, guides.BARE_METAL}
+    known = {
+        "",
+        guides.EXITS_WITH_1,
+        guides.INSTALLS,
+        guides.SIGNS,
+        guides.BARE_METAL,
+        guides.ON_NODE,
+    }
 
     unknown = [
         (page, block.note)

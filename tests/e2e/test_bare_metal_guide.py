@@ -5,23 +5,21 @@ arguments, Secret and service account of the Deployment that the guide installs.
 """
 
 import asyncio
-import base64
 import re
 import shutil
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack
 from random import Random
 
 import aiohttp
 import pytest
 
 from hack.manifests import tools_directory
-from tests.support import controlplane, ports
+from tests.support import controlplane
 from tests.support.app.redfish import LOGIN, PASSWORD, build_reply, get_uuid, serve_redfish
 from tests.support.docs import guides
 from tests.support.docs.guide_shell import run_in_bash
 from tests.support.e2e.chart import find_tool
-from tests.support.e2e.deployment import service_account_kubeconfig
-from tests.support.e2e.processes import run_process
+from tests.support.e2e.processes import run_rescue_deployment
 from tests.support.sim import storage
 from unmoor.app.connect import connect
 from unmoor.model import kinds, names
@@ -96,24 +94,6 @@ def set_power(bmcs, node, state):
     bmcs[node].replies[node] = lambda _: build_reply(node, state)
 
 
-@contextmanager
-def run_deployment(plane, log):
-    """Yield the URLs of the readiness probe and the metrics."""
-    pod = plane.get("deployment/unmoor", "--namespace=unmoor")["spec"]["template"]["spec"]
-    [container], [volume] = pod["containers"], pod["volumes"]
-    [mount], mounted = container["volumeMounts"], log.with_name("secret")
-    mounted.mkdir()
-    secret = plane.get("secret", volume["secret"]["secretName"], "--namespace=unmoor")
-    for key, value in secret["data"].items():
-        (mounted / key).write_bytes(base64.b64decode(value))
-    args = [arg.replace(mount["mountPath"], str(mounted)) for arg in container["args"]]
-    health, metrics = ports.free(), ports.free()
-    args += ["--address=127.0.0.1", f"--health-port={health}", f"--metrics-port={metrics}"]
-    kubeconfig = service_account_kubeconfig(plane, namespace="unmoor")
-    with run_process(kubeconfig, log, *args, "--log-level=debug"):
-        yield f"http://127.0.0.1:{health}/readyz", f"http://127.0.0.1:{metrics}/metrics"
-
-
 async def wait_until(description, condition):
     await asyncio.to_thread(controlplane.eventually, description, condition, timeout_s=120)
 
@@ -127,7 +107,7 @@ async def test_guide_rescues_a_stateful_set(plane, kubelets, bmcs, follow, tmp_p
     node = plane.get("pod/rehearsal-0")["spec"]["nodeName"]
     [other] = set(NODES) - {node}
 
-    with run_deployment(plane, log) as urls:
+    with run_rescue_deployment(plane, log) as urls:
         # At first the machine is only cut off from the network.
         kubelets.crash(node, storage.FOREVER_S)
         await wait_until("the BMC is queried", lambda: "power as on" in log.read_text())

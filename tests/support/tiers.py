@@ -11,6 +11,7 @@ STAGES = (
     "soak_slow",
     "soak_e2e",
     "soak_nodes",
+    "vm",
     "bench",
 )
 TABLE = tomllib.loads((Path(__file__).parents[1] / "tiers.toml").read_text())
@@ -23,7 +24,7 @@ def resolve_stage(module, function, markers):
         return "bench"
     entries = (f"{module}::{function}", str(module), *map(str, module.parents))
     listed = next((LISTED[entry] for entry in entries if entry in LISTED), None)
-    if listed in {"ci_karpenter", "soak_slow", "soak_e2e", "soak_nodes"}:
+    if listed in {"ci_karpenter", "soak_slow", "soak_e2e", "soak_nodes", "vm"}:
         return listed
     if "e2e" in markers:  # also the real-server cases of a module that is listed as ci_slow
         return "ci_e2e"

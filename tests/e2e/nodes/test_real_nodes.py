@@ -12,7 +12,13 @@ from hack.manifests import CHART
 from tests.support.e2e import chart, karpenter
 from tests.support.e2e.beside import FAST_SETTINGS
 from tests.support.e2e.deployment import DEPLOY, UNMOOR
-from tests.support.e2e.real_nodes import POD_IMAGE, TIMEOUT_S, get_state, is_ready, real_cluster
+from tests.support.e2e.real_nodes import (
+    POD_IMAGE,
+    TIMEOUT_S,
+    get_state,
+    is_in_service,
+    real_cluster,
+)
 from tests.support.e2e.traffic import PORT, send_requests
 from tests.support.host.agent import AgentHost
 from tests.support.host.logind import real_logind
@@ -287,8 +293,3 @@ def assert_stopped_in_phases(cluster):
     web_stopped, _ = find_first("a-web", lambda pod: "terminated" in get_state(pod))
     dns_deleted, _ = find_first("a-dns", is_deleting)
     assert web_stopped < dns_deleted
-
-
-def is_in_service(node):
-    is_marked = node["spec"].get("unschedulable") or node["spec"].get("taints")
-    return is_ready(node) and not is_marked and "ShuttingDown" not in karpenter.conditions(node)

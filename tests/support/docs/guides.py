@@ -20,6 +20,7 @@ EXITS_WITH_1 = "test: exits with 1"
 INSTALLS = "test: installs from the package index"
 SIGNS = "test: needs a cluster that signs certificates"
 BARE_METAL = "test: needs nodes with BMCs"
+ON_NODE = "test: runs as root on a node"
 NOT_RUN = "not run: "
 
 

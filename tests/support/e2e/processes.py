@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import os
 import subprocess
 from collections.abc import Iterator
@@ -9,8 +10,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Protocol
 
+from tests.support import ports
 from tests.support.controlplane import eventually
-from tests.support.e2e.deployment import UNMOOR
+from tests.support.e2e.deployment import UNMOOR, service_account_kubeconfig
 from unmoor.model import names
 
 
@@ -39,6 +41,24 @@ def run_process(kubeconfig: Path, log: Path, *args: str) -> Iterator[subprocess.
         finally:
             child.kill()
             child.wait()
+
+
+@contextmanager
+def run_rescue_deployment(plane, log):
+    """Run the installed Deployment as a process. Yield its readiness and metrics URLs."""
+    pod = plane.get("deployment/unmoor", "--namespace=unmoor")["spec"]["template"]["spec"]
+    [container], [volume] = pod["containers"], pod["volumes"]
+    [mount], mounted = container["volumeMounts"], log.with_name("secret")
+    mounted.mkdir()
+    secret = plane.get("secret", volume["secret"]["secretName"], "--namespace=unmoor")
+    for key, value in secret["data"].items():
+        (mounted / key).write_bytes(base64.b64decode(value))
+    args = [arg.replace(mount["mountPath"], str(mounted)) for arg in container["args"]]
+    health, metrics = ports.free(), ports.free()
+    args += ["--address=127.0.0.1", f"--health-port={health}", f"--metrics-port={metrics}"]
+    kubeconfig = service_account_kubeconfig(plane, namespace="unmoor")
+    with run_process(kubeconfig, log, *args, "--log-level=debug"):
+        yield f"http://127.0.0.1:{health}/readyz", f"http://127.0.0.1:{metrics}/metrics"
 
 
 def provisioner(**spec: object) -> dict[str, Any]:

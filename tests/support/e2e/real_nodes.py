@@ -4,9 +4,11 @@ Each node has a network namespace on one bridge, and a routed subnet for its pod
 has the address of the `kubernetes` Service, so pods reach the API server without kube-proxy.
 """
 
+import base64
 import json
 import os
 import resource
+import shutil
 import socket
 import subprocess
 from contextlib import contextmanager
@@ -16,6 +18,7 @@ import pytest
 
 from tests.support.certificates import SERVICE_ADDRESS
 from tests.support.controlplane import ADMIN_TOKEN, ControlPlane, NodeMonitor, eventually
+from tests.support.e2e import karpenter
 from unmoor.model import names
 
 BOOT = Path(__file__).parents[3] / "hack/nodes/boot.sh"
@@ -32,6 +35,9 @@ sandbox_image = "{image}"
 disable_apparmor = true
 restrict_oom_score_adj = true
 cni = {{ bin_dir = "/usr/lib/cni", conf_dir = "{directory}/cni" }}
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+runtime_type = "io.containerd.runc.v2"
+options = {{ SystemdCgroup = {has_systemd} }}
 """
 
 
@@ -88,7 +94,7 @@ class RealCluster:
         if name not in self._numbers:
             self._numbers[name] = number = len(self._numbers) + 2
             _connect(name, number)
-            self._configure(directory, number)
+            self.configure_node(name, number, directory)
         env = {key: os.environ[key] for key in ("UNMOOR_NODES_CACHE", "UNMOOR_NODES_CGROUP")}
         command = [BOOT, directory, f"--node-ip=10.1.0.{self._numbers[name]}", *flags]
         self.running[name] = self.plane.spawn(
@@ -178,7 +184,9 @@ class RealCluster:
         """The administrator impersonates the user, so it is authorized as that user is."""
         server = {
             "server": f"https://{SERVICE_ADDRESS}",
-            "certificate-authority": str(self.plane.ca_file),
+            "certificate-authority-data": base64.b64encode(
+                self.plane.ca_file.read_bytes()
+            ).decode(),
         }
         credentials = {"token": ADMIN_TOKEN, "as": user, "as-groups": [group]}
         return {
@@ -190,8 +198,12 @@ class RealCluster:
             "current-context": "own",
         }
 
-    def _configure(self, directory, number):
-        (directory / "cni").mkdir(parents=True)
+    def configure_node(self, name, number, directory, root=None):
+        """Write a node's files. `root` is the file system of a machine that runs systemd."""
+        has_systemd = root is not None
+        target = root / directory.relative_to("/") if root else directory
+        (target / "cni").mkdir(parents=True)
+        shutil.copy(self.plane.ca_file, target / "ca.crt")
         addresses = {
             "type": "host-local",
             "subnet": f"10.2.{number}.0/24",
@@ -200,21 +212,23 @@ class RealCluster:
         bridge = {"type": "bridge", "isGateway": True, "ipam": addresses}
         files = {
             "cni/pods.conflist": {"cniVersion": "1.0.0", "name": "pods", "plugins": [bridge]},
-            "kubeconfig": self.build_kubeconfig(f"system:node:{directory.name}", "system:nodes"),
-            "kubelet.json": _build_kubelet_config(self.plane.ca_file),
+            "kubeconfig": self.build_kubeconfig(f"system:node:{name}", "system:nodes"),
+            "kubelet.json": _build_kubelet_config(directory / "ca.crt", has_systemd),
         }
-        for name, content in files.items():
-            (directory / name).write_text(json.dumps(content))
-        text = CONTAINERD_CONFIG.format(image=POD_IMAGE, directory=directory)
-        (directory / "containerd.toml").write_text(text)
+        for path, content in files.items():
+            (target / path).write_text(json.dumps(content))
+        text = CONTAINERD_CONFIG.format(
+            image=POD_IMAGE, directory=directory, has_systemd=json.dumps(has_systemd)
+        )
+        (target / "containerd.toml").write_text(text)
 
 
-def _build_kubelet_config(ca_file):
+def _build_kubelet_config(ca_file, has_systemd):
     return {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
         "authentication": {"x509": {"clientCAFile": str(ca_file)}},
-        "cgroupDriver": "cgroupfs",
+        "cgroupDriver": "systemd" if has_systemd else "cgroupfs",
         "makeIPTablesUtilChains": False,
         "hairpinMode": "none",
         "resolvConf": "",
@@ -229,18 +243,18 @@ def _build_kubelet_config(ca_file):
     }
 
 
-def _ip(*commands, namespace=""):
+def run_ip(*commands, namespace=""):
     options = ("-netns", namespace) if namespace else ()
     subprocess.run(["ip", *options, "-batch", "-"], input="\n".join(commands).encode(), check=True)
 
 
 def _connect(name, number):
-    _ip(
+    run_ip(
         f"netns add {name}",
         f"link add node{number} up master cluster type veth peer name eth0 netns {name}",
         f"route add 10.2.{number}.0/24 via 10.1.0.{number}",
     )
-    _ip(
+    run_ip(
         "link set lo up",
         "link set eth0 up",
         f"address add 10.1.0.{number}/24 dev eth0",
@@ -255,18 +269,23 @@ def is_ready(item):
     return conditions.get("Ready") == "True" and "deletionTimestamp" not in item["metadata"]
 
 
+def is_in_service(node):
+    is_marked = node["spec"].get("unschedulable") or node["spec"].get("taints")
+    return is_ready(node) and not is_marked and "ShuttingDown" not in karpenter.conditions(node)
+
+
 def get_state(pod):
     """Return the state of a pod's only container."""
     return pod["status"].get("containerStatuses", [{}])[0].get("state", {})
 
 
 @contextmanager
-def real_cluster(directory):
-    """Start a control plane without nodes."""
+def real_cluster(directory, node_grace_s=TIMEOUT_S):
+    """Start a control plane without nodes. By default, a busy machine makes no node unreachable."""
     if "UNMOOR_NODES_CGROUP" not in os.environ:
         pytest.skip("real nodes need namespaces of their own: run `make e2e-nodes` as root")
     assert [name for _, name in socket.if_nameindex()] == ["lo"], "this network is not private"
-    _ip(
+    run_ip(
         "link set lo up",
         # Without an address of its own, a bridge changes it whenever a port is added.
         "link add cluster up address 02:00:00:00:00:01 type bridge",
@@ -281,9 +300,14 @@ def real_cluster(directory):
         f"--kubelet-client-certificate={directory}/admin.crt",
         f"--kubelet-client-key={directory}/admin.key",
     )
-    monitor = NodeMonitor(grace_s=TIMEOUT_S)  # A busy machine must not make a node unreachable.
+    signing = (
+        f"--cluster-signing-cert-file={directory}/ca.crt",
+        f"--cluster-signing-key-file={directory}/ca.key",
+    )
     plane = ControlPlane(
-        directory=directory, extra_args={"kube-apiserver": args}, node_monitor=monitor
+        directory=directory,
+        extra_args={"kube-apiserver": args, "kube-controller-manager": signing},
+        node_monitor=NodeMonitor(grace_s=node_grace_s),
     )
     plane.ports["kube-apiserver"] = 443
     with plane:
