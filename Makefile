@@ -75,7 +75,7 @@ test: $(STAMP) ## Run the quick tests on WORKERS=2 processes
 
 .PHONY: test-slow
 test-slow: $(STAMP) ## Run the slow tests of all tiers: exhaustive searches, planted bugs, subprocesses
-	@$(PYTEST_PARALLEL) -m "not (quick or e2e or bench)"
+	@$(PYTEST_PARALLEL) -m "not (quick or e2e)"
 
 .PHONY: thorough
 thorough: $(STAMP) ## Test the engine on thousands of random states (SEED=1), and fuzz the HTTP API longer

@@ -67,12 +67,12 @@ def select_audited_tests(items: list[pytest.Item], audit: pytest.Item) -> None:
 
 
 def mark_stages(items: list[pytest.Item]) -> None:
-    """Mark tests in an e2e or bench directory as such, then mark every test with its stage."""
+    """Mark tests in an e2e directory as such, then mark every test with its stage."""
     modules = {path: path.relative_to(HERE) for path in {item.path for item in items}}
     for item in items:
         module = modules[item.path]
-        for directory in {"e2e", "bench"}.intersection(module.parts):
-            item.add_marker(directory)
+        if "e2e" in module.parts:
+            item.add_marker("e2e")
         markers = {marker.name for marker in item.iter_markers()}
         item.add_marker(tiers.resolve_stage(module, item.name.partition("[")[0], markers))
 

@@ -35,7 +35,7 @@ def test_every_stage_runs_in_exactly_one_tier():
 
     assert stages_run_by("test") == ["quick"]
     assert stages_run_by("e2e-vm") == ["vm"]
-    assert sorted([*stages_run_by(ci), *stages_run_by(soak), "vm", "bench"]) == sorted(tiers.STAGES)
+    assert sorted([*stages_run_by(ci), *stages_run_by(soak), "vm"]) == sorted(tiers.STAGES)
 
 
 def test_every_collected_test_has_exactly_one_stage(request):
@@ -60,7 +60,6 @@ def test_the_table_lists_existing_tests_once_under_known_stages():
         ("new/test_new.py::test_new", set(), "quick"),
         ("new/test_new.py::test_new", {"slow"}, "ci_slow"),
         ("new/test_new.py::test_new", {"slow", "e2e"}, "ci_e2e"),
-        ("bench/test_new.py::test_new", {"bench"}, "bench"),
         ("analysis/plan/test_plan_validity.py::test_new", set(), "ci_slow"),
         ("analysis/plan/test_plan_validity.py::test_new", {"e2e"}, "ci_e2e"),
         ("analysis/plan/test_plan_validity.py::test_sample_cluster_plan_is_valid", set(), "quick"),

@@ -12,7 +12,6 @@ STAGES = (
     "soak_e2e",
     "soak_nodes",
     "vm",
-    "bench",
 )
 TABLE = tomllib.loads((Path(__file__).parents[1] / "tiers.toml").read_text())
 LISTED = {entry: stage for stage, entries in TABLE.items() for entry in entries}
@@ -20,8 +19,6 @@ LISTED = {entry: stage for stage, entries in TABLE.items() for entry in entries}
 
 def resolve_stage(module, function, markers):
     """`module` is a path relative to tests/; `markers` are the names of the test's markers."""
-    if "bench" in markers:
-        return "bench"
     entries = (f"{module}::{function}", str(module), *map(str, module.parents))
     listed = next((LISTED[entry] for entry in entries if entry in LISTED), None)
     if listed in {"ci_karpenter", "soak_slow", "soak_e2e", "soak_nodes", "vm"}:
