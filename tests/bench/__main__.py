@@ -51,7 +51,8 @@ def main() -> None:
     args = vars(parser.parse_args())
     selected = [benchmark for name in args.pop("names") for benchmark in groups[name]] or DEFAULT
     size = BenchSize(**args)
-    if failed := [n for n, b in BENCHMARKS.items() if b in selected and not run_benchmark(b, size)]:
+    ordered = [benchmark for benchmark in BENCHMARKS.values() if benchmark in selected]
+    if failed := [benchmark.name for benchmark in ordered if not run_benchmark(benchmark, size)]:
         sys.exit(f"these benchmarks had errors: {', '.join(failed)}")
 
 

@@ -43,8 +43,7 @@ def run_disruption_pass(size: BenchSize) -> dict[str, Any]:
 def read_disruption_pass(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield figures for passes without a command, and for the multi-node search."""
     yield Figure("first pass without a command", raw["cold_s"], "s")
-    after = "pass after 1 % of the pods changed"
-    yield Figure(after, raw["changed_s"], "s")
+    yield Figure("pass after 1 % of the pods changed", raw["changed_s"], "s")
     yield Figure("pass with a multi-node search due", raw["rested_s"] * 1e3, "ms")
     yield Figure("pods that changed", raw["changed_pods"], "")
     yield Figure("pass with no change", raw["same_s"] * 1e3, "ms")
@@ -62,8 +61,7 @@ def read_disruption_pass(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("longest event loop pause", raw["pause_p100_ms"], "ms")
     yield Figure("pause, 99.9 %", raw["pause_p99.9_ms"], "ms")
     yield Figure("pause, 99 %", raw["pause_p99_ms"], "ms")
-    search = "longest garbage collection, CPU time"
-    yield Figure(search, raw["longest_collection_ms"], "ms")
+    yield Figure("longest garbage collection, CPU time", raw["longest_collection_ms"], "ms")
     yield Figure("longest pause during a later pass", raw["later_pause_p100_ms"], "ms")
     yield Figure(
         "longest garbage collection in a later pass", raw["later_longest_collection_ms"], "ms"
@@ -77,13 +75,12 @@ def read_disruption_pass(raw: dict[str, Any]) -> Iterator[Figure]:
 
 
 def run_planning(size: BenchSize) -> dict[str, Any]:
-    """A dump with two thirds of the pods."""
+    """Plan a dump with two thirds of the pods."""
     sizes = ("--nodes", str(size.nodes), "--pods", str(size.pods * 2 // 3))
     return run_client("tests.bench.planning", *sizes)
 
 
 def read_planning(raw: dict[str, Any]) -> Iterator[Figure]:
-    """Time and memory."""
     yield Figure("size of the file", raw["file_mb"], "MB")
     yield Figure("objects skipped", raw["left_out"], "", counts_errors=True)
     yield Figure("reading", raw["read_s"], "s")

@@ -146,7 +146,7 @@ class Unpacker:
                 chunk = b"" if content.closed else content.read1(size)
             except _CORRUPTION_ERRORS as error:
                 content.close()
-                self._report(name, InputError(f"corrupt ({error}): copy it again"))
+                self._report(name, InputError(f"corrupt ({error}); copy it again"))
                 return b""
             self._expanded_bytes += len(chunk)
             self._check_size(name)
@@ -184,4 +184,4 @@ class Unpacker:
                 self._report(name, InputError("the archive has no end marker; copy it again"))
             stream.seek(sys.maxsize)  # gzip verifies its checksum at the end.
         except _CORRUPTION_ERRORS as error:
-            self._report(name, InputError(f"corrupt archive ({error}): copy it again"))
+            self._report(name, InputError(f"corrupt archive ({error}); copy it again"))

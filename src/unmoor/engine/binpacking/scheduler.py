@@ -146,7 +146,7 @@ class LazyFailures(Mapping[Key, tuple[FilterFailure, ...]]):
         if key not in self._cache:
             diagnoser = self._get_diagnoser()
             if not diagnoser.is_cached(key):
-                # An estimate reads every node, so the first one that is too high is the last.
+                # An estimate reads every node, so none is made once the budget is exceeded.
                 if (spent := self._spent) <= self._max_cost:
                     self._spent += diagnoser.estimate_cost(key)
                 if spent and self._spent > self._max_cost:

@@ -384,8 +384,8 @@ class HollowKubelets(SimController):
 
 
 def _affects_pods(old: Node, new: Node) -> bool:
-    is_repaired = old.metadata.labels.get(READY) == "false" != new.metadata.labels.get(READY)
-    return is_repaired or old.is_ready != new.is_ready
+    was_failing, is_failing = (node.metadata.labels.get(READY) == "false" for node in (old, new))
+    return (was_failing and not is_failing) or old.is_ready != new.is_ready
 
 
 def _numeric_annotation(pod: Pod, annotation: str) -> float | None:
