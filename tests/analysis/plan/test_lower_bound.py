@@ -61,27 +61,22 @@ SMALL = make_type("small", 2, 8, 0.1)
 FAT = make_type("fat", 2, 32, 0.15)
 
 
-def compute_bounds(
-    *objects: Object | tuple[Object, ...], **overrides: Any
-) -> tuple[float, float, float]:
-    """Return the LP bound, the resource bound and the delete-only bound."""
+def compute_bounds(*objects: Object | tuple[Object, ...], **overrides: Any) -> tuple[float, float]:
+    """Return the LP bound and the resource bound."""
     return compute_context_bounds(
         make_context(*objects, types=overrides.pop("types", (BIG, SMALL)), **overrides)
     )
 
 
-def compute_context_bounds(ctx: DisruptionContext) -> tuple[float, float, float]:
+def compute_context_bounds(ctx: DisruptionContext) -> tuple[float, float]:
     exact, rough = (
         compute_lower_bound(ctx, BoundMethod.LINEAR_PROGRAM),
         compute_lower_bound(ctx, BoundMethod.RESOURCES),
     )
-    delete_only = compute_lower_bound(ctx, allow_launch=False)
     assert exact is not None
     assert rough is not None
-    assert delete_only is not None
     assert rough.usd_per_h <= exact.usd_per_h + 1e-6
-    assert exact.usd_per_h <= delete_only.usd_per_h + 1e-6
-    return exact.usd_per_h, rough.usd_per_h, delete_only.usd_per_h
+    return exact.usd_per_h, rough.usd_per_h
 
 
 def pods_on(on: str, count: int = 1, cpu: str = "1", **overrides: Any) -> list[Object]:
@@ -216,7 +211,7 @@ CASES: dict[str, tuple[list[Any], dict[str, Any], float]] = {
 def test_lp_bound_matches_expected_cost(case: str, capfd: pytest.CaptureFixture[str]) -> None:
     objects, overrides, expected = CASES[case]
 
-    exact, _, _ = compute_bounds(*objects, **overrides)
+    exact, _ = compute_bounds(*objects, **overrides)
 
     assert exact == pytest.approx(expected, abs=1e-6)
     assert capfd.readouterr() == ("", "")  # the solver must not print its banner
@@ -225,22 +220,14 @@ def test_lp_bound_matches_expected_cost(case: str, capfd: pytest.CaptureFixture[
 def test_resource_bound_is_weaker_than_lp() -> None:
     """It lets a pod's memory span two machines, and lets spot nodes be replaced."""
     eight: list[Any] = [node("a", BIG), *pods_on("a", 8, **SIX_GIB)]
-    exact, rough, _ = compute_bounds(*eight, types=(BIG, SMALL, FAT))
+    exact, rough = compute_bounds(*eight, types=(BIG, SMALL, FAT))
 
     # 8 cores and 48 GiB: 10/3 small ones and 2/3 of a fat one.
     assert exact == pytest.approx(0.6)
     assert rough == pytest.approx(0.1 * 10 / 3 + 0.15 * 2 / 3)
-    exact, rough, _ = compute_bounds(node("a", BIG, kind="spot"), *pods_on("a"))
+    exact, rough = compute_bounds(node("a", BIG, kind="spot"), *pods_on("a"))
     assert exact == pytest.approx(1.6)
     assert rough == pytest.approx(0.05)
-
-
-def test_delete_only_bound() -> None:
-    nodes = [node(name, BIG) for name in ("a", "b")]
-    _, _, delete_only = compute_bounds(*nodes, *pods_on("a", 6), *pods_on("b", 4))
-
-    # Remaining nodes keep their pods: b's 4 move to a, or a fraction of each node goes.
-    assert delete_only == pytest.approx(1.6 * 10 / 16)
 
 
 def test_no_bound_before_instance_types_are_known() -> None:
@@ -297,7 +284,7 @@ def test_consolidation_never_ends_below_bound(seed: int) -> None:
     """Commands are applied as planned, regardless of their saving."""
     mix = msgspec.structs.replace(build_mix(8, 0), seed=seed)
     cluster = ProjectedCluster(mix, Settings(min_savings_ratio=0.0, workload_move_cooldown_s=0.0))
-    exact, rough, _ = compute_context_bounds(cluster.new_context())
+    exact, rough = compute_context_bounds(cluster.new_context())
     for _ in range(20):
         command = consolidation_method.propose(cluster.new_context()).command
         if command is None:
@@ -314,6 +301,4 @@ def test_transient_blocker_does_not_hide_permanent_one() -> None:
         metadata__annotations={names.DO_NOT_EVICT: "true"},
     )
 
-    assert compute_bounds(node("a", BIG), protected, EXHAUSTED_PDB) == pytest.approx(
-        (1.6, 1.6, 1.6)
-    )
+    assert compute_bounds(node("a", BIG), protected, EXHAUSTED_PDB) == pytest.approx((1.6, 1.6))

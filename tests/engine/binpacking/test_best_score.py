@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from tests.support import builders
+from tests.support.engine.simulator import move_all
 from tests.support.engine.states import ZONES, make_state, make_state_node, pod, template
 from unmoor.engine.binpacking import best_score
 from unmoor.engine.cluster_state import StateNode
@@ -40,7 +41,7 @@ def scored_placements(*state_nodes: StateNode, removed: str = "gone") -> dict[st
     """Return the new node of each pod of the removed node."""
     return _by_name(
         RemovalSimulator(
-            make_state(*state_nodes, template(), objects=[WEB_OWNER])
+            make_state(*state_nodes, template(), objects=[WEB_OWNER]), move_all
         ).simulate_removal_with_scoring([removed])
     )
 
@@ -64,7 +65,7 @@ def test_prefers_least_allocated_node() -> None:
 def test_prefers_most_allocated_node_once_the_strategy_changes() -> None:
     full = make_state_node("a", ZONES[0], owned("api-1", cpu="20", node="a"))
     state = make_state(full, make_state_node("b"), removed_node(owned("web-1", cpu="1")))
-    simulator, view = RemovalSimulator(state), state.view.freeze()
+    simulator, view = RemovalSimulator(state, move_all), state.view.freeze()
     assert _by_name(simulator.simulate_removal_with_scoring(["gone"])) == {"web-1": "b"}
 
     view.settings = Settings(scheduler_scoring=MOST_ALLOCATED)
@@ -117,7 +118,8 @@ def test_scored_simulation_does_not_affect_other_results() -> None:
     ]
     moving = owned("web-1", cpu="1")
     simulator = RemovalSimulator(
-        make_state(*state_nodes, removed_node(moving, owned("web-2", cpu="2")), template())
+        make_state(*state_nodes, removed_node(moving, owned("web-2", cpu="2")), template()),
+        move_all,
     )
     before, spread_ = (
         simulator.simulate_removal(["a"]),
@@ -125,7 +127,7 @@ def test_scored_simulation_does_not_affect_other_results() -> None:
     )
 
     assert simulator.simulate_removal_with_scoring(["gone"]) == spread_
-    fresh = RemovalSimulator(simulator.state)
+    fresh = RemovalSimulator(simulator.state, move_all)
     assert (
         simulator.simulate_removal(["gone"]).placements
         == fresh.simulate_removal(["gone"]).placements
@@ -136,7 +138,7 @@ def test_scored_simulation_does_not_affect_other_results() -> None:
 def test_scoring_sees_pods_added_by_update() -> None:
     a, b = make_state_node("a"), make_state_node("b", ZONES[0], owned("api-1", cpu="2", node="b"))
     simulator = RemovalSimulator(
-        make_state(a, b, removed_node(owned("web-1", cpu="1")), template())
+        make_state(a, b, removed_node(owned("web-1", cpu="1")), template()), move_all
     )
     assert _by_name(simulator.simulate_removal_with_scoring(["gone"])) == {"web-1": "a"}
 

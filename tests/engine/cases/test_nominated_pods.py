@@ -10,6 +10,7 @@ from tests.conformance.kube_scheduler.registry import CASES
 from tests.support.builders import replace_fields
 from tests.support.conformance import decoding
 from tests.support.engine.conformance import case_view, feasible_nodes
+from tests.support.engine.simulator import move_all
 from tests.support.engine.states import make_state, make_state_node, pod, solve
 from unmoor.engine.kube_scheduler import filter as kube_filter
 from unmoor.engine.kube_scheduler.cache import Cache
@@ -28,7 +29,7 @@ def cluster(*bound: Any, nominated: Any = (BIG,), priority: int = 0) -> Any:
 
 @pytest.mark.parametrize(("priority", "fits"), [(0, False), (1000, False), (1001, True)])
 def test_removal_leaves_capacity_to_the_nominated_pod(priority: int, *, fits: bool) -> None:
-    simulator = RemovalSimulator(cluster(priority=priority))
+    simulator = RemovalSimulator(cluster(priority=priority), move_all)
 
     for plan in (
         simulator.simulate_removal(["n0"]),
@@ -38,7 +39,9 @@ def test_removal_leaves_capacity_to_the_nominated_pod(priority: int, *, fits: bo
 
 
 def test_failure_names_the_nominated_pod() -> None:
-    ((failure,),) = RemovalSimulator(cluster()).simulate_removal(["n0"]).unschedulable.values()
+    ((failure,),) = (
+        RemovalSimulator(cluster(), move_all).simulate_removal(["n0"]).unschedulable.values()
+    )
 
     assert failure.subject == "cpu"
     assert "kube-scheduler has nominated default/big to this node" in failure.message
@@ -58,7 +61,7 @@ def test_nominated_pod_uses_its_own_capacity_once() -> None:
 
 def test_cached_result_follows_changes_to_the_node() -> None:
     smaller = (pod("big", cpu="4", priority=1000),)
-    simulator, fits = RemovalSimulator(cluster(nominated=())), []
+    simulator, fits = RemovalSimulator(cluster(nominated=()), move_all), []
     for state in (
         cluster(nominated=()),
         cluster(),

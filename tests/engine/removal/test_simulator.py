@@ -342,7 +342,7 @@ def test_diagnoses_share_one_lazy_simulation() -> None:
 
 def test_only_latest_results_are_cached() -> None:
     simulator = RemovalSimulator(
-        make_state(*(make_state_node(name) for name in "abc")), max_results=2
+        make_state(*(make_state_node(name) for name in "abc")), move_all, max_results=2
     )
     a, b = simulator.simulate_removal(["a"]), simulator.simulate_removal(["b"])
     assert simulator.simulate_removal(["a"]) is a
@@ -401,20 +401,11 @@ def test_exception_discards_only_the_arrays() -> None:
     assert simulator.simulate_removal(["a"]) == before
 
 
-def test_mirror_pods_are_not_rescheduled() -> None:
-    static = pod("static", node="a")
-    meta = msgspec.structs.replace(static.metadata, annotations={names.MIRROR_POD: "x"})
-    mirror = msgspec.structs.replace(static, metadata=meta)
-    state = make_state(make_state_node("a", "", mirror, pod("web", node="a")), make_state_node("b"))
-
-    assert list(RemovalSimulator(state).simulate_removal(["a"]).placements) == [("default", "web")]
-
-
 def test_node_and_node_claim_with_same_name_are_removed_together() -> None:
     node = make_state_node("x", ZONES[0], pod("web", node="x"), cpu="2")
     node_claim = make_state_node("x", ZONES[1], is_node=False, is_initialized=False)
     state = make_state(node, node_claim, make_state_node("b", cpu="8"))
-    simulator = RemovalSimulator(state)
+    simulator = RemovalSimulator(state, move_all)
 
     assert [moved.name for moved in simulator.pods_to_reschedule(["x", "x"])] == ["web"]
     assert dict(simulator.simulate_removal(["x"]).placements) == {("default", "web"): "b"}

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import difflib
-import json
 import os
 import re
 import shlex
@@ -142,14 +141,6 @@ class Kubectl:
             KubectlResult(line, result.code, normalize(result.out), normalize(result.err))
         )
 
-    async def record_json(self, line: str, *drop: str) -> None:
-        """Record a command's JSON output, normalized and without the fields in ``drop``."""
-        result = await self.run(line)
-        assert result.code == 0, result
-        shown = _without(json.loads(result.out), drop)
-        out = normalize(json.dumps(shown, indent=1, sort_keys=True))
-        self.results.append(KubectlResult(line, result.code, out, normalize(result.err)))
-
     async def wait_for_output(self, expected: str, line: str) -> None:
         """Repeat a command, unrecorded, until it prints ``expected``."""
         result = await self.run(line)
@@ -236,11 +227,3 @@ def _sort_output(text: str) -> str:
     """Sort lines and the lists in them, since kubectl iterates over Go maps."""
     lines = [re.split("; |, |[][]", entry.removeprefix("Warning: ")) for entry in text.splitlines()]
     return "\n".join(sorted({"; ".join(sorted(parts)) for parts in lines}))
-
-
-def _without(value: Any, names: tuple[str, ...]) -> Any:
-    if isinstance(value, list):
-        return [_without(entry, names) for entry in value]
-    if isinstance(value, dict):
-        return {key: _without(entry, names) for key, entry in value.items() if key not in names}
-    return value

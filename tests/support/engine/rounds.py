@@ -47,11 +47,6 @@ class Rounds:
         ordered = tuple(sorted(templates, key=lambda template: template.sort_key))
         self.state = msgspec.structs.replace(self.state, templates=ordered)
 
-    def update_nodes(self, **fields: Any) -> None:
-        """Set these fields on every node."""
-        changed = tuple(msgspec.structs.replace(node, **fields) for node in self.state.nodes)
-        self.state = msgspec.structs.replace(self.state, nodes=changed)
-
     def by_domain(self, key: str = names.ZONE, labels: Mapping[str, str] = WEB) -> dict[str, int]:
         """Count the pods with these labels by domain, omitting empty domains."""
         counts: Counter[str] = Counter()

@@ -83,14 +83,13 @@ def compute_lower_bound(
     ctx: DisruptionContext,
     method: BoundMethod | None = None,
     *,
-    allow_launch: bool = True,
     removed: Collection[str] = (),
 ) -> LowerBound | None:
     """Return the bound, or None if the instance types are not known yet.
 
     ``method`` defaults to the best one installed. Requesting the linear program without a solver
-    raises an error that names the package to install. With ``allow_launch`` false, only deletions
-    are considered. ``removed`` names the nodes that other methods remove.
+    raises an error that names the package to install. ``removed`` names the nodes that other
+    methods remove.
     """
     from unmoor.engine.lower_bound import lp  # noqa: PLC0415 - numpy takes a tenth of a second
 
@@ -98,8 +97,6 @@ def compute_lower_bound(
     if instance_types is None or instance_types.result is None:
         return None
     relaxation = build_relaxation(ctx, instance_types.result, removed)
-    if not allow_launch:
-        relaxation = relaxation.without_offerings
     fallback_reason = ""
     if method is not BoundMethod.RESOURCES:
         try:

@@ -71,12 +71,6 @@ class Relaxation(msgspec.Struct, frozen=True, kw_only=True):
         """The cost of the nodes that cannot be removed."""
         return sum(node.price_usd_per_h for node in self.nodes if not node.is_removable)
 
-    @property
-    def without_offerings(self) -> Relaxation:
-        """The same problem with no NodeClaims to launch."""
-        constraints = tuple(AllowedDestinations(c.node_groups) for c in self.constraints)
-        return msgspec.structs.replace(self, constraints=constraints, offerings=())
-
 
 class _PricedCapacity(NamedTuple):
     price: float

@@ -66,17 +66,13 @@ class _Compiled:
         """False during a query. It stays False if the query raises, so the packer is rebuilt."""
 
 
-def needs_rescheduling(pod: Pod) -> bool:
-    return not (pod.is_daemon_or_static or pod.is_terminal)
-
-
 class RemovalSimulator:
     """Answers repeated removal queries on one state. It is not thread-safe."""
 
     def __init__(
         self,
         state: ClusterState,
-        is_reschedulable: Callable[[Pod], bool] = needs_rescheduling,
+        is_reschedulable: Callable[[Pod], bool],
         max_results: int = MAX_CACHED_RESULTS,
         usage_cache: PodUsageCache | None = None,
     ) -> None:

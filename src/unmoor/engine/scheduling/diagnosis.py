@@ -103,12 +103,7 @@ def check_node_pool_exists(
         or set(requested) & set(node_pools)
     ):
         return None
-    suggestions = _suggest(requested, node_pools)
-    hint = (
-        f"did you mean {format_names(tuple(suggestions))}?"
-        if suggestions
-        else _format_options(node_pools)
-    )
+    hint = _suggest(requested, node_pools)
     message = f"{terms.noun} {format_names(tuple(requested))} not found; {hint}"
     return FilterFailure(Constraint.REQUIREMENTS, terms.name_label, message)
 
@@ -147,9 +142,10 @@ def describe_largest_type(types: Iterable[InstanceType], requests: Resources) ->
     return ""
 
 
-def _suggest(requested: Sequence[str], options: Collection[str]) -> list[str]:
+def _suggest(requested: Sequence[str], options: Collection[str]) -> str:
     matches = (closest_match(value, options) for value in requested[:MAX_CORRECTED_VALUES])
-    return [*dict.fromkeys(filter(None, matches))]
+    closest = tuple(dict.fromkeys(filter(None, matches)))
+    return f"did you mean {format_names(closest)}?" if closest else _format_options(options)
 
 
 def closest_match(value: str, options: Collection[str]) -> str:
@@ -171,12 +167,7 @@ def _explain_unknown_values(
     for req in requirements:
         options = frozenset() if req.is_complement else _offered_values(req.key, types)
         if options and req.values and not req.values & options:
-            suggestions = _suggest(sorted(req.values), options)
-            hint = (
-                f"did you mean {format_names(tuple(suggestions))}?"
-                if suggestions
-                else _format_options(options)
-            )
+            hint = _suggest(sorted(req.values), options)
             yield f"no offering matches {req}{_default_note(req, defaults)}; {hint}"
 
 
@@ -282,13 +273,10 @@ def _explain_failure(
         return _explain_pinned_pod(info) or failure
     if failure.constraint is Constraint.REQUIREMENTS and failure.subject in template.defaults:
         hint = f"a {template.terms.noun} default: add a requirement to override it"
-    elif failure.constraint is Constraint.INSTANCE_TYPE:
+        return msgspec.structs.replace(failure, message=f"{failure.message} ({hint})")
+    if failure.constraint is Constraint.INSTANCE_TYPE:
         return _explain_type_failure(failure, template, info, residual)
-    else:
-        hint = ""
-    if not hint:
-        return failure
-    return msgspec.structs.replace(failure, message=f"{failure.message} ({hint})")
+    return failure
 
 
 def _explain_pinned_pod(info: PodInfo) -> FilterFailure | None:

@@ -19,7 +19,6 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from unmoor.model import names
 from unmoor.policy.consolidation import repack
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import NodeSet
@@ -48,7 +47,7 @@ def generate_rounds(
 ) -> Iterator[Round]:
     """``ordered`` has the nodes that budgets allow alone, in ``unmoor.consolidationOrder``."""
     empty = [c for c in ordered if not c.pods]
-    billed = [c for c in empty if not _is_prepaid(ctx, c)]
+    billed = [c for c in empty if not ctx.is_prepaid(c.node)]
     yield from _list_empty(ctx, billed)
 
     allowed = {c.node.name for c in ordered if c.pods} - ctx.get_cached(Bounds).unremovable.keys()
@@ -83,11 +82,6 @@ def list_alternatives(
 def has_fixed_order(ctx: DisruptionContext, candidate: Candidate) -> bool:
     is_set = bool(ctx.view.settings.consolidation_order)
     return is_set or not objective.applies_to(ctx.view, candidate.node_pool)
-
-
-def _is_prepaid(ctx: DisruptionContext, candidate: Candidate) -> bool:
-    is_covered = ctx.bill is not None and not ctx.bill.get_saving([candidate.node])
-    return is_covered or names.is_reserved(candidate.node.metadata.labels)
 
 
 def select_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Sequence[Candidate]:

@@ -17,6 +17,7 @@ from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.engine.results import SchedulingResult
 from unmoor.model import names
 from unmoor.model.core.meta import Key
+from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import pluralize
@@ -106,6 +107,10 @@ class DisruptionContext:
         ]
         commands = [*self.other_commands, *observed]
         return predict_bill(self.view, self.moment.wall, commands, self._command)
+
+    def is_prepaid(self, node: Node) -> bool:
+        is_covered = self.bill is not None and not self.bill.get_saving([node])
+        return is_covered or names.is_reserved(node.metadata.labels)
 
     @cached_property
     def locks(self) -> concurrency.CommandLocks:

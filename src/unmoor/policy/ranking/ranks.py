@@ -205,7 +205,7 @@ def _find_leaving(
     ]
     if not spec.is_rolling:
         has_target = with_target and spec.is_cost_driven and any(c.pods for c in found)
-        found = [c for c in found if not (c.pods or _is_prepaid(ctx, c.node))]
+        found = [c for c in found if not (c.pods or ctx.is_prepaid(c.node))]
         found += _find_surplus(ctx, scan) if has_target and ctx.simulation else ()
     is_active: dict[tuple[str, str], bool] = {}
     for candidate in found:
@@ -231,11 +231,6 @@ def _find_surplus(ctx: DisruptionContext, scan: CandidateScan) -> Iterator[Candi
             yield candidate
 
 
-def _is_prepaid(ctx: DisruptionContext, node: Node) -> bool:
-    is_covered = ctx.bill is not None and not ctx.bill.get_saving([node])
-    return is_covered or names.is_reserved(node.metadata.labels)
-
-
 def _find_expensive(
     ctx: DisruptionContext, staying: Sequence[Candidate], pools: set[str]
 ) -> Iterator[str]:
@@ -247,7 +242,7 @@ def _find_expensive(
     others: list[tuple[str, frozenset[taint.Taint]]] = []
     for candidate in staying:
         node, taints = candidate.node, frozenset(candidate.node_claim.spec.taints)
-        if node.metadata.labels.get(names.CAPACITY_TYPE) == names.SPOT or _is_prepaid(ctx, node):
+        if node.metadata.labels.get(names.CAPACITY_TYPE) == names.SPOT or ctx.is_prepaid(node):
             cheap.add(taints)
         elif candidate.node_pool.is_consolidation_enabled:
             others.append((node.name, taints))

@@ -68,7 +68,6 @@ class LostNodeStatus(msgspec.Struct, frozen=True, kw_only=True):
     ``taint_effects`` holds the effects of its out-of-service taints.
     """
 
-    node: str
     rescue_command: str
     is_ready: bool
     taint_effects: tuple[str, ...]
@@ -105,7 +104,6 @@ def get_lost_node_status(view: View, node: Node, moment: Moment) -> LostNodeStat
         for attachment in view.attachments_on(node.name)
     )
     return LostNodeStatus(
-        node=node.name,
         rescue_command=format_rescue_command(node),
         is_ready=node.is_ready,
         taint_effects=effects,

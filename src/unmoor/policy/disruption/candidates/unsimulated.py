@@ -46,7 +46,7 @@ from unmoor.model.requirement import (
 )
 from unmoor.model.state.expected_devices import PoolDevices
 from unmoor.model.state.snapshot import View
-from unmoor.policy.provisioning import offerings
+from unmoor.policy.provisioning import offerings, reservations
 
 SETTING = "unmoor.equivalentSchedulers"
 ANY_SCHEDULER = "*"
@@ -254,8 +254,7 @@ def _require_similar_node(
 def _list_replacements(view: View, node_name: str) -> set[str]:
     """Name the nodes that the command which removes this one has launched."""
     command = view.disruption(node.disruption) if (node := view.node(node_name)) else None
-    claims = (view.node_claim(spec.name) for spec in (command.replacements if command else ()))
-    return {n.name for c in claims if c for n in view.nodes_by_provider_id(c.provider_id)}
+    return set(reservations.list_replacement_nodes(view, command) if command else ())
 
 
 def _list_similar_types(state: ClusterState, node: StateNode) -> set[str]:
