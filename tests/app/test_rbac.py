@@ -48,15 +48,12 @@ async def test_node_lifecycle_requests_are_allowed(cluster: LoopbackCluster) -> 
 
     simulated = ("rbac.yaml", "rbac-simulated.yaml")
     assert len(cluster.requests) > 30
-    assert (
-        sorted(str(request) for request in cluster.requests if not is_allowed(request, *simulated))
-        == []
-    )
-    assert all(
-        is_allowed(request, "rbac.yaml")
-        for request in cluster.requests
-        if not is_simulated(request)
-    )
+    # The controller looks for misplaced settings only if an access review allows it, and the
+    # simulated server allows everything. The end-to-end tests audit it under the real role.
+    denied = [request for request in cluster.requests if not is_allowed(request, *simulated)]
+    assert [(r.verb, r.resource, r.namespace) for r in denied] == [("list", "configmaps", "")]
+    real = (request for request in cluster.requests if not is_simulated(request))
+    assert [request for request in real if not is_allowed(request, "rbac.yaml")] == denied
 
 
 @pytest.mark.parametrize("resource", WATCHED_KINDS, ids=lambda resource: resource.plural)
