@@ -243,6 +243,13 @@ async def test_a_corrupt_state_file_is_logged_and_sets_no_gauge(machine: AgentHo
     assert (await machine.gauges(), await machine.harness.count_locks()) == ([0, 0], 1)
 
 
+async def test_uninstall_warns_if_the_node_does_not_exist(machine: AgentHost) -> None:
+    code, output = await machine.run("--uninstall", "--node-name=other")
+
+    assert (code, "node/other" in output) == (0, False)
+    assert "node/other not found" in machine.log.read_text()
+
+
 async def test_bundled_rbac_suffices_and_is_limited_to_own_node(tmp_path: Path) -> None:
     def is_denied(command: str) -> bool:
         impersonation = ("--as=unmoor:agent:a", "--as-group=unmoor:agents")

@@ -307,8 +307,9 @@ def test_uninstalling_the_agent_removes_its_lock_files_and_annotation(machine):
     assert names.SHUTDOWN_CONFIG in machine.node["metadata"]["annotations"]
     _, _, uninstall = read_guide()
 
-    machine.run(uninstall)
+    output = machine.run(uninstall)
 
+    assert f"removed the agent's changes to node/{MACHINE}" in output
     assert not holds_lock(machine)
     assert machine.run("find /etc/systemd/logind.conf.d /var/lib/unmoor -type f") == ""
     node = machine.cluster.plane.get("node", MACHINE)

@@ -40,8 +40,9 @@ class VirtualMachine:
         root = self.directory / "root"
         subprocess.run([SCRIPTS / "root.sh", root], check=True)
         self.cluster.configure_node(self.name, NUMBER, Path("/etc/node"), root=root)
-        (root / "etc/hostname").write_text(self.name)
-        (root / "etc/node/kubelet.env").write_text(f"NODE_IP={ADDRESS}\n")
+        # The agent's guide must also work on a Node that is not named after its host.
+        (root / "etc/hostname").write_text("machine")
+        (root / "etc/node/kubelet.env").write_text(f"NODE_NAME={self.name}\nNODE_IP={ADDRESS}\n")
         (root / "etc/node/network").write_text(
             "link set eth0 up\n"
             f"address add {ADDRESS}/24 dev eth0\n"

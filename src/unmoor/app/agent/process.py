@@ -141,7 +141,7 @@ async def run(
     log.info("stopped")
 
 
-async def uninstall(options: AgentOptions) -> list[str]:
+async def uninstall(options: AgentOptions, warn: Callable[[str], None]) -> list[str]:
     """Remove the drop-in, the state file and the agent's Node changes; list what was removed."""
     if INHIBITOR_NAME in await _list_lock_holders(options):
         raise Failure("an agent is running: first run `systemctl disable --now unmoor-agent`")
@@ -155,9 +155,13 @@ async def uninstall(options: AgentOptions) -> list[str]:
     if had_drop_in:
         async with connect_logind(options) as logind:
             await logind.reload()
+    files, name = [str(drop_ins.ours), str(state)], options.node_name
     async with connect(options.kubeconfig, options.context, clock) as api:
-        await ApiNode(api, clock, options.node_name, log=AgentTelemetry().log).uninstall()
-    return [str(drop_ins.ours), str(state), f"the agent's changes to node/{options.node_name}"]
+        if await ApiNode(api, clock, name, log=AgentTelemetry().log).uninstall():
+            return [*files, f"the agent's changes to node/{name}"]
+    # This is no error, since the Node may have been deleted first.
+    warn(f"node/{name} not found: if the Node has another name, run this again with --node-name")
+    return files
 
 
 async def _withdraw(options: AgentOptions) -> None:

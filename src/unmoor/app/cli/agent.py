@@ -98,7 +98,9 @@ def agent(output: str, *, check_config: bool, uninstall: bool, **kwargs: Any) ->
     service = ServiceOutput(output, kwargs.pop("log_level"), kwargs.pop("log_format"))
     opts = options.AgentOptions(**kwargs)
     if uninstall:
-        removed = asyncio.run(process.uninstall(opts))
+        removed = asyncio.run(
+            process.uninstall(opts, lambda text: terminal.echo(f"warning: {text}", err=True))
+        )
         _print_result(output, {"removed": removed}, [f"removed {item}" for item in removed])
     elif check_config:
         result = asyncio.run(report.check_agent_config(opts, options.load_config(opts)))

@@ -97,13 +97,14 @@ class ApiNode:
         for pod in filter(self._has_stale_reason, self._store.pods_on(self._name)):
             await self._clear_reason(pod)
 
-    async def uninstall(self) -> None:
-        """Remove everything that the agent writes to its Node. Raises PortError."""
+    async def uninstall(self) -> bool:
+        """Remove what the agent writes to its Node; return whether it exists. Raises PortError."""
         await self._converge(
             lambda node, managers: (
                 node_patches.withdraw(node, managers) or node_patches.maintain(node, None)
             )
         )
+        return self.is_registered
 
     async def publish(self, notice: Notice) -> None:
         await self.synced.wait()
