@@ -24,8 +24,8 @@ ADDRESS = f"10.1.0.{NUMBER}"
 KERNEL_ARGUMENTS = (
     "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet mitigations=off cryptomgr.notests "
     "init_on_alloc=0 apparmor=0 audit=0 nowatchdog "
-    # A busy host makes the kernel distrust its timers.
-    "no_timer_check tsc=reliable"
+    # A busy host makes the kernel distrust its timers, and units take minutes to start.
+    f"no_timer_check tsc=reliable systemd.default_timeout_start_sec={TIMEOUT_S:g}"
 )
 
 
