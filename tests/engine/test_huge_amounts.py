@@ -20,6 +20,7 @@ from tests.support.engine.objects import (
     with_requests,
     with_spec,
 )
+from tests.support.engine.simulator import move_all
 from unmoor.engine import solver
 from unmoor.engine.cluster_state import ClusterState
 from unmoor.engine.removal.simulator import RemovalSimulator
@@ -133,7 +134,7 @@ def test_huge_daemon_overhead_and_limits(amount: str) -> None:
 def test_node_removal_is_undone_with_huge_amounts(amount: str) -> None:
     nodes = [node_with(cpu=amount), replace_fields(node_with(cpu=amount), metadata__name="b")]
     running = [with_requests(builders.pod(f"r{number}", on="a"), cpu="1000") for number in range(2)]
-    simulator = RemovalSimulator(build_state(*nodes, *running))
+    simulator = RemovalSimulator(build_state(*nodes, *running), move_all)
     plans = [simulator.simulate_removal(["a"])]
     simulator.update(simulator.state)  # Keeps the arrays and drops the cached results.
     plans.append(simulator.simulate_removal(["a"]))

@@ -13,6 +13,7 @@ import pytest
 from msgspec import inspect
 
 from tests.support import builders
+from tests.support.engine.simulator import move_all
 from tests.support.engine.states import preferred, required, spread, term
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.pending_pods import (
@@ -169,7 +170,7 @@ def assert_unaffected(kind: str, paths: Iterable[Path], value: int) -> FakeEnvir
     plan, fast, what_if = (
         reference.solve(cluster, pods),
         solver.solve(cluster, pods),
-        RemovalSimulator(cluster),
+        RemovalSimulator(cluster, move_all),
     )
     what_if.find_unremovable(["a"])
     what_if.simulate_removal({"a"})

@@ -174,7 +174,7 @@ def test_invalid_node_pool_blocks_only_its_nodes() -> None:
 
     assert [candidate.node.name for candidate in scan.candidates] == ["a"]
     assert scan.results[1].verdict.reason is Reason.NODE_POOL_INVALID
-    assert "spec.weight is '1000'" in scan.results[1].verdict.message
+    assert "spec.weight of provisioner/bad is '1000'" in scan.results[1].verdict.message
 
 
 def test_nodes_of_deleted_node_pool_are_not_candidates() -> None:
