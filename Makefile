@@ -180,14 +180,17 @@ e2e-karpenter-1.14: $(STAMP) chart-tools ## Run a short part of those tests agai
 	  'tests/e2e/karpenter/test_beside_surge.py::test_surge[pdb_keeps_the_pod_when_karpenter_drains]' \
 	  tests/e2e/karpenter/test_beside.py::test_it_deletes_and_replaces_nodes_until_the_pool_is_released
 
+# For users other than root, the next two targets build nothing and say why they are skipped.
+IS_ROOT := $(filter 0,$(shell id -u))
+
 .PHONY: e2e-nodes
-e2e-nodes: $(STAMP) controlplane chart-tools ## Run the image, the chart and the agent on real kubelets (needs root)
+e2e-nodes: $(STAMP) $(if $(IS_ROOT),controlplane chart-tools) ## Run the image, the chart and the agent on real kubelets (needs root)
 	@PYTHONDONTWRITEBYTECODE= hack/nodes/run.sh $(BIN)/pytest -v -m soak_nodes tests/e2e/nodes
 
 # The tests share one machine, so the first failure ends the run.
 .PHONY: e2e-vm
-e2e-vm: $(STAMP) chart-tools ## Reboot a virtual machine with a real kubelet, and cut its power (needs root)
-	@hack/controlplane/build.sh
+e2e-vm: $(STAMP) $(if $(IS_ROOT),chart-tools) ## Reboot a virtual machine with a real kubelet, and cut its power (needs root)
+	@$(if $(IS_ROOT),hack/controlplane/build.sh)
 	@PYTHONDONTWRITEBYTECODE= hack/nodes/run.sh --vm timeout --foreground --signal=INT --kill-after=30s 25m \
 	  $(BIN)/pytest -v --exitfirst --durations=10 -m vm tests/e2e/vm
 

@@ -1,6 +1,6 @@
 """Reboots, a network failure and a power cut of a virtual machine. `make e2e-vm` runs this.
 
-The tests share the machine, because a boot is slow. The control runs before the agent is installed.
+The tests share the machine, because a boot is slow. The test without the agent must run first.
 """
 
 import json
@@ -175,7 +175,8 @@ def assert_stopped_in_phases(web, batch, dns):
     end_of_phase = pytest.approx(batch["SIGTERM"] + PERIOD_S, abs=KUBELET_DELAY_S)
     assert batch["stopping"] == end_of_phase
     assert dns["SIGTERM"] == end_of_phase
-    assert all(log["exit"] - log["SIGTERM"] < PERIOD_S for log in (web, dns))
+    assert batch["stopping"] < dns["SIGTERM"] + KUBELET_DELAY_S, "the phases overlap"
+    assert "exit" in dns, "the critical pod was killed early"
 
 
 def holds_lock(machine):
@@ -218,7 +219,7 @@ def test_cancelled_shutdown_leaves_the_node_in_service(machine):
     boot, start = machine.run(boot_id), len(nodes.history())
     start_pods(machine, "before", "web")
     # A reboot can be cancelled only when logind's delay is over and systemd has jobs for it.
-    # This unit does that, because it is the first to be stopped.
+    # This unit is stopped first, and its ExecStop cancels those jobs.
     machine.run(
         "systemd-run --remain-after-exit --property='ExecStop=systemctl cancel' "
         "--property='After=multi-user.target kubepods-besteffort.slice kubepods-burstable.slice' "

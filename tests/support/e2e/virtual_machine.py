@@ -86,7 +86,7 @@ class VirtualMachine:
         return self.cluster.nodes.current().get(self.name)
 
     def wait_for_boot(self):
-        """Wait until the kubelet reports Ready with another boot ID than at the last call."""
+        """Wait until the kubelet reports Ready with a new boot ID."""
 
         def find_new_boot():
             node = self.node

@@ -159,7 +159,7 @@ async def uninstall(options: AgentOptions, warn: Callable[[str], None]) -> list[
     async with connect(options.kubeconfig, options.context, clock) as api:
         if await ApiNode(api, clock, name, log=AgentTelemetry().log).uninstall():
             return [*files, f"the agent's changes to node/{name}"]
-    # This is no error, since the Node may have been deleted first.
+    # This is not an error, because the Node may already have been deleted.
     warn(f"node/{name} not found: if the Node has another name, run this again with --node-name")
     return files
 

@@ -98,7 +98,7 @@ class ApiNode:
             await self._clear_reason(pod)
 
     async def uninstall(self) -> bool:
-        """Remove what the agent writes to its Node; return whether it exists. Raises PortError."""
+        """Remove the agent's changes, and return whether the Node exists. Raises PortError."""
         await self._converge(
             lambda node, managers: (
                 node_patches.withdraw(node, managers) or node_patches.maintain(node, None)
