@@ -186,7 +186,7 @@ def run_on_node_pool(*arguments: str) -> Result:
         ("template.metadata.labels.acme.io/team=x", 0, "1. drift"),
         ("consolidation.enabled=false", 0, "removes no nodes"),
         ("disruptoin.consolidateAfter=1m", 2, 'did you mean "disruption"?'),
-        ("disruption.consolidateAfter=soon", 2, "expected a duration"),
+        ("disruption.consolidateAfter=soon", 2, "use a duration such as"),
         ("weight=heavy", 2, 'nodepool/main: spec.weight cannot be "heavy"'),
     ],
 )
