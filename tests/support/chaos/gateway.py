@@ -192,7 +192,11 @@ class Gateway:
             if not reader.at_eof() and not writer.is_closing():
                 return reader, writer
             writer.transport.abort()
-        return await asyncio.open_connection(HOST, self._target, ssl=self._upstream_tls)
+        # If it is cancelled, open_connection(ssl=...) keeps its socket until the server answers the
+        # TLS shutdown, which can be after the test. start_tls() closes the socket at once.
+        reader, writer = await asyncio.open_connection(HOST, self._target)
+        await writer.start_tls(self._upstream_tls, server_hostname=HOST)
+        return reader, writer
 
 
 async def _send_watch_head(call: ProxiedRequest, head: Head, fault: Fault | None) -> None:
