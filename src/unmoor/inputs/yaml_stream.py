@@ -51,10 +51,11 @@ class _OpenCollection(msgspec.Struct):
         if not self.is_mapping:
             return b"[" + b",".join(self.parts) + b"]"
         pairs = list(zip(self.parts[::2], self.parts[1::2], strict=False))
-        # The last duplicate key wins, so merged members come first.
-        members = [m for key, value in pairs if key == _MERGE for m in _merge_members(value) if m]
-        members += [key + b":" + value for key, value in pairs if key != _MERGE]
-        return b"{" + b",".join(members) + b"}"
+        if merged := dict(m for key, value in pairs if key == _MERGE for m in _list_merged(value)):
+            # Overridden keys are dropped, so that a key is repeated only if the user repeated it.
+            own = dict(pairs)
+            pairs[:0] = [(key, value) for key, value in merged.items() if key not in own]
+        return b"{" + b",".join([key + b":" + text for key, text in pairs if key != _MERGE]) + b"}"
 
 
 def _split_documents(text: str) -> Iterator[str]:
@@ -65,12 +66,14 @@ def _split_documents(text: str) -> Iterator[str]:
     yield text[start:]
 
 
-def _merge_members(value: bytes) -> list[bytes]:
-    if value.startswith(b"["):
-        return [bytes(item)[1:-1] for item in msgspec.json.decode(value, type=list[msgspec.Raw])][
-            ::-1
-        ]
-    return [value[1:-1]]
+def _list_merged(value: bytes) -> list[tuple[bytes, bytes]]:
+    """Return the members that ``<<`` adds. Those that take precedence come last."""
+    listed = value if value.startswith(b"[") else b"[" + value + b"]"
+    try:
+        mappings = msgspec.json.decode(listed, type=list[dict[str, msgspec.Raw]])
+    except msgspec.DecodeError:
+        raise ValueError("the value of << must be a mapping or a list of mappings") from None
+    return [(msgspec.json.encode(k), bytes(v)) for m in reversed(mappings) for k, v in m.items()]
 
 
 @lru_cache(maxsize=4096)

@@ -33,6 +33,11 @@ def test_entry_inherits_defaults_and_hides_its_password(tmp_path, encoding):
     [
         ("c: {}", "no such entry"),
         ("b: {}", "address is missing"),
+        ("b:", "address is missing"),
+        ("b: {}\n  b: {address: 'https://b.invalid'}", "the entry appears twice"),
+        ("b: {password: hidden, password: hidden}", "password appears twice here"),
+        ("b: {address: 'https://b..invalid'}", "address must be https"),
+        ("b: {address: 'https://b.invalid', tlsServerName: a..b}", "must be a host name"),
         ("b: hidden", "only the fields"),
         ("b: {password: half,hidden}", "only the fields"),
         ("b: {address: 'http://b.invalid'}", "address must be https"),
@@ -52,6 +57,14 @@ def test_invalid_entry_affects_only_its_node(tmp_path, entry, problem):
     assert config.get_system("a").origin == "https://a.invalid"
 
 
+def test_entry_overrides_a_merged_field(tmp_path):
+    text = VALID.replace("a: {", "a: &a {username: other, ")
+    config = load(tmp_path, text + "  b: {address: 'https://b.invalid', <<: *a}\n")
+
+    system = config.get_system("b")
+    assert (system.origin, system.credentials.reveal()) == ("https://b.invalid", "other:hidden")
+
+
 @pytest.mark.parametrize("node", ["a", "b"])
 def test_one_system_in_two_spellings_is_rejected_for_both_nodes(tmp_path, node):
     entry = "b: {address: 'https://A.invalid:443/', system: /redfish/v1/systems/1/}"
@@ -65,12 +78,12 @@ def test_one_system_in_two_spellings_is_rejected_for_both_nodes(tmp_path, node):
     [
         ("", "expected one YAML document"),
         (f"{VALID}---\n{VALID}", "expected one YAML document"),
-        (f"{VALID}  a: {{}}\n", "'a' appears twice"),
+        (f"{VALID}nodes: {{}}\n", 'one mapping "nodes"'),
         (VALID.replace("'hidden'", "*hidden"), "line 3"),
         (VALID.replace("'hidden'", "!hidden"), "line 3"),
         (VALID.replace("'hidden'", "{{ hidden }}"), "a key is not text"),
     ],
-    ids=["empty", "two documents", "repeated node", "alias", "tag", "template"],
+    ids=["empty", "two documents", "repeated mapping", "alias", "tag", "template"],
 )
 def test_old_entries_are_not_used_once_the_file_is_invalid(tmp_path, text, problem):
     config = load(tmp_path, VALID)

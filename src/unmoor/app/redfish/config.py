@@ -21,19 +21,22 @@ from unmoor.kube.auth.file_reload import read_small_file
 from unmoor.kube.secret import Secret
 from unmoor.policy.shutdown.non_graceful import format_items
 
+_HOST_NAME = r"[-\w]{1,63}(\.[-\w]{1,63})*\.?"
 _TEXT_FIELDS = {
     "address": (
-        r"(?ia)https://([-.\w]+|\[[0-9a-f:.]+\])(:\d+)?/?",
+        rf"(?ia)https://({_HOST_NAME}|\[[0-9a-f:.]+\])(:\d+)?/?",
         "https://HOST or https://HOST:PORT",
     ),
     "system": (r"(?a)/redfish/v1(/\w[-.\w:+~]*){2,}/?", "a path such as /redfish/v1/Systems/1"),
     "username": (r"[^:\x00-\x1f]+", "one line of text without a colon; quote a number"),
     "password": (r"[^\x00-\x1f]+", "one line of text; put it in single quotes"),
     "caFile": (r"[^\x00-\x1f]*", "the path of a PEM file"),
-    "tlsServerName": (r"(?a)[-.\w]*", "a host name"),
+    "tlsServerName": (f"(?a)({_HOST_NAME})?", "a host name"),
 }
 """The pattern of each field, and how to describe it."""
 _FIELDS = (*_TEXT_FIELDS, "verifyUUID")
+_REPEATED = object()
+"""Stands for the value of a key that appears more than once in its mapping."""
 
 
 class RedfishError(Exception):
@@ -135,7 +138,7 @@ def _decode(text: str) -> tuple[dict[str, Any], dict[str, Any]]:
                 "passwords in single quotes"
             )
         try:
-            documents.append(json.loads(document, object_pairs_hook=_reject_repeated_keys))
+            documents.append(json.loads(document, object_pairs_hook=_mark_repeated_keys))
         except ValueError:
             raise RedfishError(f"{position}: a key is not text; remove its brackets") from None
     match documents:
@@ -143,25 +146,28 @@ def _decode(text: str) -> tuple[dict[str, Any], dict[str, Any]]:
             if isinstance(defaults := rest.get("defaults") or {}, dict):
                 return defaults, nodes
     raise RedfishError(
-        'expected one YAML document with the mapping "nodes", and optionally the mapping "defaults"'
+        'expected one YAML document with one mapping "nodes", and at most one mapping "defaults"'
     )
 
 
-def _reject_repeated_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _mark_repeated_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """YAML would keep the last one, so a copied entry could silently replace the right one."""
-    mapping = dict(pairs)
-    if len(mapping) < len(pairs):
-        [(key, _)] = Counter(key for key, _ in pairs).most_common(1)
-        shown = repr(key) if key in _FIELDS or isinstance(mapping[key], dict) else "a key"
-        raise RedfishError(f"{shown} appears twice in one mapping; remove one")
-    return mapping
+    counts = Counter(key for key, _ in pairs)
+    return {key: _REPEATED if counts[key] > 1 else value for key, value in pairs}
 
 
 def _parse_entry(defaults: dict[str, Any], entry: object, directory: Path) -> RedfishSystem:
+    if entry is _REPEATED:
+        raise RedfishError("the entry appears twice; remove one")
+    if entry is None:
+        entry = {}
     if not isinstance(entry, dict) or (defaults | entry).keys() - set(_FIELDS):
         raise RedfishError(f"it and the defaults may have only the fields {', '.join(_FIELDS)}")
     fields: dict[str, Any] = {"caFile": "", "tlsServerName": "", "verifyUUID": True}
     fields |= defaults | entry
+    if repeated := next((key for key in _FIELDS if fields.get(key) is _REPEATED), None):
+        place = "here" if repeated in entry else "under defaults"
+        raise RedfishError(f"{repeated} appears twice {place}; remove one")
     for key, (pattern, expected) in _TEXT_FIELDS.items():
         if key not in fields:
             raise RedfishError(f"{key} is missing; set it here or under defaults")
