@@ -18,7 +18,7 @@ from unmoor.model.core import taint
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.formatting import format_names, join_limited
+from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.runtime.ports import Api, ApiError, PortError, Query
 
@@ -81,8 +81,8 @@ async def change_pools(
             made = await _patch(api, action, pool, dry_run=send == "dry-run")
         if action == "release":
             risk = handover.describe_release_risk(pool)
-            kept = await _remove_soft_taints(api, made.name) if send == "yes" else ""
-            notes = (made.note, risk, kept, await _describe_leftovers(api, made.name))
+            taints = await _remove_soft_taints(api, made.name, dry_run=send != "yes")
+            notes = (made.note, risk, taints, await _describe_leftovers(api, made.name))
             made = replace(made, note="; ".join(filter(None, notes)))
         yield replace(made, differences=differences.get(made.name, ()))
     if unsafe:
@@ -92,14 +92,18 @@ async def change_pools(
         )
 
 
-async def _remove_soft_taints(api: Api, pool_name: str) -> str:
-    """Remove the pool's soft taints, which hide room from Karpenter. Describe any failure."""
+async def _remove_soft_taints(api: Api, pool_name: str, *, dry_run: bool) -> str:
+    """Remove the pool's soft taints, which hide room from Karpenter. Describe the result."""
     query, problem = Query(labels=f"{names.NODE_POOL}={pool_name}"), ""
+    tainted: set[str] = set()
     for _ in range(MAX_ATTEMPTS):
         nodes: Sequence[Node] = ()
         with suppress(PortError):  # A release needs no permission to read nodes.
             nodes, problem = (await api.list(NODES, query)).items, ""
         for node in (node for node in nodes if node.has_soft_taint):
+            tainted.add(node.name)
+            if dry_run:
+                continue
             taints = taint.with_rank(node.spec.taints, taint.Rank.PREFERRED)
             body = {
                 "metadata": {"resourceVersion": node.metadata.resource_version},
@@ -112,7 +116,8 @@ async def _remove_soft_taints(api: Api, pool_name: str) -> str:
                 if not (isinstance(error, ApiError) and error.code == HTTPStatus.CONFLICT):
                     break
         if not problem:
-            return ""
+            verb = "`unmoor release` would remove" if dry_run else "removed"
+            return f"{verb} the soft taints of {pluralize(len(tainted), 'node')}" if tainted else ""
     return f"{problem}: unless a running controller removes them, release the pool again"
 
 

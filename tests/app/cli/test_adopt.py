@@ -139,8 +139,11 @@ async def test_release_removes_the_soft_taints_of_its_pool(cluster):
         )
     await cluster.run("adopt", "web")
 
-    await cluster.run("release", "web")
+    preview = await cluster.run("release", "web", "--dry-run")
+    result = await cluster.run("release", "web")
 
+    assert "would remove the soft taints of 1 node" in preview.stderr
+    assert "removed the soft taints of 1 node" in result.stderr
     for name, kept in (("a", keys[:1]), ("b", keys)):
         node = await cluster.api.get(Ref("Node", name))
         assert tuple(t["key"] for t in node["spec"]["taints"] if t["key"] in keys) == kept

@@ -30,8 +30,9 @@ def check_leftovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Fin
         else:
             continue
         message = f"unmoor's soft taints are still on {pluralize(len(nodes), 'node')}, but {cause}"
+        command = f"release nodepool/{name}" if name in facts.pools else "uninstall"
         fix = (
-            "start the controller, or remove them with `unmoor uninstall` or "
+            f"start the controller, or remove them with `unmoor {command}` or "
             f"`kubectl taint node NAME KEY-` for {names.LESS_PREFERRED} and {names.SOFT_TAINT}"
         )
         subject = pool.display_ref if pool else f"node/{nodes[0]}"
