@@ -75,6 +75,8 @@ class Event(Object):
 
 AWS_SCHEME = "aws"
 """The provider ID scheme of EC2 instances: ``aws:///zone/i-1``."""
+UNKNOWN_SCHEME = "unknown"
+"""Stands for the cloud in a snapshot whose nodes have no provider IDs."""
 SIMULATED_SCHEME = "sim"
 """The provider ID scheme of simulated instances: ``sim:///zone/name``."""
 SIMULATED_CLOUD_CONFIG = Ref("ConfigMap", "unmoor-sim-cloud", namespace="kube-system")

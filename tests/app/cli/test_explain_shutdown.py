@@ -122,6 +122,13 @@ def test_lost_node_and_its_pod_suggest_rescue(target: str) -> None:
     assert "rescue" not in run(f"explain {target}", node("a"), TERMINATING)
 
 
+def test_lost_node_without_a_provider_id_suggests_redfish() -> None:
+    lost = down_node()
+    del lost["spec"]["providerID"]
+
+    assert "unmoor rescue node/a --fencing redfish" in " ".join(run(EXPLAIN, lost).split())
+
+
 def test_anonymized_dump_keeps_pods_left_by_shutdowns() -> None:
     owned = {"ownerReferences": DB["metadata"]["ownerReferences"]}
     leftover_pods = [obj("Pod", f"p{n}", owned, spec=DB["spec"], **REJECTED) for n in range(6)]

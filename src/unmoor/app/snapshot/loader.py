@@ -26,7 +26,7 @@ from unmoor.app.snapshot.types import ClusterSnapshot, Inventory, NodeAutoscaler
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.pricing import PriceBook
 from unmoor.model.cloudprovider.types import InstanceType
-from unmoor.model.cluster import AWS_SCHEME, SIMULATED_SCHEME, ConfigMap
+from unmoor.model.cluster import AWS_SCHEME, UNKNOWN_SCHEME, ConfigMap
 from unmoor.model.config import commitments, settings
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.formatting import format_names, join_limited
@@ -353,7 +353,7 @@ def _build_store(inventory: Inventory, cluster_name: str, override: str | None) 
     scheme = (
         _most_common(get_scheme(node_claim.status.provider_id) for node_claim in claims)
         or _most_common(get_scheme(node.provider_id) for node in objects["Node"].values())
-        or SIMULATED_SCHEME
+        or UNKNOWN_SCHEME
     )
     store = Store(
         parsed, OperatorIdentity(cluster, scheme, namespace=namespace, settings_name=name, api=api)

@@ -13,7 +13,7 @@ from enum import StrEnum
 import msgspec
 
 from unmoor.engine.pods.volumes import get_claim_names
-from unmoor.model.cluster import SIMULATED_SCHEME
+from unmoor.model.cluster import SIMULATED_SCHEME, UNKNOWN_SCHEME
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import VolumeAttachment
@@ -123,8 +123,10 @@ def format_rescue_command(node: Node) -> str:
     """Return the ``unmoor rescue`` command for this node, with a suitable flag for confirming that
     it is powered off.
     """
-    is_simulated = get_scheme(node.provider_id) == SIMULATED_SCHEME
-    source = "--cloud simulated" if is_simulated else "--fencing exec:PROGRAM"
+    source = {
+        SIMULATED_SCHEME: "--cloud simulated",
+        UNKNOWN_SCHEME: "--fencing redfish --redfish-config FILE",
+    }.get(get_scheme(node.provider_id) or UNKNOWN_SCHEME, "--fencing exec:PROGRAM")
     return f"unmoor rescue node/{node.name} {source}"
 
 
