@@ -165,6 +165,7 @@ async def test_each_failure_gives_one_event_and_no_taint(bmc, tmp_path):
         "redirected": ({}, "redirects to another host"),
         "slow": ({}, "no answer within 5 s"),
         "stopping": ({}, "PoweringOff"),
+        "mistyped": ({}, 'unmoor.dev/managed-by is "shpo"'),
         "large": ({}, "longer than 256 KiB"),
         "first": ({}, "2 nodes (first, second) have the same"),
         "second": ({"system": "/redfish/v1/Systems/first"}, "2 nodes (first, second)"),
@@ -177,6 +178,8 @@ async def test_each_failure_gives_one_event_and_no_taint(bmc, tmp_path):
     env, steps = Environment(0, cloud=SimulatedCloud, types={}), []
     for node in ("dead", *cases):
         await add_node(env, node)
+    typo = {"metadata": {"annotations": {"unmoor.dev/managed-by": "shpo"}}}
+    await env.api.patch(kinds.NODES.ref("mistyped"), typo)
 
     async with serve_redfish(tmp_path) as elsewhere:
         bmc.replies["redirected"] = redirect(f"{elsewhere.address}/redfish/v1/Systems/redirected")

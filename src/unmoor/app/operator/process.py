@@ -34,6 +34,7 @@ from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.pricing import PriceBook
 from unmoor.model.config import settings
 from unmoor.model.config.settings import Settings
+from unmoor.model.formatting import join_limited
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.kinds import Resource
@@ -412,14 +413,17 @@ async def _log_cluster_state(controller: Operator, options: RunOptions) -> None:
 def _log_unprotected_nodes(view: View) -> None:
     if not view.settings.out_of_service:
         log.warning("no node will be tainted", remedy='set unmoor.outOfService to "true"')
-    if unmanaged := sum(
-        not has_managed_by_annotation(node.metadata.annotations, view.identity)
-        for node in view.all(kinds.NODES).values()
-    ):
+    if unmanaged := [
+        node.name
+        for node in view.sorted(kinds.NODES)
+        if not has_managed_by_annotation(node.metadata.annotations, view.identity)
+    ]:
         log.warning(
             "some nodes are not managed, and will not be rescued",
-            count=unmanaged,
-            remedy=f"kubectl annotate node NAME {names.MANAGED_BY}={view.identity.cluster}",
+            count=len(unmanaged),
+            nodes=join_limited(unmanaged),
+            remedy="kubectl annotate --overwrite node NAME "
+            f"{names.MANAGED_BY}={view.identity.cluster}",
         )
 
 

@@ -113,9 +113,30 @@ def _decide(view: View, node: Node, state: Memory, moment: Moment) -> Step[Memor
     if state.heartbeat is None:
         is_left_over = is_managed and names.OUT_OF_SERVICE_RECORD in node.metadata.annotations
         return Step(effects=(tainting.remove(node, (), "recovered"),) if is_left_over else ())
-    if view.settings.out_of_service and is_managed:
-        return _taint_if_powered_off(view, node, state.heartbeat.silent_at, moment)
-    return Step()
+    if not view.settings.out_of_service:
+        return Step()
+    if not is_managed:
+        return _report_other_cluster(view, node)
+    return _taint_if_powered_off(view, node, state.heartbeat.silent_at, moment)
+
+
+def _report_other_cluster(view: View, node: Node) -> Step[Memory]:
+    """Users annotate the nodes without a NodeClaim themselves, so another name may be a typo."""
+    owner, cluster = node.metadata.annotations.get(names.MANAGED_BY), view.identity.cluster
+    if owner is None or not cluster or view.node_claims_by_provider_id(node.provider_id):
+        return Step()
+    verdict = Verdict(
+        subject=object_ref(node),
+        method=Method.SHUTDOWN,
+        reason=Reason.NOT_PROVEN_OFF,
+        message=(
+            f"node {node.name} is not Ready, but its power state is not read, because its "
+            f'annotation {names.MANAGED_BY} is "{owner}"; set it to "{cluster}" to have it rescued'
+        ),
+        event="NotProvenOff",
+        is_warning=True,
+    )
+    return report_step(verdict)
 
 
 def _taint_if_powered_off(view: View, node: Node, silent_at: float, moment: Moment) -> Step[Memory]:
