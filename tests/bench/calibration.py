@@ -3,7 +3,7 @@
 make bench BENCH=calibration
 
 Real Karpenter's figures are the saved results of ``head-to-head-trace`` and ``head-to-head``.
-Without the latter, ``RECORDED_STATIC`` takes its place. The model provisions its own starting
+Without the latter, only the trace is repeated. The model provisions its own starting
 cluster, as the real one did.
 """
 
@@ -42,17 +42,6 @@ MEASURES = {
     "single-replica downtime": ("single_replica_downtime_seconds", "s"),
 }
 """The field of a replay, and its unit."""
-RECORDED_SIZE = {"real_nodes": 100, "real_minutes": 20}
-RECORDED_STATIC = {
-    "nodes before": 127,
-    "spend": 14.653,
-    "price at the end": 33.061,
-    "evictions": 414,
-}
-"""What real Karpenter 1.14 did in one run of ``head-to-head``, on two overloaded cores.
-
-These figures do not depend on unmoor. Record them again if the workloads of that benchmark change.
-"""
 
 
 def _provision(trace: Any, seed: int, *batches: SetupBatch) -> Any:
@@ -113,17 +102,16 @@ def run(_: BenchSize) -> dict[str, Any]:
     saved = results.load_results()
     if not (traced := saved.get(trace_head_to_head.NAME)):
         raise LookupError(f"calibration needs real figures: run {trace_head_to_head.NAME} first")
-    name, real, size = "static cluster (recorded)", RECORDED_STATIC, RECORDED_SIZE
-    if static := saved.get(head_to_head.BENCHMARK.name):
-        name, size = "static cluster", static["size"]
-        real = _get_real_figures(head_to_head.read(static["raw"]))
-    return {
+    runs = {
         "trace": {
             "real": _get_real_figures(trace_head_to_head.read(traced["raw"])),
             "model": play_trace(traced["size"], [*traced["raw"]["seeds"]]),
-        },
-        name: {"real": real, "model": play_static(size)},
+        }
     }
+    if static := saved.get(head_to_head.BENCHMARK.name):
+        real = _get_real_figures(head_to_head.read(static["raw"]))
+        runs["static cluster"] = {"real": real, "model": play_static(static["size"])}
+    return runs
 
 
 def read(raw: dict[str, Any]) -> Iterator[Figure]:
