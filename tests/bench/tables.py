@@ -129,14 +129,7 @@ def render_calibration(figures: Figures) -> str:
     names = (name.removesuffix(", real") for name in figures if name.endswith(", real"))
     pairs = {name: (figures[f"{name}, real"], figures[f"{name}, model"]) for name in names}
     rows = ((name, *pair, format_difference(*pair)) for name, pair in pairs.items())
-    table = render_table(("measure", "real Karpenter", "the model", "difference"), rows)
-    if not any("(recorded)" in name for name in pairs):
-        return table
-    return (
-        f"{table}\n\nIn the rows marked as recorded, only the model was measured in this run. The "
-        "real figures are a fixed reference:\none run of Karpenter 1.14 for 20 minutes, on "
-        "overloaded cores that delayed its first removals."
-    )
+    return render_table(("measure", "real Karpenter", "the model", "difference"), rows)
 
 
 def render_speed(results: Mapping[str, Figures]) -> str:

@@ -69,9 +69,7 @@ def saved() -> dict:
     raw = {
         trace_head_to_head.NAME: {"minutes": 30, "seeds": seeds, "failed": []},
         "day": {"hours": 24, "seed": 1, "deployments": 3, "traces": {}},
-        "calibration": {
-            "static cluster (recorded)": {"real": {"spend": 10}, "model": {"spend": 9}}
-        },
+        "calibration": {"static cluster": {"real": {"spend": 10}, "model": {"spend": 9}}},
         "sizing": {"7 nodes": {"wall_s": 30, "cpu_s": 3, "peak_mb": 105, "calls": {"get": 4}}},
     }
     return {name: PUBLISHED["day"] | {"raw": measured} for name, measured in raw.items()}
@@ -82,7 +80,7 @@ def test_new_results_replace_all_published_ones(saved: dict) -> None:
 
     assert json.loads(files[page.DATA]).keys() == saved.keys()
     assert "| spend | 10 USD | 8.5 USD | -15.0 % (-20.0 to -10.0) |" in files[page.PAGE]
-    assert "spend | 10 USD | 9 USD | -10.0 % |\n\nIn the rows marked" in files[page.PAGE]
+    assert "spend | 10 USD | 9 USD | -10.0 % |" in files[page.PAGE]
     assert "| Karpenter 1.15 | -15.0 % | -42.5 % |" in files["README.md"]
     assert "| 7 nodes | 0.1 cores | 100 MiB | 8/min |" in files["docs/install.md"]
     lines = ET.fromstring(files[page.CHART]).findall(".//{*}polyline")  # noqa: S314 - own output
