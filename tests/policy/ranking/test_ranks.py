@@ -143,3 +143,16 @@ def test_check_names_the_taints_of_a_stopped_controller(has_controller):
 
     left = [name for f in findings if f.rule == "soft-taints-left" for name in f.nodes]
     assert left == ([] if has_controller else ["a"])
+
+
+@pytest.mark.parametrize(
+    ("pools", "command"),
+    [({}, "uninstall"), ({"default": consolidating_pool()}, "release nodepool/default")],
+)
+def test_check_names_the_command_that_removes_the_taints(pools, command):
+    ctx = make_context(used_node("a", taints=(LESS_PREFERRED,)))
+    facts = HandoverFacts(pools=pools, has_controller=False)
+
+    fixes = {finding.rule: finding.fix for finding in run_checks(ctx.view, ctx.moment, facts=facts)}
+
+    assert f"`unmoor {command}`" in fixes["soft-taints-left"]
