@@ -3,6 +3,8 @@
 make bench                          all but head-to-head, within two hours
 make bench BENCH=speed              those of speed and memory
 make bench BENCH="sync planning"    the named ones
+
+``BenchSize`` in tests/bench/harness.py describes the options.
 """
 
 from __future__ import annotations
@@ -11,10 +13,11 @@ import argparse
 import sys
 import traceback
 
-from tests.bench import results
+from tests.bench import day, results
 from tests.bench.harness import Benchmark, BenchSize
 from tests.bench.instruments import Stopwatch
 from tests.bench.registry import BENCHMARKS, DEFAULT, SPEED
+from unmoor.sim.traces.generator import PROFILES
 
 STATED_SIZES = ("day_", "real_", "trace")
 """The page states the sizes with these prefixes. It assumes the defaults of the others."""
@@ -45,10 +48,18 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     groups = {"speed": SPEED} | {name: (benchmark,) for name, benchmark in BENCHMARKS.items()}
-    parser.add_argument("names", nargs="*", choices=[*groups, []], metavar="|".join(groups))
+    parser.add_argument("names", nargs="*", metavar="|".join(groups))
     for field, value in BenchSize()._asdict().items():
-        parser.add_argument(f"--{field.replace('_', '-')}", type=type(value), default=value)
+        flag = f"--{field.replace('_', '-')}"
+        parser.add_argument(flag, type=type(value), default=value, help=f"default: {value}")
     args = vars(parser.parse_args())
+    for option, values, known in (
+        ("BENCH", args["names"], groups),
+        ("--trace", [args["trace"]], PROFILES),
+        ("--day-traces", filter(None, args["day_traces"].split(",")), day.RUNS),
+    ):
+        if unknown := [value for value in values if value not in known]:
+            sys.exit(f"{option} has {unknown[0]!r}: choose from {', '.join(known)}")
     selected = [benchmark for name in args.pop("names") for benchmark in groups[name]] or DEFAULT
     size = BenchSize(**args)
     ordered = [benchmark for benchmark in BENCHMARKS.values() if benchmark in selected]

@@ -101,9 +101,7 @@ def run(size: BenchSize, directory: Path = DIRECTORY) -> dict[str, Any]:
     args = [str(value) for value in sizes.values()]
     directory /= "-".join((results.get_revision("HEAD:src"), *args))
     files = {trace: {name: directory / f"{trace}-{name}.json" for name in MODES} for trace in RUNS}
-    selected = [trace for trace in size.day_traces.split(",") if trace]
-    if unknown := [trace for trace in selected if trace not in files]:
-        sys.exit(f"--day-traces has {unknown[0]!r}: choose from {', '.join(files)}")
+    selected = size.day_traces.split(",")
 
     def save(trace: str, name: str) -> None:
         print(f"{trace}, {name}: started", file=sys.stderr)

@@ -8,6 +8,7 @@ any, the pages are written again from ``docs/performance.json``.
 
 from __future__ import annotations
 
+import argparse
 import json
 import re
 import sys
@@ -56,7 +57,10 @@ def replace_block(file: Path, content: str) -> str:
 def render_pages(published: dict[str, Any]) -> dict[str, str]:
     """Return the text of each file that has measured figures."""
     if missing := " ".join(name for name in REQUIRED if name not in published):
-        sys.exit(f'results are missing: run make bench BENCH="{missing}"')
+        sys.exit(
+            f'results are missing: run make bench BENCH="{missing}", '
+            f"or remove {results.DIRECTORY} to keep the published figures"
+        )
     figures = {name: load_figures(record) for name, record in published.items()}
     days, traced = list(tables.list_days(figures[day.NAME])), figures[trace_head_to_head.NAME]
     real = tables.Comparison(
@@ -110,6 +114,9 @@ def render_results(saved: dict[str, Any]) -> dict[str, str]:
 
 def main() -> None:
     """Write nothing unless every file can be rendered."""
+    argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    ).parse_args()
     saved, published = results.load_results(), json.loads((ROOT / DATA).read_text())
     for name, text in (render_results(saved) if saved else render_pages(published)).items():
         (ROOT / name).write_text(text)

@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from tests.bench import day, head_to_head, page, registry, results, tables, trace_head_to_head
+from tests.bench.__main__ import main
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
 from unmoor.model import quantity
 
@@ -114,6 +115,15 @@ def test_a_missing_comparison_is_refused(saved: dict) -> None:
 
     with pytest.raises(SystemExit, match='BENCH="day"'):
         page.render_results(saved)
+
+
+@pytest.mark.parametrize("argument", ["typo", "--trace=typo", "--day-traces=quiet,typo"])
+def test_a_misspelt_name_is_refused_before_anything_runs(argument, monkeypatch):
+    monkeypatch.setattr("sys.argv", ["bench", argument])
+    monkeypatch.setattr(results, "run_and_save", lambda *_: pytest.fail("a benchmark ran"))
+
+    with pytest.raises(SystemExit, match="has 'typo': choose from"):
+        main()
 
 
 def test_overlapping_runs_save_results_that_cannot_be_formatted(tmp_path: Path) -> None:
