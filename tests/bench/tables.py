@@ -27,6 +27,7 @@ SPEED_ROWS = {
     "interruption": {
         "warning to launch, median": "From a spot warning to the launch during passes, median",
         "warning to launch, slowest": "The slowest of those launches",
+        "longest completed consolidation pass": "The longest of those passes, which try every node",
         "peak memory of the controller": "Peak memory of the controller in the large cluster",
         "flood: time to handle all": "Handling 1,000 spot warnings at once",
     },
@@ -39,6 +40,7 @@ SPEED_ROWS = {
     "small-plans": {
         "whole `unmoor plan` on the recorded cluster": "A plan of 103 recorded nodes (CPU)",
         "whole `unmoor plan` at 300 nodes": "A plan of 300 generated nodes (CPU)",
+        "whole `unmoor plan` on `topology-n150`": "A plan of 150 nodes with topology rules (CPU)",
     },
     "redfish": {
         "NotReady to taint, one node": "From NotReady to the out-of-service taint on bare metal",
