@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
@@ -10,7 +12,6 @@ import pytest
 import yaml
 
 from tests.bench import day, head_to_head, page, registry, results, tables, trace_head_to_head
-from tests.bench.__main__ import main
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
 from unmoor.model import quantity
 
@@ -117,13 +118,15 @@ def test_a_missing_comparison_is_refused(saved: dict) -> None:
         page.render_results(saved)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("argument", ["typo", "--trace=typo", "--day-traces=quiet,typo"])
-def test_a_misspelt_name_is_refused_before_anything_runs(argument, monkeypatch):
-    monkeypatch.setattr("sys.argv", ["bench", argument])
-    monkeypatch.setattr(results, "run_and_save", lambda *_: pytest.fail("a benchmark ran"))
+def test_a_misspelt_name_is_refused_before_anything_runs(argument):
+    command = [sys.executable, "-m", "tests.bench", "binpacking", argument, "--placed-pods=1"]
 
-    with pytest.raises(SystemExit, match="has 'typo': choose from"):
-        main()
+    process = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+
+    assert (process.returncode, process.stdout) == (1, "")
+    assert "has 'typo': choose from" in process.stderr
 
 
 def test_overlapping_runs_save_results_that_cannot_be_formatted(tmp_path: Path) -> None:
