@@ -2,8 +2,9 @@
 
 Pods of one workload have the same labels, owner, containers, tolerations and volumes. For each
 field, a table keeps the first copy of every value, and later objects reuse it. For 150,000 pods
-this cuts 1 GB to a third. Parts with timestamps are rarely equal and are skipped. A full table is
-cleared, which is safe: later objects just share less.
+this cuts 1 GB to a third. Parts with timestamps are rarely equal and are skipped. Of a pod's
+conditions, only the time of Ready is ever read, so the others lose theirs and are shared. A full
+table is cleared, which is safe: later objects just share less.
 
 Frozen structs are modified in place, so pass only freshly decoded objects.
 """
@@ -17,6 +18,9 @@ from typing import Any, NamedTuple, Union, get_args, get_origin
 
 import msgspec
 from msgspec.structs import force_setattr
+
+from unmoor.model.core.meta import TimedCondition
+from unmoor.model.core.pod import Pod
 
 MAX_INTERNED_VALUES = 50_000
 """Distinct values kept per field."""
@@ -40,9 +44,13 @@ class ObjectInterner:
 
     def __init__(self, type_: type[Any]) -> None:
         self._sections = list(_iter_sections(type_))
+        self._conditions: dict[Hashable, TimedCondition] = {}
 
     def intern(self, obj: Any) -> None:
         """Replace parts of a freshly decoded object with equal parts seen earlier."""
+        if type(obj) is Pod and obj.status.conditions:
+            shared = tuple(map(self._share_condition, obj.status.conditions))
+            force_setattr(obj.status, "conditions", shared)
         for section_name, tables in self._sections:
             section = getattr(obj, section_name)
             for name, is_string, interned in tables:
@@ -62,6 +70,16 @@ class ObjectInterner:
                 if len(interned) >= MAX_INTERNED_VALUES:
                     interned.clear()
                 interned[key] = value
+
+    def _share_condition(self, condition: TimedCondition) -> TimedCondition:
+        key = condition.type, condition.status, condition.reason, condition.message
+        if (shared := self._conditions.get(key)) is None:
+            if len(self._conditions) >= MAX_INTERNED_VALUES:
+                self._conditions.clear()
+            shared = self._conditions[key] = TimedCondition(*key)
+        if condition.type != "Ready" or (changed_at := condition.last_transition_time) is None:
+            return shared
+        return TimedCondition(shared.type, shared.status, shared.reason, shared.message, changed_at)
 
 
 def _iter_sections(type_: type[Any]) -> Iterator[tuple[str, list[InternTable]]]:

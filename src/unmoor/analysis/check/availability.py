@@ -12,7 +12,7 @@ from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.kinds import NODES
-from unmoor.policy.termination.last_replica import get_workload
+from unmoor.policy.workload_health import get_workload
 
 _RULES = {
     names.HOSTNAME: ("replicas-on-one-node", "on one node"),

@@ -166,6 +166,7 @@ _ENUM_FIELD = re.compile(
 )
 _STANDARD_CONDITION = re.compile(
     r"(Containers)?Ready|Initialized|Pod(Scheduled|ResizePending|ResizeInProgress)|"
+    r"PodReadyToStartContainers|"
     r"DisruptionTarget|(Memory|Disk|PID)Pressure|NetworkUnavailable|"
     r"(AcceleratedHardware|ContainerRuntime|Kernel|Networking|Storage)Ready|"
     r"KernelDeadlock|ReadonlyFilesystem"

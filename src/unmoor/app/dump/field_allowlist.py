@@ -1,7 +1,7 @@
 """The allowlist of fields in a dump: those that the model reads or a replay needs.
 
-Environment variables, commands, probes, managed fields, third-party annotations and any future
-Kubernetes field are dropped implicitly.
+Environment variables, commands, the handlers of probes, managed fields, third-party annotations and
+any future Kubernetes field are dropped implicitly.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ _REPLAY_FIELDS: dict[str, dict[str, Any]] = {
     "WorkloadSpec": dict.fromkeys(("strategy", "minReadySeconds"), Any),
     "StatefulSetSpec": {
         "volumeClaimTemplates": PersistentVolumeClaim,
-        **dict.fromkeys(("serviceName", "podManagementPolicy", "minReadySeconds"), Any),
+        **dict.fromkeys(("serviceName", "minReadySeconds"), Any),
     },
     "AllocatedDevice": {"request": Any},
     "JobSpec": {"selector": Any, "suspend": Any},

@@ -23,7 +23,8 @@ from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.candidates import do_not_disrupt
-from unmoor.policy.termination import drain, last_replica, surge
+from unmoor.policy.termination import drain, surge
+from unmoor.policy.workload_health import get_workload
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.controller import Key
 from unmoor.sim.controllers.replay import workload_uid
@@ -138,7 +139,7 @@ class ViolationWatcher:
                 ViolationKind.WORKLOAD_DOWN,
                 f"it was the last ready pod of {owner.kind} {owner.name}",
             )
-        if pod.is_ready and (workload := last_replica.get_workload(view, pod)):
+        if pod.is_ready and (workload := get_workload(view, pod)):
             remaining = (p for p in workload.list_pods(view) if p.uid not in self.removed)
             is_down = not any(sibling.is_ready for sibling in remaining)
             if workload.has_several_replicas(view):

@@ -23,8 +23,9 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.termination import last_replica, reclaim
 from unmoor.policy.termination.drain import DrainPlan
-from unmoor.policy.termination.last_replica import SETTING, Workload
+from unmoor.policy.termination.last_replica import SETTING
 from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.workload_health import Workload
 
 
 class VoluntaryDrain(msgspec.Struct, frozen=True):

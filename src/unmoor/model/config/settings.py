@@ -121,6 +121,13 @@ def observes_everything(observed: tuple[str, ...]) -> bool:
     return {*observed, "repair"} == set(METHODS)
 
 
+LAST_REPLICA_WAIT = "unmoor.lastReplicaWait"
+RECOVERY_TIMEOUT = "timing.workloadRecoveryTimeout"
+SURGE_TIMEOUT = "timing.surgeTimeout"
+STALL_TIMEOUT = "timing.drainStallTimeout"
+START_TIMEOUTS = (LAST_REPLICA_WAIT, RECOVERY_TIMEOUT, SURGE_TIMEOUT, STALL_TIMEOUT)
+"""The timeouts that wait for new pods. Unless one is set, it is longer for slow pods."""
+
 OWN_PREFIXES = ("unmoor.", "timing.", "cadence.")
 
 
@@ -166,7 +173,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "unmoor.lastReplicaWait",
         parsers.optional_duration_parser(MIN_INTERVAL_S),
         "how long a command keeps the last ready pod of a workload with several replicas, until "
-        "another one is ready; off: not at all",
+        "another one is ready; unless it is set, longer for pods that start slowly; off: not at "
+        "all",
     ] = 300.0
     surge: Annotated[
         str,
@@ -437,6 +445,21 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     ] = None
     aws: AWSSettings = AWSSettings()
     timing: Timing = Timing()
+    written_defaults: frozenset[str] = frozenset()
+    """The ``START_TIMEOUTS`` that the user has set to their default values."""
+    checks_workload_health: bool = True
+    """False only where Karpenter is modelled, which evicts pods whatever becomes of them."""
+
+    def get_timeout_s(self, key: str) -> float:
+        """Return the value of one of the ``START_TIMEOUTS``, or 0 if it is off."""
+        value = BY_KEY[key].value(self)
+        return value if isinstance(value, int | float) else 0.0
+
+    def is_set(self, key: str) -> bool:
+        """Return whether the user has set one of the ``START_TIMEOUTS``."""
+        return key in self.written_defaults or self.get_timeout_s(key) != DEFAULTS.get_timeout_s(
+            key
+        )
 
 
 class Setting(msgspec.Struct, frozen=True):
@@ -524,9 +547,26 @@ def read(
         timing=msgspec.structs.replace(DEFAULTS.timing, **values["timing"]),
     )
     settings = msgspec.structs.replace(settings, **values[""])
+    settings = msgspec.structs.replace(
+        settings, written_defaults=_find_written_defaults(data, settings, fallback)
+    )
     settings, conflicts = _enforce_ordering(settings, fallback, written)
     ordered = sorted((*errors, *conflicts))
     return settings, tuple(msgspec.structs.replace(e, object=f"configmap/{name}") for e in ordered)
+
+
+def _find_written_defaults(
+    data: Mapping[str, str], settings: Settings, fallback: Settings
+) -> frozenset[str]:
+    """Return the ``START_TIMEOUTS`` that are set to their defaults, or were before a bad edit."""
+    texts = {current_key(key): text for key, text in data.items()}
+    return frozenset(
+        key
+        for key in START_TIMEOUTS
+        if key in texts and not settings.is_set(key)
+        if key in fallback.written_defaults
+        or BY_KEY[key].is_same_value(texts[key], BY_KEY[key].default_text())
+    )
 
 
 def format_flag_error(error: FieldError, prefix: str = "") -> str:
@@ -625,7 +665,7 @@ def _timing_key(attribute: str) -> str:
 def _declared_settings() -> Iterator[Setting]:
     for group, struct in (("", Settings), ("aws", AWSSettings)):
         for attr, hint in get_type_hints(struct, include_extras=True).items():
-            if attr not in {"aws", "timing"}:
+            if hasattr(hint, "__metadata__"):
                 key, parse, description = hint.__metadata__
                 yield Setting(key, group, attr, parse, description)
     parse = parsers.duration_parser(MIN_INTERVAL_S)

@@ -46,17 +46,23 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
         float, "minimum time for which a node stays nominated for a pod"
     ] = 10.0
     workload_recovery_timeout_s: Annotated[
-        float, "how long the next command waits for evicted workloads to recover"
+        float,
+        "how long a command waits for evicted workloads to recover; unless it is set, longer for "
+        "pods that start slowly",
     ] = 10 * MINUTE
     unschedulable_timeout_s: Annotated[
         float,
         "a replacement pod still Unschedulable this long after the drain is considered not to fit",
     ] = 15.0
     surge_timeout_s: Annotated[
-        float, "how long a surge waits for the new pod before the old one is restored"
+        float,
+        "how long a surge waits for the new pod before the old one is restored; unless it is set, "
+        "longer for pods that start slowly",
     ] = 10 * MINUTE
     drain_stall_timeout_s: Annotated[
-        float, "a command whose drain makes no progress for this long lets other commands start"
+        float,
+        "a command whose drain makes no progress for this long lets other commands start; unless "
+        "it is set, longer for pods that start slowly",
     ] = 10 * MINUTE
     soft_taint_ttl_s: Annotated[
         float, "how long soft taints stay after a command, on top of a fixed four minutes"

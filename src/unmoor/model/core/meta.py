@@ -106,7 +106,7 @@ class ObjectMeta(Struct):
 
 
 class ConditionState(Struct):
-    """A condition without its timestamp, so that pods in the same state can share one object."""
+    """A condition without its timestamp, so that objects in the same state can share it."""
 
     type: str
     status: str = "Unknown"
@@ -119,7 +119,7 @@ class ConditionState(Struct):
 
 
 class TimedCondition(ConditionState):
-    """A condition of a Node, a Job or a v1alpha5 kind, which have no ``observedGeneration``."""
+    """A condition of a Node, Pod, Job or v1alpha5 kind, which have no ``observedGeneration``."""
 
     last_transition_time: datetime | None = None
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 
 from unmoor.model import names
-from unmoor.model.core.meta import ConditionState, Object, Struct, find_condition
+from unmoor.model.core.meta import Object, Struct, TimedCondition, find_condition
 from unmoor.model.core.pod_spec import (
     Affinity,
     Container,
@@ -60,7 +60,7 @@ class PodStatus(Struct):
     phase: str = "Pending"
     reason: str = ""
     message: str = ""
-    conditions: tuple[ConditionState, ...] = ()
+    conditions: tuple[TimedCondition, ...] = ()
     start_time: datetime | None = None
     nominated_node_name: str = ""
     container_statuses: tuple[ContainerStatus, ...] = ()
@@ -193,6 +193,12 @@ class Pod(Object):
     def is_ready(self) -> bool:
         ready = find_condition(self.status.conditions, "Ready")
         return ready is not None and ready.is_true
+
+    @property
+    def ready_changed_at(self) -> datetime | None:
+        """When the Ready condition last changed. The times of other conditions are not kept."""
+        ready = find_condition(self.status.conditions, "Ready")
+        return ready.last_transition_time if isinstance(ready, TimedCondition) else None
 
     @property
     def is_evicted(self) -> bool:

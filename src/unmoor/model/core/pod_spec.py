@@ -36,6 +36,15 @@ class ContainerPort(Struct):
     container_port: int = 0
 
 
+class Probe(Struct):
+    """The timing of a v1.Probe, with the API server's defaults."""
+
+    initial_delay_seconds: int = 0
+    period_seconds: int = 10
+    success_threshold: int = 1
+    failure_threshold: int = 3
+
+
 class Container(Struct):
     """One container; ``restart_policy`` "Always" on an init container makes it a sidecar."""
 
@@ -43,10 +52,14 @@ class Container(Struct):
     resources: ResourceRequirements = ResourceRequirements()
     ports: tuple[ContainerPort, ...] = ()
     restart_policy: str | None = None
+    startup_probe: Probe | None = None
+    readiness_probe: Probe | None = None
 
 
 class ContainerStateDetails(Struct):
-    """A container's waiting state. Only its presence is read."""
+    """A container's waiting state."""
+
+    reason: str = ""
 
 
 class ContainerStateTerminated(Struct):

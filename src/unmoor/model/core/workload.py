@@ -6,6 +6,7 @@ replacement pods, and to tell when evicted workloads are ready again.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import datetime
 
 from unmoor.model import names
@@ -161,6 +162,7 @@ class StatefulSetSpec(WorkloadSpec):
     template: PodTemplate | None = None
     update_strategy: UpdateStrategy = UpdateStrategy()
     ordinals: Ordinals = Ordinals()
+    pod_management_policy: str = "OrderedReady"
 
 
 class StatefulSet(Object):
@@ -184,8 +186,20 @@ class StatefulSet(Object):
         partition, status = self.spec.update_strategy.rolling_update.partition, self.status
         if not partition or "" != status.current_revision == status.update_revision:
             return False
-        ordinal = parse_int(pod_name.rpartition("-")[2])
+        ordinal = _get_ordinal(pod_name)
         return ordinal is not None and ordinal < self.spec.ordinals.start + partition
+
+    def find_predecessor(self, pod_name: str, others: Iterable[str]) -> str:
+        """Return one of these pods that must be ready before the named one is created, or ""."""
+        own = _get_ordinal(pod_name)
+        if own is None or self.spec.pod_management_policy == "Parallel":
+            return ""
+        ordinals = ((name, _get_ordinal(name)) for name in others)
+        return next((name for name, n in ordinals if n is not None and n < own), "")
+
+
+def _get_ordinal(pod_name: str) -> int | None:
+    return parse_int(pod_name.rpartition("-")[2])
 
 
 class DaemonSetStatus(Struct):

@@ -45,7 +45,7 @@ from unmoor.model.kinds import (
     to_core,
 )
 from unmoor.model.label_aliases import LabelAliases, learn_labels
-from unmoor.model.names import POD_TEMPLATE_HASH
+from unmoor.model.names import POD_TEMPLATE_HASH, ZONAL_SHIFT, ZONE
 from unmoor.model.state.expected_devices import PoolDevices, expect_devices
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.versioned_table import TableSnapshot, VersionedTable
@@ -114,6 +114,23 @@ def _index_unbound(pod: Pod) -> tuple[str, ...]:
     return () if pod.spec.node_name or pod.is_terminal else ("",)
 
 
+def _index_bound_pending(pod: Pod) -> tuple[str, ...]:
+    return ("",) if pod.spec.node_name and pod.status.phase == "Pending" else ()
+
+
+def _index_unready_by_owner(pod: Pod) -> list[str]:
+    is_ready = pod.is_ready and not pod.is_deleting
+    return [] if is_ready else [owner.uid for owner in pod.metadata.owner_references]
+
+
+def _get_zone_or_name(node: Node) -> str:
+    return node.metadata.labels.get(ZONE) or node.name
+
+
+def _index_shifted_zone(node: Node) -> tuple[str, ...]:
+    return ("", _get_zone_or_name(node)) if node.has_taint(ZONAL_SHIFT) else ()
+
+
 def _index_without_daemon_set(pod: Pod) -> tuple[str, ...]:
     return ("",) if pod.lacks_daemon_set and not pod.is_terminal else ()
 
@@ -158,6 +175,9 @@ INDEXES: tuple[Index, ...] = (
     Index("pods_by_node", "Pod", lambda pod: _non_empty(pod.spec.node_name)),
     Index("pods_by_nomination", "Pod", lambda pod: _non_empty(pod.nominated_to)),
     Index("pods_without_node", "Pod", _index_unbound),
+    Index("bound_pending_pods", "Pod", _index_bound_pending),
+    Index("unready_pods_by_owner", "Pod", _index_unready_by_owner),
+    Index("nodes_by_shifted_zone", "Node", _index_shifted_zone),
     Index("pods_without_daemon_set", "Pod", _index_without_daemon_set),
     Index("pods_by_owner", "Pod", lambda pod: [o.uid for o in pod.metadata.owner_references]),
     Index(
@@ -322,6 +342,28 @@ class View:
 
     def pods_owned_by(self, owner_uid: str) -> tuple[Pod, ...]:
         return self._lookup("pods_by_owner", "Pod", owner_uid)
+
+    def count_pods_owned_by(self, owner_uid: str) -> int:
+        return len(self._indexes["pods_by_owner"].get(owner_uid, ()))
+
+    def has_unready_pods(self, owner_uid: str) -> bool:
+        """Whether the owner has a pod that is not ready, or is terminating."""
+        return owner_uid in self._indexes["unready_pods_by_owner"]
+
+    def bound_pending_pods(self) -> tuple[Pod, ...]:
+        """The pods that have a node, but whose containers have not all started."""
+        return self._lookup("bound_pending_pods", "Pod", "")
+
+    @property
+    def has_shifted_zone(self) -> bool:
+        return "" in self._indexes["nodes_by_shifted_zone"]
+
+    def is_in_shifted_zone(self, node_name: str) -> bool:
+        """Whether the node, or another one in its zone, has the taint of a zonal shift."""
+        node = self.node(node_name) if self.has_shifted_zone else None
+        return (
+            node is not None and _get_zone_or_name(node) in self._indexes["nodes_by_shifted_zone"]
+        )
 
     def replica_sets_owned_by(self, owner_uid: str) -> tuple[ReplicaSet, ...]:
         return self._lookup("replica_sets_by_owner", "ReplicaSet", owner_uid)

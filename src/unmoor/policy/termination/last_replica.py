@@ -12,80 +12,23 @@ own. Jobs, DaemonSets and bare pods are not covered.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import TypeAlias
 
-import msgspec
-
 from unmoor.model import kinds, names
-from unmoor.model.core.meta import OwnerReference
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.modes import get_mode
+from unmoor.policy.workload_health import Workload, get_workload, merge_revisions
 
 SETTING = "unmoor.lastReplicaWait"
 _BEFORE_DRAIN = (DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING)
 _Position: TypeAlias = tuple[datetime, str, int]
 """A node's place in the eviction order: its command's age and name, and its index there."""
-
-
-class Workload(msgspec.Struct, frozen=True):
-    """The owner of a set of replicas.
-
-    ``controller_uids`` are the direct owners of its pods, such as a Deployment's ReplicaSets.
-    ``replicas`` is the desired number of pods, or None if the view does not have the owner.
-    """
-
-    kind: str
-    namespace: str
-    name: str
-    controller_uids: tuple[str, ...]
-    replicas: int | None = None
-
-    def __str__(self) -> str:
-        return f"{self.kind} {self.namespace}/{self.name}"
-
-    def list_pods(self, view: View) -> Iterator[Pod]:
-        """Yield the pods that are neither terminating nor finished."""
-        pods = (pod for uid in self.controller_uids for pod in view.pods_owned_by(uid))
-        return (pod for pod in pods if not (pod.is_deleting or pod.is_terminal))
-
-    def has_several_replicas(self, view: View, moved: Iterable[MovedOwner] = ()) -> bool:
-        """Return whether the workload should have two or more pods.
-
-        The pods of an unknown owner are counted. It may not have replaced an evicted pod yet, so
-        its ready pods before the command, which ``moved`` records, count too.
-        """
-        if self.replicas is not None:
-            return self.replicas > 1
-        had_several = any(o.ready > 1 and o.uid in self.controller_uids for o in moved)
-        return had_several or sum(1 for _ in self.list_pods(view)) > 1
-
-
-def get_workload(view: View, pod: Pod) -> Workload | None:
-    """Return the workload of which the pod is a replica, or None if the pod is not covered."""
-    owner = pod.metadata.controller
-    if owner is None or pod.is_daemon_or_static or owner.qualified_kind == kinds.JOBS.kind:
-        return None
-    controller: ReplicaSet | StatefulSet | None = None
-    if owner.qualified_kind == kinds.REPLICA_SETS.kind:
-        controller = view.get(kinds.REPLICA_SETS, owner.name, pod.namespace)
-    elif owner.qualified_kind == kinds.STATEFUL_SETS.kind:
-        controller = view.get(kinds.STATEFUL_SETS, owner.name, pod.namespace)
-    if controller is None or controller.uid != owner.uid:
-        return Workload(owner.qualified_kind, pod.namespace, owner.name, (owner.uid,))
-    parent = controller.metadata.controller
-    is_revision = isinstance(controller, ReplicaSet)
-    if is_revision and parent is not None and parent.qualified_kind == kinds.DEPLOYMENTS.kind:
-        # During a rollout, the replicas of one Deployment are spread over several ReplicaSets.
-        return _merge_revisions(view, pod.namespace, parent)
-    replicas = controller.spec.desired
-    return Workload(owner.qualified_kind, pod.namespace, owner.name, (owner.uid,), replicas)
 
 
 def get_protected_workload(view: View, pod: Pod) -> Workload | None:
@@ -101,14 +44,7 @@ def get_protected_workload(view: View, pod: Pod) -> Workload | None:
     if replica_set is None or workload.replicas is None or workload.replicas > 1:
         return workload
     parent = replica_set.metadata.controller
-    return _merge_revisions(view, pod.namespace, parent) if parent else workload
-
-
-def _merge_revisions(view: View, namespace: str, parent: OwnerReference) -> Workload:
-    revisions = view.replica_sets_owned_by(parent.uid)
-    uids = tuple(revision.uid for revision in revisions)
-    replicas = sum(revision.spec.desired for revision in revisions)
-    return Workload(parent.qualified_kind, namespace, parent.name, uids, replicas)
+    return merge_revisions(view, pod.namespace, parent) if parent else workload
 
 
 def get_draining_command(view: View, node: Node) -> Disruption | None:

@@ -25,8 +25,8 @@ from unmoor.model.requirement import IN, Requirement, Requirements
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.worth.removal import MIN_SPOT_TO_SPOT_TYPES, Removal
-from unmoor.policy.termination.last_replica import Workload, get_workload
 from unmoor.policy.verdict import Reason
+from unmoor.policy.workload_health import Workload, get_workload
 
 MAX_MARKUP = 1.05
 """Nodes cost about the same as others if their price is at most this multiple."""
