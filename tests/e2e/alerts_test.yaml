@@ -69,6 +69,24 @@ tests:
             exp_annotations:
               summary: unmoor does not serve the handover of NodePool web (observed).
               runbook: docs/monitoring.md#unmoorhandoverunserved
+  - name: a zone that stays down alerts until it is back, and a short outage does not
+    interval: 1m
+    input_series:
+      - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x40"}
+      - {series: 'unmoor_leader{job="unmoor", instance="b"}', values: "0x40"}
+      - {series: 'unmoor_zone_down{job="unmoor", instance="a", zone="long"}', values: "1x20 stale"}
+      - {series: 'unmoor_zone_down{job="unmoor", instance="a", zone="short"}', values: "1x12 stale"}
+      - {series: 'unmoor_zone_down{job="unmoor", instance="b", zone="outdated"}', values: "1x40"}
+    alert_rule_test:
+      - {alertname: UnmoorZoneDown, eval_time: 14m}
+      - alertname: UnmoorZoneDown
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, zone: long}
+            exp_annotations:
+              summary: Zone long is down, so nothing is consolidated.
+              runbook: docs/monitoring.md#unmoorzonedown
+      - {alertname: UnmoorZoneDown, eval_time: 22m}
   - name: only the leader's gauges count
     interval: 1m
     input_series:

@@ -59,6 +59,17 @@ groups:
         annotations:
           summary: The circuit breaker {{ $labels.brake }} stops new commands.
           runbook: docs/monitoring.md#unmoorcircuitbreakeropen
+      - alert: UnmoorZoneDown
+        expr: >-
+          max by (job, namespace, zone) (
+            unmoor_zone_down{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          ) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Zone {{ $labels.zone }} is down, so nothing is consolidated.
+          runbook: docs/monitoring.md#unmoorzonedown
       - alert: UnmoorInterruptionQueueLag
         expr: >-
           histogram_quantile(0.9, sum by (job, namespace, le) (

@@ -87,7 +87,7 @@ class Exclusions(msgspec.Struct, frozen=True):
     in the simulation. ``avoided`` maps each NodePool to the offering names that it must not launch,
     and until when. ``unavailable`` tells until when an offering has no capacity, and is used only
     in messages. ``holds`` tells why a NodePool launches nothing now. Nothing is launched in
-    ``shifted_zones``, which are in a zonal shift.
+    ``shifted_zones``, which are in a zonal shift, or in ``down_zones``, which have an outage.
     """
 
     overdue_taint_nodes: frozenset[str] = frozenset()
@@ -96,6 +96,7 @@ class Exclusions(msgspec.Struct, frozen=True):
     unavailable: Mapping[str, str] = MappingProxyType({})
     holds: Mapping[str, NodePoolHold] = MappingProxyType({})
     shifted_zones: frozenset[str] = frozenset()
+    down_zones: frozenset[str] = frozenset()
 
 
 class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):

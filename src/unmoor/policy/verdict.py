@@ -64,6 +64,10 @@ class Reason(StrEnum):
     """
     ZONAL_SHIFT = "zonal-shift"
     """The node has the taint of a zonal shift, so it stays until the shift ends."""
+    ZONE_OUTAGE = "zone-outage"
+    """Most nodes of a zone are NotReady, or were a short time ago. Nothing is consolidated, and no
+    replacement is launched in that zone.
+    """
     NOMINATED = "nominated"
     MANUALLY_UNCORDONED = "taken-back"
     """A user uncordoned the node during a command. The message says until when it is skipped."""

@@ -112,7 +112,7 @@ def test_only_the_grace_period_limits_a_drain_beside_karpenter(mode, limit):
 @pytest.mark.parametrize(("down_s", "is_reported"), [(60, True), (600, False)])
 def test_the_validator_exempts_a_dead_node_with_pods_after_five_minutes(down_s, is_reported):
     items = [small_pool("1"), *dead(due("a", "drift")), *dead(member("b")), pod("p", "a")]
-    items += member("c")
+    items += [*member("c"), *member("d")]
     document = plan(items)
     since = datetime.fromisoformat(document["at"]) - timedelta(seconds=down_s)
     items[1]["status"]["conditions"][0]["lastTransitionTime"] = since.isoformat()
@@ -142,8 +142,8 @@ def test_a_broken_node_goes_when_it_is_due(method, state, has_pods):
 
 
 def test_more_dead_nodes_than_the_budget_allows_all_go():
-    empty = [*dead(member("a")), *dead(member("b"))]
-    busy = [*dead(due("c", "drift")), pod("p", "c")]
+    empty = [item for n in "ab" for item in dead(member(n, labels={names.ZONE: f"eu-west-1{n}"}))]
+    busy = [*dead(due("c", "drift", labels={names.ZONE: "eu-west-1c"})), pod("p", "c")]
 
     assert summarize(valid_plan([small_pool(), *empty, *busy])) == ["drift c", "emptiness a b"]
 

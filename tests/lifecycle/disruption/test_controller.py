@@ -74,6 +74,7 @@ def test_eligible_metric_is_emitted_only_between_commands() -> None:
         "deprovisioning_running_commands",
         "deprovisioning_stalled_commands",
         "deprovisioning_rollout_halted",
+        "zone_down",
     }
 
 

@@ -35,7 +35,7 @@ def test_node_that_became_unmanaged_is_not_deleted() -> None:
     env.settle(DISRUPTION)
 
     assert not get_node(env).is_deleting
-    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
+    assert only_command(env).phase is DisruptionPhase.CANCELLED
     assert "managed-by" in only_command(env).status.excluded["a"].message
     assert not get_node(env).is_cordoned
 

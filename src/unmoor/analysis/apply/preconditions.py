@@ -46,7 +46,7 @@ from unmoor.policy.methods.registry import (
     revalidate_node,
 )
 from unmoor.policy.methods.rolling_replacement import RollingMethod
-from unmoor.policy.orchestration import validation
+from unmoor.policy.orchestration import drain_start, validation
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -66,6 +66,7 @@ TRANSIENT_REASONS = frozenset(
         Reason.SURGE_BLOCKED,
         Reason.BUDGET_EXHAUSTED,
         Reason.OUTSIDE_WINDOW,
+        Reason.ZONE_OUTAGE,
         Reason.CONCURRENCY_LIMIT,
     }
 )
@@ -194,7 +195,8 @@ def validate_command(
     _check_forced_drains(planned, results)
     candidates = tuple(result.candidate for result in results if result.candidate is not None)
     _raise_if_blocked(
-        revalidate_budgets(view, draft, candidates, moment)
+        drain_start.check_outages(view, draft, nodes, moment)
+        or revalidate_budgets(view, draft, candidates, moment)
         or validation.find_deadlocked_nodes(view, draft, candidates, moment)
     )
     if unplanned := list(_find_unplanned_pods(plan, index, candidates)):

@@ -1,4 +1,4 @@
-"""Checks for replicated workloads that the loss of one node or one zone would take down."""
+"""Checks for zones that are down, and workloads that the loss of a node or zone would take down."""
 
 from __future__ import annotations
 
@@ -40,3 +40,9 @@ def check_replica_spread(cluster: CheckContext) -> Iterator[Finding]:
         fix = f"add a topology spread constraint on {key}"
         finding = cluster.make_finding(rule, "cluster", message, fix)
         yield replace(finding, workloads=tuple(workloads))
+
+
+def check_zones(cluster: CheckContext) -> Iterator[Finding]:
+    for zone, outage in cluster.ctx.outages.items():
+        subject = f"zone/{zone}"
+        yield cluster.make_finding("zone-down", subject, outage.cause, outage.remedy, outage.failed)

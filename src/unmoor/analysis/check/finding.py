@@ -105,6 +105,10 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     ),
     "window-too-short": (Severity.WARNING, "some of these nodes wait for a later window"),
     "window-misses-expiry": (Severity.WARNING, "these nodes are drained outside the windows"),
+    "zone-down": (
+        Severity.WARNING,
+        "nothing is consolidated, and no node is replaced in that zone",
+    ),
     "alert-query-holds": (Severity.WARNING, "no command starts"),
     "commitments-invalid": (Severity.ERROR, "no on-demand node with pods is consolidated"),
     "commitment-ignored": (Severity.WARNING, "nodes that it should cover count at list prices"),

@@ -49,6 +49,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     repairs.check_conditions,
     maintenance.check_backlog,
     maintenance.check_alert_query,
+    availability.check_zones,
     commitments.check_commitments,
     shutdowns.check_outages,
     shutdowns.check_leftover_pods,

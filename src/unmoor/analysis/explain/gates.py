@@ -94,6 +94,7 @@ another.
 """
 PER_METHOD = (
     GateSpec("observe mode", "observe mode is off", (Reason.OBSERVED,)),
+    GateSpec("zone outage", "no outage holds it", (Reason.ZONE_OUTAGE,)),
     GateSpec(WINDOW, "the pool's windows allow it now", (Reason.OUTSIDE_WINDOW,)),
     GateSpec(NODE_BUDGET, "", (Reason.BUDGET_EXHAUSTED, Reason.CONCURRENCY_LIMIT)),
     GateSpec(

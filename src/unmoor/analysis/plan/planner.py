@@ -404,7 +404,7 @@ def _find_window_end(ctx: DisruptionContext, verdicts: tuple[Verdict, ...]) -> d
     for verdict in (v for v in verdicts if v.reason in SCHEDULED_REASONS):
         candidate = ctx.candidate_cache.candidates[verdict.subject.name]
         reason = specs[verdict.method].budget_reason(candidate)
-        is_exempt = budget_accounting.is_exempt(candidate, ctx.moment)
+        is_exempt = budget_accounting.is_exempt(ctx, candidate)
         examples[reason, candidate.node_pool.name, is_exempt] = candidate
     ends = (
         budget_accounting.get_next_allowed_time(ctx, candidate, reason)

@@ -252,6 +252,7 @@ UNMOOR_METRICS = (
         "or `failed-commands`, which stops only the replacements of a pool.",
         "brake",
     ),
+    _gauge("zone_down", "1 for each zone that is down, which holds consolidation.", "zone"),
     _gauge("deprovisioning_running_commands", "Disruptions in progress.", "deprovisioner"),
     _gauge(
         "deprovisioning_stalled_commands",

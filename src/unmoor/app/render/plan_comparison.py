@@ -18,6 +18,7 @@ OWN_PROTECTIONS = {
     Reason.SPOT_TO_SPOT: "on spot capacity, which Karpenter may replace along with on-demand nodes",
     Reason.RUNNING_WORK: "for running work",
     Reason.PAUSED: "for a pause",
+    Reason.ZONE_OUTAGE: "while a zone is down",
     Reason.OUTSIDE_WINDOW: "until a maintenance window opens",
 }
 """Why a plan keeps nodes that Karpenter's rules may remove."""

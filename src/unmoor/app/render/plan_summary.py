@@ -87,6 +87,7 @@ BLOCKING_REASONS = {
     Reason.MULTIPLE_PDBS,
     Reason.BUDGET_EXHAUSTED,
     Reason.OUTSIDE_WINDOW,
+    Reason.ZONE_OUTAGE,
     Reason.DO_NOT_EVICT,
     Reason.DO_NOT_DISRUPT,
     Reason.RUNNING_WORK,

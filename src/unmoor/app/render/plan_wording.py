@@ -64,6 +64,7 @@ REASON_PHRASES: dict[str, str] = {
     Reason.NODE_POOL_INVALID: "the node's pool is invalid",
     Reason.SHUTTING_DOWN: "the node is shutting down",
     Reason.ZONAL_SHIFT: "a zonal shift is in progress",
+    Reason.ZONE_OUTAGE: "a zone is down",
     Reason.NOMINATED: "pending pods are about to be scheduled there",
     Reason.DO_NOT_DISRUPT: "an annotation protects the node",
     Reason.DO_NOT_CONSOLIDATE: "an annotation forbids consolidation",

@@ -68,6 +68,7 @@ class _ExcludedOfferings(NamedTuple):
     avoided: Mapping[str, str]
     unavailable: Mapping[str, str]
     shifted_zones: frozenset[str]
+    down_zones: frozenset[str]
 
 
 class _LaunchOptions(msgspec.Struct, frozen=True):
@@ -243,6 +244,7 @@ class TemplateBuilder:
                 exclusions.avoided.get(node_pool.name, {}),
                 exclusions.unavailable,
                 exclusions.shifted_zones,
+                exclusions.down_zones,
             )
             pool = self._pools[node_pool.name]
             if cached is None or cached[:3] != (node_pool.definition, excluded, pool):
@@ -363,7 +365,7 @@ def _build_template(
     )
     available = filter_available(not_avoided, requirements)
     fault = cause = retry_at = ""
-    if available and excluded.shifted_zones:
+    if available and (excluded.shifted_zones or excluded.down_zones):
         requirements, available, cause = _avoid_zones(requirements, available, excluded)
     elif not available and _is_reserved_only(requirements, types):
         cause = _NO_RESERVATION
@@ -397,14 +399,15 @@ def _build_template(
 def _avoid_zones(
     requirements: Requirements, types: tuple[InstanceType, ...], excluded: _ExcludedOfferings
 ) -> tuple[Requirements, tuple[InstanceType, ...], str]:
-    """Return the requirements and types without the shifted zones, and the cause if none is left.
+    """Return the requirements and types without the avoided zones, and the cause if none is left.
 
     A requirement, unlike an unavailable offering, also binds whatever launches the NodeClaim.
     """
-    zones = sorted(excluded.shifted_zones)
+    zones = sorted(excluded.shifted_zones | excluded.down_zones)
     elsewhere = Requirements.all_of([*requirements, Requirement.parse(names.ZONE, NOT_IN, zones)])
     available = filter_available(types, elsewhere)
-    cause = f"it can launch only in {format_names(zones)}; wait for the zonal shift to end"
+    event = "zone outage" if excluded.down_zones else "zonal shift"
+    cause = f"it can launch only in {format_names(zones)}; wait for the {event} to end"
     return elsewhere, available, "" if available else cause
 
 

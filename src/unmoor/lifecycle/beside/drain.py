@@ -25,6 +25,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
 from unmoor.policy.beside import permission
 from unmoor.policy.disruption.candidates import unready_pods
+from unmoor.policy.orchestration import drain_start
 from unmoor.policy.termination.last_replica import get_draining_command
 from unmoor.policy.verdict import Method
 
@@ -84,6 +85,7 @@ def _must_stop(view: View, command: Disruption, node: Node, moment: Moment) -> b
         permission.check_karpenter(view, moment)
         or check_node(view, command, node, moment)
         or replacements.describe_lost(view, command)
+        or drain_start.is_held(view, command, node, moment)
     )
 
 

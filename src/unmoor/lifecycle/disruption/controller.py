@@ -24,7 +24,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pause
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.limits import concurrency, pool_breaker
+from unmoor.policy.disruption.limits import concurrency, pool_breaker, zone_outage
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.ranking.ranks import Ranking
 
@@ -71,6 +71,15 @@ def report_pool_breakers(view: View, moment: Moment) -> Step[Any]:
     return join(report_step(*verdicts), Step(metrics=(gauge,)))
 
 
+def report_outages(view: View, moment: Moment) -> Step[Any]:
+    outages = zone_outage.find_outages(view, moment)
+    verdicts = (events.outage_verdict(view, outage) for outage in outages.values())
+    # The first sample removes all series, so that a zone that is back has none.
+    gauges = [MetricSample("zone_down", {}, None)]
+    gauges += (MetricSample("zone_down", {"zone": zone}, 1.0) for zone in outages)
+    return join(report_step(*verdicts), Step(metrics=tuple(gauges)))
+
+
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     del key
     state = memory or Memory()
@@ -79,6 +88,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     metrics = (*pause_gauges(view, moment), *command_gauges(running))
     step: Step[Any] = join(cleanup.clean_up(view, moment), Step(metrics=metrics))
     step = join(join(step, rollout.reconcile(view, moment)), report_pool_breakers(view, moment))
+    step = join(step, report_outages(view, moment))
     commands = [] if view.identity.is_observing else running
     memories: dict[str, phases.Memory] = {}
     for command in commands:

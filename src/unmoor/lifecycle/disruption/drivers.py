@@ -37,7 +37,7 @@ from unmoor.policy import modes
 from unmoor.policy.beside import limits
 from unmoor.policy.disruption.candidates import do_not_disrupt
 from unmoor.policy.provisioning import reservations
-from unmoor.policy.termination import surge, surge_eligibility
+from unmoor.policy.termination import surge
 from unmoor.policy.verdict import Verdict
 
 
@@ -46,9 +46,6 @@ class NodeDriver(Protocol):
 
     def drains_before_deleting(self, view: View, command: Disruption, node: Node) -> bool:
         """Return whether pods are evicted before the deletion, so the drain can be cancelled."""
-
-    def may_cancel_drains(self, view: View) -> bool:
-        """Return whether ``drains_before_deleting`` may hold for any node."""
 
     def mark(self, node: Node, command: Disruption, cause: str) -> Patch:
         """Keep new pods off the node, and set the disruption annotation in the same patch."""
@@ -107,9 +104,6 @@ class StandaloneDriver(NodeDriver):
 
     def drains_before_deleting(self, view: View, command: Disruption, node: Node) -> bool:
         return surge.delays_deletion(view, command, node)
-
-    def may_cancel_drains(self, view: View) -> bool:
-        return surge_eligibility.is_possible(view)
 
     def mark(self, node: Node, command: Disruption, cause: str) -> Patch:
         return cordon(node, disruption=command.name, cause=cause)
@@ -192,9 +186,6 @@ class BesideDriver(NodeDriver):
     """
 
     def drains_before_deleting(self, view: View, command: Disruption, node: Node) -> bool:
-        return True
-
-    def may_cancel_drains(self, view: View) -> bool:
         return True
 
     def mark(self, node: Node, command: Disruption, cause: str) -> Patch:

@@ -21,12 +21,13 @@ from unmoor.model.disruption import (
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import object_ref
+from unmoor.model.kinds import CONFIG_MAPS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption.limits.pool_breaker import PoolBreaker
+from unmoor.policy.disruption.limits.zone_outage import Outage
 from unmoor.policy.disruption.progress.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.karpenter_lease import RESTART_GRACE_S
 from unmoor.policy.methods.registry import get_method
@@ -81,6 +82,18 @@ def no_capacity_verdict(pool: NodePool) -> Verdict:
 def pool_breaker_verdict(breaker: PoolBreaker) -> Verdict:
     reason = Reason.CIRCUIT_BREAKER_OPEN
     return _pool_verdict(breaker.pool, reason, breaker.message, "DeprovisioningHeld")
+
+
+def outage_verdict(view: View, outage: Outage) -> Verdict:
+    """The event is on the settings ConfigMap, like those of the circuit breakers."""
+    return Verdict(
+        subject=CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace),
+        method=Method.LIFECYCLE,
+        reason=Reason.ZONE_OUTAGE,
+        message=f"consolidation is on hold: {outage.cause}; {outage.remedy}",
+        event="DeprovisioningHeld",
+        is_warning=not outage.is_recovering,
+    )
 
 
 def _pool_verdict(pool: NodePool, reason: Reason, message: str, event: str) -> Verdict:

@@ -52,7 +52,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.modes import get_mode
-from unmoor.policy.orchestration import validation
+from unmoor.policy.orchestration import drain_start, validation
 
 M = TypeVar("M")
 _USD_DIGITS = 6
@@ -263,6 +263,8 @@ def _revalidate(
         if result.candidate is None:
             return result.verdict.message
         candidates.append(result.candidate)
+    if held := drain_start.check_outages(view, command, [c.node for c in candidates], moment):
+        return held[0].cause
     excluded = exclusions.find_exclusions(view, {}, moment)
     ctx = DisruptionContext(
         view, moment, simulator, excluded, is_observing=True, assumed_removed=earlier_nodes

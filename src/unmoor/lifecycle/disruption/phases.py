@@ -5,7 +5,7 @@ stored ``status.phase``:
 
 * Pending: cordon the nodes, wait, then validate on fresh state.
 * Launching: create the replacements, wait for them, then validate again.
-* Deleting: delete the nodes and wait until they are gone.
+* Deleting: check budgets and outages for each node, delete it, and wait until all are gone.
 * Settling: wait for the evicted workloads to recover.
 
 In every phase, uncordoning a node cancels whatever part of the command can still be stopped, and a
@@ -55,7 +55,7 @@ from unmoor.policy.methods.registry import (
     revalidate_node,
 )
 from unmoor.policy.modes import get_mode
-from unmoor.policy.orchestration import validation
+from unmoor.policy.orchestration import drain_start, validation
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Reason, Verdict
@@ -204,7 +204,8 @@ def determine_situation(
     if not command.phase.is_final:
         check_node = get_driver(view).check_node
         nodes = _filter_undeleted(view, stall.list_remaining_nodes(view, command))
-        if kept := tuple(filter(None, (check_node(view, command, n, moment) for n in nodes))):
+        kept = tuple(filter(None, (check_node(view, command, n, moment) for n in nodes)))
+        if kept := kept or drain_start.check_outages(view, command, nodes, moment):
             return ExcludingNodes(kept)
     situation = _determine_next(view, command, memory, moment)
     # A paused command can still be cancelled, but it does not advance or time out.
@@ -304,6 +305,9 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
         return state
     if blocked:
         return TemporarilyBlocked(blocked)
+    if over_budget := drain_start.check_budgets(view, command, remaining, moment):
+        may_wait = not has_timed_out and drain_start.is_budget_freed_soon(view, command)
+        return TemporarilyBlocked(over_budget) if may_wait else ExcludingNodes(over_budget)
     wait = _ValidationWait(0.0, "replacements are ready")
     failure = _validate(view, command, memory, _candidates(results), wait, moment)
     return failure or _start_deleting(view, command, memory, remaining, moment)
@@ -426,7 +430,7 @@ def _unmarked(nodes: Sequence[Node], command: Disruption) -> tuple[Node, ...]:
 
 def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Moment) -> Situation:
     driver = get_driver(view)
-    if not command.nodes and (command.unreplaced_uids or driver.may_cancel_drains(view)):
+    if not command.nodes:
         return NoCandidatesLeft()
     nodes = stall.list_remaining_nodes(view, command)
     if not nodes:
@@ -439,7 +443,8 @@ def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Mom
         # Deleting a node cannot be undone, so only the nodes that remain are released.
         return ExcludingNodes(events.partial_cancel_verdicts(command, remaining, uncordoned))
     verdicts = [check_still_removable(view, command, node) for node in remaining]
-    if blocked := tuple(verdict for verdict in verdicts if verdict is not None):
+    blocked = tuple(verdict for verdict in verdicts if verdict is not None)
+    if blocked := blocked or drain_start.check_budgets(view, command, remaining, moment):
         return ExcludingNodes(blocked)
     is_cancellable = partial(driver.drains_before_deleting, view, command)
     undeleted = tuple(

@@ -1,7 +1,8 @@
 """Writes the recorded ranking of the nodes as PreferNoSchedule taints.
 
 Their value identifies the taints as ours after a restart, and they stay until there is a new
-ranking. A node whose taint a user removes, or whose write fails, is left alone for a while.
+ranking. A node whose taint a user removes, or whose write fails, is left alone for a while. All
+are lifted while a zone is down, so that the pods of that zone can spread over the other nodes.
 
 When a command succeeds, a metric counts where its pods were scheduled.
 """
@@ -27,7 +28,7 @@ from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption.limits import concurrency
+from unmoor.policy.disruption.limits import concurrency, zone_outage
 from unmoor.policy.orchestration import placement_accuracy
 from unmoor.policy.orchestration.placement_accuracy import ExpectedPlacements
 from unmoor.policy.ranking import lifting, ranks
@@ -85,6 +86,8 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     state, events = _update_histories(view, state, nodes, moment)
     ranked = [node for node in nodes if node.name in recorded or node.rank]
     lifted = {name: i for i, name in enumerate(lifting.find_needed_nodes(view, ranked, moment))}
+    if ranked and zone_outage.find_outages(view, moment):
+        pools = set()
     histories, patches = dict(state.nodes), list[Patch]()
     wake_at = moment.after(POLL_S) if ranked else None
     for node in sorted(ranked, key=lambda node: lifted.get(node.name, inf)):

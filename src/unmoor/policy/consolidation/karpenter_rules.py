@@ -55,7 +55,7 @@ def without_own_settings(settings: Settings) -> Settings:
 def apply_to(ctx: DisruptionContext) -> None:
     """Make this pass evaluate removals as Karpenter does."""
     ctx.bill = None
-    ctx.replaces_mixed_capacity = True
+    ctx.replaces_mixed_capacity, ctx.outages = True, {}
     ctx.cached[Objective] = _AnySaving()
 
 

@@ -53,6 +53,10 @@ def add_pinned(
         prices = {o: o.price_usd_per_h for o in offerings if o.price_usd_per_h and not o.size}
         if not prices:
             return None
+        # A zone without a Ready node would otherwise win, since it has the fewest nodes.
+        prices = {
+            o: p for o, p in prices.items() if o.zone not in availability.unready_zones
+        } or prices
         limit = MAX_ZONE_MARKUP * min(prices.values())
         exposed = availability.count_exposed(node_claim.pods, node_claims)
         counts = {

@@ -32,7 +32,7 @@ from unmoor.policy.disruption.capacity.simulation import (
     SimulationCache,
     diagnose,
 )
-from unmoor.policy.disruption.limits import concurrency, pool_breaker, rollout
+from unmoor.policy.disruption.limits import concurrency, pool_breaker, rollout, zone_outage
 from unmoor.policy.disruption.work import DIAGNOSIS_COST, WorkBudget
 from unmoor.policy.disruption.worth.bill import Bill, predict_bill
 from unmoor.policy.provisioning import offerings, pending_pods, reservations
@@ -129,6 +129,23 @@ class DisruptionContext:
         return pool_breaker.find_open_breakers(self.view, self.moment)
 
     @cached_property
+    def outages(self) -> dict[str, zone_outage.Outage]:
+        """The zones that are down, by name. The simulation moves no pod to them."""
+        return zone_outage.find_outages(self.view, self.moment)
+
+    def without_outages(self) -> DisruptionContext:
+        """Return a new context in which no zone counts as down."""
+        ctx = DisruptionContext(
+            self.view,
+            self.moment,
+            exclusions=self._exclusions,
+            is_observing=self.is_observing,
+            assumed_removed=self.assumed_removed,
+        )
+        ctx._command, ctx.candidate_cache, ctx.outages = self._command, self.candidate_cache, {}
+        return ctx
+
+    @cached_property
     def overdue_nodes(self) -> frozenset[str]:
         """The nodes whose wait is over."""
         view, now = self.view, self.moment.wall
@@ -190,6 +207,15 @@ class DisruptionContext:
         return frozenset(filter(None, (node.get(names.ZONE) for node in labels)))
 
     @cached_property
+    def unready_zones(self) -> frozenset[str]:
+        """The zones that have nodes, none of which is Ready. They may be too small to tell an
+        outage from a broken node.
+        """
+        ready = (node for node in self.view.all(NODES).values() if node.is_ready)
+        started = (node for node in self.view.all(NODES).values() if node.is_initialized)
+        return frozenset(map(zone_outage.get_zone, started)) - set(map(zone_outage.get_zone, ready))
+
+    @cached_property
     def simulation(self) -> SchedulingSimulation | None:
         """The scheduling simulation, or None until the instance types are known."""
         if (simulation := self._full_simulation) is None:
@@ -211,11 +237,10 @@ class DisruptionContext:
 
     @cached_property
     def _simulation_without_capacity_errors(self) -> SchedulingSimulation | None:
-        """None if there are no such errors. They pass, so they never justify an eviction."""
+        """None without such errors or an outage. Both pass, so they never justify an eviction."""
         types = offerings.get_observed_types(self.view)
-        if not (
-            types and types.result and offerings.get_unavailable_offerings(self.view, self.moment)
-        ):
+        has_errors = self.outages or offerings.get_unavailable_offerings(self.view, self.moment)
+        if not (types and types.result and has_errors):
             return None
         return SimulationCache().get_simulation(self.view, types.result, overdue=self.overdue_nodes)
 
@@ -230,9 +255,14 @@ class DisruptionContext:
         )
         pending = pending_pods.get_pending_pods(self.view, self.moment)
         moves = reservations.find_pending_moves(self.view, self.other_commands)
+        excluded = replace(self._exclude_failing_pools(), down_zones=frozenset(self.outages))
         simulation = self._simulator.get_simulation(
-            self.view, types, pending, self._exclude_failing_pools(), moves, self.overdue_nodes
+            self.view, types, pending, excluded, moves, self.overdue_nodes
         )
+        if self.outages:
+            nodes = simulation.state.nodes
+            down = {node.name for node in nodes if node.labels.get(names.ZONE) in self.outages}
+            simulation = simulation.with_cordoned(down)
         return simulation.with_removed(self.assumed_removed) if self.assumed_removed else simulation
 
     @property

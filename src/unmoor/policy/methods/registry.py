@@ -68,7 +68,8 @@ class MethodSpec(msgspec.Struct, frozen=True):
     ``is_cost_driven`` marks a method that exists to save money, and so is subject to cooldowns.
     ``rolling_method`` is set for a method that replaces nodes in turn, and defines their
     order. ``screen`` rejects the candidates for which the method as a whole is on hold. With
-    ``is_screened_again``, it also stops a command that has not begun to drain.
+    ``is_screened_again``, it also stops a command that has not begun to drain. With
+    ``may_use_down_zones``, a zone that is down is avoided only if the method can do without it.
     """
 
     method: Method
@@ -81,6 +82,7 @@ class MethodSpec(msgspec.Struct, frozen=True):
     rolling_method: RollingMethod | None = None
     screen: Callable[[DisruptionContext, CandidateScan], CandidateScan] = lambda _, scan: scan
     is_screened_again: bool = False
+    may_use_down_zones: bool = False
 
     @property
     def is_rolling(self) -> bool:
@@ -107,6 +109,7 @@ METHODS: tuple[MethodSpec, ...] = (
         _build_rolling_spec(repair.ROLLING_METHOD, repair.propose),
         screen=repair.screen,
         is_screened_again=True,
+        may_use_down_zones=True,
     ),
     _build_rolling_spec(expiration.ROLLING_METHOD, expiration.propose),
     replace(_build_rolling_spec(drift.ROLLING_METHOD, drift.propose), screen=drift.screen),
@@ -144,6 +147,8 @@ def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
         if spec.is_cost_driven and is_rolling_out:
             continue
         proposal = spec.propose(ctx)
+        if spec.may_use_down_zones and _lacks_room(proposal) and ctx.outages:
+            proposal = spec.propose(ctx.without_outages())
         verdicts += proposal.verdicts
         eligible |= proposal.eligible
         if (command := proposal.command) is not None:
@@ -153,6 +158,11 @@ def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
                 command = replace(command, saving_usd_per_h=saving)
             return Proposal(command, tuple(verdicts), eligible)
     return Proposal(verdicts=tuple(verdicts), eligible=eligible)
+
+
+def _lacks_room(proposal: Proposal) -> bool:
+    reasons = (verdict.reason for verdict in proposal.verdicts)
+    return proposal.command is None and Reason.PODS_UNSCHEDULABLE in reasons
 
 
 def _restrict_zones(ctx: DisruptionContext, spec: MethodSpec, command: Command) -> Command:
@@ -227,12 +237,10 @@ def revalidate_budgets(
     spec = get_method_spec(disruption)
     if spec is None:
         return ()
-    return budget_accounting.find_over_budget(
-        DisruptionContext(view, moment).for_command(disruption),
-        disruption,
-        nodes,
-        spec.method,
-        spec.budget_reason,
+    ctx = DisruptionContext(view, moment).for_command(disruption)
+    locked = tuple(filter(None, (ctx.locks.check(candidate, spec.method) for candidate in nodes)))
+    return locked or budget_accounting.find_over_budget(
+        ctx, disruption, nodes, spec.method, spec.budget_reason
     )
 
 

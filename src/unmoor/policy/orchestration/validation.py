@@ -85,7 +85,10 @@ def validate_command(
         message = check_repack(ctx, command, nodes)
         is_valid = not message or find_surplus_replacements(ctx, command, nodes)
         return None if is_valid else build_cancelled_verdict(command, message)
-    return _validate_by_simulation(ctx, command, nodes)
+    failure, spec = _validate_by_simulation(ctx, command, nodes), get_method_spec(command)
+    if failure and spec and spec.may_use_down_zones and ctx.outages:
+        return _validate_by_simulation(ctx.without_outages(), command, nodes)
+    return failure
 
 
 def find_surplus_replacements(

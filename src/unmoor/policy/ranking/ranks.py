@@ -121,7 +121,7 @@ def rank_nodes(
     view, moment = ctx.view, ctx.moment
     expires_at = moment.after(max(INTERVAL_S, INTERVAL_PER_NODE_S * len(view.all(NODES))))
     pools, hold_until = list_ranked_pools(view), _get_hold_end(view, moment)
-    if not pools or (circuit_breakers.check_apply_only_mode(view) and not commands):
+    if not pools or ctx.outages or (circuit_breakers.check_apply_only_mode(view) and not commands):
         return Ranking({}, expires_at)
     if previous is None:
         ranks = read_ranks(view)

@@ -98,6 +98,7 @@ class Availability:
     def __init__(self, ctx: DisruptionContext, node_names: Iterable[str]) -> None:
         self._ctx, self._removed = ctx, frozenset(node_names)
         self._locations = ctx.get_cached(_Locations)
+        self.unready_zones = ctx.unready_zones
 
     def _get_remaining(self, workload: str, key: str) -> set[str]:
         """Return up to two domains in which the workload keeps a replica."""
@@ -161,7 +162,7 @@ class Availability:
         return replace(plan, node_claims=tuple(claims)) if self._may_change_plan() else plan
 
     def _list_cheap_zones(self, claim: NewNodeClaim) -> list[str]:
-        """Return zones that have nodes, which proves that they work, the best first."""
+        """Return zones that have Ready nodes, which proves that they work, the best first."""
         types = self._ctx.required_simulation.get_instance_types(claim.node_pool)
         offered = [available_offerings(types[n], claim.requirements) for n in claim.instance_types]
         if any(o.size for offerings in offered for o in offerings):
@@ -171,7 +172,8 @@ class Availability:
             o for o, price in prices.items() if price <= MAX_ZONE_MARKUP * min(prices.values())
         ]
         cheap.sort(key=lambda o: (prices[o], self.count_nodes(o.zone, o.capacity_type), o.zone))
-        return [*dict.fromkeys(o.zone for o in cheap if o.zone in self._ctx.zones)]
+        working = self._ctx.zones - self.unready_zones
+        return [*dict.fromkeys(o.zone for o in cheap if o.zone in working)]
 
     def _restrict(self, claim: NewNodeClaim, zones: Iterable[str]) -> NewNodeClaim:
         types = self._ctx.required_simulation.get_instance_types(claim.node_pool)

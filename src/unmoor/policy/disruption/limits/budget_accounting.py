@@ -3,21 +3,22 @@
 It also filters candidates by observe mode: a disruption pass covers either the nodes that are
 really disrupted or those that are only observed, never both. Nodes that a running command locks
 are filtered too, as are nodes with pods while their pool's rollout waits or is halted, and nodes
-outside their pool's maintenance windows.
+outside their pool's maintenance windows. While a zone is down, no node is removed to save money.
 
 A NodePool's budgets are based on its initialized nodes. Nodes that are deleted, in a command,
 being rebooted by Karpenter or NotReady consume them. Nodes that are merely NotReady count neither
 against the concurrency limits in the settings, nor against repair, which is there to replace them.
 
 Removing a node that serves no pods takes nothing more from its pool, so only a budget of zero keeps
-it. Otherwise one dead node would use up a small budget and then be refused its own removal.
+it. Otherwise one dead node would use up a small budget and then be refused its own removal. That
+exemption ends when the node recovers, so a command is checked again up to the drain of each node.
 """
 
 from __future__ import annotations
 
 from bisect import insort
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 
 import msgspec
@@ -28,10 +29,9 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODES
-from unmoor.model.moment import Moment
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets, rollout, windows
+from unmoor.policy.disruption.limits import budgets, rollout, windows, zone_outage
 from unmoor.policy.disruption.limits.budgets import AllowedDisruptions
 from unmoor.policy.disruption.types import (
     Candidate,
@@ -41,7 +41,7 @@ from unmoor.policy.disruption.types import (
     reject_candidate,
 )
 from unmoor.policy.ownership import is_managed_node
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 CLUSTER_LIMIT_KEY = "unmoor.maxDisruptedNodes"
 NODE_POOL_LIMIT_KEY = "unmoor.maxDisruptedNodesPerProvisioner"
@@ -124,11 +124,15 @@ def find_over_budget(
     method: Method,
     get_reason: Callable[[Candidate], str],
 ) -> tuple[Verdict, ...]:
-    """Return verdicts for the command's nodes that budgets or other commands no longer allow."""
-    locked = tuple(filter(None, (ctx.locks.check(candidate, method) for candidate in nodes)))
-    if locked or not _is_limited(ctx, nodes):
-        return locked
-    tracker = _BudgetTracker(ctx, running=command.name)
+    """Return verdicts for those of the command's ``nodes`` that budgets no longer allow.
+
+    Its other nodes consume budgets first, unless it has excluded them.
+    """
+    if not _is_limited(ctx, nodes):
+        return ()
+    own = {candidate.node.name for candidate in nodes}.union(command.status.excluded)
+    marked = ctx.view.nodes_in(command.name) if command.name else ()
+    tracker = _BudgetTracker(ctx, ignored={n.name for n in marked if n.name in own})
     return tuple(tracker.admit(nodes, method, get_reason).values())
 
 
@@ -158,7 +162,7 @@ def get_next_allowed_time(
 ) -> datetime | None:
     """Return when the budgets next allow removing the node if no other node changes, or None."""
     nodes, in_use = get_budget_counts(ctx, candidate.node_pool.name, reason)
-    in_use = 0 if is_exempt(candidate, ctx.moment) else in_use
+    in_use = 0 if is_exempt(ctx, candidate) else in_use
     return budgets.get_next_allowed_time(
         candidate.node_pool, reason, nodes or 1, in_use, ctx.moment.wall
     )
@@ -188,19 +192,28 @@ def is_free_to_remove(candidate: Candidate) -> bool:
     return not candidate.node.is_ready or not (candidate.node.is_initialized or candidate.pods)
 
 
-def is_exempt(candidate: Candidate, moment: Moment) -> bool:
+def is_exempt(ctx: DisruptionContext, candidate: Candidate) -> bool:
     """Return whether the node may go although other nodes have used up the budget."""
+    if not is_free_to_remove(candidate):
+        return False
     ready = find_condition(candidate.node.status.conditions, "Ready")
-    may_recover = ready is not None and moment.is_recent(ready.last_transition_time, RECOVERY_S)
-    return is_free_to_remove(candidate) and not (candidate.pods and may_recover)
+    is_recent = ready is not None and ctx.moment.is_recent(ready.last_transition_time, RECOVERY_S)
+    # The nodes of a zone that is down come back together, possibly in the middle of their drain.
+    return not (
+        candidate.pods and (is_recent or zone_outage.get_zone(candidate.node) in ctx.outages)
+    )
 
 
 class _BudgetTracker:
     def __init__(
-        self, ctx: DisruptionContext, selected: Iterable[Candidate] = (), *, running: str = ""
+        self,
+        ctx: DisruptionContext,
+        selected: Iterable[Candidate] = (),
+        *,
+        ignored: Collection[str] = (),
     ) -> None:
         self._ctx = ctx
-        self.counts = _count_nodes(ctx, running)
+        self.counts = _count_nodes(ctx, ignored)
         self._allowed_cache: dict[tuple[str, str], AllowedDisruptions] = {}
         for candidate in selected:
             self._consume(candidate)
@@ -209,7 +222,7 @@ class _BudgetTracker:
         settings, name = self._ctx.view.settings, candidate.node_pool.name
         counts = self.counts.for_reason(reason)
         allowed = self.get_allowed(candidate.node_pool, reason)
-        in_use = 0 if is_exempt(candidate, self._ctx.moment) else counts.unavailable[name]
+        in_use = 0 if is_exempt(self._ctx, candidate) else counts.unavailable[name]
         if allowed.max_nodes is not None and in_use >= allowed.max_nodes:
             return self._build_exhausted_verdict(candidate, method, allowed, counts)
         limits = (
@@ -284,6 +297,8 @@ def _filter_available(
     get_reason: Callable[[Candidate], str],
 ) -> tuple[CandidateScan, tuple[Candidate, ...]]:
     closed: dict[tuple[str, str], str] = {}
+    is_optional = ordered and scan.method not in EVENTUAL_METHODS
+    outage = zone_outage.explain_hold(ctx.outages) if is_optional else None
 
     def check_windows(candidate: Candidate) -> Verdict | None:
         if not windows.has_windows(pool := candidate.node_pool):
@@ -299,6 +314,7 @@ def _filter_available(
         for c in ordered
         if (
             verdict := _check_mode(ctx, scan, c)
+            or (outage and block_candidate(c, scan.method, outage))
             or check_windows(c)
             or _check_rollout(ctx, scan, c)
             or ctx.locks.check(c, scan.method)
@@ -359,8 +375,8 @@ def _check_mode(
     return reject_candidate(candidate, scan.method, Reason.OBSERVED, message, **evidence)
 
 
-def _count_nodes(ctx: DisruptionContext, running: str = "") -> _NodeCounts:
-    """Count nodes, ignoring disruptions by the command named ``running``."""
+def _count_nodes(ctx: DisruptionContext, ignored: Collection[str] = ()) -> _NodeCounts:
+    """Count nodes. Those named in ``ignored`` do not count as being disrupted."""
     view = ctx.view
     totals = _NodeCounts(Counter(), Counter(), Counter(), defaultdict(list), defaultdict(list))
     for node in view.all(NODES).values():
@@ -374,7 +390,7 @@ def _count_nodes(ctx: DisruptionContext, running: str = "") -> _NodeCounts:
         is_disrupting = node.is_deleting or (node_claim is not None and node_claim.is_deleting)
         is_disrupting = is_disrupting or node.name in ctx.assumed_removed or bool(node.disruption)
         is_disrupting = is_disrupting or is_rebooting or node.has_taint(names.KARPENTER_DISRUPTED)
-        is_disrupting = is_disrupting and not (running and node.disruption == running)
+        is_disrupting = is_disrupting and node.name not in ignored
         totals.disrupting[node_pool] += is_disrupting
         if is_disrupting or (node.is_initialized and not node.is_ready):
             totals.unavailable[node_pool] += 1

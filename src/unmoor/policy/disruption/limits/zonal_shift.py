@@ -10,8 +10,8 @@ from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import NODES
-from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.limits.zone_outage import find_replacement_zones
 
 
 def explain_shift(node: Node) -> str:
@@ -28,12 +28,7 @@ def find_shifted_zones(view: View) -> frozenset[str]:
 
 def check_replacements(view: View, command: Disruption) -> str:
     """Return why the command's replacements must be planned again before their launch, or ""."""
-    for zone in sorted(find_shifted_zones(view)) if command.replacements else ():
-        for replacement in command.replacements:
-            try:
-                allowed = Requirements.from_api(replacement.requirements).get(names.ZONE)
-            except RequirementError:
-                continue  # The launch reports it.
-            if allowed.allows(zone):
-                return f"its replacement could be launched in {zone}, which is in a zonal shift"
+    shifted = find_shifted_zones(view) if command.replacements else ()
+    for zone in find_replacement_zones(view, command, shifted):
+        return f"its replacement could be launched in {zone}, which is in a zonal shift"
     return ""

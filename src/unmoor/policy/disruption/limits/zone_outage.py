@@ -1,0 +1,185 @@
+"""Decides which zones are down.
+
+A zone is down if more than half of its nodes, and at least two, have failed or have just recovered.
+Consolidation then waits in the whole cluster, because the pods of that zone need the spare room in
+the others, and its nodes are expected back. No command relies on a node in the zone.
+
+| node | counts as |
+|---|---|
+| NotReady | failed, for at most ``MAX_OUTAGE_S``: dead nodes must not hold the cluster for ever |
+| Ready again for less than ``CALM_S`` | recovered: nodes return one by one, and may fail again |
+| NotReady because it is starting, leaving or shut down on purpose | nothing |
+| launched after a failure, and Ready for ``CALM_S`` | proof that its zone was not the cause |
+
+A zonal shift is not an outage by itself. Its nodes still run, and it may be a drill that lasts for
+days; see ``zonal_shift``.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from unmoor.model import names
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
+from unmoor.model.kinds import NODES
+from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, rfc3339
+from unmoor.model.requirement import RequirementError, Requirements
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.types import RemovalRejection
+from unmoor.policy.shutdown.status import is_announced_by_kubelet
+from unmoor.policy.verdict import Reason
+
+MIN_FAILED_NODES = 2
+CALM_S = 5 * MINUTE
+MAX_OUTAGE_S = 4 * HOUR
+CLOCK_SKEW_S = 30.0
+"""A node's first Ready time is from its own clock, so it may seem later than its initialization."""
+REMEDY = "bring those nodes back, or remove them with kubectl delete node"
+
+
+class Outage(NamedTuple):
+    """A zone that is down. ``failed`` names its NotReady nodes, the first of which failed at
+    ``since``. If no node changes, the zone counts as down ``until`` that time.
+    """
+
+    zone: str
+    size: int
+    failed: tuple[str, ...]
+    since: datetime | None
+    until: datetime
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether the zone counts as down only because of nodes that are Ready again."""
+        return len(self.failed) < _get_threshold(self.size)
+
+    @property
+    def cause(self) -> str:
+        if self.is_recovering:
+            return f"zone {self.zone} was down less than {format_duration(CALM_S)} ago"
+        return (
+            f"zone {self.zone} is down, with {len(self.failed)} of its "
+            f"{pluralize(self.size, 'node')} NotReady ({format_names(self.failed)})"
+        )
+
+    @property
+    def remedy(self) -> str:
+        wait = f"wait until {rfc3339(self.until)}"
+        return wait if self.is_recovering else f"{REMEDY}, or {wait}"
+
+
+def get_zone(node: Node) -> str:
+    return node.metadata.labels.get(names.ZONE, "")
+
+
+def find_outages(view: View, moment: Moment) -> dict[str, Outage]:
+    """Return the zones that are down, in the order of their names."""
+    zones = defaultdict[str, list[Node]](list)
+    for node in view.all(NODES).values():
+        zones[get_zone(node)].append(node)
+    found = (_check_zone(view, zone, zones[zone], moment) for zone in sorted(zones) if zone)
+    return {outage.zone: outage for outage in found if outage}
+
+
+def explain_hold(outages: Mapping[str, Outage]) -> RemovalRejection | None:
+    """Return why nothing is consolidated, naming the zone that is expected back last."""
+    if not outages:
+        return None
+    last = max(outages.values(), key=lambda outage: outage.until)
+    evidence = {"zone": last.zone, "until": rfc3339(last.until)}
+    return RemovalRejection(Reason.ZONE_OUTAGE, f"{last.cause}; {last.remedy}", evidence)
+
+
+def find_replacement_zones(view: View, command: Disruption, zones: Collection[str]) -> list[str]:
+    """Return those of the ``zones`` in which a replacement was launched, or still could be."""
+    found = set[str]()
+    for replacement in command.replacements if zones else ():
+        claim = view.node_claim(replacement.name)
+        if claim is not None and claim.provider_id and names.ZONE in claim.metadata.labels:
+            found.add(claim.metadata.labels[names.ZONE])
+            continue
+        try:
+            allowed = Requirements.from_api(replacement.requirements).get(names.ZONE)
+        except RequirementError:
+            continue  # The launch reports it.
+        found.update(filter(allowed.allows, zones))
+    return sorted(found.intersection(zones))
+
+
+def get_ready_change(node: Node) -> datetime | None:
+    """Return when the node last became Ready or NotReady, or None if it has never reported."""
+    ready = find_condition(node.status.conditions, "Ready")
+    return (ready.last_transition_time or node.metadata.creation_timestamp) if ready else None
+
+
+def _get_threshold(size: int) -> int:
+    return max(size // 2 + 1, MIN_FAILED_NODES)
+
+
+def _check_zone(view: View, zone: str, nodes: Sequence[Node], moment: Moment) -> Outage | None:
+    failures = dict(_list_failures(view, nodes, moment))
+    ready = [node for node in nodes if node.is_ready]
+    if failures:
+        # A node may register in a zone that is down, and look Ready for a short time.
+        first = min(failures.values())
+        launched = {n.name: n for n in ready if n.created_at > first}
+        stable = (n for n in launched.values() if not moment.is_recent(get_ready_change(n), CALM_S))
+        worked_at = max((node.created_at for node in stable), default=first)
+        failures = {name: at for name, at in failures.items() if at >= worked_at}
+        ready = [n for n in ready if n.name not in launched or n.created_at <= worked_at]
+    ends = [add_seconds(at, MAX_OUTAGE_S) for at in failures.values()]
+    ends += (add_seconds(at, CALM_S) for at in _list_recoveries(view, ready, moment))
+    size = len(ready) + len(failures)
+    if len(ends) < (threshold := _get_threshold(size)):
+        return None
+    since = min(failures.values(), default=None)
+    return Outage(zone, size, tuple(sorted(failures)), since, sorted(ends)[-threshold])
+
+
+def _list_failures(
+    view: View, nodes: Sequence[Node], moment: Moment
+) -> Iterator[tuple[str, datetime]]:
+    for node in nodes:
+        at = None if node.is_ready else get_ready_change(node)
+        if at is None or not moment.is_recent(at, MAX_OUTAGE_S) or _is_stopped(view, node, moment):
+            continue
+        if node.is_initialized or (not node.node_pool_name and _has_run(view, node, at)):
+            yield node.name, at
+
+
+def _list_recoveries(view: View, ready: Sequence[Node], moment: Moment) -> Iterator[datetime]:
+    for node in ready:
+        at = get_ready_change(node)
+        if at is not None and moment.is_recent(at, CALM_S) and _has_run(view, node, at):
+            yield at
+
+
+def _is_stopped(view: View, node: Node, moment: Moment) -> bool:
+    """Return whether the node is being removed, shut down or rebooted on purpose."""
+    claim = view.node_claim_for_node(node)
+    return (
+        node.is_deleting
+        or node.has_taint(names.TO_BE_DELETED)
+        or node.has_shutdown_taint
+        or is_announced_by_kubelet(node)
+        or (claim is not None and (claim.is_deleting or claim.is_rebooting(moment)))
+    )
+
+
+def _has_run(view: View, node: Node, at: datetime) -> bool:
+    """Return whether the node had finished starting before its Ready condition changed."""
+    claim = view.node_claim_for_node(node)
+    if claim is not None:
+        started_at, margin_s = claim.since(CLAIM_INITIALIZED), CLOCK_SKEW_S
+    else:
+        started_at = node.metadata.creation_timestamp
+        margin_s = view.settings.timing.registration_timeout_s
+    return started_at is not None and at > add_seconds(started_at, margin_s)
