@@ -131,6 +131,7 @@ REPORT_KEYS = (
     KeySpec(names.LAST_POD_EVENT, CLAIM, _FIRST_RELEASE),
     KeySpec(names.EXPIRE_AFTER, CLAIM, _FIRST_RELEASE),
 )
+_WORKLOAD = (*POD, "Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "Job")
 SIMULATOR_KEYS = tuple(
     spec._replace(key=f"{names.SIM_GROUP}/{spec.key}")
     for spec in (
@@ -138,6 +139,19 @@ SIMULATOR_KEYS = tuple(
         KeySpec("run-seconds", POD, "The containers exit after this long."),
         KeySpec("exit-code", POD, "The containers exit with this code."),
         KeySpec("ready", POD, "`false` keeps the pod unready. It also works as a node's label."),
+        KeySpec("start-seconds", _WORKLOAD, "The pods take this long to become ready."),
+        KeySpec(
+            "stuck",
+            _WORKLOAD,
+            "Pods that have not been ready yet wait for this reason, such as `ImagePullBackOff`, "
+            "or run but stay `Unready`. It also works as a node's label.",
+        ),
+        KeySpec(
+            "refuse-pods",
+            (*_WORKLOAD[1:], "Namespace"),
+            "Admission refuses new pods with this explanation.",
+        ),
+        KeySpec("pod-quota", _WORKLOAD[2:], "Admission refuses more pods than this."),
         KeySpec("hollow", NODE, "`true` gives the node a simulated kubelet.", _LABEL),
         KeySpec("kubelet-config", NODE, "It has a KubeletConfiguration for graceful shutdown."),
         KeySpec("shutdown", NODE, "It starts an action such as `reboot` or `poweroff`."),

@@ -71,7 +71,7 @@ async def mounted(ready: str | None = "True", **options: Any) -> AsyncIterator[H
     async with idle(**options) as harness:
         await harness.add_pod_with_claim("p", "a")
         running = kubelet_status.running_pod_status(
-            harness.pods()[0], "10.0.0.1", harness.clock.wall(), is_ready=True
+            harness.pods()[0], harness.clock.wall(), harness.clock.wall(), is_ready=True
         )
         await harness.patch(POD, running, "status")
         await harness.set_ready("a", ready)

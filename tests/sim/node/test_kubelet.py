@@ -106,7 +106,7 @@ async def test_idle_node_writes_only_lease_renewals_and_periodic_status() -> Non
     cluster = Cluster()
     async with cluster.run_controllers(kubelets(cluster)):
         await cluster.add_node("a")
-        await cluster.wait(60)
+        await cluster.wait(65)  # Between two renewals.
         before = int(cluster.server.version)
         await cluster.wait(3600)
 

@@ -3,6 +3,7 @@
 An object with a UID came from another API server and is restored with its UID, timestamps, owners
 and status, so that pods keep their nodes and owners. Other objects are created as by ``kubectl
 apply``. A Node without a simulated Instance is labelled so that it gets a simulated kubelet.
+Pods start as slowly as the dump shows, and those that are stuck stay so.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from unmoor.model import kinds, names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.runtime.ports import ApiError
+from unmoor.sim import pod_behavior
 from unmoor.sim.apiserver import ApiServer
 from unmoor.sim.apiserver.crd.controller import CRD_RESOURCE
 from unmoor.sim.apiserver.options import RequestOptions
@@ -48,7 +50,9 @@ async def seed_cluster(
     report = report or reader.ManifestReport()
     _check_owners_present(objects)
     instance_names = {ref.name for ref, _ in objects if ref.kind == kinds.INSTANCES.kind}
-    all_objects = [*missing_namespaces(objects), *objects]
+    restored = {ref: body for ref, body in objects if body["metadata"].get("uid")}
+    pod_behavior.annotate(restored, server.store.wall())
+    all_objects = [*missing_namespaces(objects), *((r, restored.get(r, b)) for r, b in objects)]
     for index, (ref, body) in enumerate(
         sorted(all_objects, key=lambda item: item[0].kind not in INFRASTRUCTURE_KINDS)
     ):

@@ -50,8 +50,10 @@ class Churn:
         self._sizes[uid] += step
         if step > 0:
             await workloads.scale_up(template)
-        elif alive := [p for p in store.pods_owned_by(uid) if not (p.is_deleting or p.is_terminal)]:
-            await workloads.scale_down(_choose_pod_to_delete(alive, pick))
+        elif not await workloads.drop_missing(template):
+            alive = [p for p in store.pods_owned_by(uid) if not (p.is_deleting or p.is_terminal)]
+            if alive:
+                await workloads.scale_down(_choose_pod_to_delete(alive, pick))
         child: Object = template
         for resource in (kinds.REPLICA_SETS, kinds.DEPLOYMENTS):
             ref = child.metadata.controller

@@ -20,9 +20,10 @@ from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.state.scoring import get_scoring
 from unmoor.model.state.snapshot import View
+from unmoor.sim import pod_behavior
 from unmoor.sim.apiserver.create_defaults import SYSTEM_PRIORITY_CLASSES
 from unmoor.sim.fixtures import settings_config_map
-from unmoor.sim.node.kubelet import HOLLOW_LABEL, READY
+from unmoor.sim.node.kubelet import HOLLOW_LABEL
 
 PLACEHOLDER_LABEL = f"{names.SIM_GROUP}/stand-in"
 """Marks an owner that was generated because the dump lacks it."""
@@ -50,7 +51,7 @@ def prepare_objects(snapshot: ClusterSnapshot, overrides: Mapping[str, str]) -> 
             body["spec"] = _build_placeholder_owner(view, ref, meta["uid"])["spec"]
         elif ref.kind == "Pod":
             body.setdefault("spec", {})
-            _complete_pod(view, ref, objects)
+            _complete_owners(view, ref, objects)
         elif ref.kind == "ReplicaSet":
             _complete_owners(view, ref, objects)
         elif ref.kind == "Node" and kinds.INSTANCES.ref(ref.name) not in objects:
@@ -60,6 +61,7 @@ def prepare_objects(snapshot: ClusterSnapshot, overrides: Mapping[str, str]) -> 
             if node_claim and (drift := node_claim.condition(CLAIM_DRIFTED)) and drift.is_true:
                 body["spec"] |= _DRIFTED_SPECS.get(drift.reason, {})
     _add_priority_classes(objects)
+    pod_behavior.annotate(objects, snapshot.moment.wall)
     config = view.get(kinds.CONFIG_MAPS, identity.settings_name, identity.namespace)
     data = merge_settings(view, {**overrides, "aws.clusterName": identity.cluster})
     ref, body = settings_config_map(identity.settings_name, identity.namespace, data)
@@ -80,14 +82,6 @@ def get_replay_scoring(view: View, overrides: Mapping[str, str]) -> str:
     view = view.freeze()
     view.settings, _ = settings.read(merge_settings(view, overrides))
     return get_scoring(view)
-
-
-def _complete_pod(view: View, ref: Ref, objects: dict[Ref, JSON]) -> None:
-    pod, meta = view.all(kinds.PODS)[ref.key], objects[ref]["metadata"]
-    node = view.node(pod.node_name)
-    if pod.status.phase == "Running" and not pod.is_ready and node and node.is_ready:
-        meta["annotations"] = {**meta.get("annotations", {}), READY: names.FALSE}
-    _complete_owners(view, ref, objects)
 
 
 def _add_priority_classes(objects: dict[Ref, JSON]) -> None:

@@ -1,7 +1,7 @@
 """Defaults and mutating admission that apply only when an object is created.
 
-Only the Priority admission plugin can reject an object here. The defaults that apply to every write
-are in the ``defaulting`` module.
+Only the Priority admission plugin and ``pod_admission`` can reject an object here. The defaults
+that apply to every write are in the ``defaulting`` module.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from unmoor.model.core.meta import JSON
-from unmoor.sim.apiserver import errors, service_allocator
+from unmoor.sim.apiserver import errors, pod_admission, service_allocator
 from unmoor.sim.apiserver.defaulting import POD_TEMPLATE_DEFAULTS, default_pull_policy
 from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
 
@@ -56,6 +56,7 @@ def _prepare_pod(store: ApiStorage, table: ResourceTable, obj: JSON) -> JSON:
         spec["initContainers"] = [_default_container(c) for c in spec["initContainers"]]
     spec["tolerations"] = _add_default_tolerations(spec.get("tolerations") or [])
     _resolve_priority(store, table, obj, spec)
+    pod_admission.admit(store, table, obj)
     pod_status = {"phase": "Pending", "qosClass": _compute_qos_class(spec)}
     return {**obj, "spec": spec, "status": pod_status}
 

@@ -20,15 +20,19 @@ from unmoor.model.core.workload import Deployment, ReplicaSet
 from unmoor.model.kinds import DEPLOYMENTS, PODS, REPLICA_SETS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.runtime.ports import ApiError
+from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.controller import ControllerContext, Key
 from unmoor.sim.controllers.pod_control import (
+    REPLICA_FAILURE,
     AdoptingController,
     WorkloadController,
     controller_reference,
+    get_failure_patch,
     hash_template,
     selects,
     with_labels,
 )
+from unmoor.sim.node.pod_start import START_SECONDS, STUCK
 
 DEFAULT_ROLLING_BOUND = "25%"
 """The default of both maxSurge and maxUnavailable."""
@@ -120,6 +124,10 @@ _NOT_COPIED = {
     MAX_REPLICAS,
     "deployment.kubernetes.io/revision-history",
     names.LAST_APPLIED,
+    # These are read from the Deployment itself, and a copy would outlast their removal.
+    REFUSE_PODS,
+    START_SECONDS,
+    STUCK,
 }
 """Deployment annotations that are not copied to ReplicaSets."""
 
@@ -136,8 +144,6 @@ class ReplicaSetController(AdoptingController):
     def __init__(self, ctx: ControllerContext) -> None:
         super().__init__(ctx)
         self._to_release: set[str] = set()
-        self._failures: dict[str, JSON] = {}
-        """By UID: the ReplicaFailure condition, which stays unchanged until a sync succeeds."""
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         super().on_event(kind, old, new)
@@ -168,8 +174,7 @@ class ReplicaSetController(AdoptingController):
         elif len(pods) > desired:
             for pod in self._sort_for_deletion(owner, pods)[: len(pods) - desired]:
                 await self.ctx.delete(pod)
-        self._failures.pop(owner.uid, None)
-        await self._update_status(owner)
+        await self._update_status(owner, None, moment)
         return None
 
     def _sort_for_deletion(self, owner: ReplicaSet, pods: list[Pod]) -> list[Pod]:
@@ -193,13 +198,12 @@ class ReplicaSetController(AdoptingController):
             for _ in range(count):
                 await self.create_numbered_pod(owner, template)
         except ApiError as error:
-            condition = {"type": "ReplicaFailure", "status": "True", "reason": "FailedCreate"}
-            condition |= {"message": error.message, "lastTransitionTime": rfc3339(moment.wall)}
-            self._failures.setdefault(owner.uid, condition)
-            await self._update_status(owner)
+            await self._update_status(owner, error, moment)
             raise
 
-    async def _update_status(self, owner: ReplicaSet) -> None:
+    async def _update_status(
+        self, owner: ReplicaSet, error: ApiError | None, moment: Moment
+    ) -> None:
         pods = self.active_pods(owner)
         ready = sum(pod.is_ready for pod in pods)
         status: JSON = {
@@ -210,11 +214,7 @@ class ReplicaSetController(AdoptingController):
             "terminatingReplicas": self.count_terminating(owner),
             "observedGeneration": owner.metadata.generation,
         }
-        if failure := self._failures.get(owner.uid):
-            status["conditions"] = [failure]
-        elif owner.status.conditions:
-            status["conditions"] = None
-        await self.update_status(owner, status)
+        await self.update_status(owner, status | get_failure_patch(owner, error, moment))
 
 
 class DeploymentController(WorkloadController):
@@ -376,9 +376,18 @@ class DeploymentController(WorkloadController):
         progress = ("Progressing", "True", reason, f'ReplicaSet "{name}" {progress_text}')
         if spec.get("paused"):
             progress = ("Progressing", "Unknown", "DeploymentPaused", "Deployment is paused")
+        failures = [
+            self._condition(owner, c.type, c.status, c.reason, c.message, moment)
+            for rs in sets
+            for c in rs.status.conditions
+            if c.type == REPLICA_FAILURE
+        ]
+        if not failures:
+            self._condition_times.pop((owner.uid, REPLICA_FAILURE), None)
         return [
             self._condition(owner, *available, f"Deployment {verb} minimum availability.", moment),
             self._condition(owner, *progress, moment),
+            *failures[:1],
         ]
 
     def _condition(

@@ -16,9 +16,12 @@ from unmoor.model.core.meta import JSON, Object
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import DaemonSet, ReplicaSet
 from unmoor.model.kinds import PODS, Resource, object_ref
+from unmoor.model.moment import Moment, rfc3339
+from unmoor.runtime.ports import ApiError
 from unmoor.sim.controller import ControllerContext, Key, SimController
 
 HASH_CHARS = 10
+REPLICA_FAILURE = "ReplicaFailure"
 
 
 class WorkloadController(SimController):
@@ -140,6 +143,20 @@ class AdoptingController(WorkloadController):
         others = [ref for ref in pod.metadata.owner_references if ref.uid != owner.uid]
         body = {"metadata": {"ownerReferences": [*msgspec.to_builtins(others), *added] or None}}
         await self.ctx.patch(pod, body, precondition="this version")
+
+
+def get_failure_patch(owner: ReplicaSet, error: ApiError | None, moment: Moment) -> JSON:
+    """Return the status fields that set or clear ReplicaFailure after an attempt to create pods.
+
+    As in Kubernetes, the condition keeps its first message and time until an attempt succeeds.
+    """
+    if bool(owner.status.conditions) == (error is not None):
+        return {}
+    if error is None:
+        return {"conditions": None}
+    condition = {"type": REPLICA_FAILURE, "status": "True", "reason": "FailedCreate"}
+    condition |= {"message": error.message, "lastTransitionTime": rfc3339(moment.wall)}
+    return {"conditions": [condition]}
 
 
 def selects(owner: ReplicaSet | DaemonSet, pod: Pod) -> bool:

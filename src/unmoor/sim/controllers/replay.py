@@ -4,19 +4,21 @@ A dump can lack owners and templates, and no operators run. A deleted pod is the
 copy of itself, whatever its controller, with the changes that a known template implies. It is not
 replaced once that controller is gone. Restored pods and running nodes are never modified.
 
-It does not simulate rollouts, Job completion, owner status and volume attachment.
+It does not simulate rollouts, Job completion, volume attachment and owner status, except for the
+condition of a ReplicaSet whose pods are refused.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, ClassVar
 
 import msgspec
 
 from unmoor.analysis.plan.scale_up import get_ready_at
-from unmoor.engine.pods.replacement import predict_replacement
+from unmoor.engine.pods.replacement import get_owner, predict_replacement
 from unmoor.engine.snapshot.daemon_overhead import DaemonSetTracker
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, OwnerReference, Ref
@@ -24,12 +26,16 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.node_selector import FIELD_NAME
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.workload import DaemonSet
+from unmoor.model.core.workload import DaemonSet, ReplicaSet
 from unmoor.model.moment import Moment
+from unmoor.runtime.ports import ApiError
 from unmoor.sim.controller import ControllerContext, Key, SimController
 from unmoor.sim.controllers.daemonset import DaemonSetController
 from unmoor.sim.controllers.pdb import PdbController
+from unmoor.sim.controllers.pod_control import get_failure_patch
+from unmoor.sim.node.kubelet import READY
 from unmoor.sim.node.kubelet_status import ready_condition
+from unmoor.sim.node.pod_start import STUCK
 
 MAX_NAME_PREFIX_CHARS = 200
 _COPIED = ("namespace", "labels", "annotations", "ownerReferences")
@@ -66,6 +72,10 @@ class PodReplacer(SimController):
         self._released: dict[str, tuple[Pod, tuple[str, str]]] = {}
         """By UID: each released pod as it was before, and the key of its copy."""
         self._created_count = 0
+        self._missing: Counter[str] = Counter()
+        """By controller UID: how many refused pods are wanted besides those in ``_to_replace``."""
+        self._templates: dict[str, Pod] = {}
+        """By controller UID: the restored pod from which those are copied."""
         self.origin: dict[Key, Key] = {}
         """Maps each pod's key to the key of the original pod that it replaces."""
         self.replicas: Counter[str] = Counter()
@@ -79,6 +89,14 @@ class PodReplacer(SimController):
                 self._bodies[pod.key] = self._read(kinds.object_ref(pod))
                 self.origin[pod.key] = pod.key
                 self.replicas[workload_uid(pod)] += 1
+                self._templates[workload_uid(pod)] = pod
+        for uid, pod in self._templates.items():
+            owner = get_owner(self.store, pod)
+            if isinstance(owner, ReplicaSet) and owner.status.conditions:
+                self._missing[uid] = max(owner.spec.desired - self.replicas[uid], 0)
+                self.replicas[uid] += self._missing[uid]
+                if self._missing[uid]:
+                    self.enqueue((uid, "missing"))
         super().start()
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
@@ -94,10 +112,19 @@ class PodReplacer(SimController):
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
         del moment
-        if key[1:]:
-            await self._adopt(key[0])
-            return None
-        pod = self._to_replace[key[0]]
+        match key:
+            case (uid, "restored"):
+                await self._adopt(uid)
+            case (uid, "missing"):
+                while self._missing[uid] and self._has_owner(self._templates[uid]):
+                    await self._create_copy(self._templates[uid], None)
+                    self._missing[uid] -= 1
+                await self._report_failure(self._templates[uid], None)
+            case (uid,) if uid in self._to_replace:
+                await self._replace(self._to_replace[uid])
+        return None
+
+    async def _replace(self, pod: Pod) -> None:
         current = self.store.get_by_ref(kinds.object_ref(pod))
         is_released = current is not None and current.is_released
         if current is not None and is_released:
@@ -106,11 +133,30 @@ class PodReplacer(SimController):
         if self._has_owner(pod):
             copy = await self._create_copy(pod, self.origin[pod.key])
             self._released |= {pod.uid: (pod, copy)} if is_released else {}
-        del self._to_replace[key[0]]
-        return None
+        del self._to_replace[pod.uid]
+        await self._report_failure(pod, None)
+
+    async def _report_failure(self, pod: Pod, error: ApiError | None) -> None:
+        """Set ReplicaFailure on the pod's ReplicaSet, or clear it if no pod is missing any more."""
+        owner = get_owner(self.store, pod)
+        if not isinstance(owner, ReplicaSet):
+            return
+        status = get_failure_patch(owner, error, self.ctx.clock.now())
+        if status and (error or not (self._missing[owner.uid] or self._list_refused(owner.uid))):
+            with suppress(ApiError):  # A ReplicaSet from a dump need not be valid.
+                await self.ctx.patch(owner, {"status": status}, subresource="status")
+
+    def _list_refused(self, owner_uid: str) -> list[str]:
+        """Return the UIDs of a controller's pods whose replacement has not been created."""
+        return [uid for uid, pod in self._to_replace.items() if workload_uid(pod) == owner_uid]
 
     async def _adopt(self, uid: str) -> None:
         if uid not in self._released:
+            if pod := self._to_replace.get(uid):  # Its copy has been refused.
+                await self._set_owners(pod, pod.metadata.owner_references)
+                self._handled.discard(uid)
+                del self._to_replace[uid]
+                await self._report_failure(pod, None)
             return
         pod, copy_key = self._released[uid]
         await self._set_owners(pod, pod.metadata.owner_references)
@@ -145,8 +191,26 @@ class PodReplacer(SimController):
         """Add a copy of a restored pod to its workload."""
         if not self._has_owner(template_pod):
             return
-        self.replicas[workload_uid(template_pod)] += 1
-        await self._create_copy(template_pod, None)
+        uid = workload_uid(template_pod)
+        self.replicas[uid] += 1
+        try:
+            await self._create_copy(template_pod, None)
+        except ApiError:
+            self._missing[uid] += 1
+            self.enqueue((uid, "missing"))
+
+    async def drop_missing(self, template_pod: Pod) -> bool:
+        """Scale a workload down by a pod that has been refused; return False if there is none."""
+        uid = workload_uid(template_pod)
+        if self._missing[uid]:
+            self._missing[uid] -= 1
+        elif refused := self._list_refused(uid):
+            del self._to_replace[refused[0]]
+        else:
+            return False
+        self.replicas[uid] -= 1
+        await self._report_failure(template_pod, None)
+        return True
 
     async def scale_down(self, pod: Pod) -> None:
         """Delete a pod without replacing it."""
@@ -166,7 +230,13 @@ class PodReplacer(SimController):
         meta = {key: value for key, value in body["metadata"].items() if key in _COPIED}
         spec = {key: value for key, value in body.get("spec", {}).items() if key not in _NOT_COPIED}
         spec |= _get_template_changes(pod, predict_replacement(self.store, pod), spec)
-        await self.ctx.create(ref, {"metadata": meta | {"name": name}, "spec": spec})
+        try:
+            await self.ctx.create(ref, {"metadata": meta | {"name": name}, "spec": spec})
+        except ApiError as error:
+            if not _keeps_name(pod):
+                del self._bodies[ref.key], self.origin[ref.key]
+            await self._report_failure(pod, error)
+            raise
         return ref.key
 
 
@@ -244,6 +314,11 @@ class PerNodePodController(SimController):
             spec = {key: value for key, value in spec.items() if key not in _NOT_COPIED}
             spec |= _get_template_changes(restored, sample, spec)
             meta = {key: value for key, value in body["metadata"].items() if key in _COPIED}
+            owner = sample.metadata.controller
+            if owner and any(pod.is_ready for pod in self.store.pods_owned_by(owner.uid)):
+                # What keeps this one pod from starting does not hold on other nodes.
+                own = meta.get("annotations", {})
+                meta["annotations"] = {k: v for k, v in own.items() if k not in {READY, STUCK}}
             self._bodies[sample.key] = {"metadata": meta, "spec": spec}
         super().start()
 

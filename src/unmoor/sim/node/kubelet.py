@@ -7,7 +7,8 @@ simply stops being renewed. As with a real kubelet, a deleted Node is not regist
 
 Pod annotations under ``sim.unmoor.dev/``: ``stop-seconds`` (time to exit after SIGTERM),
 ``run-seconds`` (time until the containers exit), ``exit-code``, and ``ready`` ("false" means never
-ready; as a node label, it applies to all pods there). Graceful node shutdown is in ``host``.
+ready; as a node label, it applies to all pods there). Slow and failing starts are in ``pod_start``,
+and graceful node shutdown is in ``host``.
 """
 
 from __future__ import annotations
@@ -23,12 +24,12 @@ from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON, find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.kinds import CSI_NODES, INSTANCES, LEASES, NODES, PODS
+from unmoor.model.kinds import CSI_NODES, INSTANCES, LEASES, NODES, PODS, object_ref
 from unmoor.model.label_aliases import LabelAliases, add_aliases
-from unmoor.model.moment import HOUR, Moment, earliest
+from unmoor.model.moment import HOUR, Moment, add_seconds, earliest
 from unmoor.runtime.ports import ApiError, PortError
 from unmoor.sim.controller import NOT_FOUND, ControllerContext, Key, Seconds, SimController
-from unmoor.sim.node import kubelet_status, pod_volumes
+from unmoor.sim.node import kubelet_status, pod_start, pod_volumes
 from unmoor.sim.node.host import HostRegistry
 from unmoor.sim.node.volume_manager import VolumeManager
 
@@ -59,7 +60,12 @@ class KubeletDelays(msgspec.Struct, frozen=True, kw_only=True):
 class HollowKubelets(SimController):
     """The kubelets of all simulated nodes. ``types`` gives each instance type's capacity."""
 
-    kinds: ClassVar[tuple[str, ...]] = (INSTANCES.kind, NODES.kind, *pod_volumes.KINDS)
+    kinds: ClassVar[tuple[str, ...]] = (
+        INSTANCES.kind,
+        NODES.kind,
+        *pod_volumes.KINDS,
+        *pod_start.OWNER_KINDS,
+    )
 
     def __init__(
         self,
@@ -82,6 +88,7 @@ class HollowKubelets(SimController):
         self._crash_at: dict[str, float] = {}
         self._bound_at: dict[str, float] = {}
         self._stop_at: dict[str, float] = {}
+        self._has_been_ready: set[str] = set()
 
     def is_running(self, node_name: str) -> bool:
         down_until = self._down_until.get(node_name)
@@ -117,6 +124,9 @@ class HollowKubelets(SimController):
             self.mounts.on_event(kind, old, new)
             if kind == PODS.kind:
                 self._on_pod_event(old, new)
+        elif kind in pod_start.OWNER_KINDS:
+            for pod in pod_start.list_affected_pods(self.store, old, new):
+                self.enqueue(("pod", *pod.key))
         elif new is not None:
             self.enqueue(("node", new.name))
             if kind == INSTANCES.kind or old is None or _affects_pods(old, new):
@@ -136,9 +146,12 @@ class HollowKubelets(SimController):
             if old is not None:
                 self._bound_at.pop(old.uid, None)
                 self._stop_at.pop(old.uid, None)
+                self._has_been_ready.discard(old.uid)
                 if host := self.hosts.get(old.node_name):
                     host.pods.forget(old)
         elif new.node_name:
+            if new.is_ready:
+                self._has_been_ready.add(new.uid)
             self.enqueue(("pod", *new.key))
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
@@ -325,31 +338,60 @@ class HollowKubelets(SimController):
         due = bound_at + self.ctx.random_delay_s("start", pod.uid, self.delays.start_s)
         if moment.mono < due:
             return due
-        is_ready = self._can_be_ready(pod)
-        body = kubelet_status.running_pod_status(
-            pod, kubelet_status.fake_pod_ip(pod), moment.wall, is_ready=is_ready
-        )
+        reason = pod_start.get_stuck_reason(self.store, pod)
+        start_s = pod_start.get_start_s(self.store, pod)
+        started_at = pod.status.start_time
+        if started_at is None or _numeric_annotation(pod, RUN_SECONDS) is not None:
+            # The usual delay is part of an annotated start time, and not of the time to run.
+            started_at = add_seconds(moment.wall, bound_at - moment.mono if start_s else 0.0)
+        if reason in {"", pod_start.UNREADY}:
+            is_ready = self._can_be_ready(pod) and moment.since_s(started_at) >= (start_s or 0.0)
+            body = kubelet_status.running_pod_status(
+                pod, started_at, moment.wall, is_ready=is_ready
+            )
+        elif reason == pod_start.CRASH_LOOP or not pod.status.container_statuses:
+            if pod.status.init_container_statuses:
+                return None  # It comes from a dump, and its init container is what crashes.
+            body = kubelet_status.stuck_pod_status(pod, reason, started_at)
+        else:
+            return None
         await self.ctx.patch(pod, body, how="strategic", subresource="status")
         return None
 
     def _can_be_ready(self, pod: Pod) -> bool:
         node = self.store.node(pod.node_name)
         on_node = node.metadata.labels.get(READY) if node else None
-        return "false" not in {pod.metadata.annotations.get(READY), on_node}
+        if "false" in {pod.metadata.annotations.get(READY), on_node}:
+            return False
+        return pod.uid in self._has_been_ready or not pod_start.get_stuck_reason(self.store, pod)
+
+    async def _make_ready(self, pod: Pod, moment: Moment) -> float | None:
+        """Report a running pod as ready once its start time has passed."""
+        start_s = pod_start.get_start_s(self.store, pod)
+        if start_s and pod.status.start_time and pod.uid not in self._has_been_ready:
+            left_s = start_s - moment.since_s(pod.status.start_time)
+            if left_s > 0:
+                return moment.after(left_s)
+        current = await self.api.get(object_ref(pod))
+        body = kubelet_status.pod_ready_patch(current.get("status", {}), moment.wall)
+        await self.ctx.patch(pod, body, how="strategic", subresource="status")
+        return None
 
     async def _sync_running_pod(self, pod: Pod, moment: Moment) -> float | None:
         run_s = _numeric_annotation(pod, RUN_SECONDS)
         if run_s is not None:
             ran_s = moment.since_s(pod.status.start_time)
             if ran_s < run_s:
-                return moment.after(run_s - ran_s)
+                is_starting = not (pod.is_ready or pod.uid in self._has_been_ready)
+                can_start = is_starting and self._can_be_ready(pod)
+                ready_at = await self._make_ready(pod, moment) if can_start else None
+                return earliest(ready_at, moment.after(run_s - ran_s))
             body = kubelet_status.terminated_pod_status(
                 pod, int(_numeric_annotation(pod, EXIT_CODE) or 0), moment.wall
             )
             await self.ctx.patch(pod, body, how="strategic", subresource="status")
         elif not pod.is_ready and self._can_be_ready(pod):
-            body = kubelet_status.pod_ready_patch(moment.wall)
-            await self.ctx.patch(pod, body, how="strategic", subresource="status")
+            return await self._make_ready(pod, moment)
         return None
 
     def stops_at(self, pod: Pod, moment: Moment) -> float:
@@ -385,12 +427,10 @@ class HollowKubelets(SimController):
 
 def _affects_pods(old: Node, new: Node) -> bool:
     was_failing, is_failing = (node.metadata.labels.get(READY) == "false" for node in (old, new))
+    if old.metadata.labels.get(pod_start.STUCK) != new.metadata.labels.get(pod_start.STUCK):
+        return True
     return (was_failing and not is_failing) or old.is_ready != new.is_ready
 
 
 def _numeric_annotation(pod: Pod, annotation: str) -> float | None:
-    """Return an annotation as a non-negative number, or None if missing or malformed."""
-    try:
-        return max(float(pod.metadata.annotations[annotation]), 0.0)
-    except (KeyError, ValueError):
-        return None
+    return pod_start.parse_number(pod.metadata.annotations.get(annotation, ""))

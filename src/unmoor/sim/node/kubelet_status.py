@@ -20,6 +20,7 @@ from unmoor.model.core.storage import build_csi_node
 from unmoor.model.core.taint import NO_SCHEDULE
 from unmoor.model.kinds import CSI_NODES, LEASES, NODES
 from unmoor.model.moment import rfc3339, rfc3339_micro
+from unmoor.sim.node.pod_start import CRASH_LOOP, NO_SANDBOX
 
 LEASE_DURATION_S = 40
 """The kubelet's default lease duration."""
@@ -29,6 +30,8 @@ STARTING_MESSAGE = "container runtime network not ready"
 """The Ready condition's message while a node is starting."""
 SIGKILL_EXIT_CODE = 137
 SIGTERM_EXIT_CODE = 143
+CRASH_LOOP_RESTARTS = 7
+"""After this many restarts, the delay between two of them has reached its limit."""
 
 _PRESSURES = ("MemoryPressure", "DiskPressure", "PIDPressure")
 
@@ -141,29 +144,67 @@ def lease_renewal_patch(now: datetime) -> JSON:
     return {"spec": {"renewTime": rfc3339_micro(now)}}
 
 
-def running_pod_status(pod: Pod, address: str, now: datetime, *, is_ready: bool) -> JSON:
+def running_pod_status(pod: Pod, started_at: datetime, now: datetime, *, is_ready: bool) -> JSON:
+    """Build the status of a pod that was accepted at ``started_at`` and runs from ``now`` on."""
     state = {"running": {"startedAt": rfc3339(now)}}
-    ready_status = "True" if is_ready else "False"
-    conditions = [
-        _pod_condition("Initialized", "True", now),
-        _pod_condition("Ready", ready_status, now),
-        _pod_condition("ContainersReady", ready_status, now),
-    ]
     statuses = [_container_status(c.name, state, is_ready=is_ready) for c in pod.spec.containers]
-    return {
-        "status": {
-            "phase": "Running",
-            "startTime": rfc3339(now),
-            "podIP": address,
-            "podIPs": [{"ip": address}],
-            "conditions": conditions,
-            "containerStatuses": statuses,
-        }
+    conditions = [
+        _pod_condition("PodReadyToStartContainers", "True", now),
+        _pod_condition("Initialized", "True", now),
+        *_readiness_conditions(now if is_ready else started_at, is_ready=is_ready),
+    ]
+    status = {"phase": "Running", "conditions": conditions, "containerStatuses": statuses}
+    return {"status": status | {"startTime": rfc3339(started_at)} | _addresses(pod)}
+
+
+def stuck_pod_status(pod: Pod, reason: str, started_at: datetime) -> JSON:
+    """Build the status of a pod whose containers wait for ``reason``."""
+    state = {"waiting": {"reason": reason}}
+    statuses = [_container_status(c.name, state, is_ready=False) for c in pod.spec.containers]
+    if reason == CRASH_LOOP:
+        times = dict.fromkeys(("startedAt", "finishedAt"), rfc3339(started_at))
+        crash = {"terminated": {"exitCode": 1, "reason": "Error", **times}}
+        statuses = [s | {"restartCount": CRASH_LOOP_RESTARTS, "lastState": crash} for s in statuses]
+    has_sandbox = reason != NO_SANDBOX
+    conditions = [
+        _pod_condition("PodReadyToStartContainers", str(has_sandbox), started_at),
+        _pod_condition("Initialized", "True", started_at),
+        *_readiness_conditions(started_at, is_ready=False),
+    ]
+    status = {
+        "phase": "Running" if reason == CRASH_LOOP else "Pending",
+        "startTime": rfc3339(started_at),
+        "conditions": conditions,
+        "containerStatuses": statuses,
     }
+    return {"status": status | (_addresses(pod) if has_sandbox else {})}
 
 
-def pod_ready_patch(now: datetime) -> JSON:
-    return {"status": {"conditions": [_pod_condition("Ready", "True", now)]}}
+def pod_ready_patch(status: JSON, now: datetime) -> JSON:
+    """Build the patch that makes a running pod ready. ``status`` is its full status."""
+    containers = status.get("containerStatuses") or ()
+    if all(container.get("ready") for container in containers):
+        return {"status": {"conditions": _readiness_conditions(now, is_ready=True)[:1]}}
+    restarted = {"state": {"running": {"startedAt": rfc3339(now)}}}
+    statuses = [
+        c
+        | {"ready": True, "started": True}
+        | ({} if "running" in c.get("state", ()) else restarted)
+        for c in containers
+    ]
+    conditions = _readiness_conditions(now, is_ready=True)
+    return {"status": {"conditions": conditions, "containerStatuses": statuses}}
+
+
+def _readiness_conditions(now: datetime, *, is_ready: bool) -> list[JSON]:
+    reason = {"reason": "" if is_ready else "ContainersNotReady"}
+    kinds = ("Ready", "ContainersReady")
+    return [_pod_condition(kind, str(is_ready), now) | reason for kind in kinds]
+
+
+def _addresses(pod: Pod) -> JSON:
+    address = fake_pod_ip(pod)
+    return {"podIP": address, "podIPs": [{"ip": address}]}
 
 
 def terminated_pod_status(pod: Pod, exit_code: int, now: datetime) -> JSON:
@@ -222,6 +263,7 @@ def _container_status(name: str, state: JSON, *, is_ready: bool) -> JSON:
         "image": "hollow",
         "imageID": "",
         "ready": is_ready,
+        "started": "running" in state,
         "restartCount": 0,
         "state": state,
     }
