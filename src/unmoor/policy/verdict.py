@@ -86,6 +86,10 @@ class Reason(StrEnum):
     """The node has a ready pod of a workload whose pods have not come back since an earlier command
     evicted them.
     """
+    LOCAL_VOLUME = "local-volume"
+    """The data of a volume would be lost with the node. The message gives the claim, whether the
+    wait has a deadline, and the remedy.
+    """
     AWAITING_NEXT_COMMAND = "next-command"
     CIRCUIT_BREAKER_OPEN = "braked"
     """A cluster-wide condition stops all disruption, or failures stop a pool's replacements."""

@@ -38,21 +38,6 @@ def with_device(name="gpu", node_name="a"):
     return pod(name, node_name, resourceClaims=[{"name": "d", "resourceClaimName": "shared"}])
 
 
-def with_local_volume():
-    terms = [{"matchExpressions": [requirement(names.HOSTNAME, "a")]}]
-    mount = {"name": "v", "persistentVolumeClaim": {"claimName": "v"}}
-    bound = {"annotations": {names.BIND_COMPLETED: "yes"}}
-    return [
-        obj(
-            "PersistentVolume",
-            "v",
-            spec={"nodeAffinity": {"required": {"nodeSelectorTerms": terms}}},
-        ),
-        obj("PersistentVolumeClaim", "v", bound, spec={"volumeName": "v"}),
-        pod("db", "a", volumes=[mount]),
-    ]
-
-
 def started(conditions=("Drifted",), name="a", hours=-72, **more):
     return member(name, *conditions, annotations={names.WAITING_SINCE: after(hours=hours)}, **more)
 
@@ -67,7 +52,6 @@ CAUSES = {
     "device": [with_device()],
     "gate": replica(schedulingGates=[{"name": "quota"}]),
     "node name": replica(nodeName="a"),
-    "local volume": with_local_volume(),
 }
 each_cause = pytest.mark.parametrize("cause", CAUSES.values(), ids=CAUSES)
 

@@ -13,6 +13,7 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.analysis.plan import lost_data
 from unmoor.analysis.plan.schema import PlanCommand, PlanDocument, PlanReplacement, RiskKind
 from unmoor.engine.results import NewNodeClaim, placeholder_name
 from unmoor.engine.results import SchedulingResult as Placement
@@ -31,7 +32,7 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
-from unmoor.policy.disruption.candidates import do_not_disrupt, unready_pods
+from unmoor.policy.disruption.candidates import do_not_disrupt, local_data, unready_pods
 from unmoor.policy.disruption.candidates.eligibility import OVERRIDES
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, diagnose
 from unmoor.policy.disruption.context import DisruptionContext
@@ -194,6 +195,7 @@ def validate_command(
     _raise_if_blocked([verdict for r in results if r.candidate is None for verdict in r.verdicts])
     _check_forced_drains(planned, results)
     candidates = tuple(result.candidate for result in results if result.candidate is not None)
+    _check_local_data(view, planned, candidates)
     _raise_if_blocked(
         drain_start.check_outages(view, draft, nodes, moment)
         or revalidate_budgets(view, draft, candidates, moment)
@@ -249,6 +251,19 @@ def _check_forced_drains(planned: PlanCommand, results: Sequence[CandidateResult
             if cause := result.verdict.evidence.get(OVERRIDES):
                 message = f"node {result.verdict.subject.name}: {cause}"
                 raise PreconditionError(message, is_transient=True)
+
+
+def _check_local_data(view: View, planned: PlanCommand, candidates: Sequence[Candidate]) -> None:
+    """Raise PreconditionError if data would be lost that the plan does not mention, or too much."""
+    if len(local_data.filter_one_per_workload(view, candidates)) < len(candidates):
+        raise PreconditionError("several of its nodes have local volumes of the same workload")
+    announced = {risk.pod for risk in planned.risks if risk.kind is RiskKind.DATA_LOST}
+    for node, local in lost_data.list_lost(view, [c.node.name for c in candidates]):
+        if local.is_in_use and lost_data.get_subject(local) not in announced:
+            raise PreconditionError(
+                f"claim {local.claim_name} has a local volume on node {node.name}, and the plan "
+                "does not say that its data is lost"
+            )
 
 
 def check_drain_aborted(node: Node, node_claim: NodeClaim, view: View, moment: Moment) -> str:

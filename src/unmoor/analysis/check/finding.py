@@ -63,6 +63,8 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         Severity.WARNING,
         "these nodes are never consolidated, and are replaced only when their wait ends",
     ),
+    "local-volume-keeps-node": (Severity.WARNING, "the node is not replaced until you act"),
+    "local-volume-deadline": (Severity.WARNING, "the data is lost when the node's wait ends"),
     "surge-abandoned": (
         Severity.ERROR,
         "the pod keeps serving its old version through rollouts and scale-downs",

@@ -83,6 +83,7 @@ PROTECTION = (
     GateSpec(PDBS, "no PodDisruptionBudget applies", (Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS)),
     GateSpec("pod annotations", "no annotation forbids eviction", (Reason.DO_NOT_EVICT,)),
     GateSpec(WORK, "no Job or gang keeps it", (Reason.RUNNING_WORK, Reason.GANG)),
+    GateSpec("local volumes", "no local volume keeps it", (Reason.LOCAL_VOLUME,)),
     GateSpec(
         WORKLOADS,
         "its pods use a simulated scheduler, and their workloads have recovered",

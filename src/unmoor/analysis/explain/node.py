@@ -160,13 +160,16 @@ def _find_eventual_method(ctx: DisruptionContext, node: Node) -> Method | None:
     return None
 
 
+_ENDED_BY_DEADLINE = max_wait.LIMITED_REASONS | {Reason.LOCAL_VOLUME}
+
+
 def _mark_overridden(
     ctx: DisruptionContext, node: Node, gate: GateCheck, method: Method
 ) -> GateCheck:
     """Turn a failure that does not stop this method into a note."""
     if gate.reason == Reason.NOT_INITIALIZED:
         message = f"it never initialized, which does not stop {method}"
-    elif gate.reason in max_wait.LIMITED_REASONS and node.name in ctx.overdue_nodes:
+    elif gate.reason in _ENDED_BY_DEADLINE and node.name in ctx.overdue_nodes:
         message = f"{gate.message}; {method} goes ahead, because the node's wait is over"
     elif gate.reason == Reason.GANG:
         message = f"it has a pod of a gang, whose due nodes {method} replaces together"

@@ -10,7 +10,7 @@ from math import ceil
 from msgspec import UNSET, UnsetType
 
 from unmoor.analysis import surge_advice
-from unmoor.analysis.plan import forced_drains, lost_work, schema
+from unmoor.analysis.plan import forced_drains, lost_data, lost_work, schema
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import BudgetUse, PlanMove, PlanRisk, RiskKind
 from unmoor.engine.pods.replacement import predict_replacement
@@ -74,6 +74,7 @@ def execute_and_describe(
     plan.
     """
     nodes = [*filter(None, (projection.node(ref.name) for ref in command.nodes))]
+    command = lost_data.without_stranded_pods(projection, command)
     pods_by_node = {node.name: _list_evictable(projection, node) for node in nodes}
     evicted = {pod.key: pod for group in pods_by_node.values() for pod in group}
     candidates = [
@@ -295,6 +296,7 @@ def _list_risks(
     view: Projection, command: Command, evictions: Sequence[tuple[Node, Pod]]
 ) -> Iterator[PlanRisk]:
     by_owner = Counter(pod.metadata.controller for _, pod in evictions)
+    yield from lost_data.find_risks(view, command)
     yield from lost_work.find_broken_gangs(view, [pod for _, pod in evictions])
     for node, pod in evictions:
         for kind, message in _find_risks(
@@ -348,7 +350,8 @@ def _find_risks(
             RiskKind.LONG_GRACE,
             f"it may take {format_duration(pod.grace_s)} to stop, and the drain waits",
         )
-    if pod.metadata.controller and (claims := get_claim_names(pod)):
+    is_moved = pod.key in command.plan.placements
+    if is_moved and pod.metadata.controller and (claims := get_claim_names(pod)):
         yield RiskKind.VOLUME_MOVES, f"it starts only after claim {', '.join(claims)} is reattached"
     if pods.tolerates_cordon(pod):
         message = "it tolerates the cordon, so its replacement may return here and be evicted again"

@@ -48,6 +48,7 @@ PERMANENT_BLOCKERS = frozenset(
         Reason.MULTIPLE_PDBS,
         Reason.UNREADABLE_POD,
         Reason.OTHER_SCHEDULER,
+        Reason.LOCAL_VOLUME,
         Reason.RUNNING_WORK,
         Reason.GANG,
         Reason.SURGE_BLOCKED,

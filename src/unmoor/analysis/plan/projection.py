@@ -19,6 +19,7 @@ from unmoor.engine import node_classes
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.engine.node_classes import ResolvedNodeClass
 from unmoor.engine.node_prices import NodePrices
+from unmoor.engine.pods import local_volumes
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.instance_selection import predict_launch
@@ -190,7 +191,10 @@ class Projection(View):
         for ref in command.nodes:
             for pod in self.pods_on(ref.name):
                 if (to := command.plan.placements.get(pod.key)) is None:
+                    is_stranded = not pod.is_unmanaged and local_volumes.list_for_pod(self, pod)
                     self._delete_pod(pod)
+                    if is_stranded:  # Its replacement waits for the volume, and is not ready.
+                        self._move(replace(pod, status=PodStatus(phase="Pending")), "")
                 else:
                     self._count_job_failure(pod)
                     replacement = predict_replacement(self, pod)

@@ -93,6 +93,8 @@ class BudgetUse(ReportStruct):
 class RiskKind(StrEnum):
     """A risk to review before a command runs."""
 
+    DATA_LOST = "data-lost"
+    STAYS_DOWN = "stays-down"
     SINGLE_REPLICA = "single-replica"
     ALL_REPLICAS = "all-replicas"
     JOB_FAILS = "job-fails"
@@ -127,6 +129,7 @@ class PlanRisk(ReportStruct):
 
 OUTAGE_KINDS = frozenset(
     {
+        RiskKind.STAYS_DOWN,
         RiskKind.SINGLE_REPLICA,
         RiskKind.ALL_REPLICAS,
         RiskKind.JOB_FAILS,

@@ -241,6 +241,13 @@ UNMOOR_METRICS = (
         "reason",
     ),
     _gauge(
+        "deprovisioning_local_volume_hold",
+        "1 for each node that would be removed, but that a local volume keeps without a deadline. "
+        "`claim` is one of its claims. Nodes with `karpenter.sh/do-not-disrupt` are left out.",
+        "node",
+        "claim",
+    ),
+    _gauge(
         "deprovisioning_paused",
         "Active pauses, by scope: `cluster`, `provisioner` or `node`.",
         "scope",

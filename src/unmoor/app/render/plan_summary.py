@@ -63,6 +63,10 @@ OUTAGES: dict[str, tuple[str, str]] = {
         "have no controller, so they are not recreated",
     ),
     RiskKind.JOB_FAILS: ("fails when its pod is evicted", "fail when their pods are evicted"),
+    RiskKind.STAYS_DOWN: (
+        "goes down, because its last ready pod stays Pending",
+        "go down, because their last ready pods stay Pending",
+    ),
     RiskKind.UNSCHEDULABLE: ("has a pod that stays Pending", "have pods that stay Pending"),
     RiskKind.FORCED: (
         "loses a pod despite its PDB or annotation",
@@ -96,6 +100,7 @@ BLOCKING_REASONS = {
     Reason.SURGE_BLOCKED,
     Reason.SURGE_FAILED,
     Reason.REPLICAS_LOST,
+    Reason.LOCAL_VOLUME,
     Reason.DO_NOT_REPAIR,
     Reason.REPAIR_QUEUED,
     Reason.REPAIR_OUTAGE,
@@ -398,7 +403,7 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
         if not (plan.with_consolidation and _format_consolidation_saving(plan)):
             return Section(heading)
         heading, risks = f"{heading} with consolidation on", plan.with_consolidation.risks
-    entries, listed = [], set[str]()
+    entries, listed = [*_describe_lost_data(risks, limit)], set[str]()
     for kind, (singular, plural) in OUTAGES.items():
         if names := [name for name in list_workloads(risks, {kind}) if name not in listed]:
             listed.update(names)
@@ -419,11 +424,19 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
     others = [
         f"{phrase} ({pluralize(count, 'pod')})"
         for kind, phrase in RISK_PHRASES.items()
-        if kind not in OUTAGES and (count := len({r.pod for r in risks if r.kind == kind}))
+        if kind not in {*OUTAGES, RiskKind.DATA_LOST}
+        and (count := len({r.pod for r in risks if r.kind == kind}))
     ]
     if others:
         entries.append(Entry(f"Other risks: {join_names(others, 1 if limit == 0 else limit)}."))
     return Section(heading, "" if listed else "No workload loses its last ready pod.", entries)
+
+
+def _describe_lost_data(risks: Sequence[PlanRisk], limit: int | None) -> list[Entry]:
+    if not (names := list_workloads(risks, {RiskKind.DATA_LOST})):
+        return []
+    owners = pluralize(len(names), "workload") if limit == 0 else join_names(names, limit)
+    return [Entry(f"The data on local volumes of {owners} is lost.")]
 
 
 def _build_fixes(plan: PlanDocument, max_fixes: int) -> Section:

@@ -84,6 +84,7 @@ REASON_PHRASES: dict[str, str] = {
     Reason.OTHER_SCHEDULER: "a pod uses a scheduler that is not simulated",
     Reason.UNREADABLE_POD: "a pod cannot be read",
     Reason.REPLICAS_LOST: "pods that were evicted earlier have not come back",
+    Reason.LOCAL_VOLUME: "the data of a local volume would be lost",
     Reason.NODE_POOL_CONSTRAINT: "a limit of the pool would be broken",
     Reason.CAPACITY_BUFFER: "a CapacityBuffer needs the room",
     Reason.NOT_CONFIGURED: "consolidation is off",
@@ -113,6 +114,8 @@ REASON_PHRASES: dict[str, str] = {
 }
 """Why a node stays, as a clause that can follow "because". Only JSON has the reason codes."""
 RISK_PHRASES: dict[str, str] = {
+    RiskKind.DATA_LOST: "data of a local volume is lost",
+    RiskKind.STAYS_DOWN: "workload goes down and stays down",
     RiskKind.SINGLE_REPLICA: "downtime of a single replica",
     RiskKind.ALL_REPLICAS: "downtime of all replicas",
     RiskKind.JOB_FAILS: "Job fails",

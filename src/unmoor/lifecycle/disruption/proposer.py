@@ -124,6 +124,7 @@ def _search(view: View, memory: Memory, moment: Moment, only: Collection[str] = 
         metrics=(
             *_eligible_metrics(proposal),
             *_blocked_metrics(proposal),
+            *running_work.kept_volume_gauges(proposal.verdicts),
             *disruption_observe_mode.observed_gauges(view),
         ),
     )

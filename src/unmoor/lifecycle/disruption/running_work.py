@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 import msgspec
 
-from unmoor.lifecycle.effects import AnyEffect, Patch, Publish, patch_if_unchanged, patch_metadata
+from unmoor.lifecycle.effects import (
+    AnyEffect,
+    MetricSample,
+    Patch,
+    Publish,
+    patch_if_unchanged,
+    patch_metadata,
+)
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import rfc3339
 from unmoor.policy import pods
-from unmoor.policy.disruption.candidates import running_work
+from unmoor.policy.disruption.candidates import max_wait, running_work
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.methods import deadlines, waiting
 from unmoor.policy.methods.waiting import WaitingNode
@@ -53,6 +60,15 @@ def update_deadlines(
     stale = [node for node in deadlines.find_stale(ctx) if node.name not in patched]
     for node in stale[:MAX_WRITES_PER_PASS]:
         yield patch_metadata(node, annotations={names.WAITING_SINCE: None}, cause="no longer due")
+
+
+def kept_volume_gauges(verdicts: Sequence[Verdict]) -> Iterator[MetricSample]:
+    """Name the nodes that a local volume keeps without a deadline."""
+    all_series: dict[str, str] = {}
+    yield MetricSample("deprovisioning_local_volume_hold", all_series, None)
+    for name, verdict in deadlines.find_kept(verdicts).items():
+        labels = {"node": name, "claim": str(verdict.evidence[max_wait.KEPT_CLAIM])}
+        yield MetricSample("deprovisioning_local_volume_hold", labels, 1.0)
 
 
 def patch_taints(node: Node, cause: str) -> Patch:

@@ -5,6 +5,7 @@ Each takes the text and returns the value, or raises a ValueError that says what
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable
 from typing import TypeVar
@@ -84,6 +85,16 @@ def optional_duration_parser(min_s: float, none: str = OFF) -> Callable[[str], f
             raise ValueError(f"{error}, or {none}") from None
 
     return parse_optional
+
+
+def limit_parser(min_s: float) -> Callable[[str], float]:
+    """Return a parser for a duration that also accepts ``Never``, as infinity."""
+    parse_optional = optional_duration_parser(min_s, NEVER)
+
+    def parse_limit(raw: str) -> float:
+        return math.inf if (limit_s := parse_optional(raw)) is None else limit_s
+
+    return parse_limit
 
 
 def int_parser(minimum: int) -> Callable[[str], int]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
+from math import inf
 from typing import Annotated, get_type_hints
 
 import msgspec
@@ -200,10 +201,11 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     max_wait_s: Annotated[
         float | None,
         "unmoor.maxWait",
-        parsers.optional_duration_parser(0.0, NEVER),
+        parsers.or_auto(parsers.limit_parser(0.0)),
         "how long a drifted, expired or unhealthy node without a terminationGracePeriod is kept "
-        "for a cause that would not stop Karpenter, such as running work; Never: no limit",
-    ] = 72 * HOUR
+        "for a cause that would not stop Karpenter, such as running work; auto: 72h, but no limit "
+        "for a node with a local volume; Never: no limit",
+    ] = None
     max_waiting_ratio: Annotated[
         float,
         "unmoor.maxWaitingRatio",
@@ -485,10 +487,10 @@ class Setting(msgspec.Struct, frozen=True):
         """Return this key's value in ConfigMap syntax."""
         value = self.value(settings)
         if self.attribute.endswith("_s") and value is not None:
-            return duration.format_duration(float(str(value)))
+            return NEVER if value == inf else duration.format_duration(float(str(value)))
         match value:
             case None:
-                return next((word for word in (OFF, AUTO, NEVER) if self._means_none(word)), "")
+                return next((word for word in (OFF, AUTO) if self._means_none(word)), "")
             case bool():
                 return str(value).lower()
             case tuple():

@@ -8,8 +8,8 @@ from msgspec import field
 
 from unmoor.model import names
 from unmoor.model.core.meta import Object, ObjectMeta, Struct
-from unmoor.model.core.node_selector import NodeSelector
-from unmoor.model.core.pod_spec import AzureDisk, ClaimSpec, DiskSource, GCEDisk
+from unmoor.model.core.node_selector import NodeSelector, NodeSelectorTerm
+from unmoor.model.core.pod_spec import AzureDisk, ClaimSpec, DiskSource, GCEDisk, HostPathSource
 
 
 class PersistentVolumeClaim(Object):
@@ -42,6 +42,8 @@ class PersistentVolumeSpec(Struct):
     access_modes: tuple[str, ...] = ()
     node_affinity: VolumeNodeAffinity | None = None
     csi: CSIVolume | None = None
+    local: HostPathSource | None = None
+    host_path: HostPathSource | None = None
     aws_elastic_block_store: DiskSource | None = None
     gce_persistent_disk: GCEDisk | None = None
     azure_disk: AzureDisk | None = None
@@ -53,6 +55,12 @@ class PersistentVolume(Object):
     """API reference: v1.PersistentVolume."""
 
     spec: PersistentVolumeSpec = PersistentVolumeSpec()
+
+    @property
+    def node_terms(self) -> tuple[NodeSelectorTerm, ...]:
+        """The terms of its node affinity. Without any, every node can reach the volume."""
+        affinity = self.spec.node_affinity
+        return affinity.required.node_selector_terms if affinity and affinity.required else ()
 
 
 class TopologyLabelRequirement(Struct):

@@ -26,7 +26,7 @@ from unmoor.model.core.network import NetworkPolicy, Service
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.storage import PersistentVolumeClaim, VolumeAttachment
+from unmoor.model.core.storage import PersistentVolume, PersistentVolumeClaim, VolumeAttachment
 from unmoor.model.core.workload import DaemonSet, ReplicaSet
 from unmoor.model.device_index import DeviceIndex
 from unmoor.model.disruption import Disruption
@@ -171,6 +171,16 @@ def _index_without_template_hash(owner: DaemonSet | ReplicaSet) -> tuple[str, ..
     return (owner.namespace,) if is_open else ()
 
 
+_LOCATION_KEYS = ("/zone", "/zone-id", "/region")
+
+
+def _index_named_nodes(volume: PersistentVolume) -> list[str]:
+    """Index a volume by the values that may name a node. Zones would only make large entries."""
+    required = (r for t in volume.node_terms for r in (*t.match_expressions, *t.match_fields))
+    named = (r for r in required if r.operator == "In" and not r.key.endswith(_LOCATION_KEYS))
+    return sorted({value for requirement in named for value in requirement.values})
+
+
 INDEXES: tuple[Index, ...] = (
     Index("pods_by_node", "Pod", lambda pod: _non_empty(pod.spec.node_name)),
     Index("pods_by_nomination", "Pod", lambda pod: _non_empty(pod.nominated_to)),
@@ -205,6 +215,7 @@ INDEXES: tuple[Index, ...] = (
     Index("daemon_sets_without_template_hash", "DaemonSet", _index_without_template_hash),
     Index("replica_sets_without_template_hash", "ReplicaSet", _index_without_template_hash),
     Index("pvcs_by_volume", "PersistentVolumeClaim", lambda c: _non_empty(c.spec.volume_name)),
+    Index("volumes_by_named_node", "PersistentVolume", _index_named_nodes),
     Index("attachments_by_node", "VolumeAttachment", lambda a: _non_empty(a.spec.node_name)),
     Index("slices_by_node", "ResourceSlice", lambda s: _non_empty(s.spec.node_name)),
     Index("slices_by_pool", "ResourceSlice", lambda s: [s.pool_id]),
@@ -443,6 +454,14 @@ class View:
 
     def attachments_on(self, node_name: str) -> tuple[VolumeAttachment, ...]:
         return self._lookup("attachments_by_node", "VolumeAttachment", node_name)
+
+    def volumes_naming(self, node: Node) -> list[PersistentVolume]:
+        """The volumes whose node affinity lists the node's name, or the value of a label of it."""
+        if not (index := self._indexes["volumes_by_named_node"]):
+            return []
+        values = (node.name, *node.metadata.labels.values())
+        keys = {key for value in values for key in index.get(value) or ()}
+        return [self._objects["PersistentVolume"][key] for key in sorted(keys)]
 
     def pvcs_by_volume(self, volume: str) -> tuple[PersistentVolumeClaim, ...]:
         """The PVCs whose ``spec.volumeName`` is this volume. At most one of them is bound to it."""

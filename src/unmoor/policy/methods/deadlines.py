@@ -6,7 +6,7 @@ another cannot prolong it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from unmoor.model import names
 from unmoor.model.core.meta import with_meta
@@ -24,6 +24,7 @@ from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict
 
 MAX_CLOCK_SKEW_S = HOUR
 """A start that lies further in the future is wrong, and is replaced so that the wait still ends."""
+_PROTECTIONS = frozenset({Reason.DO_NOT_DISRUPT, Reason.DO_NOT_EVICT})
 
 
 def find_started(ctx: DisruptionContext, verdicts: Iterable[Verdict]) -> list[tuple[Node, Verdict]]:
@@ -52,6 +53,16 @@ def _must_announce(ctx: DisruptionContext, candidate: Candidate, verdict: Verdic
         or (start and (start - ctx.moment.wall).total_seconds() <= MAX_CLOCK_SKEW_S)
         or observe_mode.get_observe_reason(ctx.view, verdict.method, candidate.node_pool)
     )
+
+
+def find_kept(verdicts: Sequence[Verdict]) -> dict[str, Verdict]:
+    """Return the nodes that a local volume keeps without a deadline, each with a verdict for that.
+
+    A user who has protected a node already knows that it stays.
+    """
+    protected = {v.subject.name for v in verdicts if v.reason in _PROTECTIONS}
+    kept = (v for v in reversed(verdicts) if max_wait.KEPT_CLAIM in v.evidence)
+    return {v.subject.name: v for v in kept if v.subject.name not in protected}
 
 
 def find_stale(ctx: DisruptionContext) -> Iterator[Node]:

@@ -27,7 +27,13 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption.candidates import eligibility, max_wait, pdb_deadlock, unsimulated
+from unmoor.policy.disruption.candidates import (
+    eligibility,
+    local_data,
+    max_wait,
+    pdb_deadlock,
+    unsimulated,
+)
 from unmoor.policy.disruption.capacity import (
     buffer_room,
     capacity_reservations,
@@ -170,6 +176,7 @@ def propose(
     empties = [c for c in ordered if not (c.pods or c.node_pool.is_static)]
     needed = buffer_room.find_needed(ctx, empties)
     empties = [c for c in empties if c.node.uid not in needed]
+    empties = local_data.filter_one_per_workload(ctx.view, empties)
     scan, empty = budget_accounting.select_within_budgets(ctx, scan, empties, spec.budget_reason)
     if empty and spec.is_serial:
         return build_proposal(scan, empty[:1], format_reason(reasons[empty[0].node.uid], "empty"))
@@ -208,6 +215,7 @@ def propose(
         if isinstance(batch, RemovalRejection):
             rejections[candidate.node.uid] = _block(ctx, spec, candidate, batch)
             continue
+        batch = local_data.filter_one_per_workload(ctx.view, batch)
         batch, chosen = _plan_batch(ctx, spec, batch) or ([candidate], chosen)
         work = _describe_work(batch, len(chosen.node_claims))
         reason = format_reason(reasons[candidate.node.uid], work)

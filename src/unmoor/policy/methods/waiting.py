@@ -29,7 +29,13 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption.candidates import do_not_disrupt, eligibility, max_wait, running_work
+from unmoor.policy.disruption.candidates import (
+    do_not_disrupt,
+    eligibility,
+    local_data,
+    max_wait,
+    running_work,
+)
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.limits import budgets, rollout
 from unmoor.policy.disruption.types import Candidate, CandidateResult, CandidateScan
@@ -136,7 +142,9 @@ def _find_waiting(ctx: DisruptionContext, spec: MethodSpec) -> Iterator[WaitingN
         blockers = [verdict for verdict in result.verdicts if verdict.is_blocking]
         awaited = tuple(verdict for verdict in blockers if verdict.reason in AWAITED_REASONS)
         is_tolerated = all(
-            verdict.reason in _TOLERATED_REASONS or max_wait.LIMITED_BY in verdict.evidence
+            verdict.reason in _TOLERATED_REASONS
+            or max_wait.LIMITED_BY in verdict.evidence
+            or local_data.ENDS_WITH_WORK in verdict.evidence
             for verdict in blockers
         )
         if is_tolerated and (awaited or node.is_waiting):

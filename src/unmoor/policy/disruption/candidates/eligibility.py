@@ -33,6 +33,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pause, pods
 from unmoor.policy.disruption.candidates import (
     do_not_disrupt,
+    local_data,
     max_wait,
     node_health,
     pdb_deadlock,
@@ -163,6 +164,7 @@ def _evaluate_candidate(
         holds = islice(check_work(cache, candidate, method), MAX_VERDICTS_PER_REASON)
         blocked += tuple(map(block, holds))
     blocked = _limit_waits(cache, candidate, method, blocked)
+    blocked += tuple(local_data.check(cache.view, candidate, method, cache.moment))
     if verdict.is_blocking:
         return _blocked_result(verdict, *blocked)
     return _blocked_result(*blocked) if blocked else CandidateResult(verdict, candidate)

@@ -7,20 +7,26 @@ announces the deadline, and stores the start of the wait in an annotation of the
 
 The wait lasts for the NodeClaim's ``terminationGracePeriod``, or else for ``unmoor.maxWait``. Once
 it ``is_over``, those causes no longer keep the node. Budgets, windows, PDBs and annotations do.
+
+No default destroys data, so a node with a local volume has only a limit that the user has set. If
+Karpenter would find no other place for the volume's pod, it has none at all.
 """
 
 from __future__ import annotations
 
 from datetime import datetime
+from math import inf
 
 from msgspec.structs import replace
 
+from unmoor.engine.pods import local_volumes
+from unmoor.engine.pods.local_volumes import LocalVolume
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
-from unmoor.model.moment import add_seconds, rfc3339
+from unmoor.model.moment import HOUR, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.candidates import node_health
 from unmoor.policy.modes import get_mode
@@ -28,6 +34,9 @@ from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Reason, Verdict
 
 SETTING = "unmoor.maxWait"
+DEFAULT_LIMIT_S = 72 * HOUR
+KEPT_CLAIM = "keptClaim"
+"""The evidence key for the claim whose local volume keeps a node without a deadline."""
 LIMITED_BY = "limitedBy"
 """The evidence key for what limits a wait: the setting, or ``terminationGracePeriod``."""
 LIMITED_REASONS = frozenset(
@@ -43,7 +52,42 @@ still get their replacement first.
 def get_limit_s(view: View, node: Node) -> float | None:
     """Return for how long the node may wait, or None if there is no limit."""
     period_s = forced_drain.get_grace_period_s(view, node)
-    return view.settings.max_wait_s if period_s is None else period_s
+    limit_s = view.settings.max_wait_s if period_s is None else period_s
+    if limit_s == inf or find_kept_volume(view, node):
+        return None
+    return DEFAULT_LIMIT_S if limit_s is None else limit_s
+
+
+def find_kept_volume(view: View, node: Node) -> LocalVolume | None:
+    """Return a local volume because of which no deadline applies to the node."""
+    if not (volumes := local_volumes.list_on_node(view, node)):
+        return None
+    if pinned := [local for local in volumes if local.is_pinned and local.is_in_use]:
+        return pinned[0]
+    has_period = forced_drain.get_grace_period_s(view, node) is not None
+    return volumes[0] if not has_period and view.settings.max_wait_s in (None, inf) else None
+
+
+def describe_no_deadline(view: View, node: Node, local: LocalVolume) -> str:
+    """Continue a message that names a kept volume: say why the node stays, and give the remedy."""
+    if local.is_pinned and local.is_in_use:
+        cause, remedy = "and no deadline applies, because its pod can run on no new node", ""
+    else:
+        cause = "so no default deadline applies"
+        remedy = f", or set terminationGracePeriod or {SETTING} to accept the loss at a deadline"
+    return f"{cause}; {describe_release(node)}{remedy}{describe_expiry(view, node)}"
+
+
+def describe_release(node: Node) -> str:
+    return f"move or give up the data and run kubectl delete node {node.name}"
+
+
+def describe_expiry(view: View, node: Node) -> str:
+    """Return a last clause if Karpenter deletes the node although unmoor keeps it, or ""."""
+    expiry = forced_drain.get_expiry_time(view, node)
+    if expiry is None or not get_mode(view.identity).expires_before_karpenter:
+        return ""
+    return f"; Karpenter still deletes the node and its data at {rfc3339(expiry)} (expireAfter)"
 
 
 def get_start(node: Node) -> datetime | None:
@@ -65,6 +109,8 @@ def get_deadline(
     Pods must be gone by the end of a ``terminationGracePeriod``, and before Karpenter deletes an
     expired node. Those deadlines come earlier for a pod that needs ``grace_s`` to stop.
     """
+    if find_kept_volume(view, node):
+        return None
     ends, expiry = [], forced_drain.get_expiry_time(view, node)
     if start and (limit_s := get_limit_s(view, node)) is not None:
         if expiry and _is_due_only_to_expire(view, node):
@@ -107,7 +153,11 @@ def is_over(view: View, node: Node, now: datetime) -> bool:
 def add_deadline(view: View, node: Node, verdict: Verdict) -> Verdict:
     """Return a blocking verdict of repair, expiration or drift with the end of its wait."""
     if (limit_s := get_limit_s(view, node)) is None:
-        return verdict
+        if (local := find_kept_volume(view, node)) is None:
+            return verdict
+        note = f"; claim {local.claim_name} has a local volume on the node, "
+        note += describe_no_deadline(view, node, local)
+        return _extend(verdict, note, {**verdict.evidence, KEPT_CLAIM: local.claim_name})
     has_period = forced_drain.get_grace_period_s(view, node) is not None
     limit = "terminationGracePeriod" if has_period else SETTING
     evidence = {**verdict.evidence, LIMITED_BY: limit}
@@ -116,6 +166,10 @@ def add_deadline(view: View, node: Node, verdict: Verdict) -> Verdict:
         end = rfc3339(deadline)
         evidence["until"] = min(end, str(evidence.get("until", end)))
         note = f"; the wait ends by {end} ({limit})"
+    return _extend(verdict, note, evidence)
+
+
+def _extend(verdict: Verdict, note: str, evidence: dict[str, str | int | float | bool]) -> Verdict:
     return replace(
         verdict, message=verdict.message + note, cause=verdict.cause + note, evidence=evidence
     )

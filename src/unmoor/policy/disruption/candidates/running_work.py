@@ -72,8 +72,10 @@ def get_remedy(view: View, node: Node, hold: Hold, method: str) -> str:
     has_deadline = hold.until or max_wait.get_limit_s(view, node) is not None
     if is_repair and not has_deadline:
         # The fault of the node may keep the pod from ever finishing.
+        is_kept = max_wait.find_kept_volume(view, node)
+        cause = "the wait has no deadline" if is_kept else f"{max_wait.SETTING} is Never"
         return (
-            f"{max_wait.SETTING} is Never, so if the pod cannot finish, run kubectl delete pod "
+            f"{cause}, so if the pod cannot finish, run kubectl delete pod "
             f"-n {hold.pod.namespace} {hold.pod.name}"
         )
     return REMEDY

@@ -7,14 +7,14 @@ limits only some CSI drivers, so a new volume is just a risk in plans.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from unmoor.engine import node_classes
 from unmoor.engine.cluster_state import ClusterState, StateNode
-from unmoor.engine.pods import volumes
+from unmoor.engine.pods import local_volumes, volumes
 from unmoor.engine.pods.replacement import (
     PredictedPod,
     describe_pinned_node,
@@ -108,10 +108,24 @@ def find_gap(view: View, pod: Pod) -> Gap | None:
             return Gap(f"spec.resourceClaims {claim.name}: {cause}", f"{remedy}, or {_OTHER_POOL}")
     if predicted.spec.scheduling_gates:
         return Gap("its template has spec.schedulingGates, which are not simulated", _OTHER_POOL)
-    for name in volumes.list_local_claims(predicted, view):
-        cause = f"claim {name} has a local volume, which would be lost with its node"
+    for local in _list_ignored_volumes(view, pod):
+        cause = f"claim {local.claim.name} has a local volume, which would be lost with its node"
         return Gap(cause, f"annotate its pods with {names.DO_NOT_DISRUPT}, or {_OTHER_POOL}")
+    for name in _list_local_ephemeral(view, predicted):
+        cause = f"its ephemeral volume {name} is local, and the place of the next one is unknown"
+        return Gap(cause, _OTHER_POOL)
     return None
+
+
+def _list_ignored_volumes(view: View, pod: Pod) -> list[local_volumes.LocalVolume]:
+    """Return the pod's local volumes whose hostname Karpenter ignores."""
+    return [local for local in local_volumes.list_for_pod(view, pod) if not local.is_pinned]
+
+
+def _list_local_ephemeral(view: View, pod: Pod) -> list[str]:
+    ephemeral = [volume.name for volume in pod.spec.volumes if volume.ephemeral is not None]
+    local = volumes.list_local_claims(pod, view) if ephemeral else []
+    return [name for name in ephemeral if f"{pod.name}-{name}" in local]
 
 
 def _predict(view: View, pod: Pod) -> Pod:
@@ -173,7 +187,8 @@ def approximate_pods(state: ClusterState, node_names: Collection[str]) -> Cluste
 def _approximate(state: ClusterState, node: StateNode, pod: Pod) -> Pod:
     view = state.view
     predicted = _predict(view, pod)
-    spec, meta, local = predicted.spec, pod.metadata, volumes.list_local_claims(predicted, view)
+    spec, meta, ignored = predicted.spec, pod.metadata, _list_ignored_volumes(view, pod)
+    claims, ephemeral = {v.claim.name for v in ignored}, _list_local_ephemeral(view, predicted)
     spec = replace(
         spec,
         affinity=pod.spec.affinity if describe_pinned_node(view, pod) else spec.affinity,
@@ -181,10 +196,14 @@ def _approximate(state: ClusterState, node: StateNode, pod: Pod) -> Pod:
         volumes=tuple(
             volume
             for volume in spec.volumes
-            if not ((source := volume.persistent_volume_claim) and source.claim_name in local)
+            if not ((source := volume.persistent_volume_claim) and source.claim_name in claims)
+            if volume.name not in ephemeral
         ),
         resource_claims=tuple(_approximate_claim(state, node, c) for c in spec.resource_claims),
     )
+    for terms in (local.list_terms_without_host() for local in ignored):
+        if all(term.match_expressions for term in terms):
+            spec = replace(spec, affinity=_require_nodes(spec.affinity, terms))
     if spec.resource_claims != predicted.spec.resource_claims:
         spec = replace(spec, affinity=_require_similar_node(state, node, spec.affinity))
         meta = replace(meta, labels=meta.labels | {_SOURCE_LABEL: node.name})
@@ -239,16 +258,25 @@ def _require_similar_node(
         label_selector=LabelSelector(match_expressions=from_other_nodes),
         namespace_selector=LabelSelector(),
     )
-    affinity = affinity or Affinity()
-    nodes = affinity.node_affinity or NodeAffinity()
-    terms = nodes.required.node_selector_terms if nodes.required else (NodeSelectorTerm(),)
-    terms = tuple(replace(t, match_expressions=t.match_expressions + similar) for t in terms)
+    affinity = _require_nodes(affinity, [NodeSelectorTerm(match_expressions=similar)])
     repelled = affinity.pod_anti_affinity or PodAffinity()
     return replace(
-        affinity,
-        node_affinity=replace(nodes, required=NodeSelector(node_selector_terms=terms)),
-        pod_anti_affinity=replace(repelled, required=(*repelled.required, apart)),
+        affinity, pod_anti_affinity=replace(repelled, required=(*repelled.required, apart))
     )
+
+
+def _require_nodes(affinity: Affinity | None, alternatives: Sequence[NodeSelectorTerm]) -> Affinity:
+    """Return the affinity that also requires the expressions of one of these terms."""
+    affinity = affinity or Affinity()
+    nodes = affinity.node_affinity or NodeAffinity()
+    own = nodes.required.node_selector_terms if nodes.required else (NodeSelectorTerm(),)
+    terms = tuple(
+        replace(term, match_expressions=term.match_expressions + added.match_expressions)
+        for term in own
+        for added in alternatives
+    )
+    required = NodeSelector(node_selector_terms=terms)
+    return replace(affinity, node_affinity=replace(nodes, required=required))
 
 
 def _list_replacements(view: View, node_name: str) -> set[str]:

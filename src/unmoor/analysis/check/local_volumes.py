@@ -1,0 +1,47 @@
+"""Reports the drifted, expired and unhealthy nodes that have a local volume."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.engine.pods import local_volumes
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.policy.disruption.candidates import eligibility, max_wait
+from unmoor.policy.methods import deadlines, registry
+from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict
+
+_PROTECT = f"annotate the node with {names.DO_NOT_DISRUPT}=true"
+
+
+def check_due_nodes(cluster: CheckContext) -> Iterator[Finding]:
+    managed = (candidate.node for group in cluster.managed.values() for candidate in group)
+    nodes = [node for node in managed if local_volumes.list_on_node(cluster.view, node)]
+    verdicts = [*_list_verdicts(cluster, nodes)]
+    for name, verdict in deadlines.find_kept(verdicts).items():
+        fix = f"follow that remedy, or {_PROTECT}"
+        yield cluster.make_finding(
+            "local-volume-keeps-node", f"node/{name}", verdict.message, fix, [name]
+        )
+    timed = (v for v in verdicts if max_wait.LIMITED_BY in v.evidence)
+    by_node = {v.subject.name: v for v in timed if v.reason is Reason.LOCAL_VOLUME}
+    for name, verdict in by_node.items():
+        fix = f"move the data, or {_PROTECT}"
+        yield cluster.make_finding(
+            "local-volume-deadline", f"node/{name}", verdict.message, fix, [name]
+        )
+
+
+def _list_verdicts(cluster: CheckContext, nodes: Sequence[Node]) -> Iterator[Verdict]:
+    cache = cluster.ctx.candidate_cache
+    for spec in registry.select_methods(EVENTUAL_METHODS):
+        results = [
+            eligibility.evaluate_node(cache, node, spec.method, spec.should_disrupt)
+            for node in nodes
+        ]
+        if any(result.candidate for result in results):
+            # Only the method's search shows that a gang or a pod without a place keeps the node.
+            yield from spec.propose(cluster.ctx).verdicts
+        else:
+            yield from (verdict for result in results for verdict in result.verdicts)
