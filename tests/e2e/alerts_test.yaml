@@ -115,6 +115,24 @@ tests:
             exp_annotations:
               summary: The circuit breaker failed-commands stops new commands.
               runbook: docs/monitoring.md#unmoorcircuitbreakeropen
+  - name: a local volume keeps one node for long despite a gap, another briefly, and a third only on a former leader
+    interval: 1m
+    input_series:
+      - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x90"}
+      - {series: 'unmoor_leader{job="unmoor", instance="b"}', values: "0x90"}
+      - {series: 'unmoor_deprovisioning_local_volume_hold{job="unmoor", instance="a", node="n0", claim="app/data-0"}', values: "1x30 stale 1x38 stale"}
+      - {series: 'unmoor_deprovisioning_local_volume_hold{job="unmoor", instance="a", node="n1", claim="app/data-1"}', values: "1x20 stale"}
+      - {series: 'unmoor_deprovisioning_local_volume_hold{job="unmoor", instance="b", node="n2", claim="app/data-2"}', values: "1x90"}
+    alert_rule_test:
+      - {alertname: UnmoorLocalVolumeKeepsNode, eval_time: 59m}
+      - alertname: UnmoorLocalVolumeKeepsNode
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, node: n0}
+            exp_annotations:
+              summary: A local volume keeps node n0, and no deadline applies.
+              runbook: docs/monitoring.md#unmoorlocalvolumekeepsnode
+      - {alertname: UnmoorLocalVolumeKeepsNode, eval_time: 80m}
   - name: messages are prompt for 20 minutes, then late
     interval: 1m
     input_series:

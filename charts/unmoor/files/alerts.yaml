@@ -70,6 +70,18 @@ groups:
         annotations:
           summary: Zone {{ $labels.zone }} is down, so nothing is consolidated.
           runbook: docs/monitoring.md#unmoorzonedown
+      - alert: UnmoorLocalVolumeKeepsNode
+        # A search that finds a command for another node may not look at this one, so short gaps are bridged.
+        expr: >-
+          max by (job, namespace, node) (
+            max_over_time(unmoor_deprovisioning_local_volume_hold{job="unmoor"}[5m]) and on (job, instance) unmoor_leader == 1
+          ) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: A local volume keeps node {{ $labels.node }}, and no deadline applies.
+          runbook: docs/monitoring.md#unmoorlocalvolumekeepsnode
       - alert: UnmoorInterruptionQueueLag
         expr: >-
           histogram_quantile(0.9, sum by (job, namespace, le) (

@@ -2,9 +2,10 @@
 
 import json
 
+import msgspec
 import pytest
 
-from tests.support.app.kubectl_dumps import NOW, obj, pod
+from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj, pod
 from tests.support.app.running_work import (
     LWS,
     PROTECTED,
@@ -21,6 +22,8 @@ from tests.support.app.running_work import (
 from tests.support.app.v1_dumps import ON_DEMAND, member, plan, read_report, requirement, run
 from tests.support.local_volumes import BOUND, CSI, HOST_PATH, LOCAL, claim_spec, mount, term
 from tests.support.local_volumes import volume_spec as spec_of
+from unmoor.analysis.apply import preconditions
+from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.model import names
 from unmoor.sim.apiserver.json_patch import merge
 
@@ -84,8 +87,8 @@ def test_a_limit_that_the_user_has_set_takes_only_one_node_of_the_workload(limit
     )
     assert risks(command).keys() == {"data-lost", "no-place"}
     assert risks(command)["data-lost"] == (
-        "the data of claim shop/data-db-0 is lost with node a, the pod stays Pending until you "
-        "delete the claim, and StatefulSet shop/db keeps 2 ready pods"
+        "the data of claim shop/data-db-0 is lost with node a, and the pod stays Pending until "
+        "you delete the claim; StatefulSet shop/db keeps 2 ready pods"
     )
 
 
@@ -343,3 +346,48 @@ def test_reports_say_that_karpenter_deletes_the_node_at_its_expiry():
     assert warning in read_report(items, "check")
     assert warning in read_report(items, "plan", "-v", "--wait=1m")
     assert "Karpenter still" not in read_report(items, "check", "--mode=standalone")
+
+
+def validate(planned, items, *node_names):
+    snapshot = load_snapshot(*items)
+    view, document = snapshot.store.freeze(), msgspec.convert(planned, PlanDocument)
+    nodes = [*map(view.node, node_names)]
+    return preconditions.validate_command(view, document, 0, nodes, snapshot.moment)
+
+
+def test_apply_destroys_data_only_as_planned_and_only_with_a_limit():
+    items = [drift_pool(), *drifted(annotations=OVERDUE), *database()]
+    planned = plan([*items, ASKED])
+
+    assert validate(planned, [*items, ASKED], "a").action == "drift/replace"
+    with pytest.raises(preconditions.PreconditionError, match="no default deadline applies"):
+        validate(planned, items, "a")
+    planned["commands"][0]["risks"] = []
+    with pytest.raises(preconditions.PreconditionError, match="does not say that its data is lost"):
+        validate(planned, [*items, ASKED], "a")
+
+
+def test_apply_refuses_to_take_two_nodes_of_a_workload_together():
+    nodes = [drift_pool(), *drifted("ab", annotations=OVERDUE)]
+    config = settings(maxWait="1h", driftCanary="false")
+    planned = plan([*nodes, pod("db-0", "a"), pod("db-1", "b"), config])
+
+    with pytest.raises(preconditions.PreconditionError, match="volumes of the same workload"):
+        validate(planned, [*nodes, *database("ab"), config], "a", "b")
+
+
+@pytest.mark.parametrize("source", [LOCAL, HOST_PATH], ids=["local", "hostPath"])
+def test_a_dump_keeps_the_type_of_a_volume(source):
+    items = [drift_pool(), *drifted(annotations=OVERDUE), *database(source=source), ASKED]
+
+    assert removed(run(items, "dump")) == [["a"]]
+
+
+def test_a_node_whose_volume_is_needed_only_by_running_work_takes_no_new_pods():
+    data = [*volume("work", spec_of(LOCAL, term("a"))), step("s", "a", volumes=[mount("work")])]
+    taint = f"due to get the taint {names.WAITING}"
+
+    assert taint in read_report([drift_pool(), *drifted(), *data], "explain", "node/a")
+    assert taint not in read_report(
+        [drift_pool(), *drifted(), *data, *database()], "explain", "node/a"
+    )

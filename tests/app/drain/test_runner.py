@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from tests.support.local_volumes import BOUND, LOCAL, claim_spec, mount, term, volume_spec
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
 from unmoor.app.drain import surges
 from unmoor.app.drain.dry_run import dry_run_drain
@@ -16,7 +17,7 @@ from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
-from unmoor.model.kinds import EVENTS, JOBS, PODS
+from unmoor.model.kinds import EVENTS, JOBS, NODES, PODS, PVCS, VOLUMES
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.ports import Api, ApiError, DeleteOptions, Query
 from unmoor.runtime.recorder import EventRecorder
@@ -530,5 +531,26 @@ def test_dry_run_names_a_failing_job_and_a_pinned_template() -> None:
         failure, pinned = dry_run.notes
         assert "fails Job default/run" in failure
         assert "binds every replacement pod to node a" in pinned
+
+    run_scenario(scenario)
+
+
+def test_a_drain_and_its_dry_run_name_the_pod_with_a_local_volume() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        server, spec = harness.env.server, volume_spec(LOCAL, term("a"))
+        server.patch(NODES.ref("a"), {"metadata": {"labels": {names.HOSTNAME: "a"}}})
+        server.create(VOLUMES.ref("disk"), {"metadata": {"name": "disk"}, "spec": spec})
+        claim = {"metadata": {"name": "data", "annotations": BOUND}, "spec": claim_spec("disk")}
+        server.create(PVCS.ref("data", "default"), claim)
+        pod = fixtures.pod_spec(nodeName="a", volumes=[mount("data")])
+        server.create(*fixtures.bare_pod("db", "default", pod))
+
+        preview = await dry_run_drain(harness.api, "a", harness.env.clock.now())
+        result = await harness.drain()
+
+        note = "pod default/db has a local volume (claim data), so it can run on no other node"
+        assert note in "\n".join(preview.notes)
+        assert note in "\n".join(harness.printed_lines())
+        assert result.is_drained
 
     run_scenario(scenario)

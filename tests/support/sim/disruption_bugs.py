@@ -317,7 +317,7 @@ class WaitNeverEnds(_ViewBug):
     """Waits for running work without a limit."""
 
     def overrides(self, view: View) -> dict[str, Any]:
-        return {"settings": msgspec.structs.replace(view.settings, max_wait_s=None)}
+        return {"settings": msgspec.structs.replace(view.settings, max_wait_s=float("inf"))}
 
 
 class DeadlineMissed(_ViewBug):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.engine.pods import local_volumes
 from unmoor.model import names
 from unmoor.model.core.node import Node
@@ -34,14 +35,14 @@ def check_due_nodes(cluster: CheckContext) -> Iterator[Finding]:
 
 
 def _list_verdicts(cluster: CheckContext, nodes: Sequence[Node]) -> Iterator[Verdict]:
-    cache = cluster.ctx.candidate_cache
+    ctx = FocusedContext(cluster.view, cluster.moment, nodes)
     for spec in registry.select_methods(EVENTUAL_METHODS):
         results = [
-            eligibility.evaluate_node(cache, node, spec.method, spec.should_disrupt)
+            eligibility.evaluate_node(ctx.candidate_cache, node, spec.method, spec.should_disrupt)
             for node in nodes
         ]
         if any(result.candidate for result in results):
             # Only the method's search shows that a gang or a pod without a place keeps the node.
-            yield from spec.propose(cluster.ctx).verdicts
+            yield from spec.propose(ctx).verdicts
         else:
             yield from (verdict for result in results for verdict in result.verdicts)

@@ -14,11 +14,12 @@ from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanRisk, RiskKind
 from unmoor.engine.pods import local_volumes
 from unmoor.engine.pods.local_volumes import LocalVolume
+from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
+from unmoor.policy import pods, workload_health
 from unmoor.policy.disruption.types import Command
 
 
@@ -59,21 +60,20 @@ def find_risks(view: Projection, command: Command) -> Iterator[PlanRisk]:
     for node, local in lost:
         message = f"the data of claim {local.claim_name} is lost with node {node.name}"
         if local.pods and local.pods[0].key in stranded:
-            ready = _count_remaining(view, local.pods[0], stranded.values())
-            outcome = f"keeps {pluralize(ready, 'ready pod')}" if ready else "goes down"
-            workload = " ".join(pods.get_workload(view, local.pods[0]))
-            message += (
-                f", the pod stays Pending until you delete the claim, and {workload} {outcome}"
-            )
+            message += ", and the pod stays Pending until you delete the claim"
+            if (ready := _count_remaining(view, local.pods[0], stranded)) is not None:
+                outcome = f"keeps {pluralize(ready, 'ready pod')}" if ready else "goes down"
+                message += f"; {' '.join(pods.get_workload(view, local.pods[0]))} {outcome}"
         owner = "" if local.pods else f"PersistentVolumeClaim {local.claim_name}"
         yield PlanRisk(RiskKind.DATA_LOST, get_subject(local), message, owner)
     for pod in stranded.values():
-        if pod.is_ready and not _count_remaining(view, pod, stranded.values()):
+        if pod.is_ready and _count_remaining(view, pod, stranded) == 0:
             message = "its workload has no other ready pod, and is down until you delete the claim"
             yield PlanRisk(RiskKind.STAYS_DOWN, "/".join(pod.key), message)
 
 
-def _count_remaining(view: Projection, pod: Pod, stranded: Collection[Pod]) -> int:
-    owner = pod.metadata.controller
-    owned = view.pods_owned_by(owner.uid) if owner else ()
-    return sum(p.is_ready and not p.is_deleting and p not in stranded for p in owned)
+def _count_remaining(view: Projection, pod: Pod, stranded: Collection[Key]) -> int | None:
+    """Return how many replicas of the pod's workload still serve, or None if it has none."""
+    if (workload := workload_health.get_workload(view, pod)) is None:
+        return None
+    return sum(replica.key not in stranded for replica in workload.list_serving(view))

@@ -18,7 +18,7 @@ from typing import TypeVar
 import msgspec
 
 from unmoor.analysis.explain import outage
-from unmoor.app.drain import surges
+from unmoor.app.drain import local_data, surges
 from unmoor.app.errors import Failure
 from unmoor.engine.pods.replacement import OWNER_KINDS, describe_pinned_node
 from unmoor.model.config.parsers import ALL
@@ -112,7 +112,8 @@ async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = Fa
         notes=outage.get_drain_notes(node)
         + _describe_limiting_pdbs(view, view.pods_on(name), moment)
         + _describe_topology_risk(view, name)
-        + await _describe_lost_pods(api, evicted),
+        + await _describe_lost_pods(api, evicted)
+        + await local_data.list_notes(api, node, evicted),
     )
 
 

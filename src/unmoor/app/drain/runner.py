@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.explain import outage
 from unmoor.app.api_availability import ApiAvailabilityMonitor
-from unmoor.app.drain import surges
+from unmoor.app.drain import local_data, surges
 from unmoor.app.errors import Failure
 from unmoor.app.observability.logging import Deduplicator
 from unmoor.lifecycle.effects import Patch
@@ -217,6 +217,7 @@ class NodeDrainer:
             tasks.create_task(informer.run(watched, queries))
             await informer.wait_synced()
             self._report_warnings()
+            await self._report_local_volumes()
             self.may_have_written = True
             await loop.run((self._build_reconciler(deadline),))
 
@@ -260,6 +261,12 @@ class NodeDrainer:
         )
         for verdict in verdicts:
             self._handle_verdict(verdict)
+
+    async def _report_local_volumes(self) -> None:
+        if (node := self._store.node(self.node)) is not None:
+            on_node = self._store.pods_on(self.node)
+            for note in await local_data.list_notes(self._ports.api, node, on_node):
+                self._emit("note", note)
 
     def _report_warnings(self) -> None:
         timeouts = get_stuck_timeouts(self._store)

@@ -153,8 +153,7 @@ def _find_stateful_set(view: View, claim: PersistentVolumeClaim) -> StatefulSet 
         pod = view.get(PODS, f"{name}-{ordinal}", claim.namespace)
         if owner is None or owner.is_deleting or (pod and not pod.is_terminal):
             continue
-        replicas = 1 if owner.spec.replicas is None else owner.spec.replicas
-        if 0 <= int(ordinal) - owner.spec.ordinals.start < replicas:
+        if 0 <= int(ordinal) - owner.spec.ordinals.start < owner.spec.desired:
             return owner
     return None
 

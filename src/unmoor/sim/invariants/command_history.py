@@ -14,6 +14,7 @@ from math import inf
 from unmoor.model import duration, names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants import local_volumes
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     InvariantTolerances,
@@ -112,8 +113,19 @@ class CommandHistory:
         period_s = self.grace_period_s(node)
         return self.tolerances.max_wait_s if period_s is None else period_s
 
+    def has_no_deadline(self, node: JSON) -> bool:
+        """Return whether a local volume exempts the node from the end of its wait."""
+        is_set = self.tolerances.is_max_wait_set or self.grace_period_s(node) is not None
+        return local_volumes.has_no_deadline(self.truth, node, is_limit_set=is_set)
+
+    def is_kept_by_volume(self, node: JSON) -> bool:
+        """Return whether a local volume may keep the node for longer than any limit."""
+        return self.has_no_deadline(node) or local_volumes.awaits_replica(self.truth, node)
+
     def wait_end_s(self, node: JSON) -> float | None:
         """Return when the node's wait ends, if it has an end. Karpenter's expiry limits it too."""
+        if self.has_no_deadline(node):
+            return None
         truth, ends = self.truth, [self._get_announced_end_s(node)]
         for claim in (
             truth.node_claims_for(node["spec"].get("providerID", "")) if truth.is_beside else ()

@@ -1,4 +1,4 @@
-"""The invariant that a drifted node goes by its deadline, unless a user's protection holds it.
+"""The invariant that a drifted node goes by its deadline, unless a protection or its data holds it.
 
 The verdicts say what unmoor holds a node for. Whether the node has drifted, and since when it has
 waited, is read from the server's true state, with no code of the policy. ``holds`` checks that the
@@ -8,6 +8,7 @@ budgets, backoffs and circuit breakers which may also keep a node have a cause.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from math import inf
 
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
@@ -25,7 +26,7 @@ from unmoor.sim.invariants.holds import REPORT_INTERVAL_S
 
 INVARIANT = "a-due-node-goes-by-its-deadline"
 UNREQUESTED_REASONS = frozenset(
-    {"running-work", "gang", "scheduler-not-simulated", "workload-not-recovered"}
+    {"running-work", "gang", "scheduler-not-simulated", "workload-not-recovered", "local-volume"}
 )
 """The reasons for which unmoor may keep a due node only until its deadline."""
 
@@ -40,6 +41,8 @@ class DeadlineTracker:
         """By node UID, time of drift and time of release: when it was first seen waiting."""
         self._excused_s: dict[str, float] = {}
         """By name: when a node, or the settings for all nodes, last had another reason to stay."""
+        self._kept_s: dict[str, float] = {}
+        """By name: when a local volume last exempted the node from its deadline."""
 
     def stop(self) -> None:
         """Stop checking, because ``unmoor.maxWait`` is raised beyond the length of the run."""
@@ -50,7 +53,11 @@ class DeadlineTracker:
         for verdict in () if self._is_stopped else record.step.verdicts:
             name = verdict.subject.name if verdict.subject.kind == "Node" else ""
             if verdict.method == "drift" and verdict.reason in UNREQUESTED_REASONS:
-                if (node := self._truth.get("Node", name)) is not None and self._is_late(node):
+                if (node := self._truth.get("Node", name)) is None:
+                    continue
+                if self._is_kept(node, verdict.reason):
+                    self._excused_s[name] = self._kept_s[name] = self._truth.time_s()
+                elif self._is_late(node):
                     yield f"node {name} is past its deadline, but {verdict.message}"
             elif verdict.is_blocking and (verdict.method == "drift" or verdict.reason == "braked"):
                 self._excused_s[name] = self._truth.time_s()
@@ -66,6 +73,12 @@ class DeadlineTracker:
             if all(self._excused_s.get(name, -1.0) < since_s for name in ("", name_of(node)))
         ]
 
+    def _is_kept(self, node: JSON, reason: str) -> bool:
+        """A missing replica excuses only the hold for the volume, and no other cause."""
+        history = self._history
+        is_volume = reason == "local-volume"
+        return history.is_kept_by_volume(node) if is_volume else history.has_no_deadline(node)
+
     def _is_late(self, node: JSON) -> bool:
         """The first mark counts, so a wait that starts again without a release is late too."""
         released_s = self._truth.released_at.get(pool_name(node))
@@ -75,6 +88,7 @@ class DeadlineTracker:
         tolerances = self._history.tolerances
         margin_s = 2 * tolerances.skew_s + tolerances.staleness_s + REPORT_INTERVAL_S
         late_s = now_s - self._started_s.get(key, now_s) - self._history.wait_limit_s(node)
+        late_s = min(late_s, now_s - self._kept_s.get(name_of(node), -inf))
         self._truth.tally.count(INVARIANT, excused=0 < late_s <= margin_s)
         return late_s > margin_s
 

@@ -60,6 +60,7 @@ class InvariantTolerances(msgspec.Struct, kw_only=True):
     """The value of ``unmoor.maxConcurrentCommands``, if it is set."""
     max_wait_s: float = 72 * 3600.0
     """The shortest ``unmoor.maxWait`` ever set."""
+    is_max_wait_set: bool = False
     last_replica_wait_s: float = 300.0
     """How long a command keeps the last ready replica of a workload."""
     returning_pods_threshold: int = 3

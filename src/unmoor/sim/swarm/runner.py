@@ -184,6 +184,7 @@ class SwarmRun:
         if has_work and work.has_endless_work(scenario.seed):
             self._endless = work.EndlessWork(self._user, scenario.seed)
             self._tolerances.max_wait_s = self._endless.max_wait_s
+            self._tolerances.is_max_wait_set = True
         has_claims = self._may_stall and self._user.is_v1 and claims.has_claims(scenario.seed)
         self._claims = claims.ClaimSubmitter(self._user, scenario.seed) if has_claims else None
         self._disturber: surges.SurgeDisturber | None = None

@@ -9,19 +9,20 @@ A volume that no pod needs, such as that of a finished Job, keeps no node. Karpe
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from unmoor.engine.pods import local_volumes
 from unmoor.engine.pods.local_volumes import LocalVolume
-from unmoor.engine.pods.replacement import get_owner
 from unmoor.model.core.node import Node
-from unmoor.model.kinds import DISRUPTIONS, NODES
+from unmoor.model.kinds import DISRUPTIONS, NODES, STATEFUL_SETS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
+from unmoor.policy import workload_health
 from unmoor.policy.disruption.candidates import max_wait
 from unmoor.policy.disruption.types import Candidate, RemovalRejection, block_candidate
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
+from unmoor.policy.workload_health import Workload
 
 ENDS_WITH_WORK = "endsWithWork"
 """The evidence key of a hold that ends by itself, because the volume's pods run to completion."""
@@ -39,14 +40,12 @@ def check(view: View, candidate: Candidate, method: Method, moment: Moment) -> I
             message = f"{_describe(local)}; {max_wait.describe_release(node)}"
             yield _block(candidate, method, local, message)
     elif used and max_wait.is_over(view, node, moment.wall):
-        for local in used:
-            if cause := _describe_missing_replica(view, node, local, moment):
-                message = (
-                    f"{_describe(local)}, and only one node of a workload loses its data at a "
-                    f"time: {cause}{max_wait.describe_expiry(view, node)}"
-                )
-                yield _block(candidate, method, local, message)
-                return
+        if cause := _describe_missing_replica(view, node, moment):
+            message = (
+                f"{_describe(used[0])}, and only one node of a workload loses its data at a time: "
+                f"{cause}{max_wait.describe_expiry(view, node)}"
+            )
+            yield _block(candidate, method, used[0], message)
     elif confined:
         yield _hold(view, candidate, method, confined)
 
@@ -88,34 +87,54 @@ def _has_other_node(view: View, node: Node, local: LocalVolume) -> bool:
 
 def filter_one_per_workload(view: View, batch: Iterable[Candidate]) -> list[Candidate]:
     """Drop the nodes that have local data of the same workload as an earlier one."""
-    selected, taken = [], set[tuple[str, str]]()
+    selected, taken = [], set[Workload]()
     for candidate in batch:
-        if taken.isdisjoint(workloads := _list_workloads(view, candidate.node)):
+        if taken.isdisjoint(workloads := _list_replicas(view, [candidate.node])):
             selected.append(candidate)
-            taken |= workloads
+            taken.update(workloads)
     return selected
 
 
-def _list_workloads(view: View, node: Node) -> set[tuple[str, str]]:
-    return {w for v in local_volumes.list_on_node(view, node) for w in _get_workloads(view, v)}
+def _list_replicas(view: View, nodes: Iterable[Node]) -> dict[Workload, set[str]]:
+    """Name the replicas that have their data on these nodes, even if their pods are missing."""
+    replicas = defaultdict[Workload, set[str]](set)
+    for local in (local for node in nodes for local in local_volumes.list_on_node(view, node)):
+        for pod in local.pods:
+            if workload := workload_health.get_workload(view, pod):
+                replicas[workload].add(pod.name)
+        if owner := local.stateful_set:
+            workload = Workload(STATEFUL_SETS.kind, *owner.key, (owner.uid,), owner.spec.desired)
+            replicas[workload].add(f"{owner.name}-{local.claim.name.rpartition('-')[2]}")
+    return replicas
 
 
-def _get_workloads(view: View, local: LocalVolume) -> set[tuple[str, str]]:
-    if local.stateful_set:
-        return {("StatefulSet", "/".join(local.stateful_set.key))}
-    return {pods.get_workload(view, pod) for pod in local.pods}
-
-
-def _describe_missing_replica(view: View, node: Node, local: LocalVolume, moment: Moment) -> str:
-    """Return why the volume's workload cannot spare this node's data now, or ""."""
-    for workload in sorted(_get_workloads(view, local)):
-        name = " ".join(workload)
+def _describe_missing_replica(view: View, node: Node, moment: Moment) -> str:
+    """Return why a workload cannot spare the data on this node now, or ""."""
+    for workload, own in _list_replicas(view, [node]).items():
         for other in _list_leaving(view, node):
-            if workload in _list_workloads(view, other):
-                return f"node {other.name}, which also has data of {name}, is being removed"
-        if cause := _describe_shortage(view, node, local, moment):
-            return f"{name} {cause}; restore the others, and delete the claim of a lost volume"
+            if workload in _list_replicas(view, [other]):
+                return f"node {other.name}, which also has data of {workload}, is being removed"
+        # A pod stays Ready for a moment after its node is gone.
+        serving = {pod.name for pod in workload.list_serving(view) if view.node(pod.node_name)}
+        excused = own
+        if serving.isdisjoint(own):
+            # Replicas that are down on several overdue nodes must not wait for each other.
+            overdue = (n for n in view.sorted(NODES) if max_wait.is_over(view, n, moment.wall))
+            excused = _list_replicas(view, overdue)[workload]
+        if len(serving | excused) < (desired := _count_desired(view, workload)):
+            return (
+                f"{workload} has {len(serving)} of {desired} replicas serving; restore the others, "
+                "and delete the claim of a lost volume"
+            )
     return ""
+
+
+def _count_desired(view: View, workload: Workload) -> int:
+    """The pods of an unknown controller stand in for its replicas."""
+    if workload.replicas is not None:
+        return workload.replicas
+    owned = (pod for uid in workload.controller_uids for pod in view.pods_owned_by(uid))
+    return sum(not pod.is_terminal for pod in owned)
 
 
 def _list_leaving(view: View, node: Node) -> Iterator[Node]:
@@ -127,41 +146,3 @@ def _list_leaving(view: View, node: Node) -> Iterator[Node]:
         is_first = command and (command != commands.get(node.uid) or other.name < node.name)
         if other.name != node.name and (other.is_deleting or is_first):
             yield other
-
-
-def _describe_shortage(view: View, node: Node, local: LocalVolume, moment: Moment) -> str:
-    """Say how many replicas serve, if one is missing whose data is not on this node."""
-    for uid in sorted(_get_owners(local)):
-        serving, desired = _count_replicas(view, uid, local)
-        own = _list_replicas(view, [node], uid)
-        if serving.isdisjoint(own):
-            # Replicas that are down on several overdue nodes must not wait for each other.
-            overdue = (n for n in view.sorted(NODES) if max_wait.is_over(view, n, moment.wall))
-            own = _list_replicas(view, overdue, uid)
-        if len(serving | own) < desired:
-            return f"has {len(serving)} of {desired} replicas serving"
-    return ""
-
-
-def _get_owners(local: LocalVolume) -> set[str]:
-    owners = (local.stateful_set, *(pod.metadata.controller for pod in local.pods))
-    return {owner.uid for owner in owners if owner}
-
-
-def _list_replicas(view: View, nodes: Iterable[Node], uid: str) -> set[str]:
-    """Name the owner's pods that have their data on these nodes, including missing ones."""
-    volumes = (local for node in nodes for local in local_volumes.list_on_node(view, node))
-    replicas = set[str]()
-    for local in (local for local in volumes if uid in _get_owners(local)):
-        replicas.update(pod.name for pod in local.pods)
-        if local.stateful_set:
-            replicas.add(f"{local.stateful_set.name}-{local.claim.name.rpartition('-')[2]}")
-    return replicas
-
-
-def _count_replicas(view: View, uid: str, local: LocalVolume) -> tuple[set[str], int]:
-    owned = [pod for pod in view.pods_owned_by(uid) if not pod.is_terminal]
-    owner = local.stateful_set or get_owner(view, local.pods[0])
-    replicas = getattr(owner and owner.spec, "replicas", None)
-    serving = {p.name for p in owned if p.is_ready and not p.is_deleting and view.node(p.node_name)}
-    return serving, len(owned) if replicas is None else replicas

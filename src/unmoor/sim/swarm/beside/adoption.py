@@ -47,6 +47,7 @@ class AdoptionCheck:
     async def run(self) -> None:
         user, tolerances = self._user, self._checker.tolerances
         tolerances.max_wait_s = min(tolerances.max_wait_s, MAX_WAIT_S)
+        tolerances.is_max_wait_set = True
         setting = {MAX_WAIT_SETTING: f"{tolerances.max_wait_s:.0f}s"}
         await user.api.patch(kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, NAMESPACE), {"data": setting})
         pools = [name_of(pool) for pool in self._truth.all("NodePool") if not is_deleting(pool)]
@@ -91,13 +92,16 @@ class AdoptionCheck:
         return node is None or is_deleting(node)
 
     def _list_due(self, named: Collection[str] = ()) -> list[str]:
-        """Return the drifted and expired nodes, except those that are named or protected."""
+        """Return the drifted and expired nodes, except those that are named, protected or kept for
+        a local volume.
+        """
         truth = self._truth
         return [
             name_of(node)
             for node in truth.all("Node")
             if truth.is_managed_node(node) and not is_deleting(node) and name_of(node) not in named
             if names.DO_NOT_DISRUPT not in get_annotations(node)
+            if not self._checker.history.is_kept_by_volume(node)
             if any(map(self._is_due, truth.node_claims_for(node["spec"]["providerID"])))
         ]
 
