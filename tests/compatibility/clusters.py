@@ -33,6 +33,7 @@ RUNNING = ("pending", "launching", "deleting", "settling")
 CONSOLIDATE = {"spec": {"disruption": {"consolidateAfter": "0s"}}}
 SETTLE_S = 900
 SURGE_TIMEOUT_S = 60
+MAX_WAIT_S = 300
 COMMITMENTS = """\
 kind,instance type,zone,count,USD per hour,discount,until
 compute,,,,0.05,30%,2029-06-30
@@ -279,13 +280,12 @@ def _get_surge_state(old_name, cluster):
     pods = {pod["metadata"]["name"]: pod for pod in cluster.server.list(kinds.PODS).items}
     if (old := pods.pop(old_name, {}).get("metadata")) is None:
         return ""
-    has_controller = any(owner.get("controller") for owner in old.get("ownerReferences", ()))
     if "deletionTimestamp" in old:
         return "evicted"
+    if {names.SURGING, names.POD_TEMPLATE_HASH} <= old["labels"].keys():
+        return "restored"
     if names.SURGING in old["labels"]:
         return "released" if not pods else "replaced" if is_ready(*pods.values()) else "starting"
-    if not has_controller:
-        return "restored"
     return "failed" if _get_command_state(cluster) == "cancelled" and not pods else ""
 
 
@@ -318,15 +318,43 @@ async def _killed_drain(cluster):
     return {"killed": killed}
 
 
-async def _waiting_node(cluster):
+async def _waiting_node(cluster, settings=None):
     """A drifted node waits for a pod that nothing would run again."""
     await _start_pool(cluster, 1, "3")
+    if settings:
+        _configure(cluster, settings)
     spec = {"nodeSelector": {names.NODE_POOL: "default"}, "restartPolicy": "Never"}
     cluster.server.create(*objects.pod("work", namespace="default", **spec))
     await cluster.run_for(30)
     _drift(cluster)
     await cluster.run_for(60)
     return {"waiting": _encode(cluster)}
+
+
+async def _wait_with_deadline(cluster):
+    states = await _waiting_node(cluster, {"unmoor.maxWait": f"{MAX_WAIT_S}s"})
+    return {"deadline": states["waiting"]}
+
+
+async def _ranked_nodes(cluster):
+    """Leave a node of each rank: a spot node, an on-demand node, and an empty one."""
+    await _start_pool(cluster, 2, "7", "7")
+    requirements = cluster.server.get(POOL)["spec"]["template"]["spec"]["requirements"]
+    for requirement in (r for r in requirements if r["key"] == names.CAPACITY_TYPE):
+        requirement["values"] = [names.ON_DEMAND, names.SPOT]
+    spec = {"template": {"spec": {"requirements": requirements}}}
+    cluster.server.patch(POOL, {"spec": spec | {"disruption": {"consolidateAfter": "1h"}}})
+    spot = {names.CAPACITY_TYPE: names.SPOT}
+    if not isinstance(cluster, StandaloneCluster):
+        cluster.launch_labels = spot
+        cluster.add_node("spot")
+    _deploy(cluster, "spot", "3", nodeSelector={names.NODE_POOL: "default", **spot})
+    await cluster.run_for(120)
+    cluster.server.delete(kinds.DEPLOYMENTS.ref("app-1", "default"))
+    await cluster.run_for(300)
+    nodes = cluster.server.list(kinds.NODES).items
+    assert sorted(len(node["spec"].get("taints", ())) for node in nodes) == [0, 1, 2]
+    return {"ranked": _encode(cluster)}
 
 
 async def _repair(cluster):
@@ -396,6 +424,8 @@ SCENARIOS = (
     *((mode, "undo", _undone_surge) for mode in MODES),
     ("beside", "drain", _killed_drain),
     *((mode, "node", _waiting_node) for mode in MODES),
+    *((mode, "wait", _wait_with_deadline) for mode in MODES),
+    *((mode, "nodes", _ranked_nodes) for mode in MODES),
     ("standalone", "repair", _repair),
     ("beside", "repair", _requested_repair),
     ("beside", "window", _closed_window),

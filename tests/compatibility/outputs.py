@@ -11,12 +11,14 @@ from contextlib import asynccontextmanager
 from urllib.parse import quote
 
 import aiohttp
+import yaml
 from click.testing import CliRunner
 
 from tests.compatibility.record import new_section
 from tests.support.app import loopback_cluster
 from tests.support.model.v1_manifests import hashed_node_pool
 from unmoor.app.cli import main
+from unmoor.app.redfish.config import RedfishConfig
 from unmoor.model.core.meta import Ref
 
 UNMOOR = (sys.executable, "-c", "from unmoor.app.cli import main; main()")
@@ -28,6 +30,7 @@ CONTROLLER_ROUTES = {
     "health_port": ["/healthz", "/readyz"],
     "ui_port": ["/", "/plan", "/status"],
 }
+COMPARE = ("sim", "replay", "--compare", "--hours", "0.1")
 SIMULATOR_ROUTES = ["/api", "/apis", "/healthz", "/livez", "/openapi/v3", "/readyz", "/version"]
 
 
@@ -54,6 +57,21 @@ def invoke(*arguments):
     result = CliRunner().invoke(main, [*map(str, arguments), "-o", "json"], catch_exceptions=False)
     assert result.stdout, result.stderr
     return result.stdout
+
+
+def read_redfish_systems(path):
+    """Return how unmoor would query the BMC of each node in a Redfish file."""
+    config, systems = RedfishConfig(path), {}
+    for node in yaml.safe_load(path.read_text())["nodes"]:
+        system = config.get_system(node)
+        systems[node] = {
+            "url": system.url,
+            "credentials": system.credentials.reveal(),
+            "caFile": system.ca_file and str(system.ca_file.relative_to(path.parent)),
+            "tlsServerName": system.tls_server_name,
+            "verifyUUID": system.verifies_uuid,
+        }
+    return systems
 
 
 def reports(release, directory):

@@ -5,6 +5,7 @@ Run it once, with the code of the release: ``python -m tests.compatibility.pin V
 
 import ast
 import asyncio
+import json
 import re
 import sys
 import tempfile
@@ -43,6 +44,25 @@ PYTHON_API = {
     "unmoor.runtime.shutdown_driver": "ShutdownDriver",
     "unmoor.runtime.shutdown_ports": "Killer LocalNode ShutdownPorts",
 }
+REDFISH_CONFIG = """\
+defaults:
+  username: unmoor
+  password: 'not: a #secret'
+  caFile: ca.crt
+  system: /redfish/v1/Systems/1
+nodes:
+  worker-1:
+    address: https://worker-1.bmc.example
+  worker-2:
+    address: https://[2001:db8::2]:8443/
+    system: /redfish/v1/Systems/System.Embedded.1
+    username: reader
+    password: '0123'
+    caFile: ''
+    tlsServerName: worker-2.bmc.example
+    verifyUUID: false
+"""
+"""It has every field, as a default or in an entry."""
 
 
 def event_reasons():
@@ -83,6 +103,11 @@ def main(version):
         priced = ["plan", "--from", "-", "--commitments", str(release / "commitments.csv")]
         plan = CliRunner().invoke(cli, [*priced, "-o", "json"], input=dump)
         (release / "priced.json").write_text(plan.stdout)
+        comparison = outputs.invoke(*outputs.COMPARE, "--from", release / "dump.json")
+        (release / "comparison.json").write_text(comparison)
+        (release / "redfish.yaml").write_text(REDFISH_CONFIG)
+        systems = outputs.read_redfish_systems(release / "redfish.yaml")
+        (release / "redfish.json").write_text(json.dumps(systems, indent=2) + "\n")
         times = (datetime(2024, 5, 1, 12, 0, second, 250_000, UTC) for second in (0, 30))
         asyncio.run(StateFile(release).save(Record(*times)))
 

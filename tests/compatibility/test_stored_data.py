@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from tests.compatibility.clusters import (
+    MAX_WAIT_S,
     RUNNING,
     get_phase,
     is_ready,
@@ -15,8 +16,8 @@ from tests.compatibility.clusters import (
     read_cluster,
     restore,
 )
-from tests.compatibility.outputs import invoke
-from tests.compatibility.record import RELEASES
+from tests.compatibility.outputs import COMPARE, add_output, invoke, read_redfish_systems
+from tests.compatibility.record import RELEASES, find_breaks, new_section
 from unmoor.analysis.apply.next_action import ApplyMode
 from unmoor.app.apply import plan_file
 from unmoor.app.apply.cluster import TargetCluster
@@ -289,6 +290,52 @@ def test_a_waiting_node_is_replaced_when_its_work_is_gone(path, tmp_path):
     assert not by_name(after, "Node").keys() & by_name(stored["items"], "Node").keys()
 
 
+@each_cluster("*-deadline.json.gz")
+def test_a_wait_ends_at_the_deadline_that_was_announced(path, tmp_path):
+    stored = read_cluster(path)
+    [node] = by_name(stored["items"], "Node").values()
+    since = datetime.fromisoformat(node["metadata"]["annotations"][names.WAITING_SINCE])
+    waited_s = (datetime.fromisoformat(stored["takenAt"]) - since).total_seconds()
+
+    after, _, drifted = upgrade(path, tmp_path, stored, MAX_WAIT_S + 120)
+
+    [command] = by_name(after, "Disruption").values()
+    started_at = datetime.fromisoformat(command["metadata"]["creationTimestamp"])
+    # A wait that started again with the upgrade would end later by the time already waited.
+    assert 0 <= (started_at - since).total_seconds() - MAX_WAIT_S < waited_s / 2
+    assert (get_phase(command), drifted) == ("Succeeded", list_drifted(stored["items"]))
+
+
+def list_taint_keys(items):
+    nodes = by_name(items, "Node").items()
+    return {name: {t["key"] for t in node["spec"].get("taints", ())} for name, node in nodes}
+
+
+@each_cluster("*-ranked.json.gz")
+def test_ranked_nodes_stay_and_the_first_and_last_keep_their_rank(path, tmp_path):
+    stored = read_cluster(path)
+    before = list_taint_keys(stored["items"])
+    first, _, last = sorted(before, key=lambda name: len(before[name]))
+
+    after, phases, drifted = upgrade(path, tmp_path, stored, 300)
+
+    now = list_taint_keys(after)
+    assert (now.keys(), phases, drifted) == (before.keys(), {}, set())
+    assert now[first] == before[first] == set()
+    assert now[last] == before[last] == {names.LESS_PREFERRED, names.SOFT_TAINT}
+
+
+@each_cluster("*-ranked.json.gz")
+def test_a_pool_that_opts_out_loses_the_soft_taints_of_the_release(path, tmp_path):
+    stored = read_cluster(path)
+    [pool] = by_name(stored["items"], "NodePool").values()
+    pool["metadata"].setdefault("annotations", {})[names.SOFT_TAINTS] = "false"
+
+    after, _, _ = upgrade(path, tmp_path, stored, 120)
+
+    assert list_taint_keys(after) == {name: set() for name in by_name(stored["items"], "Node")}
+
+
 @each_cluster("*-unhealthy.json.gz")
 def test_a_repair_rule_still_replaces_its_node(path, tmp_path):
     after, _, drifted = upgrade(path, tmp_path, read_cluster(path), 240)
@@ -320,6 +367,27 @@ def test_the_commitments_file_gives_the_same_bill(path):
 
     assert stored["before"]["commitments"]["unusedPerHour"] > 0
     assert find_lost_paths(stored["before"], plan["before"]) == []
+
+
+@each_cluster("redfish.yaml")
+def test_the_redfish_file_names_the_same_systems(path):
+    stored = json.loads(path.with_suffix(".json").read_text())
+
+    assert stored
+    assert read_redfish_systems(path) == stored
+
+
+@pytest.mark.slow
+@each_cluster("comparison.json")
+def test_a_comparison_of_the_dump_has_the_same_keys_and_measures(path):
+    texts = (path.read_text(), invoke(*COMPARE, "--from", path.with_name("dump.json")))
+    released, current = new_section(), new_section()
+
+    for section, text in zip((released, current), texts, strict=True):
+        add_output(section, "comparison", text)
+        section["measures"] = {(m["key"], m["unit"]) for m in json.loads(text)["measures"]}
+
+    assert find_breaks(released, current) == []
 
 
 @each_release
