@@ -179,7 +179,7 @@ def _create(cluster, *object_names):
             cluster.server.create(get_ref(body), body)
 
 
-async def _start_pool(cluster, nodes, *cpus):
+async def start_pool(cluster, nodes, *cpus):
     """Run a pod of each size on nodes of 8 CPUs, in a pool that does not consolidate yet."""
     if isinstance(cluster, StandaloneCluster):
         cluster.server.create(*objects.settings("karpenter"))
@@ -220,7 +220,7 @@ def _annotate_pool(cluster, key, value):
 
 async def _repack(cluster):
     """Replace one node with two smaller ones, of which one is a spot node."""
-    await _start_pool(cluster, 1, "3")
+    await start_pool(cluster, 1, "3")
     selector = {names.NODE_POOL: "default", names.CAPACITY_TYPE: names.ON_DEMAND}
     _deploy(cluster, "app-1", "1500m", nodeSelector=selector)
     await cluster.run_for(30)
@@ -239,20 +239,20 @@ async def _repack(cluster):
 
 async def _rollout(cluster):
     """Replace two drifted nodes: a canary, the bake time, and then a wave."""
-    await _start_pool(cluster, 2, "7", "7")
+    await start_pool(cluster, 2, "7", "7")
     _drift(cluster)
     return await _record_states(cluster, (*RUNNING, "baking", "wave"))
 
 
 async def _halted_rollout(cluster):
-    await _start_pool(cluster, 2, "7", "7")
+    await start_pool(cluster, 2, "7", "7")
     _edit_template(cluster, spec={"startupTaints": [{"key": "stays", "effect": "NoSchedule"}]})
     await cluster.run_for(SETTLE_S)
     return {"halted": _encode(cluster)}
 
 
 async def _adopted_pool(cluster):
-    await _start_pool(cluster, 1, "7")
+    await start_pool(cluster, 1, "7")
     cluster.server.patch(POOL, CONSOLIDATE)
     await cluster.run_for(SETTLE_S)
     return {"idle": _encode(cluster)}
@@ -260,7 +260,7 @@ async def _adopted_pool(cluster):
 
 async def _start_surging_pod(cluster, *, becomes_ready=True):
     """Run one annotated replica under a PDB that allows nothing. Return its name."""
-    await _start_pool(cluster, 1, "3")
+    await start_pool(cluster, 1, "3")
     _configure(cluster, {"timing.surgeTimeout": f"{SURGE_TIMEOUT_S}s"})
     deployment = kinds.DEPLOYMENTS.ref("app-0", "default")
     cluster.server.patch(deployment, {"metadata": {"annotations": {names.SURGE: "true"}}})
@@ -320,7 +320,7 @@ async def _killed_drain(cluster):
 
 async def _waiting_node(cluster, settings=None):
     """A drifted node waits for a pod that nothing would run again."""
-    await _start_pool(cluster, 1, "3")
+    await start_pool(cluster, 1, "3")
     if settings:
         _configure(cluster, settings)
     spec = {"nodeSelector": {names.NODE_POOL: "default"}, "restartPolicy": "Never"}
@@ -338,7 +338,7 @@ async def _wait_with_deadline(cluster):
 
 async def _ranked_nodes(cluster):
     """Leave a node of each rank: a spot node, an on-demand node, and an empty one."""
-    await _start_pool(cluster, 2, "7", "7")
+    await start_pool(cluster, 2, "7", "7")
     requirements = cluster.server.get(POOL)["spec"]["template"]["spec"]["requirements"]
     for requirement in (r for r in requirements if r["key"] == names.CAPACITY_TYPE):
         requirement["values"] = [names.ON_DEMAND, names.SPOT]
@@ -358,7 +358,7 @@ async def _ranked_nodes(cluster):
 
 
 async def _repair(cluster):
-    await _start_pool(cluster, 1, "3")
+    await start_pool(cluster, 1, "3")
     _annotate_pool(cluster, names.REPAIR, REPAIR_RULES)
     [node] = cluster.server.list(kinds.NODES).items
     since = rfc3339(cluster.env.clock.now().wall.replace(microsecond=0))
@@ -372,7 +372,7 @@ async def _repair(cluster):
 
 
 async def _requested_repair(cluster):
-    await _start_pool(cluster, 1, "3")
+    await start_pool(cluster, 1, "3")
     request = {"metadata": {"annotations": {names.REPLACE: "true"}}}
     cluster.server.patch(kinds.NODES.ref("old-0"), request)
     return await _record_states(cluster, ("launching", "deleting"), duration_s=300)
@@ -380,7 +380,7 @@ async def _requested_repair(cluster):
 
 async def _closed_window(cluster):
     """A drifted node waits for its window, in a pool with repair rules and commitments."""
-    await _start_pool(cluster, 1, "3")
+    await start_pool(cluster, 1, "3")
     _configure(cluster, {"unmoor.commitments": COMMITMENTS})
     _annotate_pool(cluster, names.REPAIR, REPAIR_RULES)
     _annotate_pool(cluster, names.MAINTENANCE_WINDOWS, [{"reasons": ["Drifted"], **WINDOW}])

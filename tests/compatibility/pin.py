@@ -103,8 +103,8 @@ def main(version):
         priced = ["plan", "--from", "-", "--commitments", str(release / "commitments.csv")]
         plan = CliRunner().invoke(cli, [*priced, "-o", "json"], input=dump)
         (release / "priced.json").write_text(plan.stdout)
-        comparison = outputs.invoke(*outputs.COMPARE, "--from", release / "dump.json")
-        (release / "comparison.json").write_text(comparison)
+        comparison = CliRunner().invoke(cli, [*outputs.COMPARE, "--from=-", "-ojson"], input=dump)
+        (release / "comparison.json").write_text(comparison.stdout)
         (release / "redfish.yaml").write_text(REDFISH_CONFIG)
         systems = outputs.read_redfish_systems(release / "redfish.yaml")
         (release / "redfish.json").write_text(json.dumps(systems, indent=2) + "\n")
