@@ -1,7 +1,7 @@
 """Builds the wheel, the source archive and the chart package of one version.
 
 python hack/dist.py                 build them into dist/
-python hack/dist.py --tag v0.4.0    also require that the tag and the changelog name this version
+python hack/dist.py --tag v0.5.0    also require that the tag and the changelog name this version
 python hack/dist.py --image NAME    make that image repository the default of the packaged chart
 """
 
