@@ -14,7 +14,7 @@ from unmoor.app.snapshot.sources import live
 from unmoor.app.snapshot.types import Inventory
 from unmoor.model.kinds import CAPACITY_BUFFERS, NODES
 from unmoor.policy.provisioning.buffers import read_buffers
-from unmoor.runtime.cache.informer import OPTIONAL_KIND_RETRY_S, Informer
+from unmoor.runtime.cache.informer import FORBIDDEN_GRACE_S, OPTIONAL_KIND_RETRY_S, Informer
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import ApiError
 
@@ -56,6 +56,101 @@ async def test_the_informer_starts_without_buffers_and_finds_them_later(cluster,
 
     assert list(store.all(CAPACITY_BUFFERS)) == [("default", "spare")]
     assert not store.decode_errors(CAPACITY_BUFFERS)
+
+
+class RestartingApi:
+    """Ends its watches at ``restart``, and then answers 403 while ``is_forbidden`` is set."""
+
+    def __init__(self, cluster):
+        self._api, self._restarted = cluster.env.api, asyncio.Event()
+        self.is_forbidden, self.refusals = False, 0
+
+    def restart(self):
+        self.is_forbidden = True
+        self._restarted.set()
+
+    def _authorize(self):
+        self.refusals += self.is_forbidden
+        if self.is_forbidden:
+            raise ApiError(403, "Forbidden", "refused")
+
+    async def list(self, *args, **options):
+        self._authorize()
+        return await self._api.list(*args, **options)
+
+    async def watch(self, *args, **options):
+        self._authorize()
+        await self._restarted.wait()
+        self._authorize()
+        async for event in self._api.watch(*args, **options):
+            yield event
+
+
+async def start_informer(cluster, api, resource):
+    store, reports = Store(), []
+    informer = Informer(
+        api, store, cluster.env.clock, jitter=lambda: 0.5, report=lambda _, m: reports.append(m)
+    )
+    task = asyncio.create_task(informer.run([resource]))
+    await cluster.run_for(6)
+    return task, store, reports
+
+
+def add_buffer(cluster):
+    body = capacity_buffer(replicas=1) | {"metadata": {"name": "spare"}}
+    cluster.server.create(CAPACITY_BUFFERS.ref("spare", "default"), body)
+
+
+@pytest.mark.parametrize("resource", [CAPACITY_BUFFERS, NODES], ids=lambda r: r.plural)
+@in_virtual_time
+async def test_a_brief_403_holds_nothing_and_gives_no_advice(cluster, resource):
+    api = RestartingApi(cluster)
+    task, store, reports = await start_informer(cluster, api, resource)
+
+    api.restart()
+    await cluster.run_for(20)
+    assert not store.decode_errors(resource)
+    api.is_forbidden = False
+    add_buffer(cluster)
+    cluster.server.create(NODES.ref("a"), {"metadata": {"name": "a"}})
+    await cluster.run_for(11)
+    task.cancel()
+
+    assert len(store.all(resource)) == 1
+    assert reports
+    assert "grant" not in str(reports)
+
+
+@pytest.mark.parametrize("resource", [CAPACITY_BUFFERS, NODES], ids=lambda r: r.plural)
+@in_virtual_time
+async def test_a_lasting_403_names_the_permission(cluster, resource):
+    api = RestartingApi(cluster)
+    task, store, reports = await start_informer(cluster, api, resource)
+
+    api.restart()
+    await cluster.run_for(FORBIDDEN_GRACE_S + 11)
+    refusals = api.refusals
+    await cluster.run_for(OPTIONAL_KIND_RETRY_S / 2)
+    task.cancel()
+
+    assert f"grant list and watch on {resource.plural}" in reports[-1]
+    is_optional = resource is CAPACITY_BUFFERS
+    assert bool(store.decode_errors(resource)) == (api.refusals == refusals) == is_optional
+
+
+@in_virtual_time
+async def test_a_403_at_the_start_is_retried_soon(cluster):
+    api = RestartingApi(cluster)
+    api.restart()
+    add_buffer(cluster)
+    task, store, _ = await start_informer(cluster, api, CAPACITY_BUFFERS)
+    assert store.decode_errors(CAPACITY_BUFFERS)
+
+    api.is_forbidden = False
+    await cluster.run_for(11)
+    task.cancel()
+
+    assert (len(store.all(CAPACITY_BUFFERS)), store.decode_errors(CAPACITY_BUFFERS)) == (1, {})
 
 
 @pytest.mark.parametrize(

@@ -52,6 +52,10 @@ RELIST_DELAY_S = 60.0
 """The delay from an event without a readable UID until the relist."""
 OPTIONAL_KIND_RETRY_S = 300.0
 """How often an optional kind that is not served is listed again."""
+FORBIDDEN_GRACE_S = 60.0
+"""A new 403 is retried like any other failure for this long. An API server that is starting answers
+403 until it has loaded the roles.
+"""
 _FORBIDDEN, _NOT_FOUND, _GONE = 403, 404, 410
 
 
@@ -142,6 +146,9 @@ class Informer:
         self._timing = timing
         self._unsynced: set[str] = set()
         self._synced = asyncio.Event()
+        self._allowed: set[str] = set()
+        """The kinds that were listed or found missing, and have had no lasting 403 since."""
+        self._forbidden_since: dict[str, float] = {}
         self.forbidden: set[str] = set()
         """The plurals of the required kinds whose last list or watch was forbidden."""
 
@@ -172,22 +179,28 @@ class Informer:
         while True:
             try:
                 await self._list_and_watch(versions[0], query, cursor)
+                self._forbidden_since.pop(resource.kind, None)
             except PortError as error:
                 # The server may offer the kind only in another API version.
                 if isinstance(error, ApiError) and error.code == _NOT_FOUND and versions[1:]:
                     cursor, versions = _Cursor(), versions[1:]
                     continue
-                if await self._wait_if_not_served(resource, error):
-                    cursor, versions = _Cursor(), list_versions(resource)
-                    continue
+                is_new = self._is_newly_forbidden(resource, error)
+                is_transient = is_new and resource.kind in self._allowed
                 cursor.failures += 1
+                if not is_transient and await self._continue_without(resource, error):
+                    delay_s = self._backoff_s(cursor.failures, 0.0)
+                    await self._clock.sleep(delay_s if is_new else OPTIONAL_KIND_RETRY_S)
+                    cursor.version, versions = "", list_versions(resource)
+                    cursor.failures = cursor.failures if is_new else 0
+                    continue
                 problem = str(error)
                 if isinstance(error, ApiError):
                     cursor.retry_after_s = error.retry_after_s or 0.0
                     # The server no longer has the history since this version, so list again.
                     if error.code == _GONE:
                         cursor.version = ""
-                    elif error.code == _FORBIDDEN:
+                    elif error.code == _FORBIDDEN and not is_transient:
                         self.forbidden.add(resource.plural)
                         problem += f"; grant list and watch on {resource.plural}"
                 self._report(resource, problem)
@@ -196,8 +209,19 @@ class Informer:
                 cursor.version = ""
             await self._back_off(cursor)
 
-    async def _wait_if_not_served(self, resource: Resource[Any], error: PortError) -> bool:
-        """Wait before the next list if an optional kind is missing or forbidden.
+    def _is_newly_forbidden(self, resource: Resource[Any], error: PortError) -> bool:
+        """Return whether this is a 403, and the kind has had them only for a short time."""
+        if not (isinstance(error, ApiError) and error.code == _FORBIDDEN):
+            self._forbidden_since.pop(resource.kind, None)
+            return False
+        now = self._clock.now().mono
+        if now < self._forbidden_since.setdefault(resource.kind, now) + FORBIDDEN_GRACE_S:
+            return True
+        self._allowed.discard(resource.kind)
+        return False
+
+    async def _continue_without(self, resource: Resource[Any], error: PortError) -> bool:
+        """Count an optional kind as synced if it is missing or forbidden, and return whether it is.
 
         Neither delays the start. A missing kind has no objects, and a forbidden one is reported.
         """
@@ -216,8 +240,8 @@ class Informer:
             self._sink.begin_list(resource)
             for _ in self._sink.replace_steps(resource, (), ""):
                 await asyncio.sleep(0)
+            self._allowed.add(resource.kind)
         self._mark_synced(resource)
-        await self._clock.sleep(OPTIONAL_KIND_RETRY_S)
         return True
 
     async def _list_and_watch(self, resource: Resource[Any], query: Query, cursor: _Cursor) -> None:
@@ -225,6 +249,7 @@ class Informer:
         if not cursor.version:
             cursor.relist_at = None
             cursor.version = await self._list(resource, query)
+            self._allowed.add(resource.kind)
             self._mark_synced(resource)
         opened_at, before = self._clock.now().mono, cursor.version
         is_healthy = False
