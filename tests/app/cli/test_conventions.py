@@ -73,6 +73,13 @@ def test_every_command_has_example_and_output_option(command: tuple[str, ...]) -
     assert "Exit codes: 0 success, 1 failure, 2 usage error" in out
 
 
+@pytest.mark.parametrize("name", sorted(COMMANDS.keys() - {"drain", "rescue", "agent", "power"}))
+def test_a_command_that_uses_the_cluster_accepts_the_controllers_namespace(name: str) -> None:
+    _, out, _ = invoke(name, "--help")
+
+    assert ("  --namespace " in out) == ("  --settings-name " in out) == ("  --context " in out)
+
+
 def test_overview_lists_every_command() -> None:
     _, out, _ = invoke("--help")
 

@@ -8,6 +8,7 @@ import click
 
 from unmoor.app.cli.handover_options import HandoverOptions, handover_options, run_handover
 from unmoor.app.cli.options import CliCommand
+from unmoor.app.cli.source_options import unused_settings_options
 
 
 @click.command(
@@ -19,6 +20,7 @@ from unmoor.app.cli.options import CliCommand
     ),
 )
 @handover_options
+@unused_settings_options
 def release(**kwargs: Any) -> None:
     """Hand the consolidation and drift of NodePools back to Karpenter.
 

@@ -9,6 +9,7 @@ import click
 
 from unmoor.app import terminal
 from unmoor.app.cli.options import CliCommand, cluster_options, output_option, parse_node_name
+from unmoor.app.cli.source_options import unused_settings_options
 from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
 from unmoor.model import names
@@ -52,6 +53,7 @@ class ReplaceOptions(NamedTuple):
 @click.option("--cancel", is_flag=True, help="Withdraw the request, if the drain has not begun.")
 @click.option("--dry-run", is_flag=True, help="Run the checks without changing anything.")
 @cluster_options
+@unused_settings_options
 @output_option
 def replace(node: str, **kwargs: Any) -> None:
     """Ask the controller to replace a node, with every protection.

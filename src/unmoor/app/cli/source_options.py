@@ -60,6 +60,18 @@ def settings_options(function: Callable[..., Any]) -> Callable[..., Any]:
     )(function)
 
 
+def unused_settings_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Accept the options of :func:`settings_options`, so that a script can always pass them."""
+    for flag in ("--settings-name", "--namespace"):
+        function = click.option(
+            flag,
+            metavar="NAME",
+            expose_value=False,
+            help="Accepted as by the other commands. This one works the same for any value.",
+        )(function)
+    return function
+
+
 _DUMP_OPTIONS: tuple[Callable[[Any], Any], ...] = (
     click.option(
         "--sample",

@@ -11,7 +11,7 @@ import msgspec
 
 from unmoor.app import terminal
 from unmoor.app.cli.options import CliCommand, cluster_options, output_option
-from unmoor.app.cli.source_options import status_line
+from unmoor.app.cli.source_options import status_line, unused_settings_options
 from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
 from unmoor.model.formatting import pluralize
@@ -51,6 +51,7 @@ class _Result(NamedTuple):
     help="Keep finalizers and owner references, for Karpenter or a later unmoor to use.",
 )
 @cluster_options
+@unused_settings_options
 @output_option
 def uninstall(*, dry_run: bool, yes: bool, output: str, **kwargs: Any) -> None:
     """Remove unmoor's finalizers, taints and cordons, and hand NodePools back to Karpenter.
