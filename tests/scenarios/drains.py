@@ -15,7 +15,7 @@ async def pdb_blocks_drain_until_deleted(cluster: ScenarioCluster) -> None:
     await cluster.begin_drain(node_name)
 
     async def drain_events() -> list[str]:
-        return await cluster.events("FailedDraining", node_name)
+        return await cluster.events("Draining", node_name)
 
     messages = await cluster.eventually("an event reports what blocks the drain", drain_events)
     await cluster.eventually(
@@ -30,7 +30,7 @@ async def pdb_blocks_drain_until_deleted(cluster: ScenarioCluster) -> None:
 
 
 async def _has_drain_event(cluster: ScenarioCluster, node_name: str, text: str) -> bool:
-    return any(text in message for message in await cluster.events("FailedDraining", node_name))
+    return any(text in message for message in await cluster.events("Draining", node_name))
 
 
 async def drain_deadline(cluster: ScenarioCluster) -> None:

@@ -408,7 +408,7 @@ def publish(verdict: Verdict) -> tuple[Publish, ...]:
             regarding=ref,
             reason=verdict.event,
             message=verdict.message,
-            is_warning=verdict.is_warning,
+            is_warning=verdict.needs_attention,
         )
         for ref in (verdict.subject, *verdict.also_publish_on)
     )

@@ -295,12 +295,15 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     event: str = ""
     is_warning: bool = False
     is_routine: bool = False
-    """The verdict reports an ordinary wait, so it is not logged as a warning even if its event is
-    one.
-    """
+    """The verdict reports an ordinary wait, which becomes a warning only if it lasts."""
     is_blocking: bool = True
     """False if the verdict allows an action or only reports one."""
     also_publish_on: tuple[Ref, ...] = ()
     """Other objects on which the event is published, such as the node's NodeClaim."""
     cause: str = ""
     """The message without its lead-in, for reports that already name the method or command."""
+
+    @property
+    def needs_attention(self) -> bool:
+        """Whether its log line and its event are warnings."""
+        return self.is_warning and not self.is_routine

@@ -106,7 +106,7 @@ class EventRecorder:
         self._queue: deque[tuple[_Series, datetime]] = deque()
         self._series: OrderedDict[Publish, _Series] = OrderedDict()
         self._aggregates: OrderedDict[Publish, _Aggregate] = OrderedDict()
-        self._buckets: OrderedDict[Ref, TokenBucket] = OrderedDict()
+        self._buckets: OrderedDict[tuple[Ref, bool], TokenBucket] = OrderedDict()
         self._wake = asyncio.Event()
         self._sending = asyncio.Lock()
         self._logged_at: float | None = None
@@ -132,7 +132,7 @@ class EventRecorder:
         if len(self._queue) >= self._limits.max_queued:
             self.dropped["queue-full"] += 1
             return
-        if not self._get_bucket(event.regarding).try_take(now.timestamp()):
+        if not self._get_bucket(event).try_take(now.timestamp()):
             self.dropped["rate-limited"] += 1
             return
         series.last_queued = now
@@ -189,14 +189,16 @@ class EventRecorder:
         group.messages.add(event.message)
         return False
 
-    def _get_bucket(self, ref: Ref) -> TokenBucket:
-        bucket = self._buckets.get(ref)
+    def _get_bucket(self, event: Publish) -> TokenBucket:
+        """Warnings have a bucket of their own, so that progress reports cannot crowd them out."""
+        key = (event.regarding, event.is_warning)
+        bucket = self._buckets.get(key)
         if bucket is None:
             limits = self._limits
             bucket = TokenBucket(limits.object_rate_per_s, limits.object_burst)
-            self._buckets[ref] = bucket
+            self._buckets[key] = bucket
             _evict_oldest(self._buckets, limits.max_objects)
-        self._buckets.move_to_end(ref)
+        self._buckets.move_to_end(key)
         return bucket
 
     # Sending

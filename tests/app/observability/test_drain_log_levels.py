@@ -4,8 +4,10 @@ import pytest
 
 from tests.support.scenarios import objects
 from tests.support.scenarios.telemetry import capture_telemetry
+from unmoor.app.observability.log_messages import format_verdict
 from unmoor.lifecycle.termination.events import STALLED_S, STRICT_PDB_STALLED_S
 from unmoor.model import kinds
+from unmoor.policy.verdict import Method, Reason, Verdict
 
 POOL = "shop"
 
@@ -31,6 +33,20 @@ def reasons(telemetry, *levels):
     }
 
 
+@pytest.mark.parametrize(("is_warning", "level"), [(True, "warning"), (False, "info")])
+def test_a_verdict_that_does_not_block_is_logged_at_its_level(is_warning, level):
+    verdict = Verdict(
+        subject=kinds.NODES.ref("a"),
+        method=Method.TERMINATION,
+        reason=Reason.DRAINED,
+        message="text",
+        is_warning=is_warning,
+        is_blocking=False,
+    )
+
+    assert format_verdict(verdict)[0] == level
+
+
 def test_drain_behind_working_pdb_logs_no_warning():
     async def scenario(cluster):
         nodes = await deploy(cluster, maxUnavailable=1)
@@ -40,7 +56,8 @@ def test_drain_behind_working_pdb_logs_no_warning():
         await cluster.wait_until_gone(*map(kinds.NODES.ref, nodes))
         await cluster.wait_for_pods(POOL, "web", 6)
         events = await cluster.list_objects(kinds.EVENTS)
-        assert {event.type for event in events if event.reason == "FailedDraining"} == {"Warning"}
+        drains = {(e.reason, e.type) for e in events if e.reason.endswith("Draining")}
+        assert drains == {("Draining", "Normal")}
 
     telemetry = capture_telemetry(scenario)
 
@@ -56,6 +73,8 @@ def test_pdb_that_needs_all_its_pods_warns_early(wait_s, is_logged):
         node, _ = await deploy(cluster, maxUnavailable=0)
         await cluster.begin_drain(node)
         await cluster.clock.sleep(wait_s)
+        events = await cluster.list_objects(kinds.EVENTS)
+        assert (("FailedDraining", "Warning") in {(e.reason, e.type) for e in events}) == is_logged
 
     telemetry = capture_telemetry(scenario)
 
@@ -80,5 +99,6 @@ def test_pdb_that_does_not_recover_warns_once_the_drain_has_stalled(wait_s, expe
         await cluster.eventually("the PDB counts the pod", is_counted)
         await cluster.begin_drain(node)
         await cluster.clock.sleep(wait_s)
+        assert bool(await cluster.events("FailedDraining", node)) == bool(expected)
 
     assert reasons(capture_telemetry(scenario), "warning", "error") == expected

@@ -104,4 +104,4 @@ def test_drain_blocked_by_pdb_blocks_further_commands() -> None:
     assert last_command(env).phase is DisruptionPhase.DELETING
     assert len(env.names("Disruption")) == 1
     assert env.names("Node") == ["a", "b", "c"]
-    assert any("budget web" in event.message for event in env.events("FailedDraining"))
+    assert any("budget web" in event.message for event in env.events("Draining"))

@@ -128,7 +128,7 @@ def test_many_pods_are_counted_and_some_are_named() -> None:
 
     assert any(
         "5 pods remaining: shop/web-0, shop/web-1, shop/web-2 and 2 more" in event.message
-        for event in env.events("FailedDraining")
+        for event in env.events("Draining")
     )
 
 

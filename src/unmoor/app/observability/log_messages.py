@@ -58,8 +58,8 @@ LogLine = tuple[str, str, Fields]
 def format_verdict(verdict: Verdict) -> LogLine:
     """Return a verdict's line: debug for a wait, info for a decision, higher for a warning."""
     if not verdict.is_blocking:
-        level, message = "info", "decided"
-    elif verdict.is_warning and not verdict.is_routine:
+        level, message = "warning" if verdict.needs_attention else "info", "decided"
+    elif verdict.needs_attention:
         level = "error" if verdict.reason in ERROR_REASONS else "warning"
         message = "needs attention"
     else:

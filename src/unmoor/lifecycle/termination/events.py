@@ -24,8 +24,8 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_POD_EVENTS_PER_STEP = 5
 STALLED_S = 600.0
-"""A drain without progress for this long is logged as a warning. A replacement pod that needs a new
-node is normally ready sooner."""
+"""A drain without progress for this long is reported as a warning. A replacement pod that needs a
+new node is normally ready sooner."""
 STRICT_PDB_STALLED_S = 30.0
 """Like STALLED_S, for a PDB that needs all its pods. Any PDB may briefly do so while a pod is
 recreated.
@@ -44,6 +44,11 @@ def drain_warning(
         event="FailedDraining",
         is_warning=True,
     )
+
+
+def _as_routine(verdict: Verdict) -> Verdict:
+    """Report an ordinary wait. Users alert on FailedDraining, so it has an event of its own."""
+    return msgspec.structs.replace(verdict, event="Draining", is_routine=True)
 
 
 def load_balancer_verdict(node: Node, method: Method, wait_s: float) -> Verdict:
@@ -78,7 +83,7 @@ def remaining_pod_verdicts(
         terminating=sum(pod.is_deleting for pod in plan.waiting),
         asked_now=len(plan.to_evict),
     )
-    return [msgspec.structs.replace(verdict, is_routine=idle_s < STALLED_S)]
+    return [_as_routine(verdict) if idle_s < STALLED_S else verdict]
 
 
 def describe_eviction_priority(owner: EvictionPriority) -> str:
@@ -205,6 +210,5 @@ def eviction_error_verdict(
     # A refusal by a PDB is normal during a drain, and is worth a warning only once it lasts.
     stalled_s = STRICT_PDB_STALLED_S if any(pdb.needs_all_pods for pdb in pdbs) else STALLED_S
     is_wait = problem.kind is ProblemKind.TOO_MANY_REQUESTS and reason is not Reason.MULTIPLE_PDBS
-    return msgspec.structs.replace(
-        verdict, also_publish_on=(object_ref(pod),), is_routine=is_wait and idle_s < stalled_s
-    )
+    verdict = msgspec.structs.replace(verdict, also_publish_on=(object_ref(pod),))
+    return _as_routine(verdict) if is_wait and idle_s < stalled_s else verdict
