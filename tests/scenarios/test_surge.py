@@ -231,7 +231,7 @@ async def test_a_pod_that_cannot_be_created_ends_the_surge_with_that_cause(clust
     assert "its replacement cannot be created" in event
 
 
-@pytest.mark.parametrize("action", ["uncordon", "protect", "pause and delete the command"])
+@pytest.mark.parametrize("action", ["uncordon", "protect", "pause", "pause and delete the command"])
 @scenario()
 async def test_a_cancelled_surge_is_undone(cluster, action):
     await start_slow_surge(cluster)
@@ -244,6 +244,8 @@ async def test_a_cancelled_surge_is_undone(cluster, action):
     elif action == "protect":
         body = {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}}
         cluster.server.patch(kinds.NODES.ref(cluster.node), body)
+    elif action == "pause":
+        cluster.configure({"unmoor.paused": "true"})
     else:
         cluster.configure({"unmoor.paused": "true"})
         name = cluster.all(kinds.DISRUPTIONS)[0]["metadata"]["name"]

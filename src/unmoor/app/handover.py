@@ -43,15 +43,20 @@ class PoolChange(msgspec.Struct, frozen=True, kw_only=True):
 async def select_pools(api: Api, action: Action, pool_names: Sequence[str]) -> list[JSON]:
     """Return the named pools, or all if none is named. Raises Failure if one cannot be changed."""
     pools = await _list_pools(api)
+    require_pools(pools, pool_names)
+    selected = [pools[name] for name in dict.fromkeys(pool_names or sorted(pools))]
+    for pool in selected:
+        _plan_change(action, pool, is_named=bool(pool_names))
+    return selected
+
+
+def require_pools(pools: Mapping[str, JSON], pool_names: Sequence[str]) -> None:
+    """Raise Failure if one of the names is not that of a pool."""
     if missing := [name for name in pool_names if name not in pools]:
         existing = f"these NodePools: {join_limited(sorted(pools))}" if pools else "no NodePools"
         similar = get_close_matches(missing[0], pools, n=1)
         hint = f"did you mean {similar[0]}?" if similar else f"the cluster has {existing}"
         raise Failure(f"nodepool/{missing[0]} not found; {hint}")
-    selected = [pools[name] for name in dict.fromkeys(pool_names or sorted(pools))]
-    for pool in selected:
-        _plan_change(action, pool, is_named=bool(pool_names))
-    return selected
 
 
 async def change_pools(

@@ -8,21 +8,26 @@ cloud interruptions are never paused.
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
+import re
+from contextlib import suppress
+from datetime import UTC, datetime, time, timedelta
+from zoneinfo import ZoneInfo
 
 import msgspec
 
-from unmoor.model import names
+from unmoor.model import duration, names, spelling
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import escape_unprintable
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.moment import Moment, add_seconds, rfc3339, to_utc
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 
 SETTING = "unmoor.paused"
 INVALID_TIME_REMEDY = "use a time such as 2026-12-01T18:00:00Z"
 _KEYS = ("by", "until", "reason")
+RESUME_ALL = f"run `unmoor resume --all`, or remove the setting {SETTING}"
+_TIME_OF_DAY = re.compile(r"\d\d?:\d\d")
 
 
 class Pause(msgspec.Struct, frozen=True):
@@ -35,6 +40,12 @@ class Pause(msgspec.Struct, frozen=True):
 
     def is_expired(self, moment: Moment) -> bool:
         return self.until is not None and moment.wall >= self.until
+
+    def format(self) -> str:
+        """Return the value of the annotation or setting. The reason must come last."""
+        parts = (self.by, rfc3339(self.until) if self.until else "", self.reason)
+        fields = (f"{key}={part}" for key, part in zip(_KEYS, parts, strict=True) if part)
+        return ", ".join(fields) or names.TRUE
 
     def __str__(self) -> str:
         text = "paused"
@@ -65,12 +76,54 @@ def parse_pause(text: str) -> Pause | None:
     return Pause(fields.get("by", ""), reason, until, parse_error)
 
 
+def make_pause(by: str, reason: str, until: datetime | None) -> Pause:
+    """Return a pause whose texts are single printable lines that cannot set another field."""
+    by, reason = (escape_unprintable(" ".join(t.split())) for t in (by.replace(",", " "), reason))
+    return Pause(by, reason, until)
+
+
+def parse_end(text: str, now: datetime) -> datetime:
+    """Return the end that a duration, a time or the next time of day gives. Raises ValueError."""
+    text, shown = text.strip(), repr(truncate_text(text))
+    if text.isdecimal():
+        raise ValueError(f"{shown} has no unit: use a value such as 30m, 2h or 18:00")
+    try:
+        end = _parse_local_time(text, now) or add_seconds(now, duration.parse_lenient(text))
+    except duration.DurationError as error:
+        hint = "use a value such as 2h, 18:00, '18:00 Europe/Berlin' or 2026-12-01T18:00:00Z"
+        hint = error.hint if error.hint == duration.MONTH_HINT else hint
+        raise ValueError(f"{shown} is neither a duration nor a time: {hint}") from None
+    if (end := to_utc(end).replace(microsecond=0)) <= now:
+        raise ValueError(f"{shown} is not in the future: it is now {rfc3339(now)}")
+    return end
+
+
+def _parse_local_time(text: str, now: datetime) -> datetime | None:
+    """Parse a time that the name of a time zone may follow."""
+    rest, _, word = text.rpartition(" ")
+    is_zone = bool(rest) and spelling.is_time_zone(name := spelling.normalize_time_zone(word))
+    zone, text = (ZoneInfo(name), rest.strip().upper()) if is_zone else (UTC, text.upper())
+    with suppress(ValueError):
+        if not _TIME_OF_DAY.match(text):
+            at = datetime.fromisoformat(text)
+            return at.replace(tzinfo=at.tzinfo or zone)
+        of_day = time.fromisoformat(text if text[2] == ":" else f"0{text}")
+        local = now.astimezone(of_day.tzinfo or zone)
+        at = datetime.combine(local, of_day, local.tzinfo)
+        return at if at > now else at + timedelta(days=1)
+    return None
+
+
+def describe_resume(pool: NodePool) -> str:
+    return f"run `unmoor resume {pool.display_ref}`, or remove the annotation {names.PAUSED}"
+
+
 def get_cluster_pause(view: View, moment: Moment) -> Pause | None:
-    return _get_active(view.settings.paused, moment)
+    return get_active(view.settings.paused, moment)
 
 
 def get_annotated_pause(obj: Node | NodePool, moment: Moment) -> Pause | None:
-    return _get_active(obj.metadata.annotations.get(names.PAUSED, ""), moment)
+    return get_active(obj.metadata.annotations.get(names.PAUSED, ""), moment)
 
 
 def explain_pause(view: View, node: Node, node_pool: NodePool | None, moment: Moment) -> str:
@@ -78,11 +131,9 @@ def explain_pause(view: View, node: Node, node_pool: NodePool | None, moment: Mo
     if pause := get_annotated_pause(node, moment):
         return f'node {node.name} is {pause}; remove its annotation "{names.PAUSED}" to resume'
     if node_pool is not None and (pause := get_annotated_pause(node_pool, moment)):
-        return (
-            f'{node_pool.display_name} is {pause}; remove its annotation "{names.PAUSED}" to resume'
-        )
+        return f"{node_pool.display_name} is {pause}; {describe_resume(node_pool)}"
     if pause := get_cluster_pause(view, moment):
-        return f"the cluster is {pause}; remove the setting {SETTING} to resume"
+        return f"the cluster is {pause}; {RESUME_ALL}"
     return ""
 
 
@@ -97,7 +148,7 @@ def get_pause_end(view: View, node: Node, node_pool: NodePool, moment: Moment) -
     return None if None in ends else max(filter(None, ends), default=None)
 
 
-def _get_active(text: str, moment: Moment) -> Pause | None:
+def get_active(text: str, moment: Moment) -> Pause | None:
     pause = parse_pause(text)
     return None if pause is None or pause.is_expired(moment) else pause
 

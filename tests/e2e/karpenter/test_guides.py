@@ -26,6 +26,7 @@ node=$(kubectl get pods -l app=web -o jsonpath='{.items[0].spec.nodeName}')
 ADOPT = "unmoor adopt nodepool/default\n"
 PREPARATIONS = {
     "docs/karpenter.md": ADOPT,
+    "docs/pause.md": ADOPT,
     "docs/apply.md": ADOPT + "kubectl delete deployment spare --cascade=foreground",
     "docs/uninstall.md": ADOPT
     + "helm install unmoor charts/unmoor -n karpenter --set image.repository=REGISTRY/unmoor",

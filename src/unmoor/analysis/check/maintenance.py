@@ -1,4 +1,4 @@
-"""Checks for maintenance windows that are too short or too rare, and for the alert query."""
+"""Checks for maintenance windows that are too short or too rare, the alert query and pauses."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
+from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy import lifetime
+from unmoor.policy import lifetime, pause
 from unmoor.policy.disruption.candidates import expiry
 from unmoor.policy.disruption.limits import alerts, budgets, concurrency, rollout, windows
 from unmoor.policy.disruption.types import Candidate
@@ -109,6 +110,23 @@ def _find_miss(cluster: CheckContext, candidate: Candidate) -> datetime | None:
         since = max(now, min(due.due_at, add_seconds(due.expires_at, -lead_s)))
     period = windows.find_next_period(allowed or windows.parse_windows(pool)[0], since)
     return due.expires_at if period is None or period.start >= max(due.expires_at, now) else None
+
+
+def check_pauses(cluster: CheckContext) -> Iterator[Finding]:
+    """List the pauses in effect, so that none is forgotten."""
+    view, moment = cluster.view, cluster.moment
+    if paused := pause.get_cluster_pause(view, moment):
+        subject = f"configmap/{view.identity.settings_name}"
+        yield cluster.make_finding("paused", subject, f"the cluster is {paused}", pause.RESUME_ALL)
+    for pool in view.sorted(NODE_POOLS):
+        if paused := pause.get_annotated_pause(pool, moment):
+            fix = pause.describe_resume(pool)
+            nodes = (member.node.name for member in cluster.managed.get(pool.name, ()))
+            yield cluster.make_finding("paused", pool.display_ref, f"it is {paused}", fix, nodes)
+    for node in view.sorted(NODES):
+        if paused := pause.get_annotated_pause(node, moment):
+            subject, fix = f"node/{node.name}", f"remove the annotation {names.PAUSED}"
+            yield cluster.make_finding("paused", subject, f"it is {paused}", fix, [node.name])
 
 
 def check_alert_query(cluster: CheckContext) -> Iterator[Finding]:

@@ -52,6 +52,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     maintenance.check_backlog,
     maintenance.check_alert_query,
     availability.check_zones,
+    maintenance.check_pauses,
     commitments.check_commitments,
     shutdowns.check_outages,
     shutdowns.check_leftover_pods,

@@ -16,7 +16,7 @@ from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, G
 from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.limits import NODE_COUNT, RemainingLimits, get_usage
 from unmoor.engine.reasons import rank_limit_failures
-from unmoor.model import names, resources
+from unmoor.model import resources
 from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_cost, format_names, join_limited, pluralize
@@ -76,6 +76,16 @@ def explain_node_pool(view: View, moment: Moment, node_pool: NodePool) -> Explan
         | _describe_jitter(view, node_pool),
         sections=(*sections, *method_sections),
     )
+
+
+def list_holds(view: View, moment: Moment, pool: NodePool) -> tuple[GateCheck, ...]:
+    """Return the failed checks that keep the pool's nodes, whatever runs on them."""
+    ctx = FocusedContext(view, moment, ())
+    checks = (*gates.build_cluster_section(ctx).gates, *_disruption_gates(ctx, pool))
+    failed = (check for check in checks if check.result is GateResult.REFUSE)
+    # A budget in percent allows nothing in an empty pool, but holds no node either.
+    has_nodes = any(node.node_pool_name == pool.name for node in view.all(NODES).values())
+    return tuple(check for check in failed if has_nodes or not check.name.startswith("budget"))
 
 
 def _describe_jitter(view: View, pool: NodePool) -> dict[str, str]:
@@ -144,8 +154,8 @@ def _disruption_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCh
         for error in annotation_errors.validate_annotations(pool)
     )
     pauses = {
-        f"remove the annotation {names.PAUSED}": pause.get_annotated_pause(pool, ctx.moment),
-        f"remove the setting {pause.SETTING}": pause.get_cluster_pause(ctx.view, ctx.moment),
+        pause.describe_resume(pool): pause.get_annotated_pause(pool, ctx.moment),
+        pause.RESUME_ALL: pause.get_cluster_pause(ctx.view, ctx.moment),
     }
     yield from [
         GateCheck("pause", GateResult.REFUSE, str(p), str(Reason.PAUSED), remedy, until=p.until)

@@ -32,6 +32,8 @@ COMMANDS = {
     "run": "Run the controller against a cluster.",
     "adopt": "Take over the disruption of NodePools from Karpenter.",
     "release": "Hand the disruption of NodePools back to Karpenter.",
+    "pause": "Stop the disruption of a pool or of all, as during an incident.",
+    "resume": "End a pause, and show what still holds disruption.",
     "dump": "Save a cluster to a small file, optionally anonymized.",
     "explain": "Explain why a node is kept or removed, or a pod is pending.",
     "check": "Find configuration that blocks or harms node disruption.",

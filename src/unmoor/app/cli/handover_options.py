@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from unmoor.model.core.meta import JSON
     from unmoor.runtime.ports import Api, Clock
 
-_KIND_NAMES = {"nodepool", "nodepools", "nodepool.karpenter.sh", "nodepools.karpenter.sh"}
 _UNCHANGED = {"adopt": "is already adopted", "release": "is not adopted"}
 
 
@@ -65,12 +64,14 @@ def run_handover(action: Action, options: HandoverOptions) -> None:
 
     if bool(options.pools) == options.all_pools:
         raise click.UsageError("specify either nodepool/NAME or --all")
-    asyncio.run(_run(action, [_parse_pool_name(value) for value in options.pools], options))
+    asyncio.run(_run(action, [parse_pool_name(value) for value in options.pools], options))
 
 
-def _parse_pool_name(value: str) -> str:
+def parse_pool_name(value: str, kinds: tuple[str, ...] = ("nodepool",)) -> str:
     kind, slash, name = value.rpartition("/")
-    if not name or (slash and kind.lower() not in _KIND_NAMES):
+    if not name or (
+        slash and kind.lower().removesuffix(".karpenter.sh").removesuffix("s") not in kinds
+    ):
         raise click.UsageError(f"{value!r} is not a NodePool: expected nodepool/NAME or NAME")
     return name
 

@@ -19,7 +19,7 @@ from unmoor.lifecycle.disruption.ranking import rank_if_due
 from unmoor.lifecycle.effects import MetricSample
 from unmoor.lifecycle.step import MAX_EFFECTS, Step, join, report_step
 from unmoor.model.disruption import Disruption, StallReason
-from unmoor.model.kinds import NODE_POOLS, NODES
+from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pause
@@ -27,6 +27,7 @@ from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.limits import concurrency, pool_breaker, zone_outage
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.ranking.ranks import Ranking
+from unmoor.policy.verdict import Method, Reason, Verdict
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -52,6 +53,25 @@ def pause_gauges(view: View, moment: Moment) -> Iterator[MetricSample]:
     }
     for key, items in by_scope.items():
         yield MetricSample("deprovisioning_paused", {"scope": key}, len(items) - items.count(None))
+
+
+def report_pauses(view: View, moment: Moment) -> Step[Any]:
+    """Report a pause where it is set. A node has an event only if a method would remove it."""
+    settings = CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace)
+    pauses = {settings: pause.get_cluster_pause(view, moment)}
+    pauses |= {object_ref(p): pause.get_annotated_pause(p, moment) for p in view.sorted(NODE_POOLS)}
+    verdicts = (
+        Verdict(
+            subject=subject,
+            method=Method.LIFECYCLE,
+            reason=Reason.PAUSED,
+            message=f"disruption is {paused}",
+            event="DeprovisioningPaused",
+        )
+        for subject, paused in pauses.items()
+        if paused is not None
+    )
+    return report_step(*verdicts)
 
 
 def command_gauges(commands: Sequence[Disruption]) -> Iterator[MetricSample]:
@@ -89,6 +109,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     step: Step[Any] = join(cleanup.clean_up(view, moment), Step(metrics=metrics))
     step = join(join(step, rollout.reconcile(view, moment)), report_pool_breakers(view, moment))
     step = join(step, report_outages(view, moment))
+    step = join(step, report_pauses(view, moment))
     commands = [] if view.identity.is_observing else running
     memories: dict[str, phases.Memory] = {}
     for command in commands:

@@ -33,7 +33,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy import modes
+from unmoor.policy import modes, pause
 from unmoor.policy.beside import limits
 from unmoor.policy.disruption.candidates import do_not_disrupt
 from unmoor.policy.provisioning import reservations
@@ -113,6 +113,8 @@ class StandaloneDriver(NodeDriver):
     ) -> Verdict | None:
         if command.phase is not DisruptionPhase.DELETING:
             return None
+        if cause := pause.explain_pause(view, node, view.node_pool(node.node_pool_name), moment):
+            return events.kept_verdict(command, node, cause)
         is_surging = surge.delays_deletion(view, command, node)
         if is_surging and (cause := do_not_disrupt.describe_protection(view, node, moment)):
             return events.kept_verdict(command, node, cause)

@@ -1,0 +1,146 @@
+"""The arguments and the output that ``unmoor pause`` and ``unmoor resume`` share."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import click
+
+from unmoor.app import terminal
+from unmoor.app.cli.handover_options import parse_pool_name
+from unmoor.app.cli.options import F, cluster_options, output_option
+from unmoor.app.cli.source_options import settings_options, status_line
+from unmoor.app.render.json_output import print_json
+from unmoor.model.formatting import format_names
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from unmoor.app.pause import PauseChange, Pauser
+    from unmoor.policy.pause import Pause
+
+_NOT_STOPPED = (
+    "A pause does not stop interruptions, deletions by hand, or Karpenter's own expiration and "
+    "repair. It does hold unmoor's repairs and its failover of powered-off nodes."
+)
+
+
+class PauseOptions(NamedTuple):
+    """The values of :func:`pause_options`, and of the option that only ``pause`` has."""
+
+    pools: tuple[str, ...]
+    all_pools: bool
+    dry_run: bool
+    namespace: str
+    settings_name: str
+    kubeconfig: str
+    context: str
+    output: str
+    force: bool = False
+
+
+def pause_options(function: F) -> F:
+    """Add the parameters that ``PauseOptions`` lists."""
+    for option in (
+        output_option,
+        cluster_options,
+        settings_options,
+        click.option(
+            "--dry-run", is_flag=True, help="Show the change and let the API server validate it."
+        ),
+        click.option("--all", "all_pools", is_flag=True, help="Select the whole cluster."),
+        click.argument("pools", nargs=-1, metavar="[nodepool/NAME]..."),
+    ):
+        function = option(function)
+    return function
+
+
+def run_pause(wanted: Pause | None, options: PauseOptions) -> None:
+    """Set this pause, or remove the pause if it is None. Print what was done before any error."""
+    import asyncio  # noqa: PLC0415 - keeps --help fast
+
+    if bool(options.pools) == options.all_pools:
+        raise click.UsageError("specify either nodepool/NAME or --all")
+    kinds = ("nodepool", "provisioner")
+    asyncio.run(_run(wanted, [parse_pool_name(value, kinds) for value in options.pools], options))
+
+
+async def _run(wanted: Pause | None, pool_names: list[str], options: PauseOptions) -> None:
+    import msgspec  # noqa: PLC0415
+
+    from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
+    from unmoor.app.pause import Pauser, PauseRequest  # noqa: PLC0415
+    from unmoor.model.kinds import CONFIG_MAPS  # noqa: PLC0415
+    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
+
+    settings, clock = CONFIG_MAPS.ref(options.settings_name, options.namespace), SystemClock()
+    request = PauseRequest(wanted, pool_names, settings, options.dry_run, options.force)
+    async with connect(options.kubeconfig, options.context, clock) as api:
+        pauser = Pauser(api, clock, request)
+        report: dict[str, Any] = {
+            "action": "pause" if wanted else "resume",
+            "dry_run": options.dry_run,
+            "changes": [],
+            "commands" if wanted else "holds": None,
+            "warnings": pauser.warnings,
+        }
+        try:
+            await _change_and_report(pauser, report, is_text=options.output == "text")
+        finally:
+            if report["changes"]:
+                for warning in pauser.warnings:
+                    terminal.echo_lines([f"warning: {warning}"], err=True)
+                if options.output == "json":
+                    print_json(msgspec.to_builtins(report))
+
+
+async def _change_and_report(pauser: Pauser, report: dict[str, Any], *, is_text: bool) -> None:
+    from unmoor.app import pause_report  # noqa: PLC0415
+
+    request = pauser.request
+    running = await pause_report.list_running(pauser) if request.pause else None
+    async for change in pauser.change():
+        report["changes"].append(change)
+        if is_text:
+            lines = _format_change(change, pauser.clock.now().wall)
+            terminal.echo_lines([lines[0] + " (dry run)" * request.dry_run, *lines[1:]])
+    if request.pause:
+        commands = report["commands"] = await pause_report.report_pause(pauser, running)
+        found = [
+            f"disruption/{c.name} ({c.method}, {c.phase}): {c.message}" for c in commands or ()
+        ]
+        lines = _format_list("Running commands:", found, "No command was running.")
+        lines = [_NOT_STOPPED] if commands is None else [*lines, _NOT_STOPPED]
+    else:
+        with status_line() as progress:
+            holds = report["holds"] = await pause_report.find_holds(pauser, progress)
+        found = [f"{format_names(hold.objects)}: {hold.message}" for hold in holds or ()]
+        lines = _format_list("Still held:", found, "No other hold on a whole pool was found.")
+        lines = [] if holds is None else lines
+    if is_text and lines:
+        terminal.echo_lines(lines)
+
+
+def _format_list(title: str, items: list[str], empty: str) -> list[str]:
+    return [title, *(f"  {item}" for item in items)] if items else [empty]
+
+
+def _format_change(change: PauseChange, now: datetime) -> list[str]:
+    from unmoor.app.pause import CLUSTER  # noqa: PLC0415
+    from unmoor.model.duration import format_duration  # noqa: PLC0415
+
+    subject = "the cluster" if change.target == CLUSTER else change.target
+    is_unchanged = change.result == "unchanged"
+    if change.pause is None:
+        lines = [f"{subject} is {'not paused' if is_unchanged else 'resumed'}"]
+    else:
+        lines = [f"{subject} is {'already ' * is_unchanged}{change.pause}"]
+        if change.pause.until is None:
+            lines.append("  The pause lasts until you run unmoor resume.")
+        else:
+            left_s = round((change.pause.until - now).total_seconds())
+            rounded_s = round(left_s / 60) * 60 or left_s
+            lines.append(f"  The pause ends in {format_duration(rounded_s)}.")
+    if change.previous and not is_unchanged:
+        lines.append(f"  It was {change.previous}")
+    return lines

@@ -1,0 +1,117 @@
+"""What ``unmoor pause`` says of a running command is what the controller then does."""
+
+import asyncio
+from datetime import timedelta
+
+import pytest
+
+from tests.compatibility.clusters import (
+    CONSOLIDATE,
+    MODES,
+    RUNNING,
+    get_phase,
+    open_cluster,
+    start_pool,
+)
+from tests.support.lifecycle.beside import add_oversized, reach
+from tests.support.sim.beside import POOL, in_virtual_time
+from unmoor.app import pause_report
+from unmoor.app.pause import Pauser, PauseRequest
+from unmoor.model import kinds, names
+from unmoor.model.config.settings import CONFIG_MAP_NAME
+from unmoor.model.moment import rfc3339
+from unmoor.policy.pause import Pause
+from unmoor.sim.virtual_time import run
+
+SETTINGS = kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, "karpenter")
+
+
+async def pause(cluster, pools, wanted=Pause(reason="incident")):
+    pauser = Pauser(cluster.env.api, cluster.env.clock, PauseRequest(wanted, pools, SETTINGS))
+    running = await pause_report.list_running(pauser)
+    assert [change.result async for change in pauser.change()] == ["paused"]
+    return await pause_report.report_pause(pauser, running)
+
+
+def get_all(cluster, resource):
+    return {item["metadata"]["name"]: item for item in cluster.server.list(resource).items}
+
+
+async def wait_for_phase(cluster, phase):
+    reached = asyncio.Event()
+
+    def observe(*_):
+        if phase in map(get_phase, get_all(cluster, kinds.DISRUPTIONS).values()):
+            reached.set()
+
+    cluster.server.observers.append(observe)
+    await asyncio.wait_for(reached.wait(), 600)
+    cluster.server.observers.remove(observe)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("phase", [phase.title() for phase in RUNNING])
+@pytest.mark.parametrize("mode", MODES)
+def test_the_report_comes_true_in_every_phase(mode, phase, tmp_path):
+    async def play():
+        async with open_cluster(mode, tmp_path) as cluster:
+            await start_pool(cluster, 1, "1")
+            [old] = get_all(cluster, kinds.NODES)
+            types = ["m5.large", "m5.2xlarge"] if mode == "standalone" else ["small", "large"]
+            required = cluster.server.get(POOL)["spec"]["template"]["spec"]["requirements"]
+            wider = [
+                r | {"values": types} if r["key"] == names.INSTANCE_TYPE else r for r in required
+            ]
+            cluster.server.patch(POOL, {"spec": {"template": {"spec": {"requirements": wider}}}})
+            cluster.server.patch(POOL, CONSOLIDATE)
+            await wait_for_phase(cluster, phase)
+            if (mode, phase) == ("standalone", "Deleting"):
+                await cluster.run_for(0.5)  # The node's deletion follows the change of phase.
+            [report] = await pause(cluster, ["default"] * (mode == "beside"))
+            await cluster.run_for(150)
+            return old, report, get_all(cluster, kinds.NODES), get_all(cluster, kinds.DISRUPTIONS)
+
+    old, report, nodes, commands = run(play())
+
+    is_kept = phase in {"Pending", "Launching"} or (mode, phase) == ("beside", "Deleting")
+    assert (report.phase, report.outcome) == (phase, "cancelled" if is_kept else "continues")
+    assert report.kept == (old,) * is_kept
+    assert [get_phase(c) for c in commands.values()] == ["Cancelled" if is_kept else "Succeeded"]
+    assert (old in nodes) == is_kept
+    if is_kept:
+        assert not {"taints", "unschedulable"} & nodes[old]["spec"].keys()
+    if phase != "Deleting":
+        assert len(nodes) == 1
+
+
+@in_virtual_time
+async def test_a_command_across_pools_goes_on_in_the_pool_that_is_not_paused(cluster):
+    for name in ("default", "batch"):
+        cluster.add_pool(name)
+        cluster.add_node(name, pool=name)
+    cluster.add_pool("idle")
+    await cluster.start(timing__consolidationValidationDelay="30s")
+    await cluster.until(lambda: len(cluster.tainted()) == 2)
+
+    assert await pause(cluster, ["idle"]) == []
+    [report] = await pause(cluster, ["batch"])
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"])
+
+    assert (report.outcome, report.kept, report.not_paused) == ("reduced", ("batch",), ("default",))
+    assert (cluster.get_names(kinds.NODES), cluster.tainted()) == (["batch"], [])
+
+
+@pytest.mark.parametrize("pools", [[], ["default"]], ids=["cluster", "pool"])
+@in_virtual_time
+async def test_events_give_the_reason_and_disruption_continues_after_the_end(cluster, pools):
+    add_oversized(cluster)
+    await reach(cluster, "Launching")
+    cluster.launches, until = True, cluster.env.clock.now().wall + timedelta(minutes=3)
+
+    await pause(cluster, pools, Pause("ops", "incident", until))
+    await cluster.run_for(170)
+
+    assert cluster.phases() == ["Cancelled"]
+    for event in ("DeprovisioningPaused", "DeprovisioningBlocked"):
+        assert f"paused by ops until {rfc3339(until)}: incident" in cluster.events(event)
+    await cluster.until(lambda: "Succeeded" in cluster.phases())
