@@ -9,7 +9,6 @@ from click.testing import CliRunner
 
 from tests.support.app import loopback_cluster
 from tests.support.model.v1_manifests import hashed_node_pool
-from unmoor.app import pause as pause_module
 from unmoor.app.cli import main
 from unmoor.model import handover, kinds, names
 from unmoor.model.config import settings
@@ -114,7 +113,7 @@ async def test_the_reason_stays_text_and_shows_in_explain_and_check(cluster, tar
     for result in results:
         text = " ".join(result.stdout.split())
         assert "until 2999-01-01T00:00:00Z: a, until=2020-01-01 \\x1b[2J<b>" in text
-        assert "unmoor resume" in text
+        assert ("run `unmoor resume" in text) == (result is not results[0])
     assert get_value(cluster, target).isprintable()
 
 
@@ -232,8 +231,8 @@ async def test_a_failure_names_its_remedy_and_changes_nothing(cluster, target, f
     assert get_value(cluster, "--all") is get_value(cluster, "default") is None
 
 
-async def test_reads_that_fail_or_hang_do_not_prevent_the_change(cluster, monkeypatch):
-    monkeypatch.setattr(pause_module, "EARLY_READ_TIMEOUT_S", 0.1)
+@pytest.mark.slow
+async def test_reads_that_fail_or_hang_do_not_prevent_the_change(cluster):
     cluster.hanging_kinds.add("Disruption")
     cluster.forbidden |= {("list", "Lease"), ("list", "Node"), ("list", "NodePool")}
 
