@@ -6,6 +6,7 @@ from importlib.metadata import entry_points
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.compatibility import interfaces, outputs, record
 from tests.compatibility.clusters import COMMITMENTS
@@ -98,6 +99,7 @@ def test_settings_are_still_read_and_changed_defaults_are_documented(release):
         value, errors = settings.read({key: " ".join(default_parts)} if default_parts else {})
 
         assert errors == (), key
+        value = replace(value, written_defaults=frozenset())  # It only records that the key is set.
         row = f"| `{aliases.current_key(key)}` | `{' '.join(default_parts)}` |"
         assert value == defaults[0] or row in CHANGELOG.read_text(), f"{key}: new default"
         results = [settings.read({key: text}) for text in SAMPLE_VALUES]
