@@ -42,6 +42,11 @@ class BenchSize(NamedTuple):
     day_deployments: int = 60
     day_jobs: int = 2
     """How many replays run at the same time."""
+    broken_seeds: str = "401,402"
+    """Do not tune on these either."""
+    broken_hours: float = 4.0
+    broken_deployments: int = 60
+    broken_jobs: int = 2
 
 
 class Figure(NamedTuple):

@@ -3,7 +3,8 @@
 make performance
 
 Saved results replace all published ones, so that the page never mixes in an older run. Without
-any, the pages are written again from ``docs/performance.json``.
+any, the pages are written again from ``docs/performance.json``. The result of ``broken`` has its
+own date on the page, so if it is the only saved one, it is added to those that are published.
 """
 
 from __future__ import annotations
@@ -12,10 +13,11 @@ import argparse
 import json
 import re
 import sys
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from tests.bench import day, registry, results, tables, trace_head_to_head
+from tests.bench import broken, day, registry, results, tables, trace_head_to_head
 from tests.bench.harness import ROOT, Figure
 from tests.bench.price_chart import render_chart
 
@@ -24,6 +26,7 @@ PAGE, DATA, CHART = "docs/performance.md", "docs/performance.json", "docs/price-
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
 REQUIRED = (*(benchmark.name for benchmark in registry.COMPARISONS), "sizing")
 """The text of the pages refers to these. Any other benchmark only adds rows."""
+SEPARATE = frozenset(benchmark.name for benchmark in registry.SEPARATE)
 
 
 def load_figures(record: dict[str, Any]) -> dict[str, Figure]:
@@ -40,10 +43,14 @@ def describe_run(published: dict[str, Any]) -> str:
     if len(machines) > 1:
         found = "; ".join(f"{', '.join(names)} on {key}" for key, names in machines.items())
         sys.exit(f"the results are from several machines ({found}): run them again on one")
-    records = sorted(published.values(), key=lambda record: record["when"])
-    dates = " and ".join(dict.fromkeys(record["when"][:10] for record in records))
-    commits = " and ".join(dict.fromkeys(f"`{record['commit']}`" for record in records))
-    return f"on {dates} at commit {commits}, on one machine ({next(iter(machines))})"
+    return f"{describe_time(published.values())}, on one machine ({next(iter(machines))})"
+
+
+def describe_time(records: Iterable[dict[str, Any]]) -> str:
+    ordered = sorted(records, key=lambda record: record["when"])
+    dates = " and ".join(dict.fromkeys(record["when"][:10] for record in ordered))
+    commits = " and ".join(dict.fromkeys(f"`{record['commit']}`" for record in ordered))
+    return f"on {dates} at commit {commits}"
 
 
 def replace_block(file: Path, content: str) -> str:
@@ -71,7 +78,7 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
         title = f"{found['duration']} of a static cluster of {found['nodes before']} nodes"
         static.append(tables.Comparison(title, real.baseline, found))
     page = TEMPLATE.read_text().format(
-        run=describe_run(published),
+        run=describe_run({name: run for name, run in published.items() if name not in SEPARATE}),
         errors="\n".join(
             f"- **`{name}` had errors, so its figures may be wrong** ({figure.name}: {figure})."
             for name, measured in figures.items()
@@ -81,6 +88,9 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
         losses=tables.render_losses((*days, real, *static)),
         day=figures[day.NAME],
         day_tables="\n\n".join(comparison.render() for comparison in days),
+        broken=tables.render_broken(figures[broken.NAME], describe_time([published[broken.NAME]]))
+        if broken.NAME in published
+        else "",
         real=traced,
         real_size=published[trace_head_to_head.NAME]["size"],
         real_table=real.render(),
@@ -97,19 +107,22 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
     return pages | {PAGE: re.sub(r"\n{3,}", "\n\n", page)}
 
 
-def render_results(saved: dict[str, Any]) -> dict[str, str]:
-    """Return the pages, the chart and the data file for these raw results."""
-    published = {
+def render_results(saved: dict[str, Any], earlier: Mapping[str, Any] = {}) -> dict[str, str]:
+    """Return the pages, the chart and the data file for these raw results.
+
+    The ``earlier`` published results are kept if only separate benchmarks have been saved.
+    """
+    published = (dict(earlier) if saved.keys() <= SEPARATE else {}) | {
         name: {key: value for key, value in saved[name].items() if key != "raw"}
         | {"figures": [figure._asdict() for figure in benchmark.read(saved[name]["raw"])]}
         for name, benchmark in registry.BENCHMARKS.items()
         if name in saved
     }
     rows = (f"{json.dumps(name)}: {json.dumps(record)}" for name, record in published.items())
-    return render_pages(published) | {
-        DATA: "{\n" + ",\n".join(rows) + "\n}\n",
-        CHART: render_chart(saved[trace_head_to_head.NAME]["raw"]["seeds"]),
-    }
+    files = render_pages(published) | {DATA: "{\n" + ",\n".join(rows) + "\n}\n"}
+    if traced := saved.get(trace_head_to_head.NAME):
+        files[CHART] = render_chart(traced["raw"]["seeds"])
+    return files
 
 
 def main() -> None:
@@ -118,11 +131,12 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     ).parse_args()
     saved, published = results.load_results(), json.loads((ROOT / DATA).read_text())
-    for name, text in (render_results(saved) if saved else render_pages(published)).items():
+    files = render_results(saved, published)
+    for name, text in files.items():
         (ROOT / name).write_text(text)
         print(f"performance: wrote {name}")
     for benchmark in registry.DEFAULT:
-        if benchmark.name not in (saved or published):
+        if benchmark.name not in json.loads(files[DATA]):
             print(f"performance: {benchmark.name} has no result, so its rows are left out")
 
 

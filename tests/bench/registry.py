@@ -2,6 +2,7 @@
 
 from tests.bench import (
     agent,
+    broken,
     calibration,
     day,
     head_to_head,
@@ -20,5 +21,7 @@ SPEED = (
     sizing.BENCHMARK,
 )
 COMPARISONS = (day.BENCHMARK, trace_head_to_head.BENCHMARK, calibration.BENCHMARK)
-DEFAULT = (*SPEED, *COMPARISONS)
+SEPARATE = (broken.BENCHMARK,)
+"""Their figures do not depend on the machine, and the page states when each of them ran."""
+DEFAULT = (*SPEED, *COMPARISONS, *SEPARATE)
 BENCHMARKS = {benchmark.name: benchmark for benchmark in (head_to_head.BENCHMARK, *DEFAULT)}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
 
-from tests.bench import day
+from tests.bench import broken, day
 from tests.bench.harness import Figure
 
 Figures: TypeAlias = Mapping[str, Figure]
@@ -132,6 +132,30 @@ def render_calibration(figures: Figures) -> str:
     pairs = {name: (figures[f"{name}, real"], figures[f"{name}, model"]) for name in names}
     rows = ((name, *pair, format_difference(*pair)) for name, pair in pairs.items())
     return render_table(("measure", "real Karpenter", "the model", "difference"), rows)
+
+
+def render_broken(figures: Figures, run: str) -> str:
+    """Return the section on broken workloads. ``run`` says when they were measured."""
+    rows = (
+        (f"`{trace}`", *(figures[f"{trace}, {name}: spend"] for name in day.MODES), saving)
+        for trace in broken.TRACES
+        for saving in [f"{figures[f'{trace}: saving'].value:.1f} %"]
+    )
+    mean, most, least = (
+        -figures[f"saving lost{end}"].value for end in ("", ", lowest", ", highest")
+    )
+    outcome = "meets" if -mean <= broken.GOAL_POINTS else "**misses**"
+    return (
+        "### With broken workloads\n\n"
+        f"`make bench BENCH={broken.NAME}` replays {figures['duration']} of "
+        f"{figures['Deployments']} Deployments twice: as `services`, and as `broken`, in which one "
+        "workload in twenty cannot start new pods.\n"
+        f"The table has the mean spend of {figures['seeds']} seeds, measured {run}.\n\n"
+        f"{render_table(('trace', 'model of Karpenter', 'unmoor beside it', 'saving'), rows)}\n\n"
+        f"The broken workloads change the saving by {mean:+.1f} points ({least:+.1f} to "
+        f"{most:+.1f} over the seeds). That {outcome} the goal of losing at most "
+        f"{broken.GOAL_POINTS} points."
+    )
 
 
 def render_speed(results: Mapping[str, Figures]) -> str:

@@ -11,7 +11,16 @@ from xml.etree import ElementTree as ET
 import pytest
 import yaml
 
-from tests.bench import day, head_to_head, page, registry, results, tables, trace_head_to_head
+from tests.bench import (
+    broken,
+    day,
+    head_to_head,
+    page,
+    registry,
+    results,
+    tables,
+    trace_head_to_head,
+)
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
 from unmoor.model import quantity
 
@@ -109,6 +118,27 @@ def test_results_of_two_machines_are_refused(saved: dict) -> None:
 
     with pytest.raises(SystemExit, match="day on 8 x other"):
         page.render_results(saved)
+
+
+@pytest.mark.parametrize(
+    ("spent", "outcome"), [(92, "-2.0 points"), (95, "That **misses** the goal")]
+)
+def test_broken_workloads_are_added_to_the_results_of_another_machine(spent, outcome) -> None:
+    def pair(unmoor_usd):
+        totals = dict.fromkeys((*day.ERRORS, "cpuSeconds"), 0)
+        return {"Karpenter": totals | {"spent": 100}, "unmoor": totals | {"spent": unmoor_usd}}
+
+    seeds = {"1": {"services": pair(90), "broken": pair(spent)}}
+    record = PUBLISHED["day"] | {"commit": "0123abcd"}
+    record["machine"] = record["machine"] | {"processor": "8 x other"}
+    record["raw"] = {"hours": 4, "deployments": 60, "seeds": seeds}
+
+    files = page.render_results({broken.NAME: record}, PUBLISHED)
+
+    assert json.loads(files[page.DATA]).keys() == {*PUBLISHED, broken.NAME}
+    assert "| `services` | 100 USD | 90 USD | 10.0 % |" in files[page.PAGE]
+    assert outcome in files[page.PAGE]
+    assert files[page.PAGE].count("0123abcd") == 1
 
 
 def test_a_missing_comparison_is_refused(saved: dict) -> None:

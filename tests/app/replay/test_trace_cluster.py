@@ -3,12 +3,13 @@
 import pytest
 
 from unmoor.app.cli.source_options import SourceOptions, read_prices
-from unmoor.app.replay.trace_cluster import provision
+from unmoor.app.replay.trace_cluster import TraceCluster, provision
 from unmoor.app.snapshot import loader
 from unmoor.engine.pods.requests import pod_requests
 from unmoor.model import kinds, names
 from unmoor.sim import virtual_time
-from unmoor.sim.traces.generator import generate_trace
+from unmoor.sim.traces.generator import Breakage, BreakEvent, generate_trace
+from unmoor.sim.traces.objects import send_events
 
 
 @pytest.mark.slow
@@ -30,3 +31,24 @@ def test_quiet_starts_with_old_pods_and_current_requests_in_every_zone():
         requests = [pod_requests(pod)["cpu"] for pod in own]
         assert requests == [workload.size.cpu_milli] * workload.replicas
         assert {(now - pod.created_at).days == 0 for pod in own} == {bool(workload.earlier_size)}
+
+
+@pytest.mark.slow
+def test_each_breakage_leaves_its_workload_the_documented_pods():
+    trace = generate_trace("services", 1, 0, deployments=5)
+    inventory = loader.SnapshotOptions(keeps_raw=True).inventory(lambda _: None)
+    virtual_time.run(provision(trace, 1, inventory))
+    replicated = [workload for workload in trace.workloads if workload.replicas > 1][:3]
+    events = [BreakEvent(0, w.name, how) for w, how in zip(replicated, Breakage, strict=True)]
+
+    async def break_workloads():
+        async with TraceCluster(loader.assemble(inventory, read_prices(SourceOptions()))) as env:
+            await send_events(trace._replace(events=events), env.api, env.clock)
+            await env.clock.sleep(120)
+            return env.ctx.store.sorted(kinds.PODS)
+
+    pods = virtual_time.run(break_workloads())
+
+    readiness = [[p.is_ready for p in pods if p.name.startswith(f"{w.name}-")] for w in replicated]
+    expected = [(1, replicated[0].replicas), (1, 1), (0, replicated[2].replicas)]
+    assert [(sum(ready), len(ready)) for ready in readiness] == expected

@@ -9,6 +9,8 @@ from unmoor.model.moment import HOUR
 from unmoor.sim.traces.generator import (
     PEAK_HOUR,
     PROFILES,
+    Breakage,
+    BreakEvent,
     PodEndEvent,
     PodStartEvent,
     RolloutEvent,
@@ -29,6 +31,15 @@ def test_workloads_have_the_documented_shares(name):
     assert (len(workloads), len(replicated)) == (120, 84)
     assert sum(w.has_pdb for w in workloads) == sum(w.has_pdb for w in replicated) == 42
     assert sum(workload.allows_spot for workload in workloads) == 60
+
+
+def test_broken_is_services_with_one_workload_in_twenty_broken():
+    services, broken = (generate_trace(name, 1, 0.2 * HOUR) for name in ("services", "broken"))
+    breaks = [event for event in broken.events if isinstance(event, BreakEvent)]
+
+    assert broken.workloads == services.workloads
+    assert [event for event in broken.events if event not in breaks] == list(services.events)
+    assert Counter(event.breakage for event in breaks) == dict.fromkeys(Breakage, 2)
 
 
 def test_a_longer_trace_begins_with_the_shorter_one_and_seeds_differ():

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from unmoor.app.snapshot.types import ClusterSnapshot
 
 MAX_DEPLOYMENTS = 5000
-TRACES = ("services", "openb", "quiet")
+TRACES = ("services", "openb", "quiet", "broken")
 _NOT_FOR_TRACES = (
     "paths",
     "sample",
@@ -70,7 +70,8 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
     type=click.Choice(TRACES),
     help=(
         "Replay a generated cluster whose workloads scale and deploy, instead of a dump. openb has "
-        "the large pods of a production trace. In quiet, most pods are weeks old."
+        "the large pods of a production trace. In quiet, most pods are weeks old. In broken, one "
+        "workload in twenty cannot start new pods."
     ),
 )
 @click.option(

@@ -11,6 +11,7 @@ import itertools
 import math
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from enum import StrEnum
 from functools import partial
 from random import Random
 from typing import NamedTuple, TypeAlias
@@ -60,6 +61,10 @@ class TraceProfile(NamedTuple):
     """The mean time for which the workloads have run at the start."""
     resized_share: float = 0.0
     """The share of the workloads whose requests changed after their nodes were launched."""
+    broken_share: float = 0.0
+    """The share of the workloads that break for good when the trace starts."""
+    based_on: str = ""
+    """The trace whose workloads and events this one has for the same seed."""
 
     @property
     def instance_types(self) -> tuple[str, ...]:
@@ -82,6 +87,7 @@ PROFILES = {
         mean_age_s=60 * DAY_S,
         resized_share=0.2,
     ),
+    "broken": _SERVICES._replace(broken_share=0.05, based_on="services"),
 }
 
 
@@ -132,7 +138,23 @@ class PodEndEvent(NamedTuple):
     name: str
 
 
-TraceEvent: TypeAlias = ScaleEvent | RolloutEvent | PodStartEvent | PodEndEvent
+class Breakage(StrEnum):
+    """How a Deployment is broken. Unless it is never ready, one of its pods goes on serving."""
+
+    IMAGE_GONE = "image gone"
+    REFUSED = "creation refused"
+    NEVER_READY = "never ready"
+
+
+class BreakEvent(NamedTuple):
+    """A Deployment loses pods, and no new one works from now on, whatever its template."""
+
+    at_s: float
+    name: str
+    breakage: Breakage
+
+
+TraceEvent: TypeAlias = ScaleEvent | RolloutEvent | PodStartEvent | PodEndEvent | BreakEvent
 
 
 class TraceEvents:
@@ -161,7 +183,8 @@ def generate_trace(
     name: str, seed: int, duration_s: float, deployments: int = DEFAULT_DEPLOYMENTS
 ) -> Trace:
     """Draw the trace with this key of ``PROFILES``. The seed also picks the time of day."""
-    profile, prefix = PROFILES[name], f"trace/{name}/{seed}"
+    profile = PROFILES[name]
+    prefix = f"trace/{profile.based_on or name}/{seed}"
     start_hour = Random(f"{prefix}/hour").randrange(HOURS_PER_DAY)
     workloads = _draw_workloads(Random(f"{prefix}/workloads"), profile, deployments)
     if profile.mean_age_s:
@@ -181,6 +204,10 @@ def _draw_streams(
     replicated = [index for index, workload in enumerate(workloads) if workload.replicas > 1]
     autoscaled = _draw_share(Random(f"{prefix}/autoscaled"), replicated, profile.autoscaled_share)
     yield _draw_protected_pods(Random(f"{prefix}/pods"), profile, len(workloads), duration_s)
+    count = min(round(profile.broken_share * len(workloads)), len(replicated))
+    broken = Random(f"{prefix}/broken").sample(replicated, count)
+    for index, breakage in zip(broken, itertools.cycle(Breakage)):
+        yield iter([BreakEvent(0.0, workloads[index].name, breakage)])
     for index, workload in enumerate(workloads):
         rng = Random(f"{prefix}/rollouts/{workload.name}")
         times = _draw_arrivals(rng, profile.rollout_interval_s, duration_s)

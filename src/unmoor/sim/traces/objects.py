@@ -9,12 +9,16 @@ from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON
 from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions
 from unmoor.sim import fixtures
+from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.clusters.objects import container
 from unmoor.sim.clusters.sizes import PodSize
 from unmoor.sim.controller import NOT_FOUND
 from unmoor.sim.fixtures import Manifest
+from unmoor.sim.node import pod_start
 from unmoor.sim.traces.generator import (
     RESIZE_AGE_S,
+    Breakage,
+    BreakEvent,
     PodEndEvent,
     PodStartEvent,
     RolloutEvent,
@@ -34,6 +38,11 @@ CONSOLIDATION: JSON = {
     "budgets": [{"nodes": "10%"}],
 }
 """The NodePool's ``spec.disruption`` from the start of the trace."""
+_BREAKAGE_ANNOTATIONS = {
+    Breakage.IMAGE_GONE: {pod_start.STUCK: pod_start.IMAGE_PULL},
+    Breakage.REFUSED: {REFUSE_PODS: 'violates PodSecurity "restricted:latest"'},
+    Breakage.NEVER_READY: {pod_start.STUCK: pod_start.UNREADY},
+}
 
 
 class SetupBatch(NamedTuple):
@@ -119,5 +128,12 @@ async def _send_event(event: TraceEvent, api: Api) -> None:
             await api.create(
                 *fixtures.bare_pod(event.name, NAMESPACE, spec, annotations=protection)
             )
+        case BreakEvent():
+            annotations = _BREAKAGE_ANNOTATIONS[event.breakage]
+            await api.patch(deployment, {"metadata": {"annotations": annotations}})
+            pods = (await api.list(kinds.PODS)).items
+            replicas = [pod for pod in pods if pod.metadata.labels.get("app") == event.name]
+            for pod in replicas if event.breakage is Breakage.NEVER_READY else replicas[1:]:
+                await api.delete(kinds.object_ref(pod), DeleteOptions())
         case PodEndEvent():
             await api.delete(kinds.PODS.ref(event.name, NAMESPACE), DeleteOptions())
