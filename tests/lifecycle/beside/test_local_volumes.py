@@ -5,7 +5,8 @@ import pytest
 from tests.support.local_volumes import BOUND, CSI, LOCAL, claim_spec, term, volume_spec
 from tests.support.sim.beside import in_virtual_time
 from unmoor.model import names
-from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, PODS, PVCS, VOLUMES
+from unmoor.model.config.settings import CONFIG_MAP_NAME
+from unmoor.model.kinds import CONFIG_MAPS, DISRUPTIONS, NODE_CLAIMS, NODES, PODS, PVCS, VOLUMES
 from unmoor.sim import fixtures
 
 OLD = ["n0", "n1", "n2"]
@@ -96,3 +97,22 @@ async def test_the_next_node_waits_for_the_replica_through_a_restart_without_his
     await cluster.until(lambda: list_old(cluster) == ["n2"], 600)
     await cluster.run_for(300)
     assert (list_running(cluster), list_alerting(cluster)) == (["n2", "restored"], ["n2"])
+
+
+@in_virtual_time
+async def test_a_drain_that_has_begun_keeps_its_node_if_the_limit_is_removed(cluster):
+    await add_database(cluster)
+    stops_slowly = {"metadata": {"finalizers": ["example.com/backup"]}}
+    cluster.server.patch(PODS.ref("db-0", "default"), stops_slowly)
+    await cluster.start(unmoor__maxWait="1s")
+    await cluster.until(
+        lambda: any("deletionTimestamp" in p["metadata"] for p in cluster.get_all(PODS))
+    )
+
+    settings = CONFIG_MAPS.ref(CONFIG_MAP_NAME, "karpenter")
+    cluster.server.patch(settings, {"data": {"unmoor.maxWait": None}})
+    await cluster.until(lambda: cluster.phases() == ["Cancelled"])
+    cluster.server.patch(PODS.ref("db-0", "default"), {"metadata": {"finalizers": None}})
+    await cluster.run_for(60)
+
+    assert list_old(cluster) == list_running(cluster) == OLD

@@ -27,7 +27,8 @@ async def list_notes(api: Api, node: Node, pods: Sequence[Pod]) -> tuple[str, ..
         with suppress(ApiError, msgspec.ValidationError):
             claim = await _get(api, PVCS, name, namespace)
             if claim.spec.volume_name:
-                objects += (claim, await _get(api, VOLUMES, claim.spec.volume_name))
+                volume = await _get(api, VOLUMES, claim.spec.volume_name)
+                objects += (claim, volume)
     if local_volumes.list_on_node(View.from_objects(*objects), node):
         with suppress(ApiError):  # Other nodes may be able to reach the volumes too.
             objects += (await api.list(NODES, Query())).items

@@ -22,7 +22,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation import validation as consolidation_validation
-from unmoor.policy.disruption.candidates import eligibility
+from unmoor.policy.disruption.candidates import eligibility, local_data
 from unmoor.policy.disruption.candidates.candidate_cache import CandidateCache
 from unmoor.policy.disruption.candidates.eligibility import ShouldDisrupt
 from unmoor.policy.disruption.capacity import pool_limits
@@ -257,6 +257,9 @@ def check_still_removable(view: View, disruption: Disruption, node: Node) -> Ver
     if cause := zonal_shift.explain_shift(node):
         message = f"{disruption.name} keeps node {node.name}: {cause}"
         return keep(reason=Reason.ZONAL_SHIFT, message=message, event="DeprovisioningCancelled")
+    if cause := local_data.describe_unasked_loss(view, node):
+        message = f"{disruption.name} keeps node {node.name}: {cause}"
+        return keep(reason=Reason.LOCAL_VOLUME, message=message, event="DeprovisioningCancelled")
     if ownership.is_managed_node(view, node):
         return None
     return keep(reason=Reason.NOT_MANAGED, message=ownership.explain_unmanaged_node(view, node))

@@ -50,6 +50,17 @@ def check(view: View, candidate: Candidate, method: Method, moment: Moment) -> I
         yield _hold(view, candidate, method, confined)
 
 
+def describe_unasked_loss(view: View, node: Node) -> str:
+    """Return why a drain that has begun must not end in the node's deletion, or "".
+
+    An earlier release may have begun it, or the user may have removed the limit since.
+    """
+    local = max_wait.find_kept_volume(view, node)
+    if local is None or not local.is_in_use or _has_other_node(view, node, local):
+        return ""
+    return f"{_describe(local)}, {max_wait.describe_no_deadline(view, node, local)}"
+
+
 def _hold(view: View, candidate: Candidate, method: Method, used: list[LocalVolume]) -> Verdict:
     node, local = candidate.node, max(used, key=lambda local: local.is_pinned)
     if max_wait.get_limit_s(view, node) is not None:
