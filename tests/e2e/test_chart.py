@@ -186,6 +186,10 @@ def test_rescue_mode_may_only_patch_nodes_and_can_be_switched_off():
     }
 
 
+def test_empty_settings_keep_their_field_so_that_an_upgrade_keeps_a_pause():
+    assert find(render("beside"), "ConfigMap", settings.CONFIG_MAP_NAME)["data"] == {}
+
+
 def test_proxy_permission_is_optional_and_limited_to_one_namespace():
     values = {"karpenter": {"metrics": "leader", "namespace": "autoscaling"}}
 

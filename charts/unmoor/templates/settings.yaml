@@ -15,6 +15,9 @@ data:
   {{- range $key, $value := . }}
   {{ $key }}: {{ kindIs "string" $value | ternary $value (toJson $value) | toJson }}
   {{- end }}
+{{- else }}
+{{- /* Without the field, a client-side upgrade would also remove the key of `unmoor pause`. */}}
+data: {}
 {{- end }}
 {{- with .Values.prices }}
 ---
