@@ -3,6 +3,8 @@
 from contextlib import asynccontextmanager
 from functools import wraps
 
+import pytest
+
 from tests.support.model import v1_manifests
 from tests.support.scenarios import objects
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
@@ -371,3 +373,43 @@ async def test_drift_keeps_a_node_for_its_protected_daemon_until_the_grace_perio
     assert cluster.env.server.has(ref(node))
     await cluster.advance(60)
     assert not cluster.env.server.has(ref(node))
+
+
+@pytest.mark.slow
+@scenario
+async def test_dead_nodes_that_recover_before_their_drain_count_against_the_budget(cluster):
+    await cluster.create_pool(
+        ["m5.2xlarge"], disruption=NO_DISRUPTION | {"budgets": [{"nodes": "1"}]}
+    )
+    pod = fixtures.pod_template("web", {})
+    pod["spec"]["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": 80}]
+    pod["spec"]["tolerations"] = [
+        {"key": names.UNREACHABLE, "operator": "Exists", "effect": "NoExecute"}
+    ]
+    await cluster.api.create(
+        *fixtures.workload(kinds.DEPLOYMENTS, "web", "default", pod, replicas=4)
+    )
+    await cluster.advance(60)
+    old = {node["metadata"]["name"] for node in cluster.all(kinds.NODES)}
+    for name in sorted(old)[:2]:
+        cluster.env.kubelets.crash(name, 500)
+    await cluster.advance(400)
+    template = cluster.get(POOL)["spec"]["template"]
+    template["spec"]["requirements"][0]["values"].append("m5.large")
+    await cluster.api.patch(
+        POOL, {"spec": {"template": template, "disruption": {"consolidateAfter": "0s"}}}
+    )
+    for _ in range(600):
+        if len(cluster.all(kinds.NODE_CLAIMS)) == len(old):
+            await cluster.advance(0.1)
+    await cluster.unmoor.kill()
+    [command] = cluster.all(kinds.DISRUPTIONS)
+    assert (command["status"]["phase"], len(command["spec"]["nodes"])) == ("Launching", 2)
+
+    await cluster.advance(120)
+    await cluster.unmoor.start()
+    await cluster.advance(30)
+
+    assert len(old - {node["metadata"]["name"] for node in cluster.all(kinds.NODES)}) == 1
+    [kept] = cluster.get(ref(command))["status"]["leftOut"].values()
+    assert "disruption budget 1" in kept["message"]

@@ -72,6 +72,7 @@ class BesideCluster:
         self.metrics = []
         self.created = []
         """The NodeClaims that unmoor created, as it sent them."""
+        self._zones = (ZONE,)
         self._types_file = directory / "types.json"
         self._types_file.write_text(TYPES_JSON)
 
@@ -100,6 +101,13 @@ class BesideCluster:
         bodies = (getattr(effect, "body", {}) for effect in sent)
         claims = [body for body in bodies if body.get("kind") == kinds.NODE_CLAIMS.kind]
         self.created += json.loads(json.dumps(claims))
+
+    def offer_zones(self, *zones: str) -> None:
+        """Offer every type in these zones. A claim is launched in the first one that it allows."""
+        self._zones, types = zones, json.loads(TYPES_JSON)
+        for kind in types:
+            kind["offerings"] = [o | {"zone": zone} for o in kind["offerings"] for zone in zones]
+        self._types_file.write_text(json.dumps(types))
 
     def add_pool(self, name="default", *, is_adopted=True, edit=None, **spec) -> None:
         """Create a Ready pool. ``edit`` changes its manifest first."""
@@ -200,11 +208,25 @@ class BesideCluster:
             for r in claim["spec"]["requirements"]
         )
 
+    def _choose_zone(self, claim) -> str:
+        rules = [r for r in claim["spec"]["requirements"] if r["key"] == names.ZONE]
+        allowed = (
+            zone
+            for zone in self._zones
+            if all((zone in r["values"]) == (r["operator"] == "In") for r in rules)
+        )
+        return next(allowed, ZONE)
+
     def _launch(self, claim) -> None:
         name, ref = claim["metadata"]["name"], kinds.NODE_CLAIMS.ref(claim["metadata"]["name"])
         required = (r for r in claim["spec"]["requirements"] if r["operator"] == "In")
         labels = {r["key"]: max(r["values"]) for r in required} | claim["metadata"]["labels"]
-        labels |= {names.ZONE: ZONE, names.OS: "linux", names.ARCH: "amd64", **self.launch_labels}
+        labels |= {
+            names.ZONE: self._choose_zone(claim),
+            names.OS: "linux",
+            names.ARCH: "amd64",
+            **self.launch_labels,
+        }
         size = resources.render(TYPES[labels[names.INSTANCE_TYPE]].capacity)
         sizes, meta = {"capacity": size, "allocatable": size}, {"name": name, "labels": labels}
         self.server.patch(ref, {"metadata": meta | {"finalizers": [names.TERMINATION_FINALIZER]}})

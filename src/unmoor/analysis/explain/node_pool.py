@@ -28,7 +28,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import annotation_errors, budgets, windows
+from unmoor.policy.disruption.limits import annotation_errors, budgets, windows, zone_outage
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Reason
@@ -38,7 +38,9 @@ def explain_node_pool(view: View, moment: Moment, node_pool: NodePool) -> Explan
     """Explain a NodePool. The outcome is ``active``, or ``restricted`` if any check fails."""
     nodes = [node for node in view.sorted(NODES) if node.node_pool_name == node_pool.name]
     ctx = FocusedContext(view, moment, nodes)
-    launching = GateSection("Launching nodes", tuple(_launch_gates(ctx, node_pool)))
+    # An outage restricts only replacements, and not the launches for pending pods.
+    launch_gates = _launch_gates(ctx.without_outages() if ctx.outages else ctx, node_pool)
+    launching = GateSection("Launching nodes", tuple(launch_gates))
     sections = (
         gates.build_cluster_section(ctx),
         launching,
@@ -175,6 +177,9 @@ def _disruption_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCh
             str(reason),
             gates.get_remedy(reason, pool.terms),
         )
+    if hold := zone_outage.explain_hold(ctx.outages):
+        message = f"nothing is consolidated, because {hold.message}"
+        yield GateCheck("zone outage", GateResult.REFUSE, message, str(hold.reason))
     if (state := ctx.rollouts.get(pool.name)) and (held := state.rejection):
         yield GateCheck("rollout", GateResult.REFUSE, held.message, str(held.reason))
     elif state:

@@ -24,6 +24,11 @@ from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.termination import surge
 from unmoor.policy.verdict import Reason, Verdict
 
+TRUSTED_S_PER_NODE = 0.005
+"""Each check visits every node of the cluster. In a large one, the drains of a command therefore
+rely on its validation for a few seconds, instead of repeating the check hundreds of times.
+"""
+
 
 def check_outages(
     view: View, command: Disruption, nodes: Sequence[Node], moment: Moment
@@ -56,7 +61,9 @@ def check_budgets(
 
 def is_held(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
     """Return whether one of these checks keeps the node, so that its drain must not go on."""
-    if not _needs_check(view, command, node):
+    trusted_s = TRUSTED_S_PER_NODE * len(view.all(NODES))
+    is_fresh = moment.is_recent(command.status.phase_since, trusted_s)
+    if is_fresh or not _needs_check(view, command, node):
         return False
     remaining = stall.list_remaining_nodes(view, command)
     nodes = [n for n in remaining if not ownership.is_being_removed(view, n)]

@@ -42,7 +42,6 @@ CALM_S = 5 * MINUTE
 MAX_OUTAGE_S = 4 * HOUR
 CLOCK_SKEW_S = 30.0
 """A node's first Ready time is from its own clock, so it may seem later than its initialization."""
-REMEDY = "bring those nodes back, or remove them with kubectl delete node"
 
 
 class Outage(NamedTuple):
@@ -72,8 +71,12 @@ class Outage(NamedTuple):
 
     @property
     def remedy(self) -> str:
-        wait = f"wait until {rfc3339(self.until)}"
-        return wait if self.is_recovering else f"{REMEDY}, or {wait}"
+        if self.is_recovering:
+            return f"wait until {rfc3339(self.until)}"
+        return (
+            "wait for those nodes, or use kubectl delete node if they are lost; they count as "
+            f"an outage until {rfc3339(self.until)} at the latest"
+        )
 
 
 def get_zone(node: Node) -> str:
