@@ -3,6 +3,7 @@
 import pytest
 
 from tests.support.e2e.karpenter import requirement
+from tests.support.lifecycle.beside import release
 from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.model import names
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, PODS
@@ -249,6 +250,7 @@ async def test_soft_taints_are_lifted_during_an_outage(cluster):
 async def test_an_observer_withdraws_its_consolidation_and_reports_the_outage(cluster):
     await build(cluster, ["a0", "a1", "b0"], budget="100%")
     allow_consolidation(cluster)
+    release(cluster)
     await cluster.start(is_observing=True)
     await cluster.until(lambda: cluster.phases() == ["Observed"])
 

@@ -303,7 +303,7 @@ def _find_replacement_pools(
         return
     view = cluster.view.freeze()
     view.identity = msgspec.structs.replace(view.identity, reports_beside=True)
-    simulation = FocusedContext(view, cluster.moment).simulation
+    simulation = FocusedContext(view, cluster.moment).without_outages().simulation
     simulation = simulation and simulation.with_cordoned({c.node.name for c in members})
     for name in node_names:
         outcome = simulation.simulate_removal([name]) if simulation else None

@@ -43,6 +43,6 @@ def check_replica_spread(cluster: CheckContext) -> Iterator[Finding]:
 
 
 def check_zones(cluster: CheckContext) -> Iterator[Finding]:
-    for zone, outage in cluster.ctx.outages.items():
+    for zone, outage in cluster.outages.items():
         subject = f"zone/{zone}"
         yield cluster.make_finding("zone-down", subject, outage.cause, outage.remedy, outage.failed)

@@ -211,6 +211,8 @@ class CheckContext:
     def __init__(self, view: View, moment: Moment, progress: Callable[[str], None]) -> None:
         self.view, self.moment, self.progress = view, moment, progress
         self.ctx = FocusedContext(view, moment)
+        # An outage passes, so it must not make a pool look unusable or a pod immovable.
+        self.outages, self.ctx.outages = self.ctx.outages, {}
         self.pods = view.sorted(PODS)
         bound = (pod for pod in self.pods if pod.node_name)
         self.evictable = pods.filter_evictable(bound, moment, pods.get_stuck_timeouts(view))

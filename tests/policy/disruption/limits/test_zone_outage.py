@@ -184,6 +184,14 @@ def test_an_overdue_node_stays_if_its_pod_needs_the_zone():
     )
 
 
+def test_check_does_not_blame_a_pool_or_a_pod_for_the_outage():
+    pool = node_pool(requirements=[requirement(names.ZONE, DOWN)])
+
+    report = json.loads(run([pool, *OUTAGE], "check", "-o", "json"))
+
+    assert {finding["rule"] for finding in report["findings"]} == {"zone-down", "node-lost"}
+
+
 def test_dead_nodes_with_pods_are_not_exempt_from_the_budget_while_their_zone_is_down():
     dead = [*failed("a", 600, "Drifted"), *failed("b", 600, "Drifted"), *OUTAGE[4:]]
     items = [node_pool(disruption={"budgets": [{"nodes": "1"}]}), *dead]
