@@ -314,7 +314,7 @@ def _filter_available(
         for c in ordered
         if (
             verdict := _check_mode(ctx, scan, c)
-            or (outage and block_candidate(c, scan.method, outage))
+            or (block_candidate(c, scan.method, outage) if outage else None)
             or check_windows(c)
             or _check_rollout(ctx, scan, c)
             or ctx.locks.check(c, scan.method)
