@@ -133,6 +133,49 @@ tests:
               summary: A local volume keeps node n0, and no deadline applies.
               runbook: docs/monitoring.md#unmoorlocalvolumekeepsnode
       - {alertname: UnmoorLocalVolumeKeepsNode, eval_time: 80m}
+  - name: evicted pods are late once, and later fail for ten minutes, as do the pods on a node
+    interval: 1m
+    input_series:
+      - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x40"}
+      - {series: 'unmoor_leader{job="unmoor", instance="b"}', values: "0x40"}
+      - {series: 'unmoor_workloads_not_recovered{job="unmoor", instance="a"}', values: "0 1 0x7 2x9 0x20"}
+      - {series: 'unmoor_workloads_not_recovered{job="unmoor", instance="b"}', values: "3x40"}
+      - {series: 'unmoor_nodes_not_starting_pods{job="unmoor", instance="a"}', values: "0x9 1x19 0x10"}
+    alert_rule_test:
+      - {alertname: UnmoorWorkloadNotRecovered, eval_time: 4m}
+      - alertname: UnmoorWorkloadNotRecovered
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: unmoor}
+            exp_annotations:
+              summary: Pods that unmoor has evicted do not come back.
+              runbook: docs/monitoring.md#unmoorworkloadnotrecovered
+      - {alertname: UnmoorWorkloadNotRecovered, eval_time: 25m}
+      - {alertname: UnmoorNodeCannotStartPods, eval_time: 19m}
+      - alertname: UnmoorNodeCannotStartPods
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor}
+            exp_annotations:
+              summary: New pods cannot start on a node that is Ready.
+              runbook: docs/monitoring.md#unmoornodecannotstartpods
+      - {alertname: UnmoorNodeCannotStartPods, eval_time: 35m}
+  - name: a broken workload keeps a node for hours despite a gap, and a PDB keeps another
+    interval: 1m
+    input_series:
+      - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x400"}
+      - {series: 'unmoor_deprovisioning_blocked_nodes{job="unmoor", instance="a", reason="pods-cannot-start"}', values: "1x100 stale 1x270 stale"}
+      - {series: 'unmoor_deprovisioning_blocked_nodes{job="unmoor", instance="a", reason="budget"}', values: "1x400"}
+    alert_rule_test:
+      - {alertname: UnmoorUnhealthyWorkloadKeepsNodes, eval_time: 359m}
+      - alertname: UnmoorUnhealthyWorkloadKeepsNodes
+        eval_time: 361m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, reason: pods-cannot-start}
+            exp_annotations:
+              summary: A workload that cannot spare its pods keeps nodes (pods-cannot-start).
+              runbook: docs/monitoring.md#unmoorunhealthyworkloadkeepsnodes
+      - {alertname: UnmoorUnhealthyWorkloadKeepsNodes, eval_time: 390m}
   - name: messages are prompt for 20 minutes, then late
     interval: 1m
     input_series:

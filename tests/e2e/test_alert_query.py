@@ -1,17 +1,14 @@
 """The alert query against a real Prometheus on loopback, which evaluates alerting rules."""
 
 import asyncio
-import subprocess
 from contextlib import suppress
 
 import pytest
-import yaml
 
-from tests.support import ports
 from tests.support.app import loopback_cluster
 from tests.support.app.run import run_controller
 from tests.support.docs.maintenance import HEARTBEAT, QUERY
-from tests.support.e2e.chart import find_tool
+from tests.support.e2e.prometheus import run_prometheus
 from tests.support.scenarios import objects
 from unmoor.app.operator.prometheus import PrometheusClient
 from unmoor.model import names
@@ -36,23 +33,13 @@ async def wait_for_alerts(url):
 
 @pytest.fixture(scope="module")
 def url(tmp_path_factory):
-    binary, directory = find_tool("prometheus"), tmp_path_factory.mktemp("prometheus")
     rules = [
         {"alert": name, "expr": "vector(1)", "labels": {"severity": severity}}
         for name, severity in SEVERITIES.items()
     ]
-    config = {"global": {"evaluation_interval": "1s"}, "rule_files": ["rules.yaml"]}
-    (directory / "rules.yaml").write_text(yaml.dump({"groups": [{"name": "a", "rules": rules}]}))
-    (directory / "config.yaml").write_text(yaml.dump(config))
-    address = f"127.0.0.1:{ports.free()}"
-    flags = ["--config.file=config.yaml", "--storage.tsdb.path=data"]
-    command = [binary, *flags, f"--web.listen-address={address}"]
-    with subprocess.Popen(command, cwd=directory) as process:
-        try:
-            asyncio.run(wait_for_alerts(f"http://{address}"))
-            yield f"http://{address}"
-        finally:
-            process.kill()
+    with run_prometheus(tmp_path_factory.mktemp("prometheus"), rules) as address:
+        asyncio.run(wait_for_alerts(address))
+        yield address
 
 
 async def test_the_guides_query_returns_only_the_critical_alert(url):

@@ -59,6 +59,42 @@ groups:
         annotations:
           summary: The circuit breaker {{ $labels.brake }} stops new commands.
           runbook: docs/monitoring.md#unmoorcircuitbreakeropen
+      - alert: UnmoorWorkloadNotRecovered
+        expr: >-
+          max by (job, namespace) (
+            unmoor_workloads_not_recovered{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          ) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Pods that unmoor has evicted do not come back.
+          runbook: docs/monitoring.md#unmoorworkloadnotrecovered
+      - alert: UnmoorUnhealthyWorkloadKeepsNodes
+        # A search that finds a command may not run the later methods, so gaps are bridged.
+        expr: >-
+          max by (job, namespace, reason) (
+            max_over_time(
+              unmoor_deprovisioning_blocked_nodes{job="unmoor", reason=~"pods-cannot-start|last-replica|workload-not-recovered"}[5m]
+            ) and on (job, instance) unmoor_leader == 1
+          ) > 0
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: A workload that cannot spare its pods keeps nodes ({{ $labels.reason }}).
+          runbook: docs/monitoring.md#unmoorunhealthyworkloadkeepsnodes
+      - alert: UnmoorNodeCannotStartPods
+        expr: >-
+          max by (job, namespace) (
+            unmoor_nodes_not_starting_pods{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          ) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: New pods cannot start on a node that is Ready.
+          runbook: docs/monitoring.md#unmoornodecannotstartpods
       - alert: UnmoorZoneDown
         expr: >-
           max by (job, namespace, zone) (

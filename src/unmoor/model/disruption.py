@@ -59,13 +59,17 @@ class PoolShare(Struct):
 
 
 class MovedOwner(Struct):
-    """The owner of evicted pods, with its number of ready pods before the command."""
+    """The owner of evicted pods, with its number of ready pods before the command.
+
+    ``start_seconds`` is how long a new pod may need, which the evicted ones no longer show.
+    """
 
     kind: str
     namespace: str
     name: str
     uid: str
     ready: int = 0
+    start_seconds: int = 0
 
 
 class EvictionPriority(Struct):
@@ -234,10 +238,14 @@ HEALTH_FAILURES = (
 
 
 class Health(Struct):
-    """The result of a command for one pool's rollout. It is recorded once."""
+    """The result of a command for one pool's rollout.
+
+    It is recorded once, unless the ``pod`` (``namespace/name``) that failed becomes ready late.
+    """
 
     result: HealthResult
     message: str = ""
+    pod: str = ""
 
     @property
     def is_failure(self) -> bool:
@@ -253,6 +261,10 @@ class ObservedOutcome(StrEnum):
     """Something else removed some of its nodes."""
     WITHDRAWN = "Withdrawn"
     """The same decision would no longer be made."""
+
+
+NOT_RECOVERED, RECOVERED_LATE = "NotRecovered", "RecoveredLate"
+"""The outcomes of a command that has ended without all the ready pods that it began with."""
 
 
 class ScoringEvidence(Struct):
@@ -278,7 +290,8 @@ class DisruptionStatus(Struct):
     ``health`` has the result for each pool in ``spec.revisions``, once it is known.
     ``last_unready_at`` is when a new node or a moved pod was last seen unready in the bake time.
     Once an observed command has ended, ``outcome`` is an ``ObservedOutcome``, and ``matched_nodes``
-    names its nodes that something else has removed.
+    names its nodes that something else has removed. Any other command has an ``outcome`` only if
+    its workloads did not recover in time.
     """
 
     phase: DisruptionPhase = DisruptionPhase.PENDING
@@ -341,6 +354,19 @@ class Disruption(Object):
     @property
     def is_running(self) -> bool:
         return not (self.phase.is_final or self.is_deleting or self.is_observed)
+
+    @property
+    def is_evicting(self) -> bool:
+        """Whether the command drains its nodes, or waits for the evicted pods."""
+        phases = (DisruptionPhase.DELETING, DisruptionPhase.WORKLOAD_RECOVERY)
+        return self.is_running and self.phase in phases
+
+    @property
+    def has_drained(self) -> bool:
+        """Whether the command has begun to drain, even if it was cancelled afterwards."""
+        if self.phase is DisruptionPhase.CANCELLED:
+            return self.status.actual is not None
+        return self.phase not in {DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING}
 
     @property
     def stall(self) -> Stall | None:

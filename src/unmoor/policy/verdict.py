@@ -90,6 +90,8 @@ class Reason(StrEnum):
     """The data of a volume would be lost with the node. The message gives the claim, whether the
     wait has a deadline, and the remedy.
     """
+    PODS_CANNOT_START = "pods-cannot-start"
+    """The node has a serving pod whose successor would fail, or it cannot start new pods itself."""
     AWAITING_NEXT_COMMAND = "next-command"
     CIRCUIT_BREAKER_OPEN = "braked"
     """A cluster-wide condition stops all disruption, or failures stop a pool's replacements."""
@@ -196,6 +198,7 @@ class Reason(StrEnum):
     MULTIPLE_PDBS = "two-budgets"
     EVICTION_REJECTED = "eviction-refused"
     LAST_REPLICA = "last-replica"
+    """A pod is the last serving replica of its workload, so it waits or keeps its node."""
     LAST_REPLICA_TIMEOUT = "last-replica-timeout"
     SURGING = "surging"
     """A pod keeps running until its replacement is ready, and is then evicted."""

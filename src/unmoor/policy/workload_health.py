@@ -47,6 +47,7 @@ TEMPLATE_ERRORS = frozenset(
     }
 )
 """The waiting reasons for an image, Secret or ConfigMap that every new pod of an owner needs."""
+STUCK_NODE_REMEDY = "see the events of those pods, or replace the node with unmoor replace"
 CRASH_LOOP = "CrashLoopBackOff"
 START_ERRORS = TEMPLATE_ERRORS | {CRASH_LOOP, "CreateContainerError", "RunContainerError"}
 
@@ -133,7 +134,7 @@ def count_ready(view: View, owner_uid: str) -> int:
 
 
 def is_complete(view: View, pod: Pod) -> bool:
-    """Return whether the pod's owner has all its replicas, and they serve. This takes no loop."""
+    """Return True only if the pod's owner has all its replicas and they serve. This is quick."""
     owner = pod.metadata.controller
     if owner is None:
         return True
@@ -141,10 +142,12 @@ def is_complete(view: View, pod: Pod) -> bool:
         return False
     controller = get_owner(view, pod)
     if not isinstance(controller, ReplicaSet | StatefulSet):
-        return True
+        return view.count_pods_owned_by(owner.uid) > 1
     count = view.count_pods_owned_by(owner.uid)
-    # The only pod of a ReplicaSet may be the last one that serves in a Deployment's rollout.
-    return count >= controller.spec.desired and (count > 1 or isinstance(controller, StatefulSet))
+    if count == 1 and (parent := controller.metadata.controller):
+        # In a rollout, the other replicas belong to other ReplicaSets.
+        return sum(rs.spec.desired for rs in view.replica_sets_owned_by(parent.uid)) <= 1
+    return count >= controller.spec.desired
 
 
 # How long a new pod needs.
@@ -168,7 +171,7 @@ def get_start_time(view: View, pod: Pod, recorded_s: float = 0.0) -> StartTime:
     """
     owner = pod.metadata.controller
     siblings = view.pods_owned_by(owner.uid) if owner else (pod,)
-    measured_s = max(map(_measure_start_s, siblings), default=0.0)
+    measured_s = max(map(measure_start_s, siblings), default=0.0)
     delay_s, allowed_s = _read_probes(pod)
     limit_s, basis = max(
         (measured_s * START_MARGIN, f"its running pods needed {format_duration(measured_s)}"),
@@ -181,7 +184,7 @@ def get_start_time(view: View, pod: Pod, recorded_s: float = 0.0) -> StartTime:
     return StartTime(min(max(measured_s, delay_s), limit_s), limit_s, basis if limit_s else "")
 
 
-def _measure_start_s(pod: Pod) -> float:
+def measure_start_s(pod: Pod) -> float:
     """Return how long a ready pod took to start, or 0 if that is unknown.
 
     The Ready condition has only the time of its last change. After a restart of a container, or
@@ -233,11 +236,11 @@ def get_timeout_s(view: View, key: str, start_s: float) -> float:
 
 
 def describe_timeout(view: View, key: str, start: StartTime) -> str:
-    """Return a timeout with its origin, as in ``12m, because its running pods needed 8m``."""
+    """Return a timeout with its origin, as in ``12m (its running pods needed 8m)``."""
     timeout_s = get_timeout_s(view, key, start.limit_s)
     if timeout_s == view.settings.get_timeout_s(key):
         return f"{format_duration(timeout_s)} ({key})"
-    return f"{format_duration(timeout_s)}, because {start.basis}"
+    return f"{format_duration(timeout_s)} ({start.basis})"
 
 
 # Whether a new pod can start.

@@ -74,6 +74,8 @@ def test_eligible_metric_is_emitted_only_between_commands() -> None:
         "deprovisioning_running_commands",
         "deprovisioning_stalled_commands",
         "deprovisioning_rollout_halted",
+        "nodes_not_starting_pods",
+        "workloads_not_recovered",
         "zone_down",
     }
 

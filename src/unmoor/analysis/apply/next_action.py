@@ -96,6 +96,7 @@ class RemoveAction(msgspec.Struct, frozen=True):
     node: Node
     node_claim: NodeClaim
     moved: tuple[MovedOwner, ...]
+    method: str
 
 
 class DoneAction(msgspec.Struct, frozen=True):
@@ -244,4 +245,6 @@ def _start_directly(
     if uncordoned := tuple(node.name for node in nodes if not node.is_cordoned):
         raise PreconditionError(f"uncordoned during the run: {format_names(uncordoned)}")
     node_claim = view.all(NODE_CLAIMS)["", first.node_claim]
-    return RemoveAction(node, node_claim, workload_recovery.record_baseline(view, [first], moment))
+    return RemoveAction(
+        node, node_claim, workload_recovery.record_baseline(view, [first], moment), command.method
+    )

@@ -64,6 +64,8 @@ TRANSIENT_REASONS = frozenset(
         Reason.LOW_SAVINGS_OR_COOLDOWN,
         Reason.PDB_BLOCKED,
         Reason.REPLICAS_LOST,
+        Reason.PODS_CANNOT_START,
+        Reason.LAST_REPLICA,
         Reason.SURGE_BLOCKED,
         Reason.BUDGET_EXHAUSTED,
         Reason.OUTSIDE_WINDOW,

@@ -12,7 +12,7 @@ from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.kinds import NODES
-from unmoor.policy.workload_health import get_workload
+from unmoor.policy.workload_health import get_workload, is_serving
 
 _RULES = {
     names.HOSTNAME: ("replicas-on-one-node", "on one node"),
@@ -24,7 +24,7 @@ def check_replica_spread(cluster: CheckContext) -> Iterator[Finding]:
     """Report each workload once, and only if the cluster has another node or zone."""
     view, replicas = cluster.view, defaultdict[str, list[Node]](list)
     for pod in cluster.evictable:
-        node = view.node(pod.node_name) if pod.is_ready and not pod.is_deleting else None
+        node = view.node(pod.node_name) if is_serving(view, pod) else None
         if node and (owner := get_workload(view, pod)) and owner.replicas != 1:
             replicas[f"{owner.kind.lower()}/{owner.namespace}/{owner.name}"].append(node)
     exposed: defaultdict[str, list[str]] = defaultdict(list)

@@ -65,6 +65,15 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     ),
     "local-volume-keeps-node": (Severity.WARNING, "the node is not replaced until you act"),
     "local-volume-deadline": (Severity.WARNING, "the data is lost when the node's wait ends"),
+    "pods-cannot-start": (
+        Severity.WARNING,
+        "these nodes are not consolidated, and are replaced only when their wait ends",
+    ),
+    "node-cannot-start-pods": (Severity.WARNING, "pods that are scheduled there do not start"),
+    "start-exceeds-timeout": (
+        Severity.WARNING,
+        "commands stop waiting for its pods, which can take it down or halt a rollout",
+    ),
     "surge-abandoned": (
         Severity.ERROR,
         "the pod keeps serving its old version through rollouts and scale-downs",

@@ -14,11 +14,12 @@ from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, G
 from unmoor.lifecycle.disruption import orchestration
 from unmoor.model import device_resources
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import NOT_RECOVERED, RECOVERED_LATE, Disruption, DisruptionPhase
 from unmoor.model.formatting import format_cost, format_names, join_limited
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.progress import workload_recovery
 from unmoor.policy.provisioning.reservations import NODE_CLAIM_PREFIX
 
 _PHASES = {
@@ -83,6 +84,10 @@ def _describe_state(command: Disruption) -> str:
         return f"is stalled: {command.stall.message}"
     if command.is_running:
         return f"is {_PHASES[command.phase]}"
+    if command.status.outcome == NOT_RECOVERED:
+        return "has ended, but the workloads that it moved have not recovered"
+    if command.status.outcome == RECOVERED_LATE:
+        return "has ended, and the workloads that it moved recovered only later"
     return "has succeeded" if command.phase is DisruptionPhase.SUCCEEDED else "was cancelled"
 
 
@@ -116,7 +121,7 @@ def _get_phase_deadline(view: View, command: Disruption) -> datetime | None:
     delay_s = device_resources.get_publish_delay_s(r.requests for r in command.replacements)
     limit_s = {
         DisruptionPhase.LAUNCHING: timing.replacement_timeout_s + delay_s,
-        DisruptionPhase.WORKLOAD_RECOVERY: timing.workload_recovery_timeout_s,
+        DisruptionPhase.WORKLOAD_RECOVERY: workload_recovery.get_timeout_s(view, command.moved),
     }.get(command.phase)
     return None if since is None or limit_s is None else add_seconds(since, limit_s)
 

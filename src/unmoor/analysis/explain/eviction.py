@@ -9,13 +9,15 @@ from unmoor.analysis.explain import gates, timing
 from unmoor.analysis.explain.schema import GateCheck, GateResult, GateSection
 from unmoor.lifecycle.termination import volume_detach
 from unmoor.lifecycle.termination.events import describe_eviction_priority, describe_stuck_pod
+from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
+from unmoor.policy import pods, workload_health
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.progress import held_drains
 from unmoor.policy.rescheduling import eviction_order
 from unmoor.policy.termination import drain, forced_drain, last_replica, surge, surge_eligibility
 from unmoor.policy.verdict import Reason
@@ -85,15 +87,48 @@ def build_surge_gate(ctx: DisruptionContext, pod: Pod) -> GateCheck:
     return GateCheck("surge", GateResult.REFUSE, message, str(Reason.SURGING), remedy)
 
 
-def _last_replica_gates(view: View, node: Node, waiting: Iterable[Pod]) -> Iterator[GateCheck]:
-    command = last_replica.get_draining_command(view, node)
-    wait_s = view.settings.last_replica_wait_s
-    if command is None or wait_s is None:
+def _last_replica_gates(
+    ctx: DisruptionContext, node: Node, waiting: Iterable[Pod]
+) -> Iterator[GateCheck]:
+    view = ctx.view
+    if (command := last_replica.get_draining_command(view, node)) is None:
         return
+    failing = {
+        k.pod.uid: k for k in held_drains.list_held(view, command, node, ctx.moment) if k.failure
+    }
     for pod in waiting:
-        if workload := last_replica.find_kept_workload(view, pod, command.moved):
-            message = last_replica.describe_wait(pod, workload, wait_s)
+        if kept := failing.get(pod.uid):
+            reason, message = kept.rejection.reason, kept.rejection.message
+            yield GateCheck(gates.WORKLOADS, GateResult.REFUSE, message, str(reason))
+        elif workload := last_replica.find_kept_workload(view, pod, command.moved):
+            start = last_replica.get_start_time(view, pod, command.moved)
+            message = last_replica.describe_wait(view, pod, workload, start)
             yield GateCheck("last replica", GateResult.REFUSE, message, str(Reason.LAST_REPLICA))
+
+
+def build_start_gate(view: View, pod: Pod) -> GateCheck:
+    """Return for how long a command would wait for the pod's successor."""
+    start = workload_health.get_start_time(view, pod)
+    limit = workload_health.describe_timeout(view, RECOVERY_TIMEOUT, start)
+    message = f"a command waits up to {limit} for the successor of pod {'/'.join(pod.key)}"
+    if view.settings.last_replica_wait_s is not None:
+        wait = workload_health.describe_timeout(view, LAST_REPLICA_WAIT, start)
+        message += f", and a last replica waits up to {wait}"
+    return GateCheck("start time", GateResult.INFO, message)
+
+
+def list_start_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
+    """Say if the node cannot start pods, and which of its pods needs more than the usual wait."""
+    view = ctx.view
+    if cause := ctx.stuck_nodes.get(node.name):
+        remedy = workload_health.STUCK_NODE_REMEDY
+        message = f"no pod is moved to it, because {cause}"
+        yield GateCheck("new pods", GateResult.INFO, message, remedy=remedy)
+    node_pods = ctx.candidate_cache.get_counted_pods(node.name)
+    limits = {p.key: workload_health.get_start_time(view, p).limit_s for p in node_pods}
+    slowest = max(node_pods, key=lambda pod: limits[pod.key], default=None)
+    if slowest and limits[slowest.key] > workload_health.MIN_FAILING_S:
+        yield build_start_gate(view, slowest)
 
 
 def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
@@ -124,7 +159,7 @@ def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
         elif (gate := build_pdb_gate(view, pod)).result is GateResult.REFUSE:
             yield gate
     yield from list_surge_gates(ctx, node)
-    yield from _last_replica_gates(view, node, plan.waiting)
+    yield from _last_replica_gates(ctx, node, plan.waiting)
     for unreadable in view.unreadable_pods_on(node.name):
         yield GateCheck("pod specs", GateResult.REFUSE, pods.describe_unreadable(*unreadable))
     yield from (GateCheck("stuck", GateResult.INFO, describe_stuck_pod(pod)) for pod in plan.stuck)

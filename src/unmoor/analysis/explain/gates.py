@@ -86,8 +86,15 @@ PROTECTION = (
     GateSpec("local volumes", "no local volume keeps it", (Reason.LOCAL_VOLUME,)),
     GateSpec(
         WORKLOADS,
-        "its pods use a simulated scheduler, and their workloads have recovered",
-        (Reason.OTHER_SCHEDULER, Reason.REPLICAS_LOST, Reason.SURGE_BLOCKED, Reason.SURGE_FAILED),
+        "its pods use a simulated scheduler, and their workloads can spare them",
+        (
+            Reason.OTHER_SCHEDULER,
+            Reason.REPLICAS_LOST,
+            Reason.PODS_CANNOT_START,
+            Reason.LAST_REPLICA,
+            Reason.SURGE_BLOCKED,
+            Reason.SURGE_FAILED,
+        ),
     ),
 )
 """The gates that protect a node from every method. All are evaluated, so that no failure hides

@@ -215,6 +215,7 @@ def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
     notes = [GateCheck(WAITING_GATE, GateResult.INFO, state)] if state else []
     if not (node.is_deleting or node.has_drain_signal):  # Otherwise the drain's section has them.
         notes += [replace(g, result=GateResult.INFO) for g in eviction.list_surge_gates(ctx, node)]
+    notes += eviction.list_start_gates(ctx, node)
     return GateSection("Node (all methods)", (*checks, *notes))
 
 

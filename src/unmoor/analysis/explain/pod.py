@@ -87,6 +87,8 @@ def _explain_eviction(ctx: FocusedContext, node: Node, pod: Pod) -> Explanation:
     if drain_class.is_evicted:
         checks.append(eviction.build_pdb_gate(view, pod, offers_surge=True))
         checks += _workload_gates(ctx, node, pod)
+        if pod.metadata.controller and not pod.runs_to_completion:
+            checks.append(eviction.build_start_gate(view, pod))
         plan = _simulate_move(ctx, pod)
         if pod.is_bare:
             message = "it has no controller, so it is not recreated after eviction"
@@ -146,7 +148,7 @@ def _workload_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[Ga
         return
     for rejection in (
         *eligibility.check_schedulers(ctx.view, [pod]),
-        *eligibility.check_lost_replicas(ctx.candidate_cache, replace(candidate, pods=(pod,))),
+        *eligibility.check_workloads(ctx.candidate_cache, replace(candidate, pods=(pod,))),
     ):
         verdict = block_candidate(candidate, Method.LIFECYCLE, rejection)
         yield gates.build_gate(ctx, node, gates.WORKLOADS, verdict)

@@ -25,7 +25,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import HOURS_PER_MONTH
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
-from unmoor.policy import pods
+from unmoor.policy import pods, workload_health
 from unmoor.policy.disruption.candidates import (
     job_failure,
     pdb_deadlock,
@@ -42,12 +42,12 @@ from unmoor.policy.disruption.worth.savings import compute_saving_usd_per_h, sum
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.rescheduling.eviction_order import is_stateful
 from unmoor.policy.termination import drain, last_replica, surge_eligibility
-from unmoor.policy.verdict import Method
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method
 
 LAUNCH_S = 60
 """Assumed time from creating a NodeClaim until its node is initialized."""
 POD_START_S = 10
-"""Assumed time from a pod's termination until its replacement is ready."""
+"""The least time that is assumed from a pod's termination until its replacement is ready."""
 NODE_DELETE_S = 2
 """Assumed time from the end of a drain until the node is gone."""
 MONEY_DIGITS = 6
@@ -94,7 +94,7 @@ def execute_and_describe(
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
     grace_s = [_get_effective_grace_s(projection, node, pod) for node, pod in evictions]
     grace_s += (pod.wait_s for pod in held)
-    duration_s = _estimate_duration_s(projection, command, grace_s, budgets)
+    duration_s = _estimate_duration_s(projection, command, grace_s, budgets, evicted.values())
     duration_s += _estimate_replica_wait_s(projection, tuple(pods_by_node), evicted.values())
     bill = read_bill(projection, projection.moment.wall)
     worst_case_saving = compute_saving_usd_per_h(projection, command, bill)
@@ -251,7 +251,11 @@ def _get_pdb_use(projection: Projection, evicted: Iterable[Pod]) -> Iterator[Bud
 
 
 def _estimate_duration_s(
-    view: Projection, command: Command, grace_s: Sequence[float], budgets: Iterable[BudgetUse]
+    view: Projection,
+    command: Command,
+    grace_s: Sequence[float],
+    budgets: Iterable[BudgetUse],
+    evicted: Iterable[Pod],
 ) -> int:
     """Estimate how long a command takes.
 
@@ -262,7 +266,7 @@ def _estimate_duration_s(
         spec.validation_delay_s(view.settings.timing) for spec in select_methods({command.method})
     )
     batches = max((ceil(budget.used / max(budget.allowed, 1)) for budget in budgets), default=1)
-    drain_s = max(grace_s) + batches * POD_START_S if grace_s else 0
+    drain_s = max(grace_s) + batches * _estimate_start_s(view, evicted) if grace_s else 0
     drain_s = max(drain_s, view.settings.timing.cordon_propagation_delay_s) + NODE_DELETE_S
     launch_s = LAUNCH_S if command.replacements else 0
     return ceil(delay_s + launch_s + view.settings.load_balancer_wait_s + drain_s)
@@ -274,16 +278,24 @@ def _estimate_replica_wait_s(view: Projection, nodes: Sequence[str], evicted: It
     It waits for the replacement of another replica, which a StatefulSet creates only once the old
     pod is gone. If no other replica is ready now, the wait is assumed to time out.
     """
-    limit_s, waits_s = view.settings.last_replica_wait_s or 0.0, [0.0]
-    by_uid = {pod.uid: pod for pod in evicted}
+    by_uid, waits_s = {pod.uid: pod for pod in evicted}, [0.0]
     for uid in sorted(last_replica.predict_kept_pods(view, nodes, by_uid.values()) & by_uid.keys()):
         pod = by_uid[uid]
         workload = last_replica.get_protected_workload(view, pod)
-        if workload and any(p.is_ready and p.uid != uid for p in workload.list_pods(view)):
-            waits_s.append(POD_START_S + (pod.grace_s if is_stateful(pod) else 0))
-        else:
-            waits_s.append(limit_s)
-    return ceil(min(max(waits_s), limit_s))
+        start = workload_health.get_start_time(view, pod)
+        wait_s = workload_health.get_timeout_s(view, last_replica.SETTING, start.limit_s)
+        if workload and any(other.uid != uid for other in workload.list_serving(view)):
+            stop_s = pod.grace_s if is_stateful(pod) else 0
+            wait_s = min(wait_s, max(start.usual_s, POD_START_S) + stop_s)
+        waits_s.append(wait_s)
+    return ceil(max(waits_s))
+
+
+def _estimate_start_s(view: Projection, evicted: Iterable[Pod]) -> float:
+    """Estimate how long the slowest of these pods needs until its successor is ready."""
+    by_owner = {owner.uid: pod for pod in evicted if (owner := pod.metadata.controller)}
+    starts = (workload_health.get_start_time(view, pod).usual_s for pod in by_owner.values())
+    return max([POD_START_S, *starts])
 
 
 def _get_effective_grace_s(projection: Projection, node: Node, pod: Pod) -> float:
@@ -381,7 +393,11 @@ def _find_downtime(
     view: Projection, command: Command, pod: Pod, owner: OwnerReference
 ) -> Iterator[tuple[RiskKind, str]]:
     """Yield a risk if the pod's workload has no ready pod while the command moves it."""
-    if not pod.is_ready:
+    if not workload_health.is_serving(view, pod):
+        return
+    is_complete = workload_health.is_complete(view, pod)
+    if not is_complete and (failure := workload_health.find_start_failure(view, pod, view.moment)):
+        yield RiskKind.CANNOT_START, f"its successor does not become ready: {failure}"
         return
     # A deleted node is drained without a command, and so without surges.
     is_voluntary = command.method is not Method.TERMINATION
@@ -389,7 +405,7 @@ def _find_downtime(
         return
     workload = f"{owner.qualified_kind} {owner.name}"
     owned = view.pods_owned_by(owner.uid)
-    others = (p for p in owned if p is not pod and p.is_ready and not p.is_deleting)
+    others = (p for p in owned if p is not pod and workload_health.is_serving(view, p))
     if (sibling := next(others, None)) is None:
         message = f"the only ready pod of {workload}, which is down while the pod moves"
         if is_voluntary and surge_advice.can_offer(view, pod):
@@ -397,11 +413,23 @@ def _find_downtime(
         elif is_voluntary:
             message += surge_advice.describe_refusal(view, pod)
         yield RiskKind.SINGLE_REPLICA, message
-    elif view.settings.last_replica_wait_s is None and not drain.get_pdbs(view, pod):
+    elif (cause := _explain_short_wait(view, command, pod)) and not drain.get_pdbs(view, pod):
         nodes = {ref.name for ref in command.nodes}
         if sibling.node_name in nodes and all(other.node_name in nodes for other in others):
             message = (
                 f"all ready pods of {workload} are evicted together, because no PDB selects them "
-                f"and {last_replica.SETTING} is off"
+                f"and {cause}"
             )
             yield RiskKind.ALL_REPLICAS, message
+
+
+def _explain_short_wait(view: Projection, command: Command, pod: Pod) -> str:
+    """Say why a last replica would be evicted before another one is ready, or return ""."""
+    if (wait_s := view.settings.last_replica_wait_s) is None:
+        return f"{last_replica.SETTING} is off"
+    if command.method not in EVENTUAL_METHODS or not view.settings.is_set(last_replica.SETTING):
+        return ""
+    if (usual_s := workload_health.get_start_time(view, pod).usual_s) <= wait_s:
+        return ""
+    needed, limit = format_duration(usual_s), format_duration(wait_s)
+    return f"they need {needed} to start, but {last_replica.SETTING} is {limit}"

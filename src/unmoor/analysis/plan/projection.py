@@ -8,7 +8,7 @@ that a running controller would write. The source view is never modified.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -37,7 +37,7 @@ from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.lifecycle.provisioning.controller import Memory
 from unmoor.model import kinds, names, resources
 from unmoor.model.cloudprovider.types import InstanceType
-from unmoor.model.core.meta import Object, with_meta
+from unmoor.model.core.meta import Key, Object, TimedCondition, with_meta
 from unmoor.model.core.node import Node, NodeSpec, NodeStatus
 from unmoor.model.core.pod import Pod, PodStatus
 from unmoor.model.core.storage import build_csi_node
@@ -46,11 +46,13 @@ from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import LIFECYCLE_CONDITIONS, READY, NodeClaim
 from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.label_aliases import add_aliases
-from unmoor.model.moment import Moment
+from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
+from unmoor.policy import workload_health
 from unmoor.policy.disruption.candidates import job_failure
+from unmoor.policy.disruption.candidates.serving_pods import ServingPods
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.limits import alerts, rollout
 from unmoor.policy.disruption.types import Command
@@ -76,11 +78,17 @@ class PlanCaches:
 
 
 NEW_PREFIX = "new"
+LATE_START_S = 60.0
 TIME_BASED_CONDITIONS = (
     disruption_conditions.check_expiration,
     disruption_conditions.check_emptiness,
 )
 """The conditions that change as time passes and pods move."""
+
+
+def _as_ready(pod: Pod) -> Pod:
+    status = replace(pod.status, phase="Running", conditions=(conditions.true(READY),))
+    return replace(pod, status=replace(status, container_statuses=(), init_container_statuses=()))
 
 
 class Projection(View):
@@ -108,14 +116,30 @@ class Projection(View):
         self._name_counters = Counter[str]()
         self.created_node_claims: set[str] = set()
         """Names of the NodeClaims that are not in the input."""
+        self.moved_unready: set[Key] = set()
+        """The pods that are not ready on the node to which the plan has moved them."""
+        self.ready_at: dict[Key, float] = {}
+        """When the pods that are starting in the input become ready (monotonic)."""
         if isinstance(view, Projection):
+            self.moved_unready |= view.moved_unready
+            self.ready_at |= view.ready_at
             self._names.update(view.launched)
             self.launched |= view.launched
             self.created_node_claims |= view.created_node_claims
         else:
             self._finish_running()
+            self.ready_at = dict(self._list_starting())
             self.backfill_hashes()
             self.update_conditions(disruption_conditions.CHECKS)
+
+    def _list_starting(self) -> Iterator[tuple[Key, float]]:
+        for pod in self.all(kinds.PODS).values():
+            if pod.node_name and workload_health.is_starting(self, pod, self.moment):
+                start = workload_health.get_start_time(self, pod)
+                left_s = start.usual_s - workload_health.get_unready_s(pod, self.moment)
+                # A pod that is already late may be failing, so the plan does not count on it.
+                if left_s > -LATE_START_S:
+                    yield pod.key, self.moment.after(left_s)
 
     def _record_alert_status(self, status: alerts.AlertStatus | None) -> None:
         """Keep the query's current state, which would go stale as the simulated time advances."""
@@ -143,6 +167,10 @@ class Projection(View):
         """Advance the simulated time and update the time-based conditions."""
         self.moment = Moment(self.moment.plus(delay_s), self.moment.after(delay_s))
         self.update_conditions(TIME_BASED_CONDITIONS)
+        for key in [key for key, at in self.ready_at.items() if at <= self.moment.mono]:
+            del self.ready_at[key]
+            if pod := self.all(kinds.PODS).get(key):
+                self.put(_as_ready(pod))
         for command, pool, health in [*rollout.judge_open_commands(self, self.moment)]:
             if isinstance(health, Health) and (latest := self.disruption(command.name)):
                 status = replace(latest.status, health=latest.status.health | {pool: health})
@@ -188,6 +216,9 @@ class Projection(View):
             command.method, replaced_types=replaced_types(self, disruption)
         )
         launched = {new.name: self._launch(new, purpose) for new in command.replacements}
+        serving = ServingPods(self, self.moment)
+        evicted = (pod for ref in command.nodes for pod in self.pods_on(ref.name))
+        failing = {pod.key for pod in evicted if not self._starts_elsewhere(pod, serving)}
         for ref in command.nodes:
             for pod in self.pods_on(ref.name):
                 if (to := command.plan.placements.get(pod.key)) is None:
@@ -197,7 +228,7 @@ class Projection(View):
                         self._move(replace(pod, status=PodStatus(phase="Pending")), "")
                 else:
                     self._count_job_failure(pod)
-                    replacement = predict_replacement(self, pod)
+                    replacement = self._predict_status(predict_replacement(self, pod), failing)
                     self._move(replacement, launched[to].name if to in launched else to)
             for attachment in self.attachments_on(ref.name):
                 self.drop(attachment)
@@ -214,6 +245,23 @@ class Projection(View):
             disruption = replace(disruption, spec=replace(disruption.spec, replacements=renamed))
         self._mark_succeeded(disruption)
         return launched
+
+    def _starts_elsewhere(self, pod: Pod, serving: ServingPods) -> bool:
+        """Return whether the pod's successor becomes ready. A move cures only a node's fault."""
+        if serving.get_failure(pod):
+            return False
+        is_expected = pod.is_ready or pod.key in self.ready_at
+        return is_expected or workload_health.is_held_by_node(self, pod, self.moment)
+
+    def _predict_status(self, pod: Pod, failing: Container[Key]) -> Pod:
+        """Return the pod with its successor's status. Its PDBs lose it if it no longer serves."""
+        if pod.key not in failing:
+            return pod if pod.is_ready else _as_ready(pod)
+        self.moved_unready.add(pod.key)
+        if not pod.is_ready:
+            return pod
+        self._delete_pod(pod)
+        return replace(pod, status=PodStatus(conditions=(TimedCondition(READY, "False"),)))
 
     def _count_job_failure(self, pod: Pod) -> None:
         if (job := job_failure.get_affected_job(self, pod)) is not None:
@@ -245,14 +293,25 @@ class Projection(View):
 
     def bind(self, pod: Pod, node: str) -> None:
         """Bind a pending pod to a node and make it ready."""
-        status = replace(pod.status, phase="Running", conditions=(conditions.true(READY),))
-        self._move(replace(pod, status=status), node)
+        if ServingPods(self, self.moment).get_failure(pod):
+            self.moved_unready.add(pod.key)
+            self._move(replace(pod, status=PodStatus()), node)
+        else:
+            self._move(_as_ready(pod), node)
 
     def _move(self, pod: Pod, node: str) -> None:
-        """Move a pod. It keeps its name, so that it can be followed through the plan."""
+        """Move a pod. It keeps its name, so that it can be followed through the plan.
+
+        Its Ready condition moves with its start, so that it still shows how long the pod needs.
+        """
         now = self.moment.wall
-        spec, status = replace(pod.spec, node_name=node), replace(pod.status, start_time=now)
-        self.put(with_meta(replace(pod, spec=spec, status=status), creation_timestamp=now))
+        start_s = workload_health.measure_start_s(pod)
+        status = replace(pod.status, start_time=now)
+        if start_s:
+            ready = TimedCondition(READY, "True", last_transition_time=add_seconds(now, start_s))
+            status = replace(status, conditions=(ready,))
+        moved = replace(pod, spec=replace(pod.spec, node_name=node), status=status)
+        self.put(with_meta(moved, creation_timestamp=now))
 
     def _delete_pod(self, pod: Pod) -> None:
         """Delete a pod that is not recreated. Its PDBs allow one disruption fewer from now on."""

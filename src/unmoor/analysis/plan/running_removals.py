@@ -18,14 +18,11 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import Origin
-from unmoor.policy import pods
+from unmoor.policy import pods, workload_health
 from unmoor.policy.disruption.candidates import do_not_disrupt
 from unmoor.policy.disruption.candidates.node_health import is_left_to_karpenter
 from unmoor.policy.ownership import is_managed_node
 from unmoor.policy.termination import drain
-
-MAX_POD_START_S = 300
-"""A pod that is not ready at this age is assumed to be failing, not starting."""
 
 
 def get_waits_s(view: Projection) -> dict[str, float]:
@@ -98,5 +95,6 @@ def _predict_pdbs(view: Projection, node_names: Collection[str]) -> dict[Key, Po
 
 
 def _is_starting(view: Projection, pod: Pod) -> bool:
-    is_young = view.read_at.is_recent(pod.metadata.creation_timestamp, MAX_POD_START_S)
-    return is_young and not (pod.is_ready or pod.is_deleting or pod.is_terminal)
+    """A pod that the plan has moved looks new, but was unready before and is not cured by that."""
+    was_moved = pod.key in view.moved_unready
+    return not was_moved and workload_health.is_starting(view, pod, view.read_at)

@@ -97,6 +97,7 @@ class RiskKind(StrEnum):
     STAYS_DOWN = "stays-down"
     SINGLE_REPLICA = "single-replica"
     ALL_REPLICAS = "all-replicas"
+    CANNOT_START = "cannot-start"
     JOB_FAILS = "job-fails"
     WORK_LOST = "work-lost"
     GANG_RESTARTS = "gang-restarts"
@@ -132,6 +133,7 @@ OUTAGE_KINDS = frozenset(
         RiskKind.STAYS_DOWN,
         RiskKind.SINGLE_REPLICA,
         RiskKind.ALL_REPLICAS,
+        RiskKind.CANNOT_START,
         RiskKind.JOB_FAILS,
         RiskKind.WORK_LOST,
         RiskKind.GANG_RESTARTS,

@@ -109,7 +109,9 @@ class NodeRemover:
         except (PortError, Failure) as error:
             self._add_note(f"could not remove stale annotations from node {node.name}: {error}")
 
-    async def remove(self, node: Node, node_claim: NodeClaim, moved: Sequence[MovedOwner]) -> None:
+    async def remove(
+        self, node: Node, node_claim: NodeClaim, moved: Sequence[MovedOwner], method: str
+    ) -> None:
         """Drain and delete a node.
 
         ``moved`` lists the owners of the pods to evict. It is first recorded on the Node, so that a
@@ -123,7 +125,7 @@ class NodeRemover:
                 f"another `unmoor apply` is draining node {other.name}: wait for it to finish",
                 direct_mode.describe_skip_remedy(other),
             )
-        await self._drain(node, node_claim, moved, view)
+        await self._drain(node, node_claim, moved, method, view)
         if moved:  # Keep the node as a fallback until the moved pods are ready.
             await self.wait_for_recovery(moved, direct_mode.describe_skip_remedy(node))
             await self._record_moved_owners(node, ())
@@ -135,7 +137,12 @@ class NodeRemover:
         )
 
     async def _drain(
-        self, node: Node, node_claim: NodeClaim, moved: Sequence[MovedOwner], view: View | None
+        self,
+        node: Node,
+        node_claim: NodeClaim,
+        moved: Sequence[MovedOwner],
+        method: str,
+        view: View | None,
     ) -> None:
         """Evict the pods, respecting PDBs, with no deadline; stop if the user intervenes.
 
@@ -150,8 +157,8 @@ class NodeRemover:
             drainer = NodeDrainer(
                 DrainPorts(api, clock, recorder), node.name, self._report_drain_event, abort_reason
             )
-            if view is not None and (wait_s := view.settings.last_replica_wait_s) is not None:
-                drainer.keep_last_replicas(moved, wait_s)
+            if view is not None:
+                drainer.keep_serving(moved, method, view.settings)
             if view is not None and surge.is_requested_on(view, node.name):
                 drainer.enable_surges(view.settings.surge, view.settings.timing.surge_timeout_s)
             result = await drainer.run(deadline_s=None, timeout_s=None)

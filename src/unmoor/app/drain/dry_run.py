@@ -10,38 +10,31 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
-from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
-from typing import TypeVar
 
 import msgspec
 
 from unmoor.analysis.explain import outage
 from unmoor.app.drain import local_data, surges
+from unmoor.app.drain.owner_notes import describe_lost_pods, list_all
 from unmoor.app.errors import Failure
-from unmoor.engine.pods.replacement import OWNER_KINDS, describe_pinned_node
 from unmoor.model.config.parsers import ALL
 from unmoor.model.config.settings import Settings
-from unmoor.model.core.meta import Ref
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
-from unmoor.model.kinds import NODES, PDBS, PODS, Resource, object_ref
+from unmoor.model.kinds import NODES, PDBS, PODS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.candidates import pdb_deadlock
-from unmoor.policy.disruption.candidates.job_failure import describe_job_failure
 from unmoor.policy.rescheduling.prediction import may_deadlock
 from unmoor.policy.termination import drain, drain_warnings, surge_eligibility
-from unmoor.runtime.ports import Api, ApiError, Query, Undecodable, build_eviction_body
-
-T = TypeVar("T")
+from unmoor.runtime.ports import Api, ApiError, Query, build_eviction_body
 
 MAX_CONCURRENT_EVICTIONS = 20
-PAGE_SIZE = 500
 
 
 class PodDryRun(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,12 +66,12 @@ class NodeDryRun(msgspec.Struct, frozen=True, kw_only=True):
 async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = False) -> NodeDryRun:
     """Predict the drain of one node. Raises Failure if it does not exist."""
     node = await get_node(api, name)
-    on_node, broken = await _list_all(api, PODS, Query(fields=f"spec.nodeName={name}"))
-    pdbs, _ = await _list_all(api, PDBS, Query())
+    on_node, broken = await list_all(api, PODS, Query(fields=f"spec.nodeName={name}"))
+    pdbs, _ = await list_all(api, PDBS, Query())
     view = View.from_objects(node, *on_node, *pdbs)
     if surge:
         await surges.check_access(api)
-        others = [obj for kind in surges.KINDS for obj in (await _list_all(api, kind, Query()))[0]]
+        others = [obj for kind in surges.KINDS for obj in (await list_all(api, kind, Query()))[0]]
         view = View.from_objects(node, *on_node, *pdbs, *others, settings=Settings(surge=ALL))
     semaphore = asyncio.Semaphore(MAX_CONCURRENT_EVICTIONS)
     evicted = pods.filter_evictable(view.pods_on(name), moment, pods.get_stuck_timeouts(view))
@@ -112,7 +105,7 @@ async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = Fa
         notes=outage.get_drain_notes(node)
         + _describe_limiting_pdbs(view, view.pods_on(name), moment)
         + _describe_topology_risk(view, name)
-        + await _describe_lost_pods(api, evicted)
+        + await describe_lost_pods(api, evicted, moment)
         + await local_data.list_notes(api, node, evicted),
     )
 
@@ -134,30 +127,6 @@ def _apply_surge(view: View, pod: Pod, result: PodDryRun) -> PodDryRun:
     )
 
 
-async def _describe_lost_pods(api: Api, evicted: tuple[Pod, ...]) -> tuple[str, ...]:
-    """Name the Jobs that the drain fails, and the templates that bind their pods to a node."""
-    by_owner: dict[Ref, list[Pod]] = {}
-    for pod in evicted:
-        if (owner := pod.metadata.controller) and (kind := OWNER_KINDS.get(owner.qualified_kind)):
-            by_owner.setdefault(kind.ref(owner.name, pod.namespace), []).append(pod)
-    notes = [
-        f"pod {'/'.join(pod.key)} runs to completion, so an eviction loses its work"
-        for pod in evicted
-        if pod.runs_to_completion
-        and (owner := pod.metadata.controller)
-        and owner.qualified_kind not in OWNER_KINDS
-    ]
-    for ref, owned in by_owner.items():
-        # The drain itself needs no access to owners, so an unreadable one is skipped.
-        with suppress(ApiError):
-            query = Query(fields=f"metadata.name={ref.name},metadata.namespace={ref.namespace}")
-            owners, _ = await _list_all(api, OWNER_KINDS[ref.kind], query)
-            view = View.from_objects(*owners)
-            notes += [describe_job_failure(view, pod, len(owned)) for pod in owned]
-            notes.append(describe_pinned_node(view, owned[0]))
-    return tuple(dict.fromkeys(filter(None, notes)))
-
-
 def _describe_topology_risk(view: View, name: str) -> tuple[str, ...]:
     note = (
         "pods with topology spread or pod affinity may stay Pending while this node exists, and "
@@ -177,21 +146,6 @@ async def get_node(api: Api, name: str) -> Node:
             raise
         raise Failure(f"node/{name} not found; see `kubectl get nodes`") from None
     return msgspec.convert(body, Node, strict=False)
-
-
-async def _list_all(
-    api: Api, resource: Resource[T], query: Query
-) -> tuple[list[T], list[Undecodable]]:
-    items: list[T] = []
-    broken: list[Undecodable] = []
-    continue_token = ""
-    while True:
-        page = await api.list(resource, query, limit=PAGE_SIZE, continue_token=continue_token)
-        items += page.items
-        broken += page.undecodable
-        continue_token = page.next
-        if not continue_token:
-            return items, broken
 
 
 async def _dry_run_pod(api: Api, view: View, pod: Pod, moment: Moment) -> PodDryRun:

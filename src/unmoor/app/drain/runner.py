@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from unmoor.analysis.explain import outage
 from unmoor.app.api_availability import ApiAvailabilityMonitor
 from unmoor.app.drain import local_data, surges
+from unmoor.app.drain.owner_notes import describe_lost_pods
 from unmoor.app.errors import Failure
 from unmoor.app.observability.logging import Deduplicator
 from unmoor.lifecycle.effects import Patch
@@ -29,12 +30,13 @@ from unmoor.lifecycle.step import Step
 from unmoor.lifecycle.termination import drain
 from unmoor.lifecycle.termination.events import describe_stuck_pod
 from unmoor.lifecycle.termination.eviction import Memory
+from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.kinds import NODES, PDBS, PODS, REPLICA_SETS, STATEFUL_SETS, Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pods import filter_counted, filter_stuck, get_stuck_timeouts
+from unmoor.policy.pods import filter_counted, filter_evictable, filter_stuck, get_stuck_timeouts
 from unmoor.policy.termination import drain_warnings
 from unmoor.policy.termination.drain import DrainDeadline
 from unmoor.policy.termination.drain_warnings import DrainWarning
@@ -53,6 +55,8 @@ PERMANENT_ERRORS = frozenset({ProblemKind.FORBIDDEN, ProblemKind.INVALID})
 BLOCKING_REASONS = frozenset(
     {Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS, Reason.EVICTION_REJECTED, Reason.UNREADABLE_POD}
 )
+KEPT_POD_REASONS = frozenset({Reason.LAST_REPLICA, Reason.PODS_CANNOT_START})
+"""As a warning, these say that a command would now keep the node."""
 ROUTINE_REASONS = (
     frozenset({Reason.PODS_REMAINING, Reason.DRAINED, Reason.STUCK_POD}) | BLOCKING_REASONS
 )
@@ -119,6 +123,7 @@ class NodeDrainer:
         self._abort_reason = abort_reason
         self._store = Store()
         self._moved_owners: tuple[MovedOwner, ...] | None = None
+        self._purpose = ""
         self._surges = False
         self._trace = Trace()
         self._deduplicator = Deduplicator()
@@ -130,13 +135,13 @@ class NodeDrainer:
         self._started = ports.clock.now()
         self._finished: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
 
-    def keep_last_replicas(self, moved: Iterable[MovedOwner], wait_s: float) -> None:
-        """Make the drain voluntary: the last ready pod of a workload waits up to ``wait_s``.
+    def keep_serving(self, moved: Iterable[MovedOwner], method: str, settings: Settings) -> None:
+        """Make the drain voluntary, so that it spares serving pods as the method's command would.
 
         ``moved`` are the owners of the node's pods. Call this before ``run``.
         """
-        self._moved_owners = tuple(moved)
-        self._store.configure(replace(self._store.settings, last_replica_wait_s=wait_s))
+        self._moved_owners, self._purpose = tuple(moved), method
+        self._store.configure(settings)
 
     def enable_surges(self, scope: str, timeout_s: float) -> None:
         """Start replacements first, as ``unmoor.surge: SCOPE`` does. Call this before ``run``."""
@@ -216,7 +221,7 @@ class NodeDrainer:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(informer.run(watched, queries))
             await informer.wait_synced()
-            self._report_warnings()
+            await self._report_warnings()
             await self._report_local_volumes()
             self.may_have_written = True
             await loop.run((self._build_reconciler(deadline),))
@@ -226,7 +231,9 @@ class NodeDrainer:
             WatchSpec(resource.kind, lambda _view, _old, _new: (self.node,))
             for resource in (NODES, PODS, PDBS)
         )
-        reconcile = drain.manual_drain_step(deadline, self._moved_owners, surges=self._surges)
+        reconcile = drain.manual_drain_step(
+            deadline, self._moved_owners, purpose=self._purpose, surges=self._surges
+        )
 
         def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
             if reason := self._abort_reason(view, moment):
@@ -268,13 +275,17 @@ class NodeDrainer:
             for note in await local_data.list_notes(self._ports.api, node, on_node):
                 self._emit("note", note)
 
-    def _report_warnings(self) -> None:
+    async def _report_warnings(self) -> None:
         timeouts = get_stuck_timeouts(self._store)
         on_node = self._store.pods_on(self.node)
         self._warnings = drain_warnings.group_by_warning(on_node, self._ports.clock.now(), timeouts)
         if self._warnings:
             self._emit("note", drain_warnings.describe_warnings(self._warnings))
-        for note in outage.get_drain_notes(self._store.node(self.node)):
+        moment = self._ports.clock.now()
+        lost = await describe_lost_pods(
+            self._ports.api, filter_evictable(on_node, moment, timeouts), moment
+        )
+        for note in (*outage.get_drain_notes(self._store.node(self.node)), *lost):
             self._emit("note", note)
 
     def _report_cordon(self, record: StepRecord, *, is_cordoned: bool) -> None:
@@ -339,7 +350,9 @@ class NodeDrainer:
             self._finish(is_drained=True)
         elif is_about_node and verdict.reason is Reason.DRAIN_DEADLINE:
             self._finish(is_drained=False)
-        elif verdict.reason is Reason.SURGE_FAILED:
+        elif verdict.reason is Reason.SURGE_FAILED or (
+            verdict.reason in KEPT_POD_REASONS and verdict.is_warning
+        ):
             self._finish(is_drained=False, reason=verdict.message)
         elif verdict.reason in {Reason.SURGING, Reason.SURGE_SKIPPED}:
             self._emit_note_once(verdict.message, verdict.message)

@@ -255,11 +255,18 @@ UNMOOR_METRICS = (
     _gauge(
         "deprovisioning_braked",
         "1 while a circuit breaker is open: `quiet-after-start`, `nodes-not-ready`, "
-        "`moved-pods-pending`, `alert-query`, "
+        "`moved-pods-pending`, `workloads-not-recovered`, `alert-query`, "
         "or `failed-commands`, which stops only the replacements of a pool.",
         "brake",
     ),
     _gauge("zone_down", "1 for each zone that is down, which holds consolidation.", "zone"),
+    _gauge(
+        "workloads_not_recovered",
+        "Workloads whose pods a command has evicted, and whose new pods are refused or fail.",
+    ),
+    _gauge(
+        "nodes_not_starting_pods", "Ready nodes on which the pods of several workloads are stuck."
+    ),
     _gauge("deprovisioning_running_commands", "Disruptions in progress.", "deprovisioner"),
     _gauge(
         "deprovisioning_stalled_commands",
@@ -304,7 +311,7 @@ UNMOOR_METRICS = (
     ),
     _counter(
         "last_replica_timeouts_total",
-        "Waits for another ready replica that ended at `unmoor.lastReplicaWait`.",
+        "Waits for another ready replica that timed out, so that the pod was evicted.",
     ),
     _counter("shutdown_pods_deleted_total", "Pods deleted after a node shutdown terminated them."),
 )

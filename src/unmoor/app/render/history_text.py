@@ -9,7 +9,7 @@ from unmoor.analysis.plan.schema import PlanCommitments
 from unmoor.analysis.pool_history import ObservedPool, PoolHistory, PoolSavings
 from unmoor.app.render.plan_wording import describe_reason
 from unmoor.app.render.reports import wrap
-from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.disruption import NOT_RECOVERED, DisruptionPhase
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_cost, format_names, format_usd, pluralize
 from unmoor.model.moment import rfc3339
@@ -55,6 +55,8 @@ def _format_totals(
             f"{pluralize(totals.nodes_removed, 'node')} removed, "
             f"{pluralize(totals.pods_moved, 'pod')} moved."
         )
+    if unrecovered := sum(entry.outcome == NOT_RECOVERED for entry in entries):
+        yield f"The workloads that {pluralize(unrecovered, 'command')} moved have not recovered."
     if running := len(entries) - observed - finished:
         yield f"{pluralize(running, 'command')} {'is' if running == 1 else 'are'} still running."
     if observed:

@@ -17,6 +17,8 @@ OWN_PROTECTIONS = {
     Reason.LOW_SAVINGS_OR_COOLDOWN: "to avoid evictions that save too little or come too soon",
     Reason.SPOT_TO_SPOT: "on spot capacity, which Karpenter may replace along with on-demand nodes",
     Reason.RUNNING_WORK: "for running work",
+    Reason.PODS_CANNOT_START: "for pods that would not come back",
+    Reason.LAST_REPLICA: "for the last serving replica of a workload",
     Reason.PAUSED: "for a pause",
     Reason.ZONE_OUTAGE: "while a zone is down",
     Reason.OUTSIDE_WINDOW: "until a maintenance window opens",

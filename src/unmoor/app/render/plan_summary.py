@@ -68,6 +68,10 @@ OUTAGES: dict[str, tuple[str, str]] = {
         "go down, because their last ready pods stay Pending",
     ),
     RiskKind.UNSCHEDULABLE: ("has a pod that stays Pending", "have pods that stay Pending"),
+    RiskKind.CANNOT_START: (
+        "loses a pod that does not come back",
+        "lose pods that do not come back",
+    ),
     RiskKind.FORCED: (
         "loses a pod despite its PDB or annotation",
         "lose pods despite their PDBs or annotations",
@@ -101,6 +105,8 @@ BLOCKING_REASONS = {
     Reason.SURGE_FAILED,
     Reason.REPLICAS_LOST,
     Reason.LOCAL_VOLUME,
+    Reason.PODS_CANNOT_START,
+    Reason.LAST_REPLICA,
     Reason.DO_NOT_REPAIR,
     Reason.REPAIR_QUEUED,
     Reason.REPAIR_OUTAGE,

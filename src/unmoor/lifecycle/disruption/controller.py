@@ -14,7 +14,15 @@ from typing import Any
 
 import msgspec
 
-from unmoor.lifecycle.disruption import cleanup, events, orchestration, phases, proposer, rollout
+from unmoor.lifecycle.disruption import (
+    cleanup,
+    events,
+    orchestration,
+    phases,
+    proposer,
+    recovery,
+    rollout,
+)
 from unmoor.lifecycle.disruption.ranking import rank_if_due
 from unmoor.lifecycle.effects import MetricSample
 from unmoor.lifecycle.step import MAX_EFFECTS, Step, join, report_step
@@ -110,6 +118,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     step = join(join(step, rollout.reconcile(view, moment)), report_pool_breakers(view, moment))
     step = join(step, report_outages(view, moment))
     step = join(step, report_pauses(view, moment))
+    step = join(step, recovery.reconcile(view, moment))
     commands = [] if view.identity.is_observing else running
     memories: dict[str, phases.Memory] = {}
     for command in commands:

@@ -36,6 +36,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import modes, pause
 from unmoor.policy.beside import limits
 from unmoor.policy.disruption.candidates import do_not_disrupt
+from unmoor.policy.disruption.progress import held_drains
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.termination import surge
 from unmoor.policy.verdict import Verdict
@@ -44,7 +45,9 @@ from unmoor.policy.verdict import Verdict
 class NodeDriver(Protocol):
     """Each ``check_`` method returns the reason why the command cannot go on, if there is one."""
 
-    def drains_before_deleting(self, view: View, command: Disruption, node: Node) -> bool:
+    def drains_before_deleting(
+        self, view: View, command: Disruption, node: Node, moment: Moment
+    ) -> bool:
         """Return whether pods are evicted before the deletion, so the drain can be cancelled."""
 
     def mark(self, node: Node, command: Disruption, cause: str) -> Patch:
@@ -99,11 +102,13 @@ class NodeDriver(Protocol):
 class StandaloneDriver(NodeDriver):
     """Cordons a node and then deletes it. The termination controller drains it.
 
-    A deletion cannot be undone, so it waits for the surges on the node.
+    A deletion cannot be undone, so it waits for the surges and the last replicas on the node.
     """
 
-    def drains_before_deleting(self, view: View, command: Disruption, node: Node) -> bool:
-        return surge.delays_deletion(view, command, node)
+    def drains_before_deleting(
+        self, view: View, command: Disruption, node: Node, moment: Moment
+    ) -> bool:
+        return held_drains.delays_deletion(view, command, node, moment)
 
     def mark(self, node: Node, command: Disruption, cause: str) -> Patch:
         return cordon(node, disruption=command.name, cause=cause)
@@ -115,8 +120,8 @@ class StandaloneDriver(NodeDriver):
             return None
         if cause := pause.explain_pause(view, node, view.node_pool(node.node_pool_name), moment):
             return events.kept_verdict(command, node, cause)
-        is_surging = surge.delays_deletion(view, command, node)
-        if is_surging and (cause := do_not_disrupt.describe_protection(view, node, moment)):
+        is_draining = held_drains.delays_deletion(view, command, node, moment)
+        if is_draining and (cause := do_not_disrupt.describe_protection(view, node, moment)):
             return events.kept_verdict(command, node, cause)
         return surge.check_node(view, command, node, moment)
 
@@ -166,7 +171,7 @@ class StandaloneDriver(NodeDriver):
     def delete(
         self, view: View, command: Disruption, node: Node, moment: Moment
     ) -> tuple[AnyEffect, ...]:
-        if surge.delays_deletion(view, command, node):
+        if held_drains.delays_deletion(view, command, node, moment):
             return announce(view, command, node, moment) or ()
         labels = {"reason": command.action, "provisioner": node.node_pool_name}
         count = (MetricSample("machines_terminated", labels),)
@@ -187,7 +192,9 @@ class BesideDriver(NodeDriver):
     ``beside/drain.py`` drains each node and then deletes its NodeClaim.
     """
 
-    def drains_before_deleting(self, view: View, command: Disruption, node: Node) -> bool:
+    def drains_before_deleting(
+        self, view: View, command: Disruption, node: Node, moment: Moment
+    ) -> bool:
         return True
 
     def mark(self, node: Node, command: Disruption, cause: str) -> Patch:

@@ -225,6 +225,7 @@ def kept_verdict(command: Disruption, node: Node, cause: str) -> Verdict:
         method=get_method(command),
         reason=Reason.VALIDATION_FAILED,
         message=f"{command.name} keeps node {node.name}: {cause}",
+        cause=cause,
         evidence={"disruption": command.name},
         event="DeprovisioningCancelled",
     )

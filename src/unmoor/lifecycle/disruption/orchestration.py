@@ -21,7 +21,7 @@ from typing import Any, assert_never
 
 import msgspec
 
-from unmoor.lifecycle.disruption import events, replacements, stall_marking
+from unmoor.lifecycle.disruption import events, kept_nodes, replacements, stall_marking
 from unmoor.lifecycle.disruption.drivers import get_driver
 from unmoor.lifecycle.disruption.phases import (
     AwaitingProvisioning,
@@ -62,6 +62,7 @@ from unmoor.lifecycle.effects import (
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import (
+    NOT_RECOVERED,
     ActualCosts,
     Disruption,
     DisruptionPhase,
@@ -99,6 +100,7 @@ _STATUS_FIELDS = {
     "health": "health",
     "scoring": "scoring",
     "evict_first": "evictFirst",
+    "outcome": "outcome",
 }
 
 
@@ -117,8 +119,9 @@ def reconcile(
         return Step(memory=memory)
     state = memory_for_phase(command, memory or Memory(), moment)
     claims = replacements.track_claims(view, command, state.claims)
-    state = msgspec.structs.replace(state, claims=claims)
-    situation = determine_situation(view, command, state, moment)
+    kept, held_since = kept_nodes.find_kept_nodes(view, command, state.held_since, moment)
+    state = msgspec.structs.replace(state, claims=claims, held_since=held_since)
+    situation = ExcludingNodes(kept) if kept else determine_situation(view, command, state, moment)
     excluded_nodes = _excluded_marked_nodes(view, command)[:MAX_NODE_WRITES_PER_STEP]
     # Excluding nodes does not restart the validation wait of the others.
     ready_at = state.ready_at if isinstance(situation, ExcludingNodes) else None
@@ -190,9 +193,10 @@ def _reconcile_replacements(
             event_step = Step[Memory](effects=replacements.waiting_events(command, node_claims))
             return join(report_step(verdict, wake_at=requeue_at), event_step)
         case TemporarilyBlocked(verdicts):
-            progress = events.progress_verdict(
-                command, f"replacements are ready, but blocked: {verdicts[0].message}"
-            )
+            is_launched = command.phase is DisruptionPhase.LAUNCHING
+            state = "replacements are ready" if is_launched else "validated"
+            cause = verdicts[0].cause or verdicts[0].message
+            progress = events.progress_verdict(command, f"{state}, but blocked: {cause}")
             return report_step(progress, wake_at=requeue_at)
         case ReplacementsFailed():
             return _fail(view, command, situation, moment)
@@ -332,7 +336,7 @@ def _patch_status(
     *,
     message: str = "",
     metrics: tuple[MetricSample, ...] = (),
-    **fields: dict[str, Any] | tuple[Any, ...] | ActualCosts | ScoringEvidence | bool | None,
+    **fields: dict[str, Any] | tuple[Any, ...] | ActualCosts | ScoringEvidence | str | bool | None,
 ) -> Patch:
     """Patch the status. Map values in ``fields`` are merged; other values are replaced."""
     status = events.phase_status(command, phase, moment)
@@ -384,7 +388,12 @@ def _delete_nodes(
 def _succeed(command: Disruption, situation: Completing, moment: Moment) -> Step[Memory]:
     done, note = DisruptionPhase.SUCCEEDED, situation.message
     patch = _patch_status(
-        command, done, moment, message=note, unschedulable=situation.unschedulable
+        command,
+        done,
+        moment,
+        message=note,
+        unschedulable=situation.unschedulable,
+        outcome=NOT_RECOVERED if note else "",
     )
     if not note:
         return Step(effects=(patch,))

@@ -43,7 +43,8 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.progress import stall, workload_recovery
+from unmoor.policy.disruption.limits import concurrency
+from unmoor.policy.disruption.progress import failed_workloads, stall, workload_recovery
 from unmoor.policy.disruption.progress.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.disruption.types import Candidate, CandidateResult
 from unmoor.policy.methods.registry import (
@@ -58,10 +59,10 @@ from unmoor.policy.modes import get_mode
 from unmoor.policy.orchestration import drain_start, validation
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.policy.verdict import Method, Reason, Verdict
 
-_TEMPORARY_REASONS = (Reason.PDB_BLOCKED, Reason.SURGE_BLOCKED)
-"""An exhausted PDB may allow evictions again, and a rollout end, while replacements launch."""
+_TEMPORARY_REASONS = (Reason.PDB_BLOCKED, Reason.SURGE_BLOCKED, Reason.LAST_REPLICA)
+"""While replacements launch, a PDB may recover, a rollout end and another replica become ready."""
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -70,8 +71,9 @@ class Memory(msgspec.Struct, frozen=True):
     Command ``name`` entered ``phase`` at ``phase_started_at``, and was first ready for validation
     at ``ready_at``. The controller has been trying to cordon or delete the nodes ``writing_uids``
     since ``writing_since``. The nodes and pods that the drain has left fell to ``fewest_remaining``
-    at ``progressed_at``. ``claims`` has the last known state of each replacement. ``simulator`` is
-    the cache that all commands share with the proposer.
+    at ``progressed_at``. ``claims`` has the last known state of each replacement, and
+    ``held_since`` the pods that the drain holds back. ``simulator`` is the cache that all commands
+    share with the proposer.
     """
 
     name: str = ""
@@ -83,6 +85,7 @@ class Memory(msgspec.Struct, frozen=True):
     fewest_remaining: int | None = None
     progressed_at: float = 0.0
     claims: dict[str, NodeClaim] = {}
+    held_since: dict[str, float] = {}
     simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
 
 
@@ -113,7 +116,7 @@ class AwaitingValidation(msgspec.Struct, frozen=True):
 
 
 class TemporarilyBlocked(msgspec.Struct, frozen=True):
-    """The replacements are ready, but a transient condition blocks the command."""
+    """The command could go on, but a transient condition blocks it."""
 
     verdicts: tuple[Verdict, ...]
 
@@ -208,6 +211,8 @@ def determine_situation(
         if kept := kept or drain_start.check_outages(view, command, nodes, moment):
             return ExcludingNodes(kept)
     situation = _determine_next(view, command, memory, moment)
+    if isinstance(situation, Transitioning) and not command.has_drained:
+        situation = _check_earlier_evictions(view, command, memory, moment) or situation
     # A paused command can still be cancelled, but it does not advance or time out.
     is_progress = isinstance(situation, Transitioning | CreatingReplacements | ReplacementsFailed)
     if is_progress or (isinstance(situation, DeletingNodes) and situation.pending):
@@ -218,6 +223,21 @@ def determine_situation(
             else situation
         )
     return situation
+
+
+def _check_earlier_evictions(
+    view: View, command: Disruption, memory: Memory, moment: Moment
+) -> TemporarilyBlocked | ExcludingNodes | None:
+    """Hold a command that was proposed before the pods of other commands failed to come back."""
+    if not command.moved or command.spec.method == Method.REPAIR:
+        return None
+    hold = failed_workloads.find_hold(view, moment)
+    cause = hold.message if hold else concurrency.describe_uncreated_pods(view)
+    nodes = _filter_undeleted(view, stall.list_remaining_nodes(view, command)) if cause else ()
+    if not (verdicts := tuple(events.kept_verdict(command, node, cause) for node in nodes)):
+        return None
+    is_final = hold or _has_timed_out(view, command, memory, moment)
+    return ExcludingNodes(verdicts) if is_final else TemporarilyBlocked(verdicts)
 
 
 def _has_nodes_to_keep(view: View, command: Disruption) -> bool:
@@ -446,7 +466,7 @@ def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Mom
     blocked = tuple(verdict for verdict in verdicts if verdict is not None)
     if blocked := blocked or drain_start.check_budgets(view, command, remaining, moment):
         return ExcludingNodes(blocked)
-    is_cancellable = partial(driver.drains_before_deleting, view, command)
+    is_cancellable = partial(driver.drains_before_deleting, view, command, moment=moment)
     undeleted = tuple(
         node for node in remaining if node.uid not in memory.writing_uids or is_cancellable(node)
     )
@@ -492,9 +512,7 @@ def track_writes(situation: MarkingNodes | DeletingNodes, memory: Memory, moment
 
 
 def _while_recovering(view: View, command: Disruption, memory: Memory, moment: Moment) -> Situation:
-    unrecovered = workload_recovery.find_unrecovered(
-        view, command.moved, command.metadata.creation_timestamp
-    )
+    unrecovered = workload_recovery.find_awaited(view, command)
     if not unrecovered:
         return Completing()
     waited_s = moment.mono - memory.phase_started_at
@@ -504,7 +522,7 @@ def _while_recovering(view: View, command: Disruption, memory: Memory, moment: M
     if stuck and waited_s >= view.settings.timing.unschedulable_timeout_s:
         unschedulable = {workload.owner.uid: workload.unschedulable_pod for workload in stuck}
         return Completing(f"stopped waiting for recovery: {stuck[0]}", unschedulable)
-    limit_s = view.settings.timing.workload_recovery_timeout_s
+    limit_s = workload_recovery.get_timeout_s(view, (workload.owner for workload in unrecovered))
     if waited_s >= limit_s:
         return Completing(f"stopped waiting for recovery after {limit_s:g}s: {unrecovered[0]}")
     return AwaitingRecovery(unrecovered)

@@ -1,7 +1,8 @@
 """Records the result of each command of a rollout, and reports halted rollouts.
 
 A result is recorded once. A halt therefore lasts for its delay even if the pods that caused it are
-gone, and a later outage of a workload does not count against a template that has passed.
+gone, and a later outage of a workload does not count against a template that has passed. Only a pod
+that becomes ready after all changes the result.
 """
 
 from __future__ import annotations

@@ -12,10 +12,11 @@ from unmoor.lifecycle.disruption import events
 from unmoor.lifecycle.disruption.phases import Memory
 from unmoor.lifecycle.effects import Patch, patch_if_unchanged
 from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.model.config.settings import STALL_TIMEOUT
 from unmoor.model.disruption import Disruption, Stall
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.progress import stall
+from unmoor.policy.disruption.progress import stall, workload_recovery
 
 
 def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -> Step[Memory]:
@@ -28,7 +29,9 @@ def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -
         )
     if marked is not None and remaining < marked.remaining:
         return Step(effects=(_patch(command, None, "the drain continues"),), memory=memory)
-    due_at = memory.progressed_at + view.settings.timing.drain_stall_timeout_s
+    due_at = memory.progressed_at + workload_recovery.get_timeout_s(
+        view, command.moved, STALL_TIMEOUT
+    )
     if marked is None and moment.mono < due_at:
         return Step(memory=memory, wake_at=due_at)
     found = msgspec.structs.replace(

@@ -39,6 +39,7 @@ from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.candidates import do_not_disrupt
+from unmoor.policy.disruption.progress import held_drains
 from unmoor.policy.managed_by import is_managed_scheme
 from unmoor.policy.node_heartbeat import find_liveness_evidence
 from unmoor.policy.ownership import explain_unmanaged_node, is_managed_node, is_managed_node_claim
@@ -200,15 +201,17 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     return step if node is None else join(step, surge_undo.undo_abandoned(view, node, moment))
 
 
-def _drain_for_surge(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Drain a command's node until its surges are done. Only then does the command delete it."""
+def _drain_before_deletion(
+    view: View, key: str, memory: Memory | None, moment: Moment
+) -> Step[Memory]:
+    """Drain a command's node until no pod can keep it. Only then does the command delete it."""
     node = view.node(key)
     command = last_replica.get_draining_command(view, node) if node else None
     if node is None or command is None or not node.has_drain_signal:
         return Step()
     # The orchestrator is about to release or delete the node, but may be busy with a search.
     if (
-        not (node.is_cordoned and surge_policy.delays_deletion(view, command, node))
+        not (node.is_cordoned and held_drains.delays_deletion(view, command, node, moment))
         or surge_policy.check_node(view, command, node, moment)
         or do_not_disrupt.describe_protection(view, node, moment)
     ):
@@ -221,7 +224,7 @@ def _reconcile_phase(view: View, key: str, memory: Memory | None, moment: Moment
     phase = determine_phase(view, key, memory, moment)
     match phase:
         case NodeIgnored():
-            return _drain_for_surge(view, key, memory, moment)
+            return _drain_before_deletion(view, key, memory, moment)
         case UnmanagedNode(node):
             return _report(view, node, _unmanaged_verdict(view, node), memory, moment)
         case InstanceGone(node):

@@ -55,6 +55,8 @@ class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
     deadline: DrainDeadline = DrainDeadline()
     moved: tuple[MovedOwner, ...] | None = None
     """The owners of the node's pods, if the drain is voluntary although it has no Disruption."""
+    purpose: str = ""
+    """The disruption method of such a drain."""
     surges: bool = False
     """Pods may surge although the drain has no Disruption."""
     is_node_claim: bool = False
@@ -436,7 +438,10 @@ def _keep_serving(
     started = (
         command.status.phase_since if command else moment.plus(memory.started_at - moment.mono)
     )
-    voluntary = replica_wait.VoluntaryDrain(node, options.method, moved or (), left_s, started)
+    purpose = command.spec.method if command else options.purpose
+    voluntary = replica_wait.VoluntaryDrain(
+        node, options.method, moved or (), left_s, started, purpose
+    )
     if command is not None or options.surges:
         plan, surge_step = surge.start_before_evicting(view, voluntary, plan, moment)
         step = join(step, surge_step)
@@ -514,9 +519,10 @@ def manual_drain_step(
     deadline: DrainDeadline = DrainDeadline(),
     moved: tuple[MovedOwner, ...] | None = None,
     *,
+    purpose: str = "",
     surges: bool = False,
 ) -> Callable[[View, str, Memory | None, Moment], Step[Memory]]:
-    options = DrainOptions(deadline=deadline, moved=moved, surges=surges)
+    options = DrainOptions(deadline=deadline, moved=moved, purpose=purpose, surges=surges)
 
     def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
         node = view.node(key)

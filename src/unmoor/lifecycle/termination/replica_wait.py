@@ -1,7 +1,8 @@
-"""Delays the eviction of a workload's last ready replica, for a limited time.
+"""Delays the eviction of pods that a workload cannot spare, such as its last ready replica.
 
-``policy.termination.last_replica`` decides which pods wait. This module times and reports the wait.
-The timers are in memory, so a restart can lengthen a wait but never cuts it short.
+``policy.termination.last_replica`` decides which pods wait for another replica, and ``held_drains``
+which ones stay even after that wait. This module times and reports it. The timers are in memory,
+so a restart can lengthen a wait but never cuts it short.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from unmoor.model.disruption import MovedOwner
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy import workload_health
+from unmoor.policy.disruption.progress import held_drains
 from unmoor.policy.termination import last_replica, reclaim
 from unmoor.policy.termination.drain import DrainPlan
 from unmoor.policy.termination.last_replica import SETTING
@@ -29,77 +32,85 @@ from unmoor.policy.workload_health import Workload
 
 
 class VoluntaryDrain(msgspec.Struct, frozen=True):
-    """A drain that can wait. ``left_s`` is the time until its deadline, if it has one."""
+    """A drain that can wait. ``left_s`` is the time until its deadline, if it has one.
+
+    ``purpose`` is the disruption method for which the node is drained, or "" if there is none.
+    """
 
     node: Node
     method: Method
     moved: Sequence[MovedOwner]
     left_s: float | None
     started: datetime | None = None
+    purpose: str = ""
 
 
 def keep_last_replicas(
     view: View, drain: VoluntaryDrain, plan: DrainPlan, memory: Memory, moment: Moment
 ) -> tuple[DrainPlan, Step[Memory]]:
-    """Return the plan without the pods that must wait, and a step that reports them.
-
-    Pods that keep returning to the node do not wait, since they must be evicted together.
-    """
-    wait_s = view.settings.last_replica_wait_s
-    if wait_s is None:
-        return plan, Step(memory=memory)
+    """Return the plan without the pods that must wait, and a step that reports them."""
+    node, may_wait = drain.node, [p for p in plan.to_evict if _may_wait(view, drain, memory, p)]
+    found = held_drains.find_held_pods(view, node, may_wait, drain.purpose, drain.moved, moment)
+    held = {kept.pod.uid: kept for kept in found}
     kept_since, timed_out = dict(memory.kept_since), set(memory.wait_timed_out)
-    due, verdicts, metrics = [], [], []
-    for pod in plan.to_evict:
-        is_urgent = drain.left_s is not None and drain.left_s <= pod.grace_s + reclaim.MARGIN_S
-        is_exempt = is_urgent or eviction.is_returning(view, memory, pod)
-        workload = None if is_exempt else last_replica.find_kept_workload(view, pod, drain.moved)
-        if workload is None:
-            due.append(pod)
+    waiting, verdicts, metrics = set[str](), list[Verdict](), list[MetricSample]()
+    for pod in may_wait:
+        if (kept := held.get(pod.uid)) and kept.failure:
+            waiting.add(pod.uid)
+            message = kept.rejection.message
+            verdicts.append(_report(drain, pod, kept.workload, Reason.PODS_CANNOT_START, message))
+            continue
+        if (workload := last_replica.find_kept_workload(view, pod, drain.moved)) is None:
             continue
         if pod.uid not in kept_since:
             kept_since[pod.uid] = moment.mono
             metrics.append(MetricSample("last_replica_waits_total"))
-        if moment.mono < kept_since[pod.uid] + wait_s:
-            verdicts.append(_waiting_verdict(drain, pod, workload, wait_s))
-            continue
-        due.append(pod)
-        if pod.uid not in timed_out:
+        start = last_replica.get_start_time(view, pod, drain.moved)
+        waited_s = moment.mono - kept_since[pod.uid]
+        is_due = waited_s >= workload_health.get_timeout_s(view, SETTING, start.limit_s)
+        if not is_due or kept or held_drains.keeps_waiting(view, node, drain.purpose, waited_s):
+            waiting.add(pod.uid)
+            message = last_replica.describe_wait(view, pod, workload, start)
+            verdict = _report(drain, pod, workload, Reason.LAST_REPLICA, message)
+            verdicts.append(msgspec.structs.replace(verdict, is_warning=is_due))
+        elif pod.uid not in timed_out:
             timed_out.add(pod.uid)
-            verdicts.append(_timeout_verdict(drain, pod, workload, wait_s))
+            limit = workload_health.describe_timeout(view, SETTING, start)
+            verdicts.append(_report_timeout(drain, pod, workload, limit))
             metrics.append(MetricSample("last_replica_timeouts_total"))
     memory = msgspec.structs.replace(
         memory, kept_since=kept_since, wait_timed_out=frozenset(timed_out)
     )
     step = Step(memory=memory, verdicts=tuple(verdicts), metrics=tuple(metrics))
-    return msgspec.structs.replace(plan, to_evict=tuple(due)), step
+    due = tuple(pod for pod in plan.to_evict if pod.uid not in waiting)
+    return msgspec.structs.replace(plan, to_evict=due), step
 
 
-def _waiting_verdict(drain: VoluntaryDrain, pod: Pod, workload: Workload, wait_s: float) -> Verdict:
+def _may_wait(view: View, drain: VoluntaryDrain, memory: Memory, pod: Pod) -> bool:
+    """Pods that keep returning to the node do not wait, since they must be evicted together."""
+    is_urgent = drain.left_s is not None and drain.left_s <= pod.grace_s + reclaim.MARGIN_S
+    return not (is_urgent or eviction.is_returning(view, memory, pod))
+
+
+def _report(
+    drain: VoluntaryDrain, pod: Pod, workload: Workload, reason: Reason, message: str
+) -> Verdict:
     return Verdict(
         subject=object_ref(drain.node),
         method=drain.method,
-        reason=Reason.LAST_REPLICA,
-        message=last_replica.describe_wait(pod, workload, wait_s),
+        reason=reason,
+        message=message,
         evidence={"pod": "/".join(pod.key), "owner": str(workload), "setting": SETTING},
         event="AwaitingReadyReplica",
+        is_warning=reason is not Reason.LAST_REPLICA,
         also_publish_on=(object_ref(pod),),
     )
 
 
-def _timeout_verdict(drain: VoluntaryDrain, pod: Pod, workload: Workload, wait_s: float) -> Verdict:
-    return Verdict(
-        subject=object_ref(drain.node),
-        method=drain.method,
-        reason=Reason.LAST_REPLICA_TIMEOUT,
-        message=(
-            f"evicting pod {pod.namespace}/{pod.name} although no other replica of {workload} "
-            f"became ready on a node that stays within {wait_s:g}s; check its other pods, raise "
-            f"{SETTING}, or add a PDB"
-        ),
-        evidence={"pod": "/".join(pod.key), "owner": str(workload), "setting": SETTING},
-        event="ReadyReplicaTimeout",
-        is_warning=True,
-        is_blocking=False,
-        also_publish_on=(object_ref(pod),),
+def _report_timeout(drain: VoluntaryDrain, pod: Pod, workload: Workload, limit: str) -> Verdict:
+    message = (
+        f"evicting pod {'/'.join(pod.key)} although no other replica of {workload} became ready on "
+        f"a node that stays within {limit}; check its other pods, raise {SETTING}, or add a PDB"
     )
+    verdict = _report(drain, pod, workload, Reason.LAST_REPLICA_TIMEOUT, message)
+    return msgspec.structs.replace(verdict, event="ReadyReplicaTimeout", is_blocking=False)

@@ -165,6 +165,11 @@ def _owner_schema(**extra: JSON) -> JSON:
     return schema.object_type("", required=tuple(identity), **identity, **extra)
 
 
+def _moved_owner_schema() -> JSON:
+    start = schema.integer("How long a new pod may need to become ready.")
+    return _owner_schema(ready=schema.integer(), startSeconds=start)
+
+
 def _disruption_spec() -> JSON:
     node = schema.object_type(
         required=("name", "uid"),
@@ -211,7 +216,7 @@ def _disruption_spec() -> JSON:
             "Expected placements: pods by target node or Machine.",
         ),
         moved=schema.array_type(
-            _owner_schema(ready=schema.integer()),
+            _moved_owner_schema(),
             "Owners of the pods to evict, with their number of ready pods.",
         ),
         revisions=schema.map_type(
@@ -227,6 +232,7 @@ def _health_schema() -> JSON:
         result=schema.string("Whether the new nodes and the moved pods stayed ready.")
         | {"enum": [result.value for result in HealthResult]},
         message=schema.string("Human-readable explanation."),
+        pod=schema.string("The pod that did not become ready."),
     )
 
 
@@ -273,7 +279,7 @@ def _disruption_status() -> JSON:
         ),
         insufficientCapacity=schema.boolean("Whether a replacement found no capacity."),
         moved=schema.array_type(
-            _owner_schema(ready=schema.integer()),
+            _moved_owner_schema(),
             "Owners of pods that were bound to the nodes between creation and validation.",
         ),
         homeless=schema.map_type(schema.string(), "Unschedulable replacement pods, by owner UID."),
@@ -300,7 +306,10 @@ def _disruption_status() -> JSON:
         ),
         startedAt=schema.time("When its nodes were first marked for disruption."),
         finishedAt=schema.time("When it finished."),
-        outcome=schema.string("How an observed command ended: Matched, PartlyMatched, Withdrawn."),
+        outcome=schema.string(
+            "How an observed command ended: Matched, PartlyMatched, Withdrawn. For another "
+            "command, set if its workloads did not recover in time: NotRecovered, RecoveredLate."
+        ),
         matchedNodes=schema.array_type(schema.string(), "Nodes that something else removed."),
     )
     # A status cannot be created with its object, so without a default kubectl would show no phase.

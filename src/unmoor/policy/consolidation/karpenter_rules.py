@@ -45,6 +45,7 @@ def without_own_settings(settings: Settings) -> Settings:
         max_disrupted_nodes=None,
         max_disrupted_nodes_per_provisioner=None,
         running_jobs=EVICT,
+        checks_workload_health=False,
         paused="",
         observe=(),
         alert_query=DEFAULTS.alert_query,

@@ -53,8 +53,17 @@ def explain_kept(
             resources.fits(used, free) for free in upcoming
         ):
             rejection = replace(rejection, message=f"{rejection.message}; {UNINITIALIZED_HINT}")
+        if rejection.reason in STRANDED_POD_REASONS and (stuck := _find_stuck_room(ctx, used)):
+            hint = f"node {stuck} has room, but {ctx.stuck_nodes[stuck]}"
+            rejection = replace(rejection, message=f"{rejection.message}; {hint}")
         verdicts[candidate.node.uid] = to_event_verdict(candidate, rejection)
     return scan.with_verdicts(verdicts)
+
+
+def _find_stuck_room(ctx: DisruptionContext, used: resources.Resources) -> str:
+    """Name a node that has room for these requests, but cannot start pods."""
+    get_load = ctx.required_simulation.get_load
+    return next((name for name in ctx.stuck_nodes if resources.fits(used, get_load(name).free)), "")
 
 
 def find_causes(

@@ -24,6 +24,7 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy import workload_health
 from unmoor.policy.disruption.candidates import max_wait
 from unmoor.policy.disruption.candidates.candidate_cache import CandidateCache
 from unmoor.policy.disruption.capacity import unschedulable_pods
@@ -146,6 +147,12 @@ class DisruptionContext:
         return ctx
 
     @cached_property
+    def stuck_nodes(self) -> dict[str, str]:
+        """The nodes on which new pods cannot start, each with the evidence."""
+        is_checked = self.view.settings.checks_workload_health
+        return workload_health.find_stuck_nodes(self.view, self.moment) if is_checked else {}
+
+    @cached_property
     def overdue_nodes(self) -> frozenset[str]:
         """The nodes whose wait is over."""
         view, now = self.view, self.moment.wall
@@ -255,6 +262,7 @@ class DisruptionContext:
         )
         pending = pending_pods.get_pending_pods(self.view, self.moment)
         moves = reservations.find_pending_moves(self.view, self.other_commands)
+        moves = replace(moves, replacements=moves.replacements.union(self.stuck_nodes))
         excluded = replace(self._exclude_failing_pools(), down_zones=frozenset(self.outages))
         simulation = self._simulator.get_simulation(
             self.view, types, pending, excluded, moves, self.overdue_nodes

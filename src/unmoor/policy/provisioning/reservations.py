@@ -228,7 +228,7 @@ class PendingMoves(msgspec.Struct, frozen=True):
 
     ``pods`` still need capacity, and ``targets`` holds their planned ``node/NAME`` or
     ``machine/NAME``. ``sources`` are the nodes that they leave. ``replacements`` are nodes that
-    accept no other pods, since they may yet be deleted with a cancelled command.
+    accept no other pods, above all since they may yet be deleted with a cancelled command.
     """
 
     pods: tuple[Pod, ...] = ()

@@ -147,6 +147,7 @@ def rank_nodes(
     named = add_waves(view, previous, commands, moment).wave_until
     waves = {name: until for name, until in named.items() if moment.mono < until}
     leaving = due.union(n for n in (*held, *waves) if n in nodes and not _is_protected(nodes[n]))
+    leaving |= ctx.stuck_nodes.keys()  # kube-scheduler would still send moved pods there.
     staying = [candidate for name, candidate in nodes.items() if name not in leaving]
     ranks = dict.fromkeys(_find_expensive(ctx, staying, pools), Rank.LESS_PREFERRED)
     ranks |= {name: Rank.GOING_SOON for name in nodes if name in leaving}
@@ -154,7 +155,7 @@ def rank_nodes(
     # A pod gains nothing from a node that a rollout or the next wave is about to drain.
     ignored = due if moment.mono < rollout_until else set()
     ignored = ignored.union(waves, (node.name for command in commands for node in command.nodes))
-    improved = _improve_ranks(ctx, ranks, previous, ignored)
+    improved = _improve_ranks(ctx, ranks, previous, ignored.union(ctx.stuck_nodes))
     ranks |= {name: rank for name, (rank, _) in improved.items()}
     tainted = {name: rank for name, rank in ranks.items() if rank}
     estimated = previous.surplus if commands else frozenset(surplus)

@@ -101,7 +101,7 @@ def build_replica_waits(view: View, node_names: Sequence[str]) -> PdbLookup | No
     kept = last_replica.predict_kept_pods(view, node_names, pods.values())
     for uid in sorted(kept & pods.keys()):
         workload = last_replica.get_protected_workload(view, pods[uid])
-        ready = [pod.key for pod in workload.list_pods(view) if pod.is_ready] if workload else []
+        ready = [pod.key for pod in workload.list_serving(view)] if workload else []
         wait = PodDisruptionBudget(
             metadata=ObjectMeta(name=str(workload)),
             status=PodDisruptionBudgetStatus(disruptions_allowed=len(ready) - 1),

@@ -167,8 +167,8 @@ class DrainPrediction:
         if not found.deadlock.pdb.name:
             return None  # ``deadlock`` reports a surge without room.
         message = (
-            f"{found.deadlock.pdb.name} would have no ready pod: {found.cause}, and the last "
-            "replica is evicted after unmoor.lastReplicaWait; relax the constraint"
+            f"{found.deadlock.pdb.name} would have no ready pod: {found.cause}; relax the "
+            "constraint"
         )
         evidence = {"pod": "/".join(found.pod.key), HELD_NODE: found.deadlock.held[0].node_name}
         return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message, evidence)

@@ -4,10 +4,6 @@ Nodes drain in parallel, and the view may not show an eviction that is in flight
 the nodes of commands are put in an order that does not depend on the progress of any drain: by
 command, then by node, then by age. A pod may be evicted only if a ready replica comes after it in
 that order, or runs on a node that stays. Two evictions therefore never rely on each other's pod.
-
-The ReplicaSets of one Deployment count as one workload. Under any other parent they may serve
-different traffic, like the active and preview pods of an Argo Rollout, so each keeps a pod of its
-own. Jobs, DaemonSets and bare pods are not covered.
 """
 
 from __future__ import annotations
@@ -17,15 +13,17 @@ from datetime import datetime
 from typing import TypeAlias
 
 from unmoor.model import kinds, names
+from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy import workload_health
 from unmoor.policy.modes import get_mode
-from unmoor.policy.workload_health import Workload, get_workload, merge_revisions
+from unmoor.policy.workload_health import StartTime, Workload, is_serving
 
-SETTING = "unmoor.lastReplicaWait"
+SETTING = LAST_REPLICA_WAIT
 _BEFORE_DRAIN = (DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING)
 _Position: TypeAlias = tuple[datetime, str, int]
 """A node's place in the eviction order: its command's age and name, and its index there."""
@@ -37,14 +35,14 @@ def get_protected_workload(view: View, pod: Pod) -> Workload | None:
     A ReplicaSet of one pod has no other replica. Those of its parent's other ReplicaSets are then
     the only ones that may serve its traffic, as they do in a canary release.
     """
-    workload = get_workload(view, pod)
+    workload = workload_health.get_workload(view, pod)
     if workload is None or workload.kind != kinds.REPLICA_SETS.kind:
         return workload
     replica_set = view.get(kinds.REPLICA_SETS, workload.name, pod.namespace)
     if replica_set is None or workload.replicas is None or workload.replicas > 1:
         return workload
     parent = replica_set.metadata.controller
-    return merge_revisions(view, pod.namespace, parent) if parent else workload
+    return workload_health.merge_revisions(view, pod.namespace, parent) if parent else workload
 
 
 def get_draining_command(view: View, node: Node) -> Disruption | None:
@@ -78,13 +76,13 @@ def find_kept_workload(view: View, pod: Pod, moved: Iterable[MovedOwner]) -> Wor
     The caller has established that the pod's node is drained voluntarily. ``moved`` are the owners
     that were recorded before that drain.
     """
-    if view.settings.last_replica_wait_s is None or pod.is_deleting or not pod.is_ready:
+    if view.settings.last_replica_wait_s is None or not is_serving(view, pod):
         return None
     workload = get_protected_workload(view, pod)
     if workload is None or was_evicted(view, pod):
         return None
-    others = (other for other in workload.list_pods(view) if other.uid != pod.uid)
-    if any(other.is_ready and _outlasts(view, other, pod) for other in others):
+    others = (other for other in workload.list_serving(view) if other.uid != pod.uid)
+    if any(_outlasts(view, other, pod) for other in others):
         return None
     return workload if workload.has_several_replicas(view, moved) else None
 
@@ -137,16 +135,24 @@ def predict_kept_pods(view: View, node_names: Sequence[str], evicted: Iterable[P
     by_owner = {owner.uid: pod for pod in evicted if (owner := pod.metadata.controller)}
     kept = set()
     for workload in filter(None, (get_protected_workload(view, p) for p in by_owner.values())):
-        if any(p.node_name not in positions and p.is_ready for p in workload.list_pods(view)):
+        if any(p.node_name not in positions for p in workload.list_serving(view)):
             continue
-        ready = [pod for pod in workload.list_pods(view) if pod.is_ready]
+        ready = [*workload.list_serving(view)]
         if ready and workload.has_several_replicas(view):
             kept.add(max(ready, key=lambda p: (positions[p.node_name], _get_age_key(p))).uid)
     return kept
 
 
-def describe_wait(pod: Pod, workload: Workload, wait_s: float) -> str:
+def get_start_time(view: View, pod: Pod, moved: Iterable[MovedOwner]) -> StartTime:
+    """Return the start time of the pod's siblings, including those that a command has evicted."""
+    owner = pod.metadata.controller
+    recorded = (o.start_seconds for o in moved if owner and o.uid == owner.uid)
+    return workload_health.get_start_time(view, pod, max(recorded, default=0))
+
+
+def describe_wait(view: View, pod: Pod, workload: Workload, start: StartTime) -> str:
+    limit = workload_health.describe_timeout(view, SETTING, start)
     return (
         f"pod {pod.namespace}/{pod.name} keeps running until another replica of {workload} is "
-        f"ready on a node that stays, for at most {wait_s:g}s ({SETTING})"
+        f"ready on a node that stays, which may take {limit}"
     )

@@ -14,18 +14,19 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime
 
 from unmoor.model import kinds, names
+from unmoor.model.config.settings import SURGE_TIMEOUT
 from unmoor.model.core.meta import find_condition, with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import compute_pdb_counts
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment, ReplicaSet
 from unmoor.model.disruption import Disruption
-from unmoor.model.duration import format_duration
 from unmoor.model.moment import MIN_TIME, Moment, to_utc
 from unmoor.model.requirement import parse_int
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
+from unmoor.policy import workload_health
 from unmoor.policy.modes import get_mode
 from unmoor.policy.ownership import is_managed_node
 from unmoor.policy.termination import drain, forced_drain, last_replica, surge_eligibility
@@ -84,7 +85,9 @@ def list_replicas(view: View, replica_sets: Iterable[ReplicaSet]) -> Iterator[Po
 
 def is_serving(view: View, replica: Pod) -> bool:
     node = view.node(replica.node_name)
-    if node is None or not replica.is_ready or last_replica.was_evicted(view, replica):
+    if node is None or last_replica.was_evicted(view, replica):
+        return False
+    if not workload_health.is_serving(view, replica):
         return False
     if node.is_deleting and not (is_managed_node(view, node) or _refuses_new_pods(node)):
         # The controller that manages this node has not begun to drain it, and may never do so.
@@ -113,7 +116,7 @@ def count_ready(view: View, deployment: Deployment) -> int:
     """Return how many pods of the Deployment are ready, its released ones included."""
     released = (p for p in view.pods_owned_by(deployment.uid) if p.is_released)
     replicas = list_replicas(view, view.replica_sets_owned_by(deployment.uid))
-    ready = sum(pod.is_ready and not pod.is_deleting for pod in (*released, *replicas))
+    ready = sum(workload_health.is_serving(view, pod) for pod in (*released, *replicas))
     return min(ready, deployment.spec.desired)
 
 
@@ -163,7 +166,9 @@ def get_since(pod: Pod) -> datetime:
 
 
 def has_timed_out(view: View, pod: Pod, moment: Moment, margin_s: float = 0.0) -> bool:
-    return not moment.is_recent(get_since(pod), view.settings.timing.surge_timeout_s + margin_s)
+    start = workload_health.get_start_time(view, pod)
+    timeout_s = workload_health.get_timeout_s(view, SURGE_TIMEOUT, start.limit_s)
+    return not moment.is_recent(get_since(pod), timeout_s + margin_s)
 
 
 def find_failure(view: View, pod: Pod, moment: Moment, started: datetime | None = None) -> str:
@@ -244,7 +249,8 @@ def describe_rejection(problem: Problem) -> str:
 
 
 def _describe_timeout(view: View, pod: Pod) -> str:
-    limit = f"{format_duration(view.settings.timing.surge_timeout_s)} (timing.surgeTimeout)"
+    start = workload_health.get_start_time(view, pod)
+    limit = workload_health.describe_timeout(view, SURGE_TIMEOUT, start)
     # A replica that was unready before the release is older than those that the surge waits for.
     replicas = list_replicas(view, list_replica_sets(view, pod))
     waiting = (replica for replica in replicas if not is_serving(view, replica))

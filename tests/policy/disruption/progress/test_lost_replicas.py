@@ -180,6 +180,6 @@ def test_repair_goes_on_if_the_missing_replica_is_on_its_node(method, on, stays)
     view = build_store(web(3), pod("web-1"), pod("web-2", on="b"), unready, GAVE_UP).freeze()
     candidate = Candidate(node(), machine(), provisioner(), view.pods_on("a"))
 
-    found = eligibility.check_lost_replicas(CandidateCache(view, moment()), candidate, method)
+    found = eligibility.check_workloads(CandidateCache(view, moment()), candidate, method)
 
     assert len(list(found)) == stays

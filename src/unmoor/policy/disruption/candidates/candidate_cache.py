@@ -28,6 +28,7 @@ from unmoor.model.validation import FieldError
 from unmoor.policy import observe_mode, ownership, pods
 from unmoor.policy.beside.conditions import with_derived_conditions
 from unmoor.policy.disruption.candidates import do_not_disrupt, running_work
+from unmoor.policy.disruption.candidates.serving_pods import ServingPods
 from unmoor.policy.disruption.progress import workload_recovery
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.modes import get_mode
@@ -113,6 +114,10 @@ class CandidateCache:
     @cached_property
     def lost_replicas(self) -> workload_recovery.LostReplicas:
         return workload_recovery.LostReplicas(self.view)
+
+    @cached_property
+    def serving_pods(self) -> ServingPods:
+        return ServingPods(self.view, self.moment)
 
     @cached_property
     def running_work(self) -> running_work.RunningWork:

@@ -152,7 +152,7 @@ def _evaluate_candidate(
         *_check_node_metadata(node, node_claim, method),
         *map(block, _check_node_state(cache, candidate, method)),
         *_get_pod_verdicts(cache, candidate, method),
-        *map(block, islice(check_lost_replicas(cache, candidate, method), MAX_VERDICTS_PER_REASON)),
+        *map(block, islice(check_workloads(cache, candidate, method), MAX_VERDICTS_PER_REASON)),
     )
     overridden = [v for v in blocked if v.reason in forced_drain.OVERRIDDEN_REASONS]
     if overridden and forced_drain.is_forced(cache.view, candidate.node, method, cache.moment.wall):
@@ -456,10 +456,11 @@ def check_work(
             yield RemovalRejection(hold.reason, message, evidence)
 
 
-def check_lost_replicas(
+def check_workloads(
     cache: CandidateCache, candidate: Candidate, method: Method = Method.LIFECYCLE
 ) -> Iterator[RemovalRejection]:
-    claim_name = candidate.node_claim.name
+    """Report each workload that cannot spare its pods on the node, once."""
+    claim_name, reported = candidate.node_claim.name, set[str]()
     for command, workload in cache.lost_replicas.find_blocking(candidate.pods, claim_name):
         owned = cache.view.pods_owned_by(workload.owner.uid) if method is Method.REPAIR else ()
         unready = sum(p.node_name == candidate.node.name and not p.is_ready for p in owned)
@@ -469,7 +470,12 @@ def check_lost_replicas(
             f"disruption {command.name} evicted pods, and {workload}; fix the workload, "
             f"or run kubectl delete disruption {command.name} to allow further evictions"
         )
+        reported.add(workload.owner.uid)
         yield RemovalRejection(Reason.REPLICAS_LOST, message, {"disruption": command.name})
+    for kept in cache.serving_pods.find_kept(candidate.node, candidate.pods, method):
+        if reported.isdisjoint(kept.workload.controller_uids):
+            reported.update(kept.workload.controller_uids)
+            yield kept.rejection
 
 
 def _check_pdbs(

@@ -1,7 +1,7 @@
 """Ends every wait of a drifted, expired or unhealthy node that the user did not ask for.
 
 unmoor keeps some nodes that Karpenter would replace: for running work, for a gang, for a workload
-that has not recovered, for something that is not simulated, or because it predicts that the drain
+that cannot spare a pod, for something that is not simulated, or because it predicts that the drain
 would go badly. A verdict for such a cause goes through ``add_deadline``. The controller then
 announces the deadline, and stores the start of the wait in an annotation of the node.
 
@@ -40,7 +40,14 @@ KEPT_CLAIM = "keptClaim"
 LIMITED_BY = "limitedBy"
 """The evidence key for what limits a wait: the setting, or ``terminationGracePeriod``."""
 LIMITED_REASONS = frozenset(
-    {Reason.RUNNING_WORK, Reason.GANG, Reason.OTHER_SCHEDULER, Reason.REPLICAS_LOST}
+    {
+        Reason.RUNNING_WORK,
+        Reason.GANG,
+        Reason.OTHER_SCHEDULER,
+        Reason.REPLICAS_LOST,
+        Reason.PODS_CANNOT_START,
+        Reason.LAST_REPLICA,
+    }
 )
 """The reasons that never keep a node under Karpenter. ``no-place`` is one only in some cases."""
 EXPIRY_MARGIN_S = 600.0

@@ -2,9 +2,9 @@
 
 Pending pods, pods on deleted nodes and pods that running commands move are placed first, and their
 capacity is not available to others. No move is planned to nodes that are uninitialized, NotReady,
-unhealthy, cordoned or in a zonal shift, nor to in-flight NodeClaims. The virtual pods of
-CapacityBuffers are placed last. Every query keeps room for them, but no result moves them and
-``state`` does not have them.
+unhealthy, cordoned, in a zonal shift or unable to start pods, nor to in-flight NodeClaims. The
+virtual pods of CapacityBuffers are placed last. Every query keeps room for them, but no result
+moves them and ``state`` does not have them.
 """
 
 from __future__ import annotations

@@ -4,6 +4,7 @@
 |---|---|
 | many nodes are NotReady | fewer nodes do not help (``unmoor.maxNotReadyRatio``) |
 | moved pods are unschedulable | the last simulation was wrong, so the next may be too |
+| several evicted workloads do not recover | the next eviction may fail for the same reason |
 | the controller just started | its view may be incomplete (``unmoor.startupDelay``) |
 | a Prometheus query fires or fails | an incident may be under way (``unmoor.alertQuery``) |
 | Karpenter is down, in beside mode | nothing would launch a node for a pod that does not fit |
@@ -29,7 +30,7 @@ from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.candidates import node_health
 from unmoor.policy.disruption.limits import alerts
-from unmoor.policy.disruption.progress import workload_recovery
+from unmoor.policy.disruption.progress import failed_workloads, workload_recovery
 from unmoor.policy.modes import get_mode
 from unmoor.policy.verdict import Method
 
@@ -43,7 +44,7 @@ class OpenBreaker(NamedTuple):
     message: str
     until: datetime | None = None
     exempt: frozenset[str] = frozenset()
-    """The methods that it does not hold, and that have a node to act on."""
+    """The methods that it does not hold. Repair is listed only if it has a node to act on."""
 
 
 def evaluate_breakers(
@@ -57,6 +58,7 @@ def evaluate_breakers(
         "quiet-after-start": _check_startup_delay(view, started_at, moment),
         "nodes-not-ready": _check_not_ready(view),
         "moved-pods-pending": _check_unschedulable_pods(view, moment),
+        "workloads-not-recovered": _check_failed_workloads(view, moment),
         "alert-query": _check_alert_query(view, moment),
     }
     if not (mode := get_mode(view.identity)).launches_instances:
@@ -91,6 +93,12 @@ def _check_alert_query(view: View, moment: Moment) -> Iterator[OpenBreaker]:
     if hold := alerts.find_hold(view, moment):
         exempt = [Method.REPAIR] if any(node_health.list_unhealthy(view)) else []
         yield OpenBreaker(hold.message, hold.until, frozenset(exempt))
+
+
+def _check_failed_workloads(view: View, moment: Moment) -> Iterator[OpenBreaker]:
+    if view.settings.checks_workload_health and (hold := failed_workloads.find_hold(view, moment)):
+        unhealthy = [Method.REPAIR] if any(node_health.list_unhealthy(view)) else []
+        yield OpenBreaker(hold.message, hold.until, frozenset([Method.EMPTINESS, *unhealthy]))
 
 
 def _check_not_ready(view: View) -> Iterator[OpenBreaker]:

@@ -35,6 +35,7 @@ from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.workload_health import is_serving
 
 SETTING = "unmoor.maxConcurrentCommands"
 MAX_STALLED_PER_REASON = 3
@@ -42,7 +43,6 @@ MAX_STALLED_PER_REASON = 3
 cloud API, no further command starts.
 """
 _WORKLOAD_STALLS = frozenset({StallReason.PDB, StallReason.TERMINATING_POD})
-_EVICTING = (DisruptionPhase.DELETING, DisruptionPhase.WORKLOAD_RECOVERY)
 
 
 def list_running(view: View, *, before: Disruption | None = None) -> list[Disruption]:
@@ -106,6 +106,14 @@ def _explain_unknown_usage(view: View, command: Disruption) -> str:
     for workload in workload_recovery.find_unrecovered(view, command.moved, since):
         if workload.unschedulable_pod:
             return f"has moved pod {workload.unschedulable_pod}, which is unschedulable"
+    return workload_recovery.describe_uncreated(view, command)
+
+
+def describe_uncreated_pods(view: View) -> str:
+    """Name a running command whose evicted pods have not been created again, or return ""."""
+    for command in list_running(view):
+        if not command.stall and (cause := workload_recovery.describe_uncreated(view, command)):
+            return f"disruption {command.name} {cause}"
     return ""
 
 
@@ -151,7 +159,7 @@ def is_pdb_in_use(view: View, candidate: Candidate, pod: Pod, pdb: PodDisruption
         return False
     if pdb.needs_all_pods or _could_deadlock(view, pod):
         return False
-    others = (c for c in list_running(view) if c.name != own and c.phase in _EVICTING)
+    others = (c for c in list_running(view) if c.name != own and c.is_evicting)
     return any(
         pdb in drain.get_pdbs(view, member)
         for command in others
@@ -257,7 +265,7 @@ class CommandLocks:
     def _find_risk(self, command: Disruption, owner_uid: str, node: Node) -> str:
         """Say why the owner cannot spare its pods on this node while the command moves others."""
         view, key = self._view, (command.name, owner_uid)
-        ready = (p for p in view.pods_owned_by(owner_uid) if p.is_ready and not p.is_deleting)
+        ready = (p for p in view.pods_owned_by(owner_uid) if is_serving(view, p))
         hosts = (view.node(pod.node_name) for pod in ready if pod.node_name != node.name)
         # Otherwise the last replica could wait for the other command until its timeout.
         staying = (h for h in hosts if h and not h.is_deleting)

@@ -19,7 +19,7 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from unmoor.model import names
-from unmoor.model.disruption import Disruption, DisruptionPhase, Health, HealthResult
+from unmoor.model.disruption import Disruption, Health, HealthResult
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.discovery import get_selectors
 from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
@@ -30,11 +30,13 @@ from unmoor.model.moment import MIN_TIME, Moment, add_seconds, exponential_delay
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.limits.rollout_health import (
     Undecided,
+    find_late_success,
     get_end_time,
     has_unready_pods,
     judge,
     judge_canary,
 )
+from unmoor.policy.disruption.progress.workload_recovery import get_timeout_s
 from unmoor.policy.disruption.types import Candidate, Command, RemovalRejection
 from unmoor.policy.drift.static import get_node_class
 from unmoor.policy.modes import get_mode
@@ -147,13 +149,12 @@ def _get_retry_time(view: View, failures: list[Disruption], share: float = 1.0) 
     delay_s = share * exponential_delay_s(
         timing.failed_offering_ttl_s, len(failures) - 1, timing.max_failed_offering_ttl_s
     )
-    # A command that has moved pods can be judged a failure this long after its end.
-    judged_s = view.settings.drift_bake_time_s + timing.workload_recovery_timeout_s
     for command in failures:
         if (ended_at := get_end_time(command)) is None:
             return None
-        is_cancelled = command.phase is DisruptionPhase.CANCELLED
-        times.append(add_seconds(ended_at, delay_s + (0.0 if is_cancelled else judged_s)))
+        # A command that has moved pods can be judged a failure this long after its end.
+        judged_s = view.settings.drift_bake_time_s + get_timeout_s(view, command.moved)
+        times.append(add_seconds(ended_at, delay_s + (judged_s if command.has_drained else 0.0)))
     return max(times, default=None)
 
 
@@ -169,21 +170,13 @@ def _list_since_halt(view: View, current: list[Disruption], pool: NodePool) -> l
     return [c for c in current if middle and middle < (c.metadata.creation_timestamp or MIN_TIME)]
 
 
-def _has_drained(command: Disruption) -> bool:
-    return command.phase not in {
-        DisruptionPhase.PENDING,
-        DisruptionPhase.LAUNCHING,
-        DisruptionPhase.CANCELLED,
-    }
-
-
 def find_halt(view: View, pool: NodePool, moment: Moment) -> Halt | None:
     current = _list_current(view, pool)
     if not (failures := _list_failures(current, pool)):
         return None
     retry_at = _get_retry_time(view, failures)
     # Once a retry drains, pods that are starting on new nodes count for that command instead.
-    if any(map(_has_drained, _list_since_halt(view, current, pool))):
+    if any(command.has_drained for command in _list_since_halt(view, current, pool)):
         return None
     is_due = retry_at is not None and retry_at <= moment.wall
     if is_due and not any(has_unready_pods(view, command, pool.name) for command in failures):
@@ -262,13 +255,15 @@ def _select_judge(
 def judge_open_commands(
     view: View, moment: Moment
 ) -> Iterator[tuple[Disruption, str, Health | Undecided]]:
-    """Yield each command that has no recorded result for a pool, the pool and the result so far."""
+    """Yield the commands whose result for a pool is open or has changed, with pool and result."""
     for pool in view.sorted(NODE_POOLS):
         current = _list_current(view, pool)
         judge_command = _select_judge(_list_since_halt(view, current, pool), pool)
         for command in current:
             if pool.name not in command.status.health:
                 yield command, pool.name, judge_command(view, command, pool.name, moment)
+            elif health := find_late_success(view, command, pool.name, moment):
+                yield command, pool.name, health
 
 
 def _find_bad_start(history: list[Disruption], pool: NodePool) -> Disruption | None:
@@ -297,7 +292,7 @@ def find_needed_history(view: View) -> Iterator[str]:
             *history[:1],
             *history[len(current) :][:1],  # It separates the current commands from older ones.
             next(healthy, None),
-            next(filter(_has_drained, _list_since_halt(view, current, pool)), None)
+            next((c for c in _list_since_halt(view, current, pool) if c.has_drained), None)
             if failures
             else None,
             *failures[:KEPT_FAILURES],

@@ -1,7 +1,8 @@
 """Judges a command of a rollout: whether its new nodes, and the pods that it moved, stay ready.
 
-A pod counts against the template only if its owner has fewer ready pods than before the command.
-A pod that was broken before it moved therefore halts nothing.
+A pod counts against the template only if this command moved it, and its owner has fewer ready pods
+than before. A pod that was broken before it moved therefore halts nothing, and neither does one
+that is still within its start time.
 """
 
 from __future__ import annotations
@@ -10,14 +11,16 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime
 from typing import NamedTuple
 
-from unmoor.model.core.meta import find_condition
+from unmoor.model.config.settings import RECOVERY_TIMEOUT
+from unmoor.model.core.meta import find_condition, parse_key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, Health, HealthResult, MovedOwner
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, READY
-from unmoor.model.kinds import DISRUPTIONS
-from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment, add_seconds, rfc3339
+from unmoor.model.kinds import DISRUPTIONS, PODS
+from unmoor.model.moment import MAX_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy import workload_health
 from unmoor.policy.disruption.limits import alerts
 from unmoor.policy.disruption.progress import workload_recovery
 
@@ -37,29 +40,24 @@ class Undecided(NamedTuple):
 
 
 class _Unready(NamedTuple):
+    """A node or pod that fails the command after ``timeout_s``, and is late after ``start_s``."""
+
     since: datetime
-    result: HealthResult
-    message: str
+    health: Health
+    timeout_s: float
+    start_s: float = 0.0
 
 
 def judge(view: View, command: Disruption, pool: str, moment: Moment) -> Health | Undecided:
     """Return the recorded result for the pool's template, or else work it out."""
     if (recorded := command.status.health.get(pool)) is not None:
         return recorded
-    if command.phase is DisruptionPhase.CANCELLED:
+    if command.phase is DisruptionPhase.CANCELLED and not has_unready_pods(view, command, pool):
         return Health(HealthResult.INCONCLUSIVE, "the command was cancelled")
-    bake_s = view.settings.drift_bake_time_s
-    timeout_s = view.settings.timing.workload_recovery_timeout_s
-    ended_at = get_end_time(command)
+    bake_s, ended_at = view.settings.drift_bake_time_s, get_end_time(command)
     nodes = _list_new_nodes(view, command, pool)
-    if unready := min(_find_unready(view, command, pool, nodes), default=None):
-        # What was ready when the command ended may recover, but has a limited time to stay ready.
-        was_ready = command.phase is DisruptionPhase.SUCCEEDED and not command.status.message
-        is_late = ended_at is not None and moment.since_s(ended_at) >= bake_s + timeout_s
-        if is_late or (not was_ready and moment.since_s(unready.since) >= timeout_s):
-            return Health(unready.result, unready.message)
-        is_overdue = moment.since_s(unready.since) >= bake_s
-        return Undecided(unready.message, is_overdue, restarts_bake=ended_at is not None)
+    if unready := [*_find_unready(view, command, pool, nodes)]:
+        return _judge_unready(command, unready, bake_s, moment)
     if ended_at is None:
         return Undecided(f"disruption {command.name} is running")
     pods = (pod for node in nodes for pod in view.pods_on(node.name))
@@ -75,6 +73,37 @@ def judge(view: View, command: Disruption, pool: str, moment: Moment) -> Health 
         f"{rfc3339(until)} (unmoor.driftBakeTime)"
     )
     return Undecided(message, until=until)
+
+
+def _judge_unready(
+    command: Disruption, unready: list[_Unready], bake_s: float, moment: Moment
+) -> Health | Undecided:
+    ended_at = get_end_time(command)
+    # What was ready when the command ended may recover, but has a limited time to stay ready.
+    was_ready = command.phase is DisruptionPhase.SUCCEEDED and not command.status.message
+    unready.sort(key=lambda item: (item.since, item.health.message))
+    for item in unready:
+        is_late = ended_at is not None and moment.since_s(ended_at) >= bake_s + item.timeout_s
+        if is_late or (not was_ready and moment.since_s(item.since) >= item.timeout_s):
+            return item.health
+    is_overdue = any(moment.since_s(item.since) >= max(bake_s, item.start_s) for item in unready)
+    return Undecided(unready[0].health.message, is_overdue, restarts_bake=ended_at is not None)
+
+
+def find_late_success(view: View, command: Disruption, pool: str, moment: Moment) -> Health | None:
+    """Return a new result once the pod that failed the command has been ready for the bake time."""
+    health = command.status.health.get(pool)
+    if health is None or not (health.is_failure and health.pod):
+        return None
+    pod = view.all(PODS).get(parse_key(health.pod))
+    if pod is None or not workload_health.is_serving(view, pod) or pod.ready_changed_at is None:
+        return None
+    if moment.since_s(pod.ready_changed_at) < view.settings.drift_bake_time_s:
+        return None
+    unready = _find_unready(view, command, pool, _list_new_nodes(view, command, pool))
+    if not _is_on_current_template(view, pod, pool) or any(unready):
+        return None
+    return Health(HealthResult.HEALTHY, f"pod {health.pod} became ready late, and stayed ready")
 
 
 def judge_canary(view: View, command: Disruption, pool: str, moment: Moment) -> Health | Undecided:
@@ -103,8 +132,7 @@ def get_end_time(command: Disruption) -> datetime | None:
 
 def has_unready_pods(view: View, command: Disruption, pool: str) -> bool:
     """Return whether a workload that the command moved is still down on the current template."""
-    is_cancelled = command.phase is DisruptionPhase.CANCELLED
-    return not is_cancelled and any(_find_unready(view, command, pool, ()))
+    return any(_find_unready(view, command, pool, ()))
 
 
 def _list_new_nodes(view: View, command: Disruption, pool: str) -> list[Node]:
@@ -116,25 +144,33 @@ def _list_new_nodes(view: View, command: Disruption, pool: str) -> list[Node]:
 def _find_unready(
     view: View, command: Disruption, pool: str, nodes: Iterable[Node]
 ) -> Iterator[_Unready]:
-    if command.phase in {DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING}:
+    if not command.has_drained:
         return  # The orchestrator times the launch.
-    started_at = command.metadata.creation_timestamp or MIN_TIME
     for node in nodes:
         if not node.is_ready:
-            message = f"the new node {node.name} is not Ready"
             ready = find_condition(node.status.conditions, READY)
-            since = (ready.last_transition_time if ready else None) or started_at
-            yield _Unready(since, HealthResult.NODE_NOT_READY, message)
+            since = (ready.last_transition_time if ready else None) or command.created_at
+            health = Health(HealthResult.NODE_NOT_READY, f"the new node {node.name} is not Ready")
+            yield _Unready(since, health, view.settings.timing.workload_recovery_timeout_s)
     for workload in workload_recovery.find_unrecovered(view, _list_owners(view, command)):
-        for pod in view.pods_owned_by(workload.owner.uid):
-            is_down = not (pod.is_ready or pod.is_terminal or pod.is_deleting)
-            created_at = pod.metadata.creation_timestamp or MIN_TIME
-            if is_down and created_at >= started_at and _is_on_current_template(view, pod, pool):
-                message = f"pod {'/'.join(pod.key)} is not ready on the new node {pod.node_name}"
-                # The time before its start does not count, since a surge may have kept it Pending.
-                is_starting = command.is_running and pod.status.phase == "Pending"
-                since = pod.status.start_time or (MAX_TIME if is_starting else created_at)
-                yield _Unready(since, HealthResult.POD_NOT_READY, message)
+        for pod in workload_health.list_replicas(view, workload.owner.uid):
+            is_moved = not pod.is_ready and workload_recovery.may_have_moved(command, pod)
+            if is_moved and _is_on_current_template(view, pod, pool):
+                yield _describe_pod(view, command, workload.owner, pod)
+
+
+def _describe_pod(view: View, command: Disruption, owner: MovedOwner, pod: Pod) -> _Unready:
+    name = "/".join(pod.key)
+    message = f"pod {name} is not ready on the new node {pod.node_name}"
+    # The time before its start does not count, since a surge may have kept it Pending.
+    is_queued = command.is_running and pod.status.phase == "Pending"
+    since = pod.status.start_time or (MAX_TIME if is_queued else pod.created_at)
+    start = workload_health.StartTime()
+    if not workload_health.get_start_error(pod):
+        start = workload_health.get_start_time(view, pod, owner.start_seconds)
+    timeout_s = workload_health.get_timeout_s(view, RECOVERY_TIMEOUT, start.limit_s)
+    late_s = start.usual_s * workload_health.START_MARGIN
+    return _Unready(since, Health(HealthResult.POD_NOT_READY, message, name), timeout_s, late_s)
 
 
 def _list_owners(view: View, command: Disruption) -> Iterator[MovedOwner]:

@@ -11,15 +11,27 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from datetime import datetime
+from math import ceil
 
 import msgspec
 
+from unmoor.model.config.settings import RECOVERY_TIMEOUT
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, MovedOwner
+from unmoor.model.disruption import (
+    RECOVERED_LATE,
+    DisruptedNode,
+    Disruption,
+    DisruptionPhase,
+    MovedOwner,
+)
 from unmoor.model.kinds import DISRUPTIONS, JOBS, KINDS, REPLICA_SETS, STATEFUL_SETS
-from unmoor.model.moment import Moment
+from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
+from unmoor.policy import pods, workload_health
+from unmoor.policy.workload_health import count_ready
+
+CLOCK_MARGIN_S = 5.0
+"""A pod counts as moved by a command if it was created up to this long after the drain."""
 
 
 class UnrecoveredWorkload(msgspec.Struct, frozen=True):
@@ -48,7 +60,7 @@ def record_baseline(
     Pods that a running command has evicted count as ready, so that the baseline does not sink.
     """
     running = (command for command in view.sorted(DISRUPTIONS) if command.is_running)
-    earlier = {o.uid: o for c in running if not _has_stopped_waiting(c) for o in c.moved}
+    earlier = {o.uid: o for c in running if not has_stopped_waiting(c) for o in c.moved}
     timeouts = pods.get_stuck_timeouts(view)
     node_pods = [pod for node in nodes for pod in view.pods_on(node.name)]
     owners: dict[str, MovedOwner] = {}
@@ -62,7 +74,8 @@ def record_baseline(
             namespace=pod.namespace,
             name=owner.name,
             uid=owner.uid,
-            ready=max(_count_ready(view, owner.uid), before),
+            ready=max(count_ready(view, owner.uid), before),
+            start_seconds=ceil(workload_health.get_start_time(view, pod).limit_s),
         )
         # Pods on a NotReady node are marked unready even if they still run. Record their owner as
         # moved even with no ready pod, which leaves nothing to wait for.
@@ -98,7 +111,7 @@ def find_unrecovered(
     """
     unrecovered = []
     for owner in moved:
-        ready, desired = _count_ready(view, owner.uid), get_desired_ready(view, owner)
+        ready, desired = count_ready(view, owner.uid), get_desired_ready(view, owner)
         if ready < desired:
             unrecovered.append(
                 UnrecoveredWorkload(
@@ -106,6 +119,76 @@ def find_unrecovered(
                 )
             )
     return tuple(unrecovered)
+
+
+def get_timeout_s(view: View, moved: Iterable[MovedOwner], key: str = RECOVERY_TIMEOUT) -> float:
+    """Return a timeout that is long enough for the slowest of these owners."""
+    start_s = max((owner.start_seconds for owner in moved), default=0)
+    return workload_health.get_timeout_s(view, key, start_s)
+
+
+def may_have_moved(command: Disruption, pod: Pod) -> bool:
+    """Return whether the pod was created while the command replaced the pods of its nodes.
+
+    A command that has not seen its workloads recover is also responsible for any later pod.
+    """
+    if pod.created_at < command.created_at or not command.has_drained:
+        return False
+    since = command.status.phase_since
+    if since is None or command.phase is DisruptionPhase.DELETING or has_stopped_waiting(command):
+        return True
+    return pod.created_at <= add_seconds(since, CLOCK_MARGIN_S)
+
+
+def find_awaited(view: View, command: Disruption) -> tuple[UnrecoveredWorkload, ...]:
+    """Return the unrecovered owners, except those that lack only pods of later commands.
+
+    During a rollout, a large workload may never have all its pods ready at once.
+    """
+    found = find_unrecovered(view, command.moved, command.metadata.creation_timestamp)
+    return tuple(
+        w for w in found if w.ready + _count_moved_later(view, command, w.owner) < w.desired
+    )
+
+
+def _count_moved_later(view: View, command: Disruption, owner: MovedOwner) -> int:
+    running = (c for c in view.all(DISRUPTIONS).values() if c.is_evicting and c is not command)
+    others = [c for c in running if any(moved.uid == owner.uid for moved in c.moved)]
+    other_nodes = {node.name for other in others for node in other.nodes}
+    count = 0
+    for pod in view.pods_owned_by(owner.uid) if others else ():
+        if pod.is_deleting:  # Only a StatefulSet has no new pod while the old one terminates.
+            count += owner.kind == STATEFUL_SETS.kind and pod.node_name in other_nodes
+        elif not (pod.is_ready or pod.is_terminal or may_have_moved(command, pod)):
+            count += any(may_have_moved(other, pod) for other in others)
+    return count
+
+
+def find_short_of_pods(view: View, command: Disruption) -> list[UnrecoveredWorkload]:
+    """Return the awaited owners, without batch workloads whose pods have merely finished."""
+    return [found for found in find_awaited(view, command) if _is_missing_pods(view, found)]
+
+
+def lacks_pods(view: View, workload: UnrecoveredWorkload) -> bool:
+    """Return whether the owner should have created a pod in place of an evicted one, but has not.
+
+    A StatefulSet first waits until the old pod is gone, and by default until the others are ready.
+    """
+    owner = workload.owner
+    if owner.kind == REPLICA_SETS.kind:
+        return len(workload_health.list_replicas(view, owner.uid)) < workload.desired
+    return owner.kind == STATEFUL_SETS.kind and not view.has_unready_pods(owner.uid)
+
+
+def describe_uncreated(view: View, command: Disruption) -> str:
+    """Name an owner that has not replaced the pods which the command has evicted, or return ""."""
+    found = find_unrecovered(view, command.moved) if command.is_evicting else ()
+    owner = next((workload.owner for workload in found if lacks_pods(view, workload)), None)
+    if owner is None:
+        return ""
+    return (
+        f"has evicted pods that {owner.kind} {owner.namespace}/{owner.name} has not created again"
+    )
 
 
 class LostReplicas:
@@ -120,7 +203,7 @@ class LostReplicas:
         self._records: dict[str, list[tuple[Disruption, MovedOwner]]] = {}
         self._found: dict[str, tuple[Disruption, UnrecoveredWorkload] | None] = {}
         for command in view.sorted(DISRUPTIONS):
-            for owner in command.moved if _has_stopped_waiting(command) else ():
+            for owner in command.moved if has_stopped_waiting(command) else ():
                 self._records.setdefault(owner.uid, []).append((command, owner))
 
     def find_blocking(
@@ -177,9 +260,9 @@ def _is_missing_pods(view: View, workload: UnrecoveredWorkload) -> bool:
     return workload.ready < sum(not pod.is_terminal for pod in view.pods_owned_by(owner.uid))
 
 
-def _has_stopped_waiting(command: Disruption) -> bool:
+def has_stopped_waiting(command: Disruption) -> bool:
     """Return whether the command has evicted pods, and moved on without seeing them recover."""
-    if command.is_observed or command.is_deleting:
+    if command.is_observed or command.is_deleting or command.status.outcome == RECOVERED_LATE:
         return False
     if command.phase is DisruptionPhase.SUCCEEDED:
         return bool(command.status.message)
@@ -191,10 +274,6 @@ def _has_stopped_waiting(command: Disruption) -> bool:
 def _is_failed_replacement(command: Disruption, node_claim: str) -> bool:
     is_replacement = any(r.name == node_claim for r in command.spec.replacements)
     return is_replacement and command.has_failed_health
-
-
-def _count_ready(view: View, uid: str) -> int:
-    return sum(pod.is_ready and not pod.is_deleting for pod in view.pods_owned_by(uid))
 
 
 def get_desired_ready(view: View, owner: MovedOwner) -> int:

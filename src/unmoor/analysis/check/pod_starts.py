@@ -1,0 +1,43 @@
+"""Checks for workloads and nodes whose new pods cannot start, or need more time than they get."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.model.config.settings import START_TIMEOUTS
+from unmoor.model.duration import format_duration
+from unmoor.policy import workload_health
+
+
+def check_workloads(cluster: CheckContext) -> Iterator[Finding]:
+    view, serving_pods = cluster.view, cluster.ctx.candidate_cache.serving_pods
+    serving = (pod for pod in cluster.evictable if workload_health.is_serving(view, pod))
+    failures = {pod.key: failure for pod in serving if (failure := serving_pods.get_failure(pod))}
+    groups = cluster.group_by_workload(pod for pod in cluster.evictable if pod.key in failures)
+    for name, members in groups.items():
+        message = f"its pods would not come back after an eviction: {failures[members[0].key]}"
+        fix = "make its new pods start, or scale it down to the pods that run"
+        nodes = (pod.node_name for pod in members)
+        yield cluster.make_finding("pods-cannot-start", name, message, fix, nodes)
+
+
+def check_nodes(cluster: CheckContext) -> Iterator[Finding]:
+    for name, cause in workload_health.find_stuck_nodes(cluster.view, cluster.moment).items():
+        fix = workload_health.STUCK_NODE_REMEDY
+        yield cluster.make_finding("node-cannot-start-pods", f"node/{name}", cause, fix, [name])
+
+
+def check_timeouts(cluster: CheckContext) -> Iterator[Finding]:
+    """Report the workloads that need longer than a timeout which the user has set."""
+    view, settings = cluster.view, cluster.view.settings
+    timeouts = {key: settings.get_timeout_s(key) for key in START_TIMEOUTS if settings.is_set(key)}
+    replicas = (pod for pod in cluster.evictable if timeouts and not pod.runs_to_completion)
+    for name, members in cluster.group_by_workload(replicas).items():
+        usual_s = workload_health.get_start_time(view, members[0]).usual_s
+        if short := [key for key, timeout_s in timeouts.items() if 0 < timeout_s < usual_s]:
+            limits = ", ".join(f"{key} is {format_duration(timeouts[key])}" for key in short)
+            message = f"its pods need {format_duration(usual_s)} to start, but {limits}"
+            fix = "raise the setting, or remove it so that it follows each workload's start time"
+            nodes = (pod.node_name for pod in members)
+            yield cluster.make_finding("start-exceeds-timeout", name, message, fix, nodes)

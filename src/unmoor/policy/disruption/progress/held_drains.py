@@ -1,0 +1,95 @@
+"""Decides which pods a command's drain holds back, and when the command keeps their node instead.
+
+``serving_pods`` has the rules. A drain never evicts such a pod, so its command gives the node up
+once the pod has been held for long enough. The node then stays for as long as the cause lasts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from unmoor.model.config.settings import LAST_REPLICA_WAIT
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import Disruption, MovedOwner
+from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import workload_health
+from unmoor.policy.disruption.candidates import max_wait
+from unmoor.policy.disruption.candidates.serving_pods import KeptPod, ServingPods
+from unmoor.policy.termination import forced_drain, last_replica, surge, surge_eligibility
+from unmoor.policy.verdict import EVENTUAL_METHODS
+
+FAILURE_GRACE_S = 1 * MINUTE
+"""A command keeps a node only after a failure has lasted this long, since one retry may end it."""
+
+
+def find_held_pods(
+    view: View,
+    node: Node,
+    node_pods: Iterable[Pod],
+    method: str,
+    moved: Iterable[MovedOwner],
+    moment: Moment,
+) -> list[KeptPod]:
+    """Return those of the node's pods that a drain for this method must not evict now.
+
+    A deletion cannot be undone, so on a deleted node only the wait for a last replica remains.
+    """
+    held = [*ServingPods(view, moment).find_held(node, node_pods, method, moved)] if method else []
+    if not held or not _may_wait(view, node, method, moment):
+        return []
+    return [kept for kept in held if not surge_eligibility.will_surge(view, kept.pod)]
+
+
+def keeps_waiting(view: View, node: Node, method: str, waited_s: float) -> bool:
+    """Return whether a last replica stays after its timeout although it cannot keep the node.
+
+    No saving justifies an outage, so the drain of a consolidation stalls instead, for as long as a
+    drifted node would wait.
+    """
+    if not method or method in EVENTUAL_METHODS:
+        return False
+    limit_s = max_wait.get_limit_s(view, node)
+    return limit_s is None or waited_s < limit_s
+
+
+def _may_wait(view: View, node: Node, method: str, moment: Moment) -> bool:
+    is_over = method in EVENTUAL_METHODS and max_wait.is_over(view, node, moment.wall)
+    return not (is_over or surge.is_leaving(view, node))
+
+
+def may_keep_node(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
+    """Return whether the command would give the node up for a held pod.
+
+    A forced drain does not. It holds the pod until its deadline is near.
+    """
+    method, since = command.spec.method, command.status.phase_since or moment.wall
+    is_forced = forced_drain.is_forced(view, node, method, since)
+    return not is_forced and _may_wait(view, node, method, moment)
+
+
+def list_held(view: View, command: Disruption, node: Node, moment: Moment) -> list[KeptPod]:
+    """Return the held pods on one of a command's nodes."""
+    node_pods = view.pods_on(node.name)
+    return find_held_pods(view, node, node_pods, command.spec.method, command.moved, moment)
+
+
+def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
+    """Return whether the node is drained before its deletion, so that a pod can still keep it."""
+    if surge.delays_deletion(view, command, node):
+        return True
+    if not may_keep_node(view, command, node, moment):
+        return False
+    waits = (
+        last_replica.find_kept_workload(view, p, command.moved) for p in view.pods_on(node.name)
+    )
+    return any(waits) or bool(list_held(view, command, node, moment))
+
+
+def get_wait_s(view: View, command: Disruption, kept: KeptPod) -> float:
+    """Return for how long a pod is held before the command keeps its node."""
+    if kept.failure:
+        return FAILURE_GRACE_S
+    start = last_replica.get_start_time(view, kept.pod, command.moved)
+    return workload_health.get_timeout_s(view, LAST_REPLICA_WAIT, start.limit_s)

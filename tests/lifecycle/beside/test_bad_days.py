@@ -1,0 +1,153 @@
+"""Commands beside Karpenter while new pods are refused, fail or start slowly."""
+
+import pytest
+
+from tests.support.sim.beside import POOL, in_virtual_time
+from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NAMESPACES, NODE_CLAIMS, NODES, PODS
+from unmoor.model.moment import HOUR, MINUTE
+from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
+from unmoor.sim.node.pod_start import START_SECONDS, STUCK
+
+pytestmark = pytest.mark.slow
+
+WEB, DEFAULT = DEPLOYMENTS.ref("web", "default"), NAMESPACES.ref("default")
+FAULTS = {
+    "refused": {REFUSE_PODS: "the webhook is down"},
+    "image": {STUCK: "ImagePullBackOff"},
+    "unready": {STUCK: "Unready"},
+}
+
+
+def annotate(cluster, ref, annotations):
+    cluster.server.patch(ref, {"metadata": {"annotations": annotations}})
+
+
+def count_ready(cluster):
+    pods = cluster.env.ctx.store.sorted(PODS)
+    return sum(pod.is_ready and not pod.is_deleting for pod in pods)
+
+
+def read_gauge(cluster, name, **labels):
+    return [s.value for s in cluster.metrics if s.name == name and s.labels == labels][-1]
+
+
+def list_outcomes(cluster):
+    return [
+        (c["status"]["phase"], c["status"].get("outcome")) for c in cluster.get_all(DISRUPTIONS)
+    ]
+
+
+async def watch_fewest(cluster, duration_s):
+    fewest = count_ready(cluster)
+    for _ in range(int(duration_s / 2)):
+        await cluster.run_for(2)
+        fewest = min(fewest, count_ready(cluster))
+    return fewest
+
+
+async def add_two_replicas(cluster, *, is_drifted=False):
+    cluster.add_pool(disruption={"budgets": [{"nodes": "1"}]})
+    cluster.add_node("old")
+    cluster.deploy(replicas=2, cpu="500m")
+    await cluster.until(lambda: count_ready(cluster) == 2)
+    if is_drifted:
+        cluster.server.patch(POOL, {"spec": {"disruption": {"consolidateAfter": "Never"}}})
+        cluster.set_conditions(NODE_CLAIMS.ref("old"), "Drifted")
+
+
+async def add_single_replicas(cluster, budget):
+    """Put two single replicas on each of four oversized nodes."""
+    cluster.add_pool(disruption={"budgets": [{"nodes": budget}]})
+    for index, name in enumerate("abcd"):
+        cluster.add_node(name)
+        cluster.deploy(f"{name}1", cpu="1500m")
+        cluster.deploy(f"{name}2", cpu="1500m")
+        await cluster.until(lambda count=2 * index + 2: count_ready(cluster) == count)
+        cluster.server.patch(NODES.ref(name), {"spec": {"unschedulable": True}})
+    for name in "abcd":
+        cluster.server.patch(NODES.ref(name), {"spec": {"unschedulable": None}})
+
+
+@pytest.mark.parametrize("is_drifted", [False, True])
+@pytest.mark.parametrize("fault", FAULTS)
+@in_virtual_time
+async def test_a_command_is_cancelled_instead_of_taking_the_last_replica(
+    cluster, fault, is_drifted
+):
+    await add_two_replicas(cluster, is_drifted=is_drifted)
+    annotate(cluster, WEB, FAULTS[fault])
+    await cluster.start()
+
+    assert await watch_fewest(cluster, 8 * MINUTE) == 1
+    await cluster.start()
+    assert await watch_fewest(cluster, 4 * MINUTE) == 1
+
+    assert ("Cancelled", "NotRecovered") in list_outcomes(cluster)
+    assert "old" in cluster.get_names(NODES)
+    assert cluster.tainted() == []
+    assert "keeps node old" in cluster.events("DeprovisioningCancelled")
+    assert read_gauge(cluster, "workloads_not_recovered") == 1
+
+    annotate(cluster, WEB, dict.fromkeys(FAULTS[fault]))
+    await cluster.until(lambda: "old" not in cluster.get_names(NODES), HOUR)
+    assert ("Cancelled", "RecoveredLate") in list_outcomes(cluster)
+    assert read_gauge(cluster, "workloads_not_recovered") == 0
+
+
+@in_virtual_time
+async def test_the_last_replica_waits_for_as_long_as_its_siblings_needed(cluster):
+    cluster.add_pool()
+    cluster.add_node("old")
+    cluster.deploy(replicas=2, cpu="500m")
+    annotate(cluster, WEB, {START_SECONDS: "720"})
+    await cluster.until(lambda: count_ready(cluster) == 2, HOUR)
+    await cluster.start()
+
+    assert await watch_fewest(cluster, 30 * MINUTE) == 1
+    assert list_outcomes(cluster) == [("Succeeded", None)]
+    assert not cluster.events("WorkloadNotRecovered") + cluster.events("DeprovisioningStalled")
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+@in_virtual_time
+async def test_consolidation_stops_once_evicted_pods_do_not_come_back(cluster, fault):
+    await add_single_replicas(cluster, budget="1")
+    for name in cluster.get_names(DEPLOYMENTS):
+        annotate(cluster, DEPLOYMENTS.ref(name, "default"), FAULTS[fault])
+    await cluster.start()
+
+    await cluster.until(lambda: count_ready(cluster) < 8)
+    await cluster.until(lambda: cluster.events("WorkloadNotRecovered"), 90)
+    assert await watch_fewest(cluster, 13 * MINUTE) == 6
+
+    assert ("Succeeded", "NotRecovered") in list_outcomes(cluster)
+    assert read_gauge(cluster, "deprovisioning_braked", brake="workloads-not-recovered") == 1
+    assert "2 workloads have not recovered" in cluster.events("DeprovisioningHeld")
+
+
+@in_virtual_time
+async def test_the_breaker_stays_open_while_no_pod_can_be_created_and_then_closes(cluster):
+    await add_single_replicas(cluster, budget="1")
+    annotate(cluster, DEFAULT, FAULTS["refused"])
+    await cluster.start()
+
+    assert await watch_fewest(cluster, 45 * MINUTE) == 6
+
+    annotate(cluster, DEFAULT, {REFUSE_PODS: None})
+    await cluster.until(lambda: ("Succeeded", None) in list_outcomes(cluster), HOUR)
+    assert ("Succeeded", "RecoveredLate") in list_outcomes(cluster)
+
+
+@in_virtual_time
+async def test_a_scale_in_during_a_command_is_no_missing_pod(cluster):
+    await add_two_replicas(cluster)
+    annotate(cluster, WEB, {START_SECONDS: "100"})
+    await cluster.start()
+    await cluster.until(lambda: count_ready(cluster) == 1)
+
+    cluster.server.patch(WEB, {"spec": {"replicas": 0}})
+
+    await cluster.until(lambda: "old" not in cluster.get_names(NODES))
+    await cluster.run_for(60)
+    assert ("Succeeded", None) in list_outcomes(cluster)
+    assert not cluster.events("WorkloadNotRecovered")

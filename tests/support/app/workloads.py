@@ -1,0 +1,42 @@
+"""Workloads in a dump whose pods start slowly, fail or are refused."""
+
+from tests.support.app.kubectl_dumps import obj, pod
+from tests.support.app.running_work import after
+from unmoor.sim.apiserver.json_patch import merge
+
+DAY_S = 24 * 3600
+
+
+def replica(name, node_name, *, age_s=DAY_S, start_s=5, kind="ReplicaSet", cpu="1", **container):
+    """Return a ready pod. Its owner is named by the part of its name before the last dash."""
+    owner = name.rpartition("-")[0]
+    ref = {"apiVersion": "apps/v1", "kind": kind, "name": owner, "uid": f"{kind}-{owner}"}
+    body = pod(name, node_name, cpu=cpu)
+    body["spec"]["containers"][0] |= container
+    started_at = after(seconds=-age_s)
+    ready = {
+        "type": "Ready",
+        "status": "True",
+        "lastTransitionTime": after(seconds=start_s - age_s),
+    }
+    meta = {"ownerReferences": [ref | {"controller": True}], "labels": {"app": owner}}
+    status = {"startTime": started_at, "conditions": [ready]}
+    return merge(body, {"metadata": meta | {"creationTimestamp": started_at}, "status": status})
+
+
+def unready(name, node_name, reason="", *, age_s=3600, **more):
+    """Return a pod that waits for ``reason``, or else runs without becoming ready."""
+    ready = {"type": "Ready", "status": "False", "lastTransitionTime": after(seconds=-age_s)}
+    state = {"waiting": {"reason": reason}} if reason else {"running": {}}
+    status = {
+        "phase": "Running" if reason in {"", "CrashLoopBackOff"} else "Pending",
+        "conditions": [ready],
+        "containerStatuses": [{"name": "c", "state": state}],
+    }
+    return merge(replica(name, node_name, age_s=age_s, **more), {"status": status})
+
+
+def owner(name, replicas, kind="ReplicaSet", refusal="", **spec):
+    failure = {"type": "ReplicaFailure", "status": "True", "reason": "FailedCreate"}
+    status = {"conditions": [failure | {"message": refusal}]} if refusal else {}
+    return obj(kind, name, spec={"replicas": replicas, **spec}, status=status)
