@@ -14,7 +14,6 @@ from tests.support.app.running_work import (
     commands,
     drift_pool,
     pool,
-    removed,
     risks,
     settings,
     step,
@@ -23,6 +22,8 @@ from tests.support.app.v1_dumps import ON_DEMAND, member, plan, read_report, req
 from tests.support.local_volumes import BOUND, CSI, HOST_PATH, LOCAL, claim_spec, mount, term
 from tests.support.local_volumes import volume_spec as spec_of
 from unmoor.analysis.apply import preconditions
+from unmoor.analysis.plan.planner import Planner, PlanScope
+from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.model import names
 from unmoor.sim.apiserver.json_patch import merge
@@ -63,10 +64,18 @@ def drifted(node_names="a", **more):
     return [item for name in node_names for item in member(name, "Drifted", **more)]
 
 
+def removed(items, *, hours=0, mode=""):
+    """Run only the planner, since the estimates of a whole report would take most of the time."""
+    snapshot = load_snapshot(*items, mode=mode)
+    scope = PlanScope(wait_s=hours * HOUR or 60)
+    planner = Planner(Projection(snapshot.store.freeze(), snapshot.moment), scope)
+    return [sorted(command.nodes) for command in planner]
+
+
 def test_three_replicas_keep_their_drifted_nodes_by_default():
     items = [pool(), *drifted("abc"), *database("abc")]
 
-    assert removed(items, LATER) == []
+    assert removed(items, hours=80) == []
     report = read_report(items, "plan", "--at", NOW)
     assert "3 nodes stay because the data of a local volume would be lost" in report
 
@@ -132,9 +141,9 @@ KEPT_BY_KARPENTER = {
 def test_a_volume_that_karpenter_ignores_goes_only_if_the_user_has_set_a_limit(data):
     items = [drift_pool(), *drifted(annotations=OVERDUE), *data]
 
-    assert removed(items, LATER) == []
-    assert removed([*items, settings(maxWait="auto")], LATER) == []
-    assert removed([*items, settings(maxWait="Never")], LATER) == []
+    assert removed(items, hours=80) == []
+    assert removed([*items, settings(maxWait="auto")], hours=80) == []
+    assert removed([*items, settings(maxWait="Never")], hours=80) == []
     assert removed([*items, ASKED]) == [["a"]]
 
 
@@ -147,13 +156,15 @@ def test_a_volume_that_karpenter_keeps_outlasts_every_limit(data, condition):
     }
     node = member("a", condition, labels={OWN_KEY: "disk-7"}, annotations=OVERDUE, **spec)
 
-    assert removed([drift_pool(), *node, *data, ASKED], LATER, "--mode=standalone") == []
+    assert removed([drift_pool(), *node, *data, ASKED], hours=80, mode="standalone") == []
 
 
 def test_a_volume_stays_if_its_pool_has_left_its_zone():
     only_b = drift_pool(requirements=[ON_DEMAND, requirement(names.ZONE, "eu-west-1b")])
 
-    assert removed([only_b, *drifted(), *IGNORED_BY_KARPENTER["with its zone"], ASKED], LATER) == []
+    assert (
+        removed([only_b, *drifted(), *IGNORED_BY_KARPENTER["with its zone"], ASKED], hours=80) == []
+    )
 
 
 CAUSES = {
@@ -173,8 +184,8 @@ UNUSED = database(replicas=0, patches={"a": None})
 def test_no_default_deadline_applies_whichever_cause_began_the_wait(cause, data, mode):
     items = [drift_pool(), *drifted(annotations=OVERDUE), *cause]
 
-    assert removed(items, f"--mode={mode}") == [["a"]]
-    assert removed([*items, *data], f"--mode={mode}", LATER) == []
+    assert removed(items, mode=mode) == [["a"]]
+    assert removed([*items, *data], mode=mode, hours=80) == []
     assert "[local-volume-keeps-node]" in read_report([*items, *data], "check", f"--mode={mode}")
 
 
@@ -194,8 +205,8 @@ def test_expiration_and_repair_keep_the_data_too(method):
     rules = merge(drift_pool(), {"metadata": {"annotations": {names.REPAIR: "[]"}}})
     items = [rules, *due_for(method), *database()]
 
-    assert removed(items, "--mode=standalone", LATER) == []
-    assert removed([*items, ASKED], "--mode=standalone") == [["a"]]
+    assert removed(items, mode="standalone", hours=80) == []
+    assert removed([*items, ASKED], mode="standalone") == [["a"]]
 
 
 RESTARTING = {
@@ -213,7 +224,7 @@ RESTARTING = {
 def test_a_restarting_replica_keeps_its_node(patch, conditions):
     items = [pool(), *member("a", *conditions), *database(patches={"a": patch}), *SPARE]
 
-    assert removed(items, LATER) == []
+    assert removed(items, hours=80) == []
 
 
 @pytest.mark.parametrize(
@@ -279,7 +290,8 @@ def test_an_overdue_node_waits_for_the_other_replicas(patches, expected):
     nodes = [*drifted("ab", annotations=OVERDUE), *member("c")]
 
     assert (
-        removed([drift_pool(), *nodes, *database("abc", patches=patches), ASKED], LATER) == expected
+        removed([drift_pool(), *nodes, *database("abc", patches=patches), ASKED], hours=80)
+        == expected
     )
 
 
@@ -288,7 +300,7 @@ def test_an_overdue_node_waits_while_another_node_of_the_workload_is_deleted():
     items = [drift_pool(), *drifted(annotations=OVERDUE), *leaving, *database("ab"), ASKED]
 
     assert "node b, which also has data of" in read_report(items, "explain", "node/a")
-    assert ["a"] not in removed(items, LATER)
+    assert ["a"] not in removed(items, hours=80)
 
 
 def test_the_replicas_of_a_custom_controller_go_one_at_a_time():
@@ -296,7 +308,7 @@ def test_the_replicas_of_a_custom_controller_go_one_at_a_time():
     patch = {"metadata": {"ownerReferences": [owner | {"controller": True}]}}
     data = database("ab", patches=dict.fromkeys("ab", patch))[1:]
 
-    assert removed([drift_pool(), *drifted("ab"), *data, ASKED], LATER) == [["a"]]
+    assert removed([drift_pool(), *drifted("ab"), *data, ASKED], hours=80) == [["a"]]
 
 
 def test_the_nodes_of_different_workloads_go_together():
@@ -306,7 +318,7 @@ def test_the_nodes_of_different_workloads_go_together():
     ]
     config = settings(maxWait="1h", driftCanary="false")
 
-    assert removed([drift_pool(), *drifted("ab"), *database(), *other, config], LATER) == [
+    assert removed([drift_pool(), *drifted("ab"), *database(), *other, config], hours=80) == [
         ["a", "b"]
     ]
 
@@ -380,7 +392,7 @@ def test_apply_refuses_to_take_two_nodes_of_a_workload_together():
 def test_a_dump_keeps_the_type_of_a_volume(source):
     items = [drift_pool(), *drifted(annotations=OVERDUE), *database(source=source), ASKED]
 
-    assert removed(run(items, "dump")) == [["a"]]
+    assert [command["nodes"] for command in commands(run(items, "dump"))] == [["a"]]
 
 
 def test_a_node_whose_volume_is_needed_only_by_running_work_takes_no_new_pods():
