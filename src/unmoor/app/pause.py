@@ -22,6 +22,7 @@ from unmoor.model.kinds import CONFIG_MAPS, LEASES, NODE_POOLS, PROVISIONERS, Re
 from unmoor.model.moment import MAX_TIME
 from unmoor.policy import pause
 from unmoor.policy.karpenter_lease import judge_leases
+from unmoor.policy.pause import Pause
 from unmoor.runtime.leader_election import LEASE_NAME
 from unmoor.runtime.ports import ALL, Api, ApiError, Clock, PortError, Query
 
@@ -37,7 +38,7 @@ EARLY_READ_TIMEOUT_S = 3.0
 class PauseRequest(NamedTuple):
     """``pause`` is None to resume. Without ``pool_names``, the request is for the cluster."""
 
-    pause: pause.Pause | None
+    pause: Pause | None
     pool_names: Sequence[str]
     settings: Ref
     dry_run: bool = False
@@ -50,8 +51,8 @@ class PauseChange(msgspec.Struct, frozen=True, kw_only=True):
     target: str
     object: str
     result: Literal["paused", "updated", "resumed", "unchanged"]
-    pause: pause.Pause | None
-    previous: pause.Pause | None
+    pause: Pause | None
+    previous: Pause | None
 
 
 class Pauser:
@@ -252,5 +253,5 @@ def _describe(ref: Ref) -> str:
     return "/".join(filter(None, (ref.kind.lower(), ref.namespace, ref.name)))
 
 
-def _get_end(found: pause.Pause) -> datetime:
+def _get_end(found: Pause) -> datetime:
     return found.until or MAX_TIME

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
 from unmoor.app import terminal
 from unmoor.app.cli.handover_options import parse_pool_name
-from unmoor.app.cli.options import F, cluster_options, output_option
+from unmoor.app.cli.options import cluster_options, output_option
 from unmoor.app.cli.source_options import settings_options, status_line
 from unmoor.app.render.json_output import print_json
 from unmoor.model.formatting import format_names
@@ -39,7 +40,7 @@ class PauseOptions(NamedTuple):
     force: bool = False
 
 
-def pause_options(function: F) -> F:
+def pause_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the parameters that ``PauseOptions`` lists."""
     for option in (
         output_option,
