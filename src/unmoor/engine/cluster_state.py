@@ -23,7 +23,7 @@ from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Taint
-from unmoor.model.karpenter.api import DEFAULT_TERMS, PoolTerms
+from unmoor.model.karpenter.api import DEFAULT_TERMS, Origin, PoolTerms
 from unmoor.model.kinds import (
     ATTACHMENTS,
     DEVICE_CLASSES,
@@ -209,9 +209,15 @@ class NodeClaimTemplate(msgspec.Struct, frozen=True, kw_only=True):
         return None if self.hold is None else int(self.hold.allows_probe)
 
     @property
-    def sort_key(self) -> tuple[int, str]:
-        """Highest weight first, then by name."""
-        return (-self.weight, self.node_pool)
+    def sort_key(self) -> tuple[int, bool, tuple[int, ...]]:
+        """Highest weight first. Then NodePools by descending name, and other pools by ascending.
+
+        Karpenter introduced its descending order after it had dropped Provisioners.
+        """
+        is_descending = self.terms.kind == Origin.NODE_POOL
+        # The final 0 decides between a name and a longer one that starts with it.
+        codes = (*self.node_pool.encode(), 0)
+        return (-self.weight, is_descending, tuple(-c for c in codes) if is_descending else codes)
 
 
 class InFlightNodeClaim(msgspec.Struct, frozen=True, kw_only=True):

@@ -200,7 +200,7 @@ def check_overlap(cluster: CheckContext) -> Iterator[Finding]:
         other = f"{first.terms.noun} {first.node_pool}"
         if first.weight == second.weight:
             message = f"{other} has the same weight ({first.weight}) and taints, and allows "
-            message += "overlapping nodes"
+            message += "overlapping nodes; because of its name, it is tried first"
             fix = "give them different weights, or separate them by taints or requirements"
             yield cluster.make_finding("provisioner-overlap", name, message, fix)
         elif not first.limits and common == reqs_b and _defines_custom_labels(reqs_a, reqs_b):
