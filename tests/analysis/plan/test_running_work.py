@@ -148,14 +148,46 @@ def test_explain_names_the_cap():
         [drift_pool(), settings(observe="drift")],
         [drift_pool(), settings(maxDriftedRatio="0.5")],
         [drift_pool(), settings(runningJobs="evict")],
-        [drift_pool(limits={"cpu": "8"})],
     ],
 )
-def test_a_node_does_not_wait_if_it_would_not_go_or_its_capacity_is_needed(others):
-    items = [*member("a", "Drifted"), pod("web", "a", PROTECTED)]
+def test_a_node_does_not_wait_if_it_would_not_go(others):
+    items = [*member("a", "Drifted"), step("s", "a", annotations=PROTECTED)]
 
     assert names.WAITING in explain([drift_pool(), *items], "node/a")
     assert names.WAITING not in explain([*others, *items], "node/a")
+
+
+def started(work, **delta):
+    return merge(work, {"status": {"startTime": after(**delta)}})
+
+
+@pytest.mark.parametrize(
+    ("protected", "max_wait", "is_tainted"),
+    [
+        (pod("db", "a", PROTECTED), "72h", False),
+        (pod("db", "a", PROTECTED), "Never", False),
+        (pod("db", "a", {names.DO_NOT_DISRUPT: "8h"}), "72h", True),
+        (pod("db", "a", {names.DO_NOT_DISRUPT: "8760h"}), "72h", False),
+        (started(step("s", "a", annotations=PROTECTED), days=-2), "1h", True),
+        (started(step("s", "a", annotations=PROTECTED), days=-4), "72h", False),
+        (started(step("s", "a", annotations=PROTECTED), days=-4), "168h", True),
+    ],
+)
+def test_a_protected_pod_taints_its_node_only_if_it_should_end(protected, max_wait, is_tainted):
+    items = [drift_pool(), settings(maxWait=max_wait), *member("a", "Drifted"), protected]
+
+    assert (names.WAITING in explain(items, "node/a")) is is_tainted
+
+
+@pytest.mark.parametrize("has_taint", [False, True])
+def test_a_drifted_node_that_is_protected_for_good_takes_the_pods_of_others(has_taint):
+    kept = waiting(member("a", "Drifted"), days=-9) if has_taint else member("a", "Drifted")
+    others = [*member("b"), pod("web", "b"), *member("c"), pod("api", "c")]
+
+    planned = commands([pool(), *kept, pod("db", "a", PROTECTED), *others], "--wait=1h")
+
+    assert sorted(name for command in planned for name in command["nodes"]) == ["b", "c"]
+    assert {move["to"] for command in planned for move in command["moves"]} == {"a"}
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ import re
 
 import pytest
 import yaml
+from msgspec.structs import replace
 
 from tests.support import builders
 from tests.support.builders import at, condition, replace_fields
@@ -27,7 +28,7 @@ from unmoor.analysis.check.runner import run_checks
 from unmoor.analysis.explain.node import explain_node
 from unmoor.app.dump.anonymize import _anonymize_repair_rules
 from unmoor.lifecycle.disruption.cleanup import find_prunable
-from unmoor.model import names
+from unmoor.model import kinds, names
 from unmoor.model.config.settings import Settings, observes_everything
 from unmoor.model.core.node_faults import HEALTHY_STATUS
 from unmoor.model.disruption import DisruptionPhase, PoolShare
@@ -277,6 +278,15 @@ def test_node_with_a_protected_pod_waits_even_while_another_is_repaired():
     ctx = make_context(pool(), sick("a"), protected, running, settings=settings)
 
     assert list(waiting.select_nodes(ctx)) == ["a"]
+
+
+def test_node_with_a_protected_pod_takes_pods_if_its_pool_cannot_grow():
+    protected = pod("web-1", "a", annotations={names.DO_NOT_DISRUPT: "true"})
+    full = kinds.to_core(pool())
+    full = replace(full, spec=replace(full.spec, limits={"cpu": "0"}))
+    ctx = make_context(full, sick("a"), protected, settings=Settings(running_jobs="wait"))
+
+    assert not waiting.select_nodes(ctx)
 
 
 @pytest.mark.parametrize(("waited_s", "removed"), [(3500, []), (3600, ["a"])])

@@ -7,14 +7,15 @@ count as one. One node that is due for repair waits in addition, since its deadl
 taint and the cap must not put it off for ever.
 
 A node starts to wait only if its pods are all that holds it. In particular, the taint must not send
-pods to the nodes of a template that has halted its rollout.
+pods to the nodes of a template that has halted its rollout. A node with a protected pod that is not
+expected to end gets the taint only if it is due for repair.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
-from math import ceil
+from math import ceil, inf
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -25,7 +26,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODES
-from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.moment import HOUR, Moment, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
@@ -44,9 +45,11 @@ from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import MethodSpec
 from unmoor.policy.provisioning.resource_usage import compute_usage
 from unmoor.policy.termination import forced_drain
-from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict
+from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Reason, Verdict
 
 SETTING = "unmoor.maxWaitingRatio"
+MIN_HORIZON_S = 72 * HOUR
+"""A protected pod is awaited for ``unmoor.maxWait``, but a short one must not starve its node."""
 AWAITED_REASONS = frozenset({Reason.RUNNING_WORK, Reason.DO_NOT_EVICT})
 _TOLERATED_REASONS = AWAITED_REASONS | rolling_replacement.TRANSIENT_BLOCKERS
 
@@ -178,8 +181,10 @@ def _may_wait(ctx: DisruptionContext, found: WaitingNode) -> bool:
     is_halted = (state := ctx.rollouts.get(pool.name)) and state.stage is rollout.Stage.HALTED
     if is_halted and not rollout.passes_halt(found.spec.method, found.candidate):
         return False
-    # The taint would take capacity away for good from a pool that cannot make up for it.
-    if _is_open_ended(ctx, found) and not _can_grow(view, pool, node):
+    # The taint cannot bring such a removal closer, and would only leave the node idle. New pods are
+    # still kept off an unhealthy node, provided that its pool can make up for the capacity.
+    is_unhealthy = found.spec.method not in FORCING_METHODS
+    if _is_open_ended(ctx, found) and not (is_unhealthy and _can_grow(view, pool, node)):
         return False
     nodes, reason = len(view.node_claims_launched_by(pool.name)), found.spec.budget_reason
     allowed_at = budgets.get_next_allowed_time(pool, reason(found.candidate), nodes, 0, now)
@@ -191,11 +196,21 @@ def _is_open_ended(ctx: DisruptionContext, found: WaitingNode) -> bool:
     candidate = found.candidate
     running = (pod for pod in candidate.pods if not pod.is_deleting)
     return bool(found.awaited) and any(
-        protected.until is None and not protected.pod.runs_to_completion
+        not _is_expected_to_end(ctx, protected)
         for protected in do_not_disrupt.find_protected_pods(
             ctx.view, candidate, running, ctx.moment
         )
     )
+
+
+def _is_expected_to_end(ctx: DisruptionContext, protected: do_not_disrupt.ProtectedPod) -> bool:
+    """A notebook or a streaming job can look like a Job and never end, so age counts too."""
+    limit_s, pod = ctx.view.settings.max_wait_s, protected.pod
+    horizon_s = inf if limit_s is None else max(limit_s, MIN_HORIZON_S)
+    if protected.until and (protected.until - ctx.moment.wall).total_seconds() <= horizon_s:
+        return True
+    age_s = ctx.moment.since_s(pod.status.start_time or pod.created_at)
+    return pod.runs_to_completion and age_s <= horizon_s
 
 
 def _can_grow(view: View, pool: NodePool, node: Node) -> bool:
