@@ -28,8 +28,8 @@ from tests.support.policy.priced_cluster import (
 from unmoor.model import names
 from unmoor.model.config.settings import LEAST_COST, Settings
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
+from unmoor.policy.consolidation import karpenter_rules, validation, verdicts
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.consolidation import validation, verdicts
 from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.verdict import Method, Reason
 
@@ -354,6 +354,18 @@ def test_spot_to_spot_does_not_count_on_demand_types(spot: int) -> None:
 
     assert disrupted_nodes(proposal) == []
     assert f"found {spot};" in get_verdict(proposal, "a").message
+
+
+@pytest.mark.parametrize(("kind", "merged"), [(names.SPOT, ["a", "b"]), (names.ON_DEMAND, [])])
+def test_one_cheaper_spot_type_is_enough_to_merge_spot_nodes(kind: str, merged: list[str]) -> None:
+    double = instance_type("double", cpu=64, memory_gib=128, price=2.4, capacity_types=(kind,))
+    nodes = [(*node(name, kind="spot"), pod(f"{name}-1", name, "20")) for name in "ab"]
+    ctx = make_context(*nodes, types=(double, LARGE), settings=Settings(spot_to_spot=True))
+
+    assert sorted(disrupted_nodes(consolidation_method.propose(ctx))) == merged
+    karpenter_rules.apply_to(ctx)
+    found = karpenter_rules.find_prefix(ctx, list(ctx.candidate_cache.candidates.values()))
+    assert sorted(c.node.name for c in (found.nodes if found else ())) == merged
 
 
 def test_spot_to_spot_counts_types_beyond_the_launch_limit() -> None:

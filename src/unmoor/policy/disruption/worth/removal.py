@@ -31,7 +31,11 @@ from unmoor.policy.verdict import Reason
 MIN_SAVINGS_SETTING = "unmoor.minSavingsRatio"
 SPOT_TO_SPOT_SETTING = "unmoor.spotToSpot"
 MIN_SPOT_TO_SPOT_TYPES = 15
-"""Spot-to-spot consolidation requires at least this many cheaper instance types."""
+"""A single spot node is replaced only if at least this many instance types are cheaper.
+
+Otherwise it would move down to the cheapest type, which is interrupted most. Merging several nodes
+cannot repeat itself in that way, so Karpenter exempts it.
+"""
 
 
 class Removal(msgspec.Struct, frozen=True):
@@ -234,12 +238,15 @@ def _filter_cheaper_types(
         requirements = capacity_reservations.require_capacity_types(requirements, names.SPOT, *free)
         type_names = spot
     type_names = _filter_out_same_type(simulation, nodes, type_names, prices)
-    if is_spot and len(type_names) < MIN_SPOT_TO_SPOT_TYPES:
+    min_types = MIN_SPOT_TO_SPOT_TYPES if is_spot and len(nodes) == 1 else 1
+    if min_types > 1 and len(type_names) < min_types:
         message = (
             f"spot-to-spot replacement requires {MIN_SPOT_TO_SPOT_TYPES} cheaper instance types "
             f"with spot offerings to limit interruptions; found {len(type_names)}"
         )
         return RemovalRejection(Reason.SPOT_TO_SPOT, message)
+    if is_spot and not spot:
+        return RemovalRejection(Reason.SPOT_TO_SPOT, "no cheaper instance type has a spot offering")
     if not type_names:
         message = (
             "can't replace with a cheaper node: the replacement would have the type of a removed "
@@ -248,7 +255,7 @@ def _filter_cheaper_types(
         return RemovalRejection(Reason.NOT_CHEAPER, message)
     cooling_down = cooldown.get_instance_type_cooldowns(ctx, nodes)
     others = [name for name in type_names if name not in cooling_down]
-    if len(others) < (MIN_SPOT_TO_SPOT_TYPES if is_spot else 1):
+    if len(others) < min_types:
         return next(cooling_down[name] for name in type_names if name in cooling_down)
     planned = msgspec.structs.replace(planned, requirements=requirements, overflow_types=())
     if is_spot:
