@@ -26,6 +26,8 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import KINDS
 from unmoor.policy.consolidation import method
+from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
+from unmoor.policy.consolidation.search import Search
 from unmoor.policy.disruption.candidates import eligibility
 from unmoor.policy.disruption.worth import objective
 from unmoor.policy.orchestration.validation import validate_command
@@ -65,6 +67,61 @@ def test_replaces_nodes_with_several_cheaper_node_claims_in_several_zones():
     assert [len(node_claim.pods) for node_claim in command.replacements] == [1] * 6
     assert len({m.requirements.labels()[names.ZONE] for m in command.replacements}) == 3
     assert command.saving_usd_per_h == pytest.approx(3.0 - 6 * 0.3)
+
+
+def select_all(ctx):
+    return NodeSet(eligibility.scan_pass(ctx, method.METHOD, method.should_disrupt).candidates)
+
+
+def isolated_pool(name, types):
+    only = {"key": names.INSTANCE_TYPE, "operator": "In", "values": [it.name for it in types]}
+    return consolidating_pool(name, requirements=[only])
+
+
+SAME, HALF = offered("same", 8, 1.0), offered("half", 4, 0.5)
+
+
+@pytest.mark.parametrize(
+    ("current", "allowed", "cpus"),
+    [
+        (SAME, [SAME], [["5"]]),
+        (SAME, [SAME], [["5"], ["5"], ["5"]]),
+        (SAME, [HALF], [["3500m", "3500m"]]),
+        (HALF, [SAME], [["3500m"], ["3500m"]]),
+        (HALF, [SAME], [["3500m"]]),
+    ],
+    ids=["identical", "several identical", "two halves", "one for two", "more expensive"],
+)
+def test_nodes_whose_removal_adds_no_saving_are_left_out(current, allowed, cpus):
+    selects = {"nodeSelector": {names.PROVISIONER_NAME: "fixed"}}
+    fixed = [
+        (
+            *node(f"x{n}", current, node_pool="fixed"),
+            *(pod(f"x{n}{i}-1", f"x{n}", cpu, spec=selects) for i, cpu in enumerate(sizes)),
+        )
+        for n, sizes in enumerate(cpus)
+    ]
+    pools = (isolated_pool("default", TYPES), isolated_pool("fixed", allowed))
+    ctx = make_context(*pools, *full_nodes(), *fixed, types=(*TYPES, SAME, HALF), settings=ON)
+    everything = select_all(ctx)
+    assert len(evaluate(ctx, everything).nodes) == 3 + len(cpus)
+
+    removal = Search(ctx).run([[everything]])
+
+    assert sorted(candidate.node.name for candidate in removal.nodes) == ["a", "b", "c"]
+    assert [m.instance_types for m in removal.plan.node_claims] == [("new",)] * 6
+    assert removal.saving_usd_per_h == pytest.approx(3.0 - 6 * 0.3)
+
+
+def test_a_node_of_the_cheapest_type_is_left_out_of_the_repack_of_its_own_pool():
+    ctx = make_context(
+        *full_nodes("ab"), *node("x", NEW), pod("x-1", "x", "3500m"), types=TYPES, settings=ON
+    )
+
+    removal = Search(ctx).run([[select_all(ctx)]])
+
+    assert sorted(candidate.node.name for candidate in removal.nodes) == ["a", "b"]
+    assert len(removal.plan.node_claims) == 4
 
 
 def test_a_repack_keeps_the_room_of_a_capacity_buffer():

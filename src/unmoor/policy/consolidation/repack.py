@@ -101,6 +101,15 @@ class Repack:
             attempt += 1
         return None
 
+    def plan_with(self, node_claims: Sequence[NewNodeClaim]) -> Removal | None:
+        """Return the repack with at most these replacements, if they are enough."""
+        base = self._simulation
+        expected = [_with_headroom(build_expected_node(base, m)) for m in node_claims]
+        plan = self._spread(base.with_nodes((*base.state.nodes, *expected)))
+        if not plan.fits_existing_nodes:
+            return None
+        return self._build_removal(node_claims, expected, plan)
+
     def _simulate(
         self, simulation: SchedulingSimulation, seed: int = 0, unused: Iterable[NewNodeClaim] = ()
     ) -> SchedulingResult:

@@ -12,7 +12,8 @@ sets to try them all, and only a simulation shows whether one can go. So the sea
 Within a round, the set with the highest bound is evaluated first. A removal wins as soon as no
 remaining set could be worth more, and only then is its drain predicted. If a rejection names the
 nodes that caused it, the set is queued again without them. The first round with a winner ends the
-search. Empty nodes, single nodes and repacks are all sets like any other.
+search. Empty nodes, single nodes and repacks are all sets like any other. A repack that wins first
+loses the nodes that add nothing to its saving (``trimming``).
 
 For example, three nodes have 4 CPUs each, and a new node with 2 CPUs costs 0.10 USD/h. A saving
 lasts one hour, an eviction costs 0.01 USD, and we ignore that old and new nodes overlap.
@@ -49,6 +50,7 @@ from msgspec.structs import replace
 
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import NodeSet, check_drain, evaluate, get_worth
+from unmoor.policy.consolidation.trimming import drop_unprofitable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.worth.removal import Removal
@@ -111,6 +113,7 @@ class Search:
         while self._queue:
             worth, node_set, removal = entry = self._queue.pop()
             if removal is not None:
+                removal = drop_unprofitable(self._ctx, removal, node_set.closed)
                 if (rejection := check_drain(self._ctx, removal)) is None:
                     used = {*node_set.names, *removal.plan.placements.values()}
                     next_nodes = tuple(name for name in node_set.leaving if name not in used)
