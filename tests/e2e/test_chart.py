@@ -322,6 +322,7 @@ def test_surge_policy_admits_only_the_patches_of_a_surge(plane):
         {"labels": {"pod-template-hash": "2"}},
         {"annotations": {"a": "b"}},
         {"annotations": {"controller.kubernetes.io/pod-deletion-cost": "5"}},
+        {"annotations": {"unmoor.dev/surge-deletion-cost": "5"}},
         {"finalizers": ["example.com/keep"]},
         {"ownerReferences": [owner | {"controller": True}]},
         {"ownerReferences": [owner | {"kind": "StatefulSet"}]},
@@ -343,7 +344,8 @@ def test_surge_policy_admits_only_the_patches_of_a_surge(plane):
     assert patch(surge_patches.mark_surplus(read_pod()).body) == ""
     assert patch(surge_patches.restore(read_pod(), now).body) == ""
     assert patch(surge_patches.remove_marks(read_pod()).body) == ""
-    assert read_pod().metadata.labels == meta["labels"]
+    assert patch(surge_patches.unmark_surplus(read_pod()).body) == ""
+    assert (read_pod().metadata.labels, read_pod().metadata.annotations) == (meta["labels"], {})
     plane.kubectl("delete", "pod/web", "deployment/owner", "--namespace=default")
 
 

@@ -3,6 +3,7 @@
 import functools
 import inspect
 
+import msgspec
 import pytest
 
 from tests.support.scenarios.surge import SURGE, TIMEOUT_S, surge_cluster
@@ -10,7 +11,9 @@ from tests.support.sim.disruption_bugs import ReleasedPodAlwaysRestored, Replace
 from unmoor.analysis.explain.disruption import explain_disruption
 from unmoor.analysis.explain.node import explain_node
 from unmoor.app.uninstall.runner import Uninstaller
+from unmoor.lifecycle.termination import surge_patches
 from unmoor.model import kinds, names
+from unmoor.model.core.pod import Pod
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.node.kubelet import READY
@@ -18,6 +21,7 @@ from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.sim.virtual_time import run
 
 MODES = ["standalone", "beside"]
+COST = names.POD_DELETION_COST
 
 
 def scenario(annotations=SURGE, modes=MODES, **options):
@@ -546,6 +550,37 @@ async def test_a_pod_that_repels_its_replacement_from_the_only_zone_keeps_its_no
 
     assert not cluster.all(kinds.DISRUPTIONS)
     assert any("the surge has no room" in event["message"] for event in cluster.all(kinds.EVENTS))
+
+
+def mark_as_surplus(cluster, name, own_cost):
+    ref = kinds.PODS.ref(name, cluster.namespace)
+    own = cluster.server.patch(ref, {"metadata": {"annotations": {COST: own_cost}}})
+    cluster.server.patch(ref, surge_patches.mark_surplus(msgspec.convert(own, Pod)).body)
+    return lambda: cluster.server.get(ref)["metadata"].get("annotations", {})
+
+
+@pytest.mark.parametrize("own_cost", [None, "7"])
+@scenario()
+async def test_a_pod_that_outlasts_an_undo_gets_its_deletion_cost_back(cluster, own_cost):
+    get_annotations = mark_as_surplus(cluster, cluster.old, own_cost)
+    assert get_annotations()[COST] == "-2147483648"
+
+    await cluster.until(lambda: names.SURGE_DELETION_COST not in get_annotations(), 20)
+
+    assert get_annotations().get(COST) == own_cost
+
+
+@scenario(modes=["beside"])
+async def test_uninstall_restores_the_deletion_cost_of_a_pod_that_survives(cluster):
+    await start_slow_surge(cluster)
+    await cluster.process().kill()
+    # Whatever its cost, a ready pod outlasts one that is not ready.
+    get_annotations = mark_as_surplus(cluster, cluster.old, "7")
+
+    uninstaller = Uninstaller(cluster.env.api, cluster.env.clock, lambda _: None)
+    assert [entry async for entry in uninstaller.run(dry_run=False, keeps_finalizers=True)]
+
+    assert get_annotations()[COST] == "7"
 
 
 @scenario()

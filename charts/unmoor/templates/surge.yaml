@@ -48,6 +48,8 @@ spec:
       expression: "{{ $object }}.metadata.?annotations.orValue({})"
     - name: {{ $prefix }}Owners
       expression: "{{ $object }}.metadata.?ownerReferences.orValue([])"
+    - name: {{ $prefix }}Cost
+      expression: "variables.{{ $prefix }}Annotations[?'controller.kubernetes.io/pod-deletion-cost'].orValue('')"
     {{- end }}
   validations:
     - message: unmoor may not delete pods beside Karpenter
@@ -57,7 +59,7 @@ spec:
         object.spec == oldObject.spec &&
         object.metadata.?finalizers.orValue([]) == oldObject.metadata.?finalizers.orValue([]) &&
         object.metadata.?generateName.orValue('') == oldObject.metadata.?generateName.orValue('')
-    {{- range $field, $keys := dict "Labels" "['pod-template-hash', 'unmoor.dev/surging']" "Annotations" "['unmoor.dev/surge-hash', 'unmoor.dev/surge-since', 'unmoor.dev/surge-replicas', 'controller.kubernetes.io/pod-deletion-cost']" }}
+    {{- range $field, $keys := dict "Labels" "['pod-template-hash', 'unmoor.dev/surging']" "Annotations" "['unmoor.dev/surge-hash', 'unmoor.dev/surge-since', 'unmoor.dev/surge-replicas', 'unmoor.dev/surge-deletion-cost', 'controller.kubernetes.io/pod-deletion-cost']" }}
     - message: "unmoor may change only the {{ lower $field }} {{ $keys }}"
       expression: >-
         variables.new{{ $field }}.all(key, key in {{ $keys }} ||
@@ -68,10 +70,15 @@ spec:
       expression: >-
         variables.newLabels[?'pod-template-hash'].orValue(variables.newAnnotations[?'unmoor.dev/surge-hash'].orValue('')) ==
         variables.oldLabels[?'pod-template-hash'].orValue(variables.oldAnnotations[?'unmoor.dev/surge-hash'].orValue(''))
-    - message: unmoor may only set a pod's deletion cost to the lowest value
+    - message: unmoor may only set a pod's deletion cost to the lowest value, or back to the saved one
       expression: >-
-        variables.newAnnotations[?'controller.kubernetes.io/pod-deletion-cost'].orValue('') in
-        ['-2147483648', variables.oldAnnotations[?'controller.kubernetes.io/pod-deletion-cost'].orValue('')]
+        variables.newCost == '-2147483648' || variables.newCost == variables.oldCost ||
+        (variables.oldCost == '-2147483648' &&
+          variables.newCost == variables.oldAnnotations[?'unmoor.dev/surge-deletion-cost'].orValue(variables.oldCost))
+    - message: unmoor may only save a pod's own deletion cost in unmoor.dev/surge-deletion-cost
+      expression: >-
+        variables.newAnnotations[?'unmoor.dev/surge-deletion-cost'].orValue(variables.oldCost) in
+        [variables.oldCost, variables.oldAnnotations[?'unmoor.dev/surge-deletion-cost'].orValue(variables.oldCost)]
     # Only a dry run may drop the ReplicaSet, to find out whether other policies accept a restored pod.
     - message: unmoor may only add or remove a Deployment as an owner that is not the controller
       expression: >-

@@ -10,6 +10,7 @@ from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from unmoor.lifecycle.effects import Evict, Patch
+from unmoor.lifecycle.termination.surge_patches import unmark_surplus
 from unmoor.lifecycle.termination.surge_undo import build_effect
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Key, Object
@@ -26,7 +27,6 @@ from unmoor.runtime.reconcile.interpreter import build_patch_body
 MAX_ROUNDS = 20
 POLL_S = 0.3
 _KINDS: tuple[Resource[Any], ...] = (kinds.PODS, kinds.REPLICA_SETS, kinds.DEPLOYMENTS, kinds.PDBS)
-_RESTORING = (UndoAction.MARK_SURPLUS, UndoAction.RESTORE, UndoAction.AWAIT_ADOPTION)
 
 
 class UndoResult(NamedTuple):
@@ -52,13 +52,14 @@ class SurgeUndoer:
             yield UndoResult(entry.ref.key, UndoAction.KEEP, "it cannot be decoded")
         waiting = sorted(pod.key for pod in page.items if not pod.is_deleting)
         nodes = (await self._api.list(kinds.NODES)).items if waiting else []
+        namespaces = {namespace for namespace, _ in waiting}
         for _ in range(MAX_ROUNDS):
-            view = await self._read({namespace for namespace, _ in waiting}, list(nodes))
+            view = await self._read(namespaces, list(nodes))
             for key in list(waiting):
                 if result := await self._advance(view, key):
                     waiting.remove(key)
                     yield result
-            if not waiting:
+            if not waiting and await self._unmark_surplus(view):
                 return
             await self._clock.sleep(POLL_S)
         for key in waiting:
@@ -70,6 +71,20 @@ class SurgeUndoer:
                 objects += (await self._api.list(resource, Query(namespace=namespace))).items
         return View.from_objects(*objects, observations=self._denials)
 
+    async def _unmark_surplus(self, view: View) -> bool:
+        """Restore the deletion costs that no undo relies on, and return whether none is left."""
+        if self._dry_run:
+            return True
+        marked = [pod for pod in view.sorted(kinds.PODS) if pod.is_marked_surplus]
+        for pod in marked:
+            if not surge_undo.is_still_surplus(view, pod, self._clock.now()):
+                try:
+                    await self._send(unmark_surplus(pod))
+                except ApiError as error:
+                    if error.code not in {HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND}:
+                        raise
+        return not marked
+
     async def _advance(self, view: View, key: Key) -> UndoResult | None:
         """Take one step, and return the result if it was the last."""
         pod, moment = view.all(kinds.PODS).get(key), self._clock.now()
@@ -79,7 +94,7 @@ class SurgeUndoer:
         if planned.action is UndoAction.EVICT and not self._evicts:
             cause = f"{planned.cause}; its Deployment does not need it, so delete this pod"
             planned = UndoStep(UndoAction.KEEP, pod, cause)
-        is_restoring = planned.action in _RESTORING
+        is_restoring = planned.action in surge_undo.RESTORING_ACTIONS
         if self._dry_run and is_restoring:
             return UndoResult(key, UndoAction.REMOVE_MARKS)
         effect = None if self._dry_run else build_effect(planned, moment)

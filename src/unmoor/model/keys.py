@@ -111,6 +111,7 @@ STATE_KEYS = (
     KeySpec(names.SURGE_HASH, POD, "It keeps the `pod-template-hash` of a released pod."),
     KeySpec(names.SURGE_SINCE, POD, "The pod was released or restored at this time."),
     KeySpec(names.SURGE_REPLICAS, POD, "This many replicas were ready before the surge."),
+    KeySpec(names.SURGE_DELETION_COST, POD, "It keeps the deletion cost during a surge's undo."),
     KeySpec(names.OBSERVED, _COMMAND, "The command was recorded, but not run.", _LABEL),
     KeySpec(names.OBSERVER, _COMMAND, "A process with `--observe` recorded the command.", _LABEL),
     KeySpec(names.PLAN, _COMMAND, "It is the digest of the plan that `unmoor apply` runs."),

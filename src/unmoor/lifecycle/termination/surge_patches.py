@@ -45,8 +45,20 @@ def release(view: View, pod: Pod, deployment: Deployment, method: Method, moment
 
 
 def mark_surplus(pod: Pod) -> Patch:
-    annotations = {names.POD_DELETION_COST: LOWEST_DELETION_COST}
+    annotations = {
+        names.POD_DELETION_COST: LOWEST_DELETION_COST,
+        names.SURGE_DELETION_COST: pod.metadata.annotations.get(names.POD_DELETION_COST, ""),
+    }
     return patch_metadata(pod, annotations=annotations, cause="undoing the surge that created it")
+
+
+def unmark_surplus(pod: Pod) -> Patch:
+    """Put the earlier deletion cost back, unless another has been set since."""
+    current = pod.metadata.annotations
+    annotations: dict[str, str | None] = {names.SURGE_DELETION_COST: None}
+    if current.get(names.POD_DELETION_COST) == LOWEST_DELETION_COST:
+        annotations[names.POD_DELETION_COST] = current[names.SURGE_DELETION_COST] or None
+    return patch_metadata(pod, annotations=annotations, cause="it has outlasted a surge's undo")
 
 
 def restore(pod: Pod, moment: Moment) -> Patch:

@@ -27,15 +27,22 @@ RETRY_S = 5.0
 def undo_abandoned(
     view: View, node: Node, moment: Moment, *, is_drained_by_karpenter: bool = False
 ) -> Step[Any]:
-    """Undo the surges on the node unless a drain continues them.
+    """Undo the surges on the node unless a drain continues them, and clean up after an undo.
 
     This runs in the reconciler that drains the node. So a pod is never restored, which deletes its
     replacement, while its eviction is in flight.
     """
     marked = [pod for pod in view.pods_on(node.name) if pod.has_surge_marks and not pod.is_deleting]
-    if not marked:
+    surplus = [pod for pod in view.pods_on(node.name) if pod.is_marked_surplus]
+    if not marked and not surplus:
         return Step()
-    step = Step[Any](wake_at=moment.after(RETRY_S))
+    unmarks = (
+        surge_patches.unmark_surplus(pod)
+        for pod in surplus
+        if not surge_undo.is_still_surplus(view, pod, moment)
+        if not surge.find_rejection(view, pod, moment)
+    )
+    step = Step[Any](effects=tuple(unmarks), wake_at=moment.after(RETRY_S))
     if last_replica.get_draining_command(view, node) and not is_drained_by_karpenter:
         return step
     for pod in marked:

@@ -173,6 +173,11 @@ class Pod(Object):
         return names.SURGING in self.metadata.labels
 
     @property
+    def is_marked_surplus(self) -> bool:
+        """The undo of a surge has lowered the pod's deletion cost."""
+        return names.SURGE_DELETION_COST in self.metadata.annotations and not self.is_deleting
+
+    @property
     def is_released(self) -> bool:
         """A surge took the pod from its ReplicaSet, which has created its replacement already."""
         labels = self.metadata.labels

@@ -235,8 +235,8 @@ def describe_rejection(problem: Problem) -> str:
         remedy = "check the admission webhooks for pods"
     elif "cannot patch" in message or "cannot set an ownerRef" in message:
         remedy = PERMISSION_REMEDY
-    elif names.SURGE_SINCE in message and names.SURGE_REPLICAS not in message:
-        # The chart's policy lists the annotations that it allows, and that of 0.3.0 lacks one.
+    elif names.SURGE_SINCE in message and names.SURGE_DELETION_COST not in message:
+        # The chart's policy lists the annotations that it allows, and an older one lacks the last.
         remedy = "upgrade the chart, whose admission policy is older than the controller"
     elif "unmoor may" in message:  # The messages of the chart's own policy begin like this.
         remedy = (

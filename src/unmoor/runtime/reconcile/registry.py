@@ -149,7 +149,8 @@ def map_deleting_node(view: View, old: Node | None, new: Node | None) -> Iterabl
 
 def map_released_pod(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
     del view, old
-    return (new.node_name,) if new is not None and new.has_surge_marks else ()
+    is_marked = new is not None and (new.has_surge_marks or new.is_marked_surplus)
+    return (new.node_name,) if new is not None and is_marked else ()
 
 
 def map_pod_to_deleting_node(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:

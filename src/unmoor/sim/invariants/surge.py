@@ -43,10 +43,12 @@ def is_surge_patch(entry: WriteRecord) -> bool:
 
 
 def marks_surplus(entry: WriteRecord) -> bool:
-    """Return whether the write makes the pod the first that its ReplicaSet deletes."""
+    """Return whether the write makes the pod the first to be deleted, or takes that back."""
     versions = (entry.old or entry.obj, entry.obj)
     old, new = (get_annotations(pod).get(names.POD_DELETION_COST) for pod in versions)
-    return old != new == str(-(2**31))
+    saved, kept = (get_annotations(pod).get(names.SURGE_DELETION_COST) for pod in versions)
+    is_taken_back = saved is not None and kept is None and new in {old, saved or None}
+    return is_taken_back or old != new == str(-(2**31))
 
 
 def is_annotated(truth: GroundTruth, pod: JSON) -> bool:

@@ -166,6 +166,27 @@ def test_a_surge_needs_as_many_pods_as_were_ready_before_it(recorded, replicas, 
     assert surge.get_needed(build_view([old], {"v1": replicas}, replicas), old) == needed
 
 
+MARKED = pod("new", SURPLUS | {names.SURGE_DELETION_COST: ""})
+
+
+@pytest.mark.parametrize(
+    ("others", "size", "is_surplus"),
+    [
+        ([OLD], 1, True),
+        ([released(restored=True, since_s=700)], 1, True),
+        ([released(restored=True, adopted=True)], 1, True),
+        ([released(restored=True, adopted=True)], 2, False),
+        ([released(annotations=PROTECTED, ready=False)], 1, False),
+        ([], 1, False),
+    ],
+    ids=["to be restored", "not adopted", "adopted", "scaled up", "stays released", "evicted"],
+)
+def test_a_pod_keeps_the_lowest_deletion_cost_only_while_an_undo_needs_it(others, size, is_surplus):
+    view = build_view([MARKED, *others], {"v1": size}, size)
+
+    assert surge_undo.is_still_surplus(view, MARKED, NOW) is is_surplus
+
+
 def test_an_unready_replica_is_not_counted_at_the_release():
     view = build_view([OLD, SIBLING, STARTING], {"v1": 3}, 3)
 
@@ -179,7 +200,8 @@ OLD_POLICY = f"unmoor may change only the annotations {names.SURGE_HASH}, {names
     ("message", "remedy"),
     [
         (OLD_POLICY, "upgrade the chart"),
-        (f"{OLD_POLICY}, {names.SURGE_REPLICAS}", "a mutating webhook"),
+        (f"{OLD_POLICY}, {names.SURGE_REPLICAS}", "upgrade the chart"),
+        (f"{OLD_POLICY}, {names.SURGE_DELETION_COST}", "a mutating webhook"),
         (DENIED.message, "exempt unmoor from that policy"),
     ],
 )

@@ -10,6 +10,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
+from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet
@@ -31,6 +32,9 @@ class UndoAction(Enum):
     REMOVE_MARKS = auto()
     EVICT = auto()
     KEEP = auto()
+
+
+RESTORING_ACTIONS = (UndoAction.MARK_SURPLUS, UndoAction.RESTORE, UndoAction.AWAIT_ADOPTION)
 
 
 class UndoStep(NamedTuple):
@@ -62,6 +66,24 @@ def decide(view: View, pod: Pod, moment: Moment) -> UndoStep:
         # The ReplicaSet deletes it, as it would have without the surge.
         return UndoStep(UndoAction.RESTORE, pod)
     return _restore_if_safe(view, pod, adopter, moment)
+
+
+def is_still_surplus(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether an undo still relies on the ReplicaSet deleting this marked pod first.
+
+    Otherwise the mark must go, since Karpenter takes a node with only such pods for empty.
+    """
+    owner = get_owner(view, pod)
+    if not isinstance(owner, ReplicaSet):
+        return False
+    if len([*surge.list_replicas(view, [owner])]) > owner.spec.desired:
+        return True
+    return any(
+        surge.is_restored(other) or decide(view, other, moment).action in RESTORING_ACTIONS
+        for deployment in owner.metadata.owner_references
+        for other in view.pods_owned_by(deployment.uid)
+        if other.is_released and not other.is_deleting
+    )
 
 
 def is_being_adopted(view: View, pod: Pod, moment: Moment) -> bool:
