@@ -136,6 +136,8 @@ Karpenter uses it too, so never act on the node of a NodeClaim that unmoor does 
 NODE_CLASS_FINALIZER = "karpenter.k8s.aws/termination"
 """Keeps an EC2NodeClass while a NodeClaim names it."""
 
+VPA_UPDATES = "vpaUpdates"
+"""On a pod whose requests a VerticalPodAutoscaler has set at admission."""
 TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
 """On a DaemonSet: the number of versions that its template has had."""
 POD_TEMPLATE_GENERATION = "pod-template-generation"

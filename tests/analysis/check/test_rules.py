@@ -345,6 +345,7 @@ def test_every_rule_is_tested_and_documented() -> None:
     elsewhere |= {"repair-blocked", "repair-condition-missing", "commitment-overpriced"}
     elsewhere |= {"paused", "soft-taints-left"}
     elsewhere |= {"zone-down"}
+    elsewhere |= {"template-decides-size"}
     elsewhere |= {"pdb-on-leader", "surge-abandoned", "surge-impossible", "surge-would-help"}
     elsewhere |= {"repair-rule-matches-all", "protection-ignored", "key-ignored", "pause-invalid"}
     elsewhere |= {"setting-invalid", "settings-ignored"}

@@ -85,6 +85,36 @@ def test_replacement_has_the_larger_requests(running, template, millicores):
     assert predict(owned(running), owner(template)).requests["cpu"] == millicores
 
 
+REVISION = {names.POD_TEMPLATE_HASH: "1"}
+VPA = {names.VPA_UPDATES: "Pod resources updated by web: container 0: cpu request"}
+
+
+@pytest.mark.parametrize(
+    ("generation", "labels", "annotations", "millicores"),
+    [
+        (0, {}, VPA, 250),
+        (2, REVISION, VPA, 250),
+        (1, REVISION, {}, 250),
+        (2, REVISION, {}, 2000),
+        (0, REVISION, {}, 2000),
+        (1, {}, {}, 2000),
+    ],
+    ids=["vpa", "vpa and in place", "webhook", "in place", "no generation", "other template"],
+)
+def test_only_a_request_that_admission_lowered_is_kept(generation, labels, annotations, millicores):
+    running = owned(sized(c="250m"), labels=labels, annotations=annotations)
+    running = builders.replace_fields(running, metadata__generation=generation)
+    replica_set = builders.replace_fields(owner(sized(c="2")), metadata__labels=REVISION)
+
+    assert predict(running, replica_set).requests["cpu"] == millicores
+
+
+def test_a_container_that_is_new_in_the_template_counts_beside_those_that_a_vpa_sized():
+    running = owned(sized(c="250m", proxy="100m"), annotations=VPA)
+
+    assert predict(running, owner(sized(c="2", added="1"))).requests["cpu"] == 1350
+
+
 def test_pod_is_used_without_its_own_template():
     large, small = owner(sized(c="6")), sized(c="1")
     recreated = builders.replace_fields(large, metadata__uid="other")

@@ -195,6 +195,11 @@ CASES = [
         cluster(pod("ranked", "a", {names.POD_DELETION_COST: "-1"})),
         cluster(pod("cheap", "a", {names.POD_DELETION_COST: "-1000"})),
     ),
+    (
+        "adopt-larger-pods",
+        with_template(containers=pod("db-0", "a", cpu="2")["spec"]["containers"]),
+        with_template(),
+    ),
     ("adopt-no-prices", cluster(template=AZURE), cluster()),
     ("adopt-no-prices", with_unknown_type(), cluster()),
     ("adopt-value-ignored", cluster(template={"resources": {"requests": {"cpu": "1"}}}), cluster()),

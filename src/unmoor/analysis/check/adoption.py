@@ -13,6 +13,7 @@ import msgspec
 from unmoor.analysis.check.finding import UNSAFE_RULES, CheckContext, Finding, Severity
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.mistakes.values import list_blocking_errors
+from unmoor.engine.pods import replacement
 from unmoor.model import gitops, handover, karpenter_v1, names
 from unmoor.model.core.meta import JSON, Key
 from unmoor.model.disruption import ReplacementSpec
@@ -87,6 +88,7 @@ def list_differences(cluster: CheckContext, facts: HandoverFacts, name: str) -> 
         *_check_pods(cluster, nodes),
         *_check_surges(cluster.view, nodes),
         *_check_claims(nodes),
+        *_check_sizes(cluster, nodes),
         *_check_limits(cluster, facts, pool, nodes),
         *_check_deletion_costs(cluster.view, written, nodes),
         *_check_prices(cluster.view, written, nodes),
@@ -221,6 +223,18 @@ def _check_claims(nodes: Iterable[Candidate]) -> Iterator[Difference]:
         )
         remedy = "set IGNORE_DRA_REQUESTS=false for Karpenter, or keep spare devices"
         yield make_difference("adopt-claims-pending", cause, remedy, held)
+
+
+def _check_sizes(cluster: CheckContext, nodes: Iterable[Candidate]) -> Iterator[Difference]:
+    pods = (pod for candidate in nodes for pod in candidate.pods)
+    if larger := [pod for pod in pods if replacement.describe_template_size(cluster.view, pod)]:
+        cause = (
+            "unmoor plans with the larger requests in the templates of "
+            f"{join_limited(cluster.group_by_workload(larger))}, and Karpenter with those of the "
+            "running pods"
+        )
+        held = (pod.node_name for pod in larger)
+        yield make_difference("adopt-larger-pods", cause, replacement.TEMPLATE_SIZE_REMEDY, held)
 
 
 def _is_kept_by_karpenter(cluster: CheckContext, candidate: Candidate) -> bool:

@@ -91,6 +91,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "do-not-disrupt-invalid": (Severity.ERROR, "the annotation protects nothing"),
     "pod-immovable": (Severity.WARNING, "nodes with these pods cannot be removed or replaced"),
     "one-pod-per-node": (Severity.INFO, "these nodes cannot be consolidated, even when idle"),
+    "template-decides-size": (Severity.INFO, "these nodes may stay, or be replaced by larger ones"),
     "daemonset-does-not-fit": (Severity.ERROR, "nodes run without it, or cannot be launched"),
     "provisioner-unusable": (Severity.ERROR, "it launches no nodes, not even replacements"),
     "manifest-invalid": (Severity.ERROR, "the manifest is rejected, or the value has no effect"),
@@ -151,6 +152,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "adopt-work-delays-node": (Severity.INFO, "once the pool is adopted, drift waits for the pods"),
     "adopt-surge-keeps-node": (Severity.INFO, "once the pool is adopted, drift waits for a surge"),
     "adopt-claims-pending": (Severity.INFO, "a pod that loses its device may stay Pending"),
+    "adopt-larger-pods": (Severity.INFO, "once the pool is adopted, its nodes may cost more"),
     "adopt-no-prices": (Severity.INFO, "once the pool is adopted, consolidation may save less"),
     "adopt-no-deletion-costs": (
         Severity.INFO,

@@ -36,6 +36,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     pod_starts.check_workloads,
     pod_starts.check_nodes,
     pod_starts.check_timeouts,
+    workloads.check_template_sizes,
     surges.check_surges,
     availability.check_replica_spread,
     workloads.check_cordon_tolerations,

@@ -11,6 +11,7 @@ from functools import partial
 
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.explain import remedies
+from unmoor.engine.pods import replacement
 from unmoor.engine.pods.pod_info import required_anti_affinity
 from unmoor.engine.scheduling import filters
 from unmoor.engine.snapshot import daemon_overhead
@@ -63,6 +64,15 @@ def check_jobs(cluster: CheckContext) -> Iterator[Finding]:
         yield cluster.make_finding(
             "eviction-fails-job", name, describe(pods[0]), job_failure.REMEDY, nodes
         )
+
+
+def check_template_sizes(cluster: CheckContext) -> Iterator[Finding]:
+    """Find workloads whose pods are simulated as larger than they are."""
+    describe = partial(replacement.describe_template_size, cluster.view)
+    for name, pods in cluster.group_by_workload(filter(describe, cluster.evictable)).items():
+        message, nodes = f"pod {pods[0].name}: {describe(pods[0])}", (p.node_name for p in pods)
+        fix = replacement.TEMPLATE_SIZE_REMEDY
+        yield cluster.make_finding("template-decides-size", name, message, fix, nodes)
 
 
 def check_run_once_pods(cluster: CheckContext) -> Iterator[Finding]:

@@ -22,6 +22,7 @@ from unmoor.analysis.explain.schema import (
     UnschedulablePod,
 )
 from unmoor.analysis.plan.preferences import describe_extra_nodes
+from unmoor.engine.pods import replacement
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
@@ -59,6 +60,7 @@ fitting.
 """
 WAITING_GATE = "waiting"
 HORIZON_GATE = "horizon"
+SIZE_GATE = "pod size"
 _SIMULATED_GATES = frozenset({gates.PLACEMENT, gates.SAVING})
 
 
@@ -216,7 +218,17 @@ def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
     if not (node.is_deleting or node.has_drain_signal):  # Otherwise the drain's section has them.
         notes += [replace(g, result=GateResult.INFO) for g in eviction.list_surge_gates(ctx, node)]
     notes += eviction.list_start_gates(ctx, node)
-    return GateSection("Node (all methods)", (*checks, *notes))
+    return GateSection("Node (all methods)", (*checks, *notes, *_list_size_notes(ctx, node)))
+
+
+def _list_size_notes(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
+    pods = ctx.candidate_cache.get_counted_pods(node.name)
+    sizes = ((pod, replacement.describe_template_size(ctx.view, pod)) for pod in pods)
+    for pod, size in islice(((pod, size) for pod, size in sizes if size), MAX_DETAILED_PODS):
+        message = f"pod {'/'.join(pod.key)}: {size}"
+        yield GateCheck(
+            SIZE_GATE, GateResult.INFO, message, remedy=replacement.TEMPLATE_SIZE_REMEDY
+        )
 
 
 def _explain_ineligible(ctx: DisruptionContext, node: Node, report: Explanation) -> Explanation:
@@ -371,6 +383,8 @@ def _explain_blocked(
     answer = f"Node {node.name} stays: {triggered[0].method} is blocked ({blockers})."
     is_low = any(gate.reason == Reason.LOW_SAVINGS_OR_COOLDOWN for gate in method_failures)
     noted = {WAITING_GATE, HORIZON_GATE} if is_low else {WAITING_GATE}
+    if failed_gates & _SIMULATED_GATES:
+        noted.add(SIZE_GATE)
     notes = (g for section in report.sections for g in section.gates if g.name in noted)
     report = replace(report, answer=answer, because=(*report.because, *method_failures, *notes))
     simulation = ctx.simulation

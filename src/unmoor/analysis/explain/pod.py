@@ -12,6 +12,7 @@ from unmoor.analysis.explain import eviction, gates, outage, placement, remedies
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.explain.node import explain_in_context
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
+from unmoor.engine.pods import replacement
 from unmoor.engine.reasons import group_by_destination
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
@@ -98,6 +99,9 @@ def _explain_eviction(ctx: FocusedContext, node: Node, pod: Pod) -> Explanation:
                 GateCheck(gates.PLACEMENT, GateResult.INFO, failure, remedy=job_failure.REMEDY)
             )
         checks += _placement_gates(view, plan, pod)
+        if size := replacement.describe_template_size(view, pod):
+            remedy = replacement.TEMPLATE_SIZE_REMEDY
+            checks.append(GateCheck(gates.PLACEMENT, GateResult.INFO, size, remedy=remedy))
         needs_new_node = any(pod.key in node_claim.pods for node_claim in plan.node_claims)
         simulation = ctx.simulation if needs_new_node else None
         if simulation and (refusals := simulation.find_refusals(node.name, pod)):

@@ -126,6 +126,7 @@ def _without_own_controls(initial: Projection) -> Projection:
     projection = Projection(initial, initial.moment)
     settings = rules.without_own_settings(projection.settings)
     projection.settings = replace(settings, last_replica_wait_s=None)
+    projection.identity = replace(projection.identity, keeps_pod_sizes=True)
     controls = dict.fromkeys(
         (names.RESTART_COST, names.PAUSED, names.OBSERVE, names.MAINTENANCE_WINDOWS, names.SURGE)
     )

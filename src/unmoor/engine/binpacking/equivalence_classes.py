@@ -29,7 +29,11 @@ from unmoor.engine.pods.pod_info import (
     max_relaxation,
     with_size,
 )
-from unmoor.engine.pods.replacement import is_same_for_replicas, predict_replacement
+from unmoor.engine.pods.replacement import (
+    get_admission_evidence,
+    is_same_for_replicas,
+    predict_replacement,
+)
 from unmoor.engine.pods.requests import RequestsCache
 from unmoor.engine.reasons import FilterFailures
 from unmoor.engine.scheduling import filters
@@ -143,7 +147,7 @@ class EquivalenceClasses:
         """Predict the pod's replacement, unless that is known from an equal replica."""
         owner = pod.metadata.controller
         known = self._replicas.get(owner.uid) if owner else None
-        if known and pod.spec.node_name and _GET_CONTENT(known[0]) == _GET_CONTENT(pod):
+        if known and pod.spec.node_name and _is_predicted_alike(known[0], pod):
             return known[1]
         replacement = predict_replacement(self.view, pod)
         self._samples.setdefault(class_id := self._intern(replacement), replacement)
@@ -226,6 +230,11 @@ class EquivalenceClasses:
 
     def get_signature_ids(self, state_node: StateNode) -> list[int]:
         return self.signatures.for_node(state_node, self.view)
+
+
+def _is_predicted_alike(replica: Pod, other: Pod) -> bool:
+    is_equal = _GET_CONTENT(replica) == _GET_CONTENT(other)
+    return is_equal and get_admission_evidence(replica) == get_admission_evidence(other)
 
 
 def _unique_identity(pod: Pod) -> tuple[str, str, bool] | None:

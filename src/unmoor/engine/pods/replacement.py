@@ -5,18 +5,21 @@ resized in place, or the template changed without a rollout. Admission then adds
 lacks, such as sidecars, default requests, overhead and selectors, and only the running pod shows
 that. So the prediction has the larger of each request and the required constraints of both. A pod
 that was resized up keeps its size, since an autoscaler may give the replacement that size too.
+
+The exception is a request that admission is known to have lowered, since it lowers that of the
+replacement too.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from operator import attrgetter
 from typing import TypeVar
 
 from msgspec.structs import replace
 
-from unmoor.engine.pods.requests import pod_requests
+from unmoor.engine.pods.requests import is_resized, pod_requests
 from unmoor.model import kinds, names, resources
 from unmoor.model.core.node_selector import FIELD_NAME, NodeSelector, NodeSelectorTerm
 from unmoor.model.core.pod import Pod, PodSpec
@@ -42,6 +45,8 @@ OWNER_KINDS = {kind: kinds.KINDS[kind] for kind in ("ReplicaSet", "StatefulSet",
 """The kinds whose pod templates are known."""
 _get_name = attrgetter("name")
 _DEFAULT_TOLERATION_KEYS = (names.NOT_READY, names.UNREACHABLE)
+_VPA_RESOURCES = (resources.CPU, resources.MEMORY)
+TEMPLATE_SIZE_REMEDY = "if new pods are as small as the running ones, lower the template's requests"
 
 
 class PredictedPod(Pod):
@@ -96,7 +101,7 @@ def predict_replacement(view: View, pod: Pod) -> Pod:
     # A value that differs from an unchanged template was set by admission, and is set again.
     older, newer = (template, spec) if is_current else (spec, template)
     merged = replace(
-        merge_sizes(spec, template),
+        _predict_sizes(view, pod, owner, template),
         node_selector=older.node_selector | newer.node_selector,
         affinity=_merge_affinity(spec.affinity, template, is_current=is_current),
         topology_spread_constraints=_add_missing(
@@ -123,12 +128,53 @@ def is_same_for_replicas(view: View, pod: Pod) -> bool:
     return is_replica and bool(pod.node_name) and not view.all(kinds.DEVICE_CLASSES)
 
 
-def merge_sizes(spec: PodSpec, template: PodSpec) -> PodSpec:
-    """Return a running pod's spec with the containers of both, and the larger of each request."""
+def get_admission_evidence(pod: Pod) -> tuple[bool, bool]:
+    """Return whether the spec is known to be as it was admitted, and whether a VPA sized it.
+
+    From Kubernetes 1.33 on, a pod's generation counts the changes of its spec, and its deletion.
+    """
+    is_unchanged = pod.metadata.generation == 1 + pod.is_deleting and not is_resized(pod)
+    return is_unchanged, names.VPA_UPDATES in pod.metadata.annotations
+
+
+def _predict_sizes(view: View, pod: Pod, owner: Owner, template: PodSpec) -> PodSpec:
+    is_unchanged, is_autoscaled = get_admission_evidence(pod)
+    is_current = isinstance(owner, Job) or owner.is_current(pod)
+    if view.identity.keeps_pod_sizes or (is_unchanged and is_current):
+        return pod.spec
+    return merge_sizes(pod.spec, template, _VPA_RESOURCES if is_autoscaled else ())
+
+
+def describe_template_size(view: View, pod: Pod) -> str:
+    """Return a message if the pod is simulated with larger requests than it has, or ""."""
+    owner = get_owner(view, pod)
+    template = _get_template(owner, pod)
+    if owner is None or template is None:
+        return ""
+    predicted = replace(pod, spec=_predict_sizes(view, pod, owner, template))
+    try:
+        own, new = (pod_requests(pod), pod_requests(predicted)) if predicted != pod else ({}, {})
+    except QuantityError:
+        return ""
+    raised = [
+        f"{name} {resources.humanize(name, size)} instead of "
+        f"{resources.humanize(name, own.get(name, 0))}"
+        for name, size in sorted(new.items())
+        if size > own.get(name, 0)
+    ]
+    source = f"the template of {type(owner).__name__} {'/'.join(owner.key)}"
+    return f"{source} decides the size of its replacement: {', '.join(raised)}" if raised else ""
+
+
+def merge_sizes(spec: PodSpec, template: PodSpec, kept: Collection[str] = ()) -> PodSpec:
+    """Return a running pod's spec with the containers of both, and the larger of each request.
+
+    The running containers keep their own requests for the ``kept`` resources.
+    """
     merged = replace(
         spec,
-        containers=_merge_containers(spec.containers, template.containers),
-        init_containers=_merge_containers(spec.init_containers, template.init_containers),
+        containers=_merge_containers(spec.containers, template.containers, kept),
+        init_containers=_merge_containers(spec.init_containers, template.init_containers, ()),
     )
     if merged.resources is None and template.resources is None:
         return merged
@@ -161,23 +207,26 @@ def _add_missing(
 
 
 def _merge_containers(
-    running: tuple[Container, ...], template: tuple[Container, ...]
+    running: tuple[Container, ...], template: tuple[Container, ...], kept: Collection[str]
 ) -> tuple[Container, ...]:
     """Pair containers by name, and keep those that only one side has."""
     if running == template or not template:
         return running
     if len(running) == len(template) == 1:  # It may have been renamed.
-        return (_merge_container(running[0], template[0]),)
+        return (_merge_container(running[0], template[0], kept),)
     by_name = {container.name: container for container in template}
-    merged = [_merge_container(c, by_name.pop(c.name)) if c.name in by_name else c for c in running]
+    merged = [
+        _merge_container(c, by_name.pop(c.name), kept) if c.name in by_name else c for c in running
+    ]
     return (*merged, *(c for c in by_name.values() if c != Container(name=c.name)))
 
 
-def _merge_container(running: Container, template: Container) -> Container:
+def _merge_container(running: Container, template: Container, kept: Collection[str]) -> Container:
     if running == template:
         return running
     declared, wanted = running.resources, template.resources
     raised = _find_larger(declared.limits | declared.requests, wanted.limits | wanted.requests)
+    raised = {n: size for n, size in raised.items() if n not in kept or n not in declared.requests}
     return replace(
         running,
         resources=replace(declared, requests=declared.requests | raised),
@@ -300,6 +349,8 @@ def get_template_resource_names(view: View) -> set[str]:
 def are_templates_unchanged(current: View, previous: View) -> bool:
     """Check that the pods which both views have would get the same replacements."""
     if _list_extended(current) != _list_extended(previous):
+        return False
+    if current.identity.keeps_pod_sizes != previous.identity.keeps_pod_sizes:
         return False
     for kind in OWNER_KINDS.values():
         before, after = previous.all(kind), current.all(kind)

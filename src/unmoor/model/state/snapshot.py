@@ -89,6 +89,8 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     """A surge is requested, but the kinds that it needs have not been listed yet."""
     is_rescue_only: bool = False
     """The process only sets and removes the out-of-service taint."""
+    keeps_pod_sizes: bool = False
+    """A moved pod is planned with its own requests, whatever its template, as Karpenter does."""
 
 
 class DecodeFailure(msgspec.Struct, frozen=True):

@@ -107,3 +107,4 @@ class SimKarpenter(ControllerProcess):
             return translate_object(obj, self._options.cluster)
 
         controller.store.prepare_object = prepare
+        controller.store.identity = replace(controller.store.identity, keeps_pod_sizes=True)
