@@ -82,6 +82,12 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [list, watch]
+  {{- if not $standalone }}
+  # Karpenter's Deployment has its feature gates and its preference policy.
+  - apiGroups: [apps]
+    resources: [deployments]
+    verbs: [get]
+  {{- end }}
   {{- range $apis }}
   - apiGroups: [karpenter.sh]
     resources: [{{ .pools }}, {{ .claims }}{{ if eq .pools "nodepools" }}, nodeoverlays{{ end }}]

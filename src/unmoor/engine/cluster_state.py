@@ -45,7 +45,7 @@ _WHOLE_KINDS = tuple(
 )
 """The kinds of which any change can affect a simulation. Of an owner, only the template can."""
 VIEW_KINDS = (*_WHOLE_KINDS, *OWNER_KINDS)
-"""The kinds that a simulation reads from the view, besides its label aliases and scoring.
+"""The kinds that a simulation reads from the view, besides label aliases and settings.
 
 All other input is in ``ClusterState``.
 """
@@ -303,6 +303,7 @@ def is_view_unchanged(current: View, previous: View) -> bool:
         all(_is_unchanged(current, previous, kind) for kind in _WHOLE_KINDS)
         and are_templates_unchanged(current, previous)
         and current.label_aliases == previous.label_aliases
+        and current.settings.ignores_preferences == previous.settings.ignores_preferences
         and get_scoring(current) == get_scoring(previous)
     )
 

@@ -26,6 +26,8 @@ def find_overlays(
     """
     if pool is None or pool.origin is not Origin.NODE_POOL or not view.all(NODE_OVERLAYS):
         return ()
+    if view.settings.karpenter.node_overlay is False:
+        return ()
     objects = view.sorted(NODE_OVERLAYS) if only is None else [only]
     ordered = sorted(objects, key=lambda overlay: -overlay.spec.weight)
     parsed = (overlay for overlay in map(parse_overlay, ordered) if isinstance(overlay, Overlay))

@@ -26,6 +26,7 @@ from unmoor.policy import karpenter_lease
 from unmoor.policy.disruption.candidates import pod_groups
 from unmoor.runtime.cache.informer import ErrorHandler, Informer, InvalidObjectMessage, ignore_error
 from unmoor.runtime.cache.store import Store
+from unmoor.runtime.karpenter_options import KarpenterOptionsReader
 from unmoor.runtime.leader_election import (
     LEASE_NAME,
     OBSERVER_LEASE_NAME,
@@ -218,6 +219,12 @@ class Operator:
                 tasks.create_task(self._watch_pod_groups())
                 await self.informer.wait_synced()
                 await self._wait_for_surge_kinds()
+                if self.options.is_beside:
+                    reader = KarpenterOptionsReader(
+                        self.ports.api, self.store, self._report, self.loop.enqueue_all
+                    )
+                    await reader.read()
+                    tasks.create_task(reader.run())
                 # Join the election only now: a replica that cannot list must not hold the Lease.
                 self._on_leadership(self.leader is None)
                 if self.leader is not None:

@@ -1,6 +1,7 @@
 """For each rule on handovers, a cluster that breaks it and a similar one that does not."""
 
 from tests.support.app.kubectl_dumps import node_with_claim, obj, pod, pool
+from tests.support.app.v1_dumps import SPOT_TO_SPOT, karpenter_deployment
 from tests.support.devices import claim_template, device_class, pod_with_claim, resource_slice
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
@@ -202,6 +203,11 @@ CASES = [
     ),
     ("adopt-no-prices", cluster(template=AZURE), cluster()),
     ("adopt-no-prices", with_unknown_type(), cluster()),
+    (
+        "adopt-option-overridden",
+        cluster(karpenter_deployment(SPOT_TO_SPOT), settings("unmoor.spotToSpot", "false")),
+        cluster(karpenter_deployment(SPOT_TO_SPOT), settings("unmoor.spotToSpot", "true")),
+    ),
     ("adopt-value-ignored", cluster(template={"resources": {"requests": {"cpu": "1"}}}), cluster()),
     (
         "adopt-gitops",

@@ -45,6 +45,19 @@ def overlay(name="overlay", *requirements, **spec):
     return obj("NodeOverlay", name, spec={"requirements": list(requirements), **spec})
 
 
+SPOT_TO_SPOT = {"FEATURE_GATES": "ReservedCapacity=true,SpotToSpotConsolidation=true"}
+
+
+def karpenter_deployment(env, name="karpenter", **container):
+    """Return the Deployment as Karpenter's chart labels it, with these environment variables."""
+    labels = {"app.kubernetes.io/name": "karpenter"}
+    variables = [{"name": key, "value": value} for key, value in env.items()]
+    controller = {"name": "controller", "image": "karpenter", "env": variables, **container}
+    template = {"metadata": {"labels": labels}, "spec": {"containers": [controller]}}
+    spec = {"selector": {"matchLabels": labels}, "template": template}
+    return obj("Deployment", name, {"namespace": "kube-system", "labels": labels}, spec=spec)
+
+
 def run(items, *command):
     text = items if isinstance(items, str) else encode_list(*items)
     result = CliRunner().invoke(main, [*command, "--from=-"], input=text, catch_exceptions=False)

@@ -15,6 +15,7 @@ from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.mistakes.values import list_blocking_errors
 from unmoor.engine.pods import replacement
 from unmoor.model import gitops, handover, karpenter_v1, names
+from unmoor.model.config.settings import BY_KEY
 from unmoor.model.core.meta import JSON, Key
 from unmoor.model.disruption import ReplacementSpec
 from unmoor.model.duration import format_duration
@@ -93,6 +94,7 @@ def list_differences(cluster: CheckContext, facts: HandoverFacts, name: str) -> 
         *_check_deletion_costs(cluster.view, written, nodes),
         *_check_prices(cluster.view, written, nodes),
         *_check_settings(cluster, written),
+        *_check_overrides(cluster.view),
         *_check_controllers(cluster.view, facts),
         *_check_source(facts, written),
     )
@@ -387,6 +389,20 @@ def _check_settings(cluster: CheckContext, pool: NodePool) -> Iterator[Differenc
     held += [(c, "remove that setting") for c in circuit_breakers.check_apply_only_mode(view)]
     for cause, remedy in held:
         yield make_difference("adopt-disruption-held", cause, remedy)
+
+
+def _check_overrides(view: View) -> Iterator[Difference]:
+    """Report the settings that contradict an option of Karpenter's Deployment."""
+    own, karpenter = view.settings, view.settings.karpenter
+    for key, value, option in (
+        ("unmoor.spotToSpot", own.spot_to_spot, karpenter.spot_to_spot),
+        ("unmoor.preferencePolicy", own.preference_policy, karpenter.preference_policy),
+    ):
+        if None not in {value, option} and value != option:
+            cause = (
+                f"{key} is {BY_KEY[key].text(own)}, unlike that option of Karpenter's Deployment"
+            )
+            yield make_difference("adopt-option-overridden", cause, f"remove the setting {key}")
 
 
 def _check_controllers(view: View, facts: HandoverFacts) -> Iterator[Difference]:

@@ -158,6 +158,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         Severity.INFO,
         "once the pool is adopted, a scale-down no longer prefers the nodes that go next",
     ),
+    "adopt-option-overridden": (Severity.INFO, "once the pool is adopted, the setting applies"),
     "adopt-value-ignored": (Severity.INFO, "unmoor does not apply the value as Karpenter does"),
     "adopt-gitops": (Severity.INFO, "a sync may revert the handover, or half of it"),
     "shutdown-exceeds-limit": (

@@ -146,5 +146,7 @@ def _suggest_types(
     is_spot = cooldown.is_spot(candidate)
     if missing and len(cheaper) >= (removal.MIN_SPOT_TO_SPOT_TYPES if is_spot else 1):
         pool = f"{view.pool_terms(planned.node_pool).noun} {planned.node_pool}"
-        also = f" and {_SETTINGS[0][0]}" if is_spot and not view.settings.spot_to_spot else ""
+        also = (
+            f" and {_SETTINGS[0][0]}" if is_spot and not view.settings.allows_spot_to_spot else ""
+        )
         yield f"allow cheaper instance types ({format_names(missing)}) in {pool}{also}"

@@ -157,6 +157,6 @@ def _classify_node(
     return NodeOptions(
         price_usd_per_h=price,
         is_removable=not state_node.is_node or state_node.name not in unremovable,
-        is_replaceable=price > 0 and (ctx.view.settings.spot_to_spot or not is_spot),
+        is_replaceable=price > 0 and (ctx.view.settings.allows_spot_to_spot or not is_spot),
         can_uncordon=node is not None and bool(node.disruption),
     )

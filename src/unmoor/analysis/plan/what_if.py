@@ -185,7 +185,9 @@ def _set_settings(view: Projection, data: dict[str, str]) -> None:
     config_map = view.get(kinds.CONFIG_MAPS, meta.name, meta.namespace) or ConfigMap(metadata=meta)
     before, after = config_map.data, aliases.override(config_map.data, data)
     view.put(replace(config_map, data=after))
-    view.settings, errors = settings.read(after)
+    view.settings, errors = settings.read(
+        after, settings.Settings(karpenter=view.settings.karpenter)
+    )
     for error in errors:
         if error not in settings.read(before)[1]:
             raise WhatIfError(settings.format_flag_error(error, "settings."))

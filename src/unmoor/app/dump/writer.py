@@ -125,6 +125,7 @@ def _build_header(inventory: Inventory, anonymizer: Anonymizer | None) -> DumpHe
         skipped=tuple(skipped),
         broken=tuple(inventory.broken),
         settings=inventory.settings_key,
+        karpenter=inventory.karpenter_options,
     )
     if anonymizer is None:
         return header

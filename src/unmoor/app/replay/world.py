@@ -217,13 +217,19 @@ class Restored(Environment):
         """Return a controller for this cluster, not yet started."""
         options, catalog = self._locate_settings(options), None
         if self.mode != "standalone":
-            options, catalog = replace(options, is_beside=True), _SnapshotCatalog(self)
+            options = replace(self._with_karpenter_options(options), is_beside=True)
+            catalog = _SnapshotCatalog(self)
         return ControllerProcess(self, options, api=api, cloud=catalog, observers=observers)
 
     def karpenter(self, *observers: Observer, api: Api | None = None) -> SimKarpenter:
         """Return the model of Karpenter for this cluster, not yet started."""
-        options = self._locate_settings(OperatorOptions())
+        options = self._with_karpenter_options(self._locate_settings(OperatorOptions()))
         return SimKarpenter(self, options, api=api, observers=observers)
+
+    def _with_karpenter_options(self, options: OperatorOptions) -> OperatorOptions:
+        """A dump records them, but not the environment variables that they were read from."""
+        known = self.survey.store.settings.karpenter
+        return replace(options, settings=replace(options.settings, karpenter=known))
 
     def _locate_settings(self, options: OperatorOptions) -> OperatorOptions:
         identity = self.survey.store.identity

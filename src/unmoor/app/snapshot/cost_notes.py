@@ -30,6 +30,10 @@ def describe(view: View, types: Sequence[InstanceType]) -> Iterator[str]:
 
 
 def _describe_overlays(view: View, types: Sequence[InstanceType]) -> Iterator[str]:
+    if view.settings.karpenter.node_overlay is False:
+        if view.all(kinds.NODE_OVERLAYS):
+            yield "no NodeOverlay is applied, because Karpenter's feature gate NodeOverlay is off"
+        return
     applied = []
     for overlay in view.sorted(kinds.NODE_OVERLAYS):
         if not isinstance(parse_overlay(overlay), Overlay):

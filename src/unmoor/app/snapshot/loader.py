@@ -131,6 +131,8 @@ def assemble(
     controller = _detect_autoscaler(found)
     store = _build_store(found, cluster_name, prices.commitments)
     store.identity = msgspec.structs.replace(store.identity, reports_beside=_is_beside(found, mode))
+    if store.identity.reports_beside and found.karpenter_options:
+        store.configure(msgspec.structs.replace(store.settings, karpenter=found.karpenter_options))
     is_managed = controller is NodeAutoscaler.UNMOOR
     has_pools = bool(found.objects["NodePool"] or found.objects["Provisioner"])
     if not is_managed and not has_pools:
@@ -217,12 +219,20 @@ def _list_notes(
     """Yield the notes that apply whichever autoscaler manages the cluster."""
     yield from node_classes.describe_assumed_zones(inventory)
     yield from node_classes.describe_unusable_pools(store)
+    yield from _describe_followed(store.settings)
     yield from _check_buffers(inventory, store)
     yield from cost_notes.describe(store, types)
     yield from bill.describe_ignored(store, moment.wall)
     if counts := sorted(inventory.ignored.items()):
         ignored = join_limited(f"{count:,} {kind}" for kind, count in counts)
         yield f"ignored kinds that planning does not use: {ignored}"
+
+
+def _describe_followed(applied: settings.Settings) -> Iterator[str]:
+    if applied.allows_spot_to_spot and applied.spot_to_spot is None:
+        yield "spot nodes may be replaced, as Karpenter's feature gate SpotToSpotConsolidation says"
+    if applied.ignores_preferences and applied.preference_policy is None:
+        yield "the preferences of pods are ignored, as Karpenter's preference policy says"
 
 
 def _report_ignored_values(inventory: Inventory, store: Store, *, is_managed: bool) -> None:

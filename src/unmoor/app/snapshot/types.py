@@ -21,8 +21,10 @@ from unmoor.model import karpenter_v1, kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import ConfigMap
 from unmoor.model.config import settings
+from unmoor.model.config.karpenter_options import KarpenterOptions, is_karpenter, read_options
 from unmoor.model.core.meta import JSON, Key, Object, Ref, with_meta
 from unmoor.model.core.node import Node
+from unmoor.model.core.workload import Deployment
 from unmoor.model.formatting import escape_unprintable, format_names
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.ignored_fields import (
@@ -256,6 +258,8 @@ class Inventory:
         """Kinds that the API server failed to list, with the reason."""
         self.autoscaler_status = ""
         """The text of cluster-autoscaler's status ConfigMap."""
+        self.karpenter_options: KarpenterOptions | None = None
+        """What Karpenter's Deployment says, if the input has it."""
         self.replaced: dict[tuple[str, Key], Any] = {}
         """The first version of each object that a later path has replaced."""
         self._from_earlier_paths: set[tuple[str, Key]] = set()
@@ -419,6 +423,12 @@ class Inventory:
         uid = meta.uid or make_uid(resource.kind, namespace, meta.name)
         return with_meta(obj, namespace=namespace, uid=uid)
 
+    def _read_karpenter_options(self, deployment: Deployment, raw: msgspec.Raw) -> None:
+        """One that is scaled to zero may be left over from an earlier installation."""
+        if deployment.spec.desired or self.karpenter_options is None:
+            options = read_options(msgspec.json.Decoder(float_hook=float).decode(raw))
+            self.karpenter_options = options or self.karpenter_options
+
     def _store(self, kind: str, obj: Object, raw: msgspec.Raw, location: InputLocation) -> None:
         key = obj.key
         old = self.objects[kind].get(key)
@@ -442,6 +452,8 @@ class Inventory:
         self._locations[kind, key] = location
         if self._keeps_raw:
             self.raw[kind, key] = raw
+        if isinstance(obj, Deployment) and is_karpenter(obj.name, obj.metadata.labels):
+            self._read_karpenter_options(obj, raw)
         if len(self) % PROGRESS_OBJECTS == 0:
             self.progress(f"reading {location.file}: {len(self):,} objects")
 

@@ -4,7 +4,7 @@ That number is the relaxation level. A preference is treated as required until i
 unschedulable pod drops one at a time, in this order: preferred pod affinity, then preferred pod
 anti-affinity, each by descending weight; preferred node affinity, of which only the heaviest term
 applies at a time; ScheduleAnyway spread constraints in spec order; finally it tolerates
-PreferNoSchedule taints.
+PreferNoSchedule taints. With the preference policy Ignore, only that last one is ever in effect.
 
 For new nodes, the node selector, node affinity terms and volume topologies are multiplied out into
 alternative requirement sets, which are tried in order. Existing nodes are matched against the terms
@@ -244,6 +244,9 @@ def build_base_info(
     preferences = _list_preferences(pod, has_soft_taints=has_soft_taints)
     relaxed = preferences[: min(relaxation, len(preferences))]
     kept = preferences[len(relaxed) :]
+    if view.settings.ignores_preferences:
+        # The levels stay as they are, so that their number depends on the pod alone.
+        relaxed, kept = tuple(item for item in relaxed if item.kind == _SOFT_TAINT), ()
     affinity = pod.spec.affinity or Affinity()
     node_affinity = affinity.node_affinity or NodeAffinity()
     spreads, problems = _build_spreads(pod, kept, view.label_aliases)

@@ -20,6 +20,7 @@ from unmoor.model.config import parsers
 from unmoor.model.config.aliases import ALIASES, IGNORED_KEYS, current_key
 from unmoor.model.config.commitments import Commitments
 from unmoor.model.config.commitments_file import CommitmentError, parse_commitments
+from unmoor.model.config.karpenter_options import IGNORE, PREFERENCE_POLICIES, KarpenterOptions
 from unmoor.model.config.parsers import AUTO, NEVER, OFF
 from unmoor.model.config.timing import Timing
 from unmoor.model.moment import HOUR, MINUTE
@@ -308,11 +309,19 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "run only the commands that unmoor apply submits",
     ] = False
     spot_to_spot: Annotated[
-        bool,
+        bool | None,
         "unmoor.spotToSpot",
-        parsers.parse_bool,
-        "allow replacing a spot node with a cheaper spot node",
-    ] = False
+        parsers.or_auto(parsers.parse_bool),
+        "allow replacing a spot node with a cheaper spot node; auto: beside Karpenter, as its "
+        "feature gate SpotToSpotConsolidation says, and otherwise false",
+    ] = None
+    preference_policy: Annotated[
+        str | None,
+        "unmoor.preferencePolicy",
+        parsers.or_auto(parsers.choice_parser(PREFERENCE_POLICIES)),
+        "Respect: plan nodes for preferred affinities and ScheduleAnyway spread; Ignore: do not; "
+        "auto: beside Karpenter, as its own preference policy says, and otherwise Respect",
+    ] = None
     commitments: Annotated[
         Commitments,
         "unmoor.commitments",
@@ -451,6 +460,16 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """The ``START_TIMEOUTS`` that the user has set to their default values."""
     checks_workload_health: bool = True
     """False only where Karpenter is modelled, which evicts pods whatever becomes of them."""
+    karpenter: KarpenterOptions = KarpenterOptions()
+    """What Karpenter's Deployment says. It does not come from the ConfigMap."""
+
+    @property
+    def allows_spot_to_spot(self) -> bool:
+        return bool(self.karpenter.spot_to_spot if self.spot_to_spot is None else self.spot_to_spot)
+
+    @property
+    def ignores_preferences(self) -> bool:
+        return (self.preference_policy or self.karpenter.preference_policy) == IGNORE
 
     def get_timeout_s(self, key: str) -> float:
         """Return the value of one of the ``START_TIMEOUTS``, or 0 if it is off."""
@@ -522,7 +541,8 @@ def read(
     A missing key has its default. A key with an invalid value keeps its value from ``last_good``,
     or else the default. If a setting appears under both its old and its current name, the current
     one wins. Unknown keys are errors only if they have one of unmoor's prefixes or resemble a
-    setting. ``name`` is the ConfigMap's name, for messages.
+    setting. ``name`` is the ConfigMap's name, for messages. Karpenter's options are those of
+    ``last_good``.
     """
     fallback = DEFAULTS if last_good is None else last_good
     written = {current_key(key): key for key in data if current_key(key) not in data}
@@ -547,6 +567,7 @@ def read(
     settings = Settings(
         aws=msgspec.structs.replace(DEFAULTS.aws, **values["aws"]),
         timing=msgspec.structs.replace(DEFAULTS.timing, **values["timing"]),
+        karpenter=fallback.karpenter,
     )
     settings = msgspec.structs.replace(settings, **values[""])
     settings = msgspec.structs.replace(

@@ -34,10 +34,13 @@ class _AnySaving:
 def without_own_settings(settings: Settings) -> Settings:
     """Turn off the settings that Karpenter does not have.
 
-    The spot-to-spot setting stays, as it stands for Karpenter's feature gate of the same purpose.
+    Those for spot-to-spot and preferences stand for Karpenter's own options if these are unknown.
     """
+    own = settings.karpenter
     return replace(
         settings,
+        spot_to_spot=settings.spot_to_spot if own.spot_to_spot is None else own.spot_to_spot,
+        preference_policy=own.preference_policy or settings.preference_policy,
         min_savings_ratio=0.0,
         workload_move_cooldown_s=0.0,
         instance_type_cooldown_s=0.0,

@@ -49,7 +49,7 @@ def check_allowed(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Removal
     for candidate in nodes:
         if not objective.allows_repack(ctx.view, candidate.node_pool):
             return _reject(f"unmoor.repack is off for {candidate.node_pool.display_name}")
-        if cooldown.is_spot(candidate) and not ctx.view.settings.spot_to_spot:
+        if cooldown.is_spot(candidate) and not ctx.view.settings.allows_spot_to_spot:
             return _reject(
                 f"node {candidate.node.name} is a spot node, and unmoor.spotToSpot is off"
             )

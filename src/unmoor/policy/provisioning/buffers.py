@@ -64,6 +64,8 @@ def list_buffer_names(pods: Iterable[Key]) -> list[str]:
 
 
 def read_buffers(view: View) -> Buffers:
+    if view.settings.karpenter.capacity_buffer is False:
+        return Buffers((), ())
     pods: list[Pod] = []
     errors = view.decode_errors(CAPACITY_BUFFERS)
     problems = {key: f"{error}; correct or delete it" for key, error in errors.items()}

@@ -95,12 +95,14 @@ class SimKarpenter(ControllerProcess):
         ref = kinds.CONFIG_MAPS.ref(self._options.settings_name, self._options.namespace)
         data = self._env.server.get(ref).get("data", {}) if self._env.server.has(ref) else {}
         given, _ = config_settings.read(data)
-        return replace(
-            without_own_settings(DEFAULTS),
+        settings = Settings(
             aws=given.aws,
             spot_to_spot=given.spot_to_spot,
+            preference_policy=given.preference_policy,
+            karpenter=self._options.settings.karpenter,
             timing=replace(DEFAULTS.timing, cordon_propagation_delay_s=MIN_DRAIN_S),
         )
+        return without_own_settings(settings)
 
     def _prepare(self, controller: Operator) -> None:
         def prepare(obj: Any) -> Any:

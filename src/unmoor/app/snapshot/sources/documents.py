@@ -22,6 +22,7 @@ from unmoor.app.snapshot.types import (
     resolve_resource,
 )
 from unmoor.inputs import files
+from unmoor.model.config.karpenter_options import KarpenterOptions
 from unmoor.runtime.ports import Undecodable
 
 MAX_SYNTAX_ERRORS = 20
@@ -57,6 +58,7 @@ class DumpHeader(msgspec.Struct, frozen=True, rename="camel"):
     skipped: tuple[SkippedInput, ...] = msgspec.field(default=(), name="leftOut")
     broken: tuple[Undecodable, ...] = ()
     settings: tuple[str, str] | None = None
+    karpenter: KarpenterOptions | None = None
 
 
 class _ListMeta(msgspec.Struct, frozen=True):
@@ -242,5 +244,6 @@ def _add_document(
         inventory.skipped += header.skipped
         inventory.broken += header.broken
         inventory.settings_key = header.settings or inventory.settings_key
+        inventory.karpenter_options = header.karpenter or inventory.karpenter_options
     for index, item in enumerate(document.items or ()):
         inventory.add(item, _item_location(location, index), default)

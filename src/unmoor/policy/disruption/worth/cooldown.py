@@ -77,7 +77,7 @@ def filter_replaceable(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> li
     return [
         candidate
         for candidate in nodes
-        if (ctx.view.settings.spot_to_spot or not is_spot(candidate))
+        if (ctx.view.settings.allows_spot_to_spot or not is_spot(candidate))
         and not any(_list_blocking(ctx, [candidate], is_deletion=False))
     ]
 

@@ -221,7 +221,7 @@ def _filter_cheaper_types(
     requirements, types = planned.requirements, simulation.get_instance_types(planned.node_pool)
     is_spot = (all if ctx.replaces_mixed_capacity else any)(map(cooldown.is_spot, nodes))
     # Types without a cheaper spot offering may fill the launch request, so all types are counted.
-    is_spot_to_spot = is_spot and ctx.view.settings.spot_to_spot
+    is_spot_to_spot = is_spot and ctx.view.settings.allows_spot_to_spot
     options = planned.compatible_types if is_spot_to_spot else planned.instance_types
     prices = {name: get_worst_launch_price(types[name], requirements) for name in options}
     type_names = [name for name in options if prices[name] < price]
