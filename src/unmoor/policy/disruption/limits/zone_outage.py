@@ -154,7 +154,9 @@ def _list_failures(
         at = None if node.is_ready else get_ready_change(node)
         if at is None or not moment.is_recent(at, MAX_OUTAGE_S) or _is_stopped(view, node, moment):
             continue
-        if node.is_initialized or (not node.node_pool_name and _has_run(view, node, at)):
+        is_undated = not any(c.last_transition_time for c in node.status.conditions)
+        has_run = _has_run(view, node, at) or (node.is_initialized and is_undated)
+        if has_run and (node.is_initialized or not node.node_pool_name):
             yield node.name, at
 
 
