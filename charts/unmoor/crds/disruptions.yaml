@@ -87,6 +87,10 @@ spec:
                     ready:
                       format: int64
                       type: integer
+                    startSeconds:
+                      description: How long a new pod may need to become ready.
+                      format: int64
+                      type: integer
                     uid:
                       type: string
                   required:
@@ -315,6 +319,9 @@ spec:
                     message:
                       description: Human-readable explanation.
                       type: string
+                    pod:
+                      description: The pod that did not become ready.
+                      type: string
                     result:
                       description: Whether the new nodes and the moved pods stayed
                         ready.
@@ -390,6 +397,10 @@ spec:
                     ready:
                       format: int64
                       type: integer
+                    startSeconds:
+                      description: How long a new pod may need to become ready.
+                      format: int64
+                      type: integer
                     uid:
                       type: string
                   required:
@@ -401,7 +412,8 @@ spec:
                 type: array
               outcome:
                 description: 'How an observed command ended: Matched, PartlyMatched,
-                  Withdrawn.'
+                  Withdrawn. For another command, set if its workloads did not recover
+                  in time: NotRecovered, RecoveredLate.'
                 type: string
               phase:
                 default: Pending
