@@ -344,7 +344,12 @@ def test_every_rule_is_tested_and_documented() -> None:
     elsewhere = {"manifest-invalid", "value-unknown", "window-misses-expiry", "alert-query-holds"}
     elsewhere |= {"repair-blocked", "repair-condition-missing", "commitment-overpriced"}
     elsewhere |= {"paused", "soft-taints-left"}
-    elsewhere |= {"zone-down"}
+    elsewhere |= {
+        "zone-down",
+        "pods-cannot-start",
+        "node-cannot-start-pods",
+        "start-exceeds-timeout",
+    }
     elsewhere |= {"template-decides-size"}
     elsewhere |= {"pdb-on-leader", "surge-abandoned", "surge-impossible", "surge-would-help"}
     elsewhere |= {"repair-rule-matches-all", "protection-ignored", "key-ignored", "pause-invalid"}

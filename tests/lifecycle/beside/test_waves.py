@@ -95,10 +95,12 @@ async def test_a_stock_out_after_the_first_launch_rolls_the_wave_back(cluster, r
 
 @pytest.mark.parametrize(
     ("phase", "outcome", "kept"),
-    [("Pending", "Cancelled", OLD), ("Launching", "Succeeded", []), ("Deleting", "Succeeded", [])],
+    [("Pending", "Cancelled", OLD), ("Launching", "Cancelled", OLD), ("Deleting", "Succeeded", [])],
 )
 @in_virtual_time
-async def test_a_closed_budget_stops_only_a_wave_without_launches(cluster, phase, outcome, kept):
+async def test_a_closed_budget_stops_only_a_wave_that_has_not_begun_to_drain(
+    cluster, phase, outcome, kept
+):
     await start_wave(cluster, phase)
 
     set_budget(cluster, "0")
@@ -149,7 +151,8 @@ async def test_a_pod_event_before_the_launch_drops_one_node_and_its_replacement(
 
     record_pod_event(cluster, "old-2")
 
-    await cluster.until(lambda: get_phase(cluster) != "Pending")
+    await cluster.until(lambda: get_phase(cluster) == "Deleting")
+    await cluster.run_for(1)
     set_budget(cluster, "0")
     await expect_outcome(cluster, "Succeeded", ["old-2"])
     assert len(cluster.created) == 2

@@ -7,11 +7,11 @@ from unmoor.sim.apiserver.json_patch import merge
 DAY_S = 24 * 3600
 
 
-def replica(name, node_name, *, age_s=DAY_S, start_s=5, kind="ReplicaSet", cpu="1", **container):
+def replica(name, node_name, *, age_s=DAY_S, start_s=5, kind="ReplicaSet", **container):
     """Return a ready pod. Its owner is named by the part of its name before the last dash."""
     owner = name.rpartition("-")[0]
     ref = {"apiVersion": "apps/v1", "kind": kind, "name": owner, "uid": f"{kind}-{owner}"}
-    body = pod(name, node_name, cpu=cpu)
+    body = pod(name, node_name)
     body["spec"]["containers"][0] |= container
     started_at = after(seconds=-age_s)
     ready = {

@@ -120,7 +120,9 @@ async def running_fleet(*others, pod_spec=None, **settings):
         web["spec"]["template"]["spec"] = {"containers": [container], **(pod_spec or {})}
         await cluster.apply(
             objects.namespace(NAMESPACE),
-            objects.settings(NAMESPACE, **SETTINGS | settings),
+            objects.settings(
+                NAMESPACE, **{k: v for k, v in (SETTINGS | settings).items() if v is not None}
+            ),
             objects.namespace(POOL),
             (kinds.NODE_CLASSES.ref("default"), v1_manifests.ec2_node_class()),
             (kinds.NODE_POOLS.ref(POOL), pool),
