@@ -114,6 +114,29 @@ async def test_idle_node_writes_only_lease_renewals_and_periodic_status() -> Non
 
 
 @in_virtual_time
+async def test_no_kubelet_runs_in_a_zone_that_is_down_until_it_is_back() -> None:
+    cluster = Cluster()
+    hollow = kubelets(cluster)
+    async with cluster.run_controllers(InstanceController(cluster.ctx, INSTANT_LAUNCH), hollow):
+        launched = await boot(cluster)
+        zone = cluster.server.get(INSTANCES.ref(launched))["spec"]["zone"]
+        await cluster.add_node("inside", **{names.ZONE: zone})
+        await cluster.add_node("outside", **{names.ZONE: "another"})
+        await cluster.wait(1)
+        hollow.set_down_zones([zone])
+        await cluster.wait(300)
+        assert cluster.node(launched) is None
+        assert age_s(cluster, "outside") <= 10
+        assert age_s(cluster, "inside") >= 300
+
+        hollow.set_down_zones([])
+        await cluster.wait(60)
+
+        assert cluster.node(launched).is_ready
+        assert age_s(cluster, "inside") <= 10
+
+
+@in_virtual_time
 async def test_a_pod_starts_and_is_ready() -> None:
     cluster = Cluster()
     async with cluster.run_controllers(kubelets(cluster)):

@@ -21,7 +21,7 @@ from tests.support.sim import (
 )
 from tests.support.sim.engine_bugs import BuggyEngine
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.sim.invariants import deadlines, handover, holds
+from unmoor.sim.invariants import deadlines, handover, hold_causes, holds
 from unmoor.sim.invariants.surge_undo import SurgeUndoInvariant
 from unmoor.sim.swarm import claims, stalls, surges, work
 from unmoor.sim.swarm.beside import adoption
@@ -59,6 +59,9 @@ BUGS: list[tuple[type[Interceptor], str]] = [
     (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT),
     (disruption_bugs.LastReplicaEvicted, "one-replica-stays-ready"),
     (disruption_bugs.BudgetNeverReleased, holds.INVARIANT),
+    (disruption_bugs.BudgetCheckedOnlyOnce, "no-drain-starts-beyond-its-budget"),
+    (disruption_bugs.ConsolidationWaitEnds, "consolidation-keeps-a-replica"),
+    (disruption_bugs.OutageNeverEnds, hold_causes.INVARIANT),
 ]
 """(bug, violated invariant). Bugs that the swarm rarely triggers have targeted tests instead."""
 
@@ -82,6 +85,9 @@ FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
     (disruption_bugs.LastReplicaEvicted, "one-replica-stays-ready"): 15,
     (disruption_bugs.ExhaustedPdbIgnored, "a-started-drain-finishes"): 45,
     (disruption_bugs.BudgetNeverReleased, holds.INVARIANT): 13,
+    (disruption_bugs.BudgetCheckedOnlyOnce, "no-drain-starts-beyond-its-budget"): 121,
+    (disruption_bugs.ConsolidationWaitEnds, "consolidation-keeps-a-replica"): 11,
+    (disruption_bugs.OutageNeverEnds, hold_causes.INVARIANT): 33,
 }
 """The seed at which the search for a bug starts."""
 
@@ -89,6 +95,9 @@ SHORT_HOURS: dict[type[Interceptor], float] = {
     disruption_bugs.ExhaustedPdbIgnored: 0.05,
     planted_bugs.BatchNeverEnds: 0.2,
     disruption_bugs.BudgetNeverReleased: 0.2,
+    disruption_bugs.BudgetCheckedOnlyOnce: 0.25,
+    disruption_bugs.ConsolidationWaitEnds: 0.4,
+    disruption_bugs.OutageNeverEnds: 0.5,
     disruption_bugs.StallNotMarked: 0.05,
     disruption_bugs.StalledCommandStillBlocks: 0.05,
 }

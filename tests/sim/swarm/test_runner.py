@@ -8,6 +8,7 @@ from tests.support.sim import planted_bugs
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.policy.methods.registry import METHODS
 from unmoor.sim.invariants import methods
+from unmoor.sim.swarm import bad_days
 from unmoor.sim.swarm.beside.runner import is_beside
 from unmoor.sim.swarm.chaos import CHAOS_HANDLERS
 from unmoor.sim.swarm.provisioning_scenario import (
@@ -103,6 +104,13 @@ def test_half_of_the_seeds_on_v1_run_beside_karpenter() -> None:
 
     assert beside < on_v1
     assert len(beside) / len(on_v1) == pytest.approx(0.5, abs=0.05)
+
+
+@pytest.mark.parametrize("mode_is_beside", [False, True])
+def test_every_bad_day_is_drawn_in_both_modes(*, mode_is_beside: bool) -> None:
+    seeds = (seed for seed in range(1, 201) if is_beside(seed) == mode_is_beside)
+
+    assert {fault for seed in seeds for fault in bad_days.draw_faults(seed)} == {*bad_days.FAULTS}
 
 
 def test_every_action_and_chaos_event_has_a_handler() -> None:

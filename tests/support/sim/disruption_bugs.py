@@ -91,6 +91,24 @@ class NodeBudgetIgnored(_ViewBug):
         return {"node_pool": node_pool}
 
 
+class BudgetCheckedOnlyOnce(NodeBudgetIgnored):
+    """Ignores disruption budgets once a command has begun to launch its replacements."""
+
+    def step(
+        self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
+    ) -> Step[Any]:
+        moving = (command for command in view.sorted(DISRUPTIONS) if not command.stall)
+        if not any(command.phase in {"Launching", "Deleting"} for command in moving):
+            return step(view, key, memory, moment)
+        result = super().step(step, view, key, memory, moment)
+        kept = (
+            effect
+            for effect in result.effects
+            if not (isinstance(effect, Create) and effect.ref.kind == DISRUPTIONS.kind)
+        )
+        return msgspec.structs.replace(result, effects=tuple(kept))
+
+
 class DisruptingNodesNotCounted(_ViewBug):
     """Does not count already disrupting nodes against the budget."""
 
@@ -268,6 +286,29 @@ class LastReplicaEvicted(_ViewBug):
 
     def overrides(self, view: View) -> dict[str, Any]:
         return {"settings": msgspec.structs.replace(view.settings, last_replica_wait_s=None)}
+
+
+class ConsolidationWaitEnds(_ViewBug):
+    """Lets a consolidation evict a last replica after five minutes, instead of cancelling it."""
+
+    reconciler_names = ("deprovisioning", "termination")
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        changes = {"checks_workload_health": False, "max_wait_s": 300.0}
+        return {"settings": msgspec.structs.replace(view.settings, **changes)}
+
+
+class OutageNeverEnds(_ViewBug):
+    """Goes on seeing a node as NotReady after it has recovered."""
+
+    def __init__(self) -> None:
+        self._failed: dict[Any, Node] = {}
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        nodes = view.all(NODES)
+        self._failed |= {k: n for k, n in nodes.items() if n.is_initialized and not n.is_ready}
+        seen = {key: self._failed.get(key, node) for key, node in nodes.items()}
+        return {"all": lambda resource: seen if resource is NODES else view.all(resource)}
 
 
 class ReplacementAssumedReady(_ViewBug):

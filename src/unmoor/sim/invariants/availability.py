@@ -1,6 +1,6 @@
-"""The invariant that voluntary disruption leaves a replicated workload one ready pod.
+"""The invariants that voluntary disruption leaves a replicated workload one ready pod.
 
-It reads raw objects and shares no code with the policy that it checks.
+They read raw objects and share no code with the policy that they check.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from unmoor.sim.invariants.ground_truth import (
     owner_uid,
     uid_of,
 )
+from unmoor.sim.invariants.methods import is_cost_driven
 from unmoor.sim.invariants.tally import Check
 
 CONTROLLER_KINDS = ("ReplicaSet", "StatefulSet")
@@ -71,8 +72,12 @@ class LastReplicaInvariant:
         if obj.get("kind") in CONTROLLER_KINDS:
             if old is None or old["spec"].get("replicas") != obj["spec"].get("replicas"):
                 self._disturbed_at[uid_of(obj)] = self._truth.time_s()
-        elif old and _loses_ready_pod(entry) and not (writer and self._must_wait(old, writer)):
+        elif old and _loses_ready_pod(entry) and not (writer and self._is_foreseen(old, writer)):
             self._disturbed_at[owner_uid(old)] = self._truth.time_s()
+
+    def _is_foreseen(self, pod: JSON, writer: str) -> bool:
+        """Return whether the next eviction must take account of this one, however soon it is."""
+        return self._must_wait(pod, writer)
 
     def _list_controllers(self, pod: JSON) -> list[JSON]:
         """Return the pod's StatefulSet or ReplicaSet, and the Deployment's other ReplicaSets."""
@@ -95,6 +100,25 @@ class LastReplicaInvariant:
             and not (evictions > tolerances.returning_pods_threshold and _tolerates_cordon(pod))
             and not is_deadline_near(self._history, node, pod)
         )
+
+
+class ConsolidationReplicaInvariant(LastReplicaInvariant):
+    """Consolidation never evicts the last ready pod of a workload with two or more replicas.
+
+    No time limit excuses it, except a drain deadline that a user has set, once the node is deleted.
+    """
+
+    name = "consolidation-keeps-a-replica"
+
+    def _must_wait(self, pod: JSON, writer: str) -> bool:
+        if (found := self._history.voluntary_drain(pod, writer)) is None:
+            return False
+        node, command = found
+        is_cut_off = is_deleting(node) and is_deadline_near(self._history, node, pod)
+        return is_cost_driven(command) and not is_cut_off
+
+    def _is_foreseen(self, pod: JSON, writer: str) -> bool:
+        return self._must_wait(pod, writer) or super()._must_wait(pod, writer)
 
 
 def is_deadline_near(history: CommandHistory, node: JSON, pod: JSON) -> bool:

@@ -80,9 +80,12 @@ class CommandHistory:
 
         That write is the node's deletion, or beside Karpenter the taint that announces the drain.
         """
-        if not self.truth.is_beside:
-            yield from self.deletions_by_command(entry)
-        elif (node := entry.old) and node.get("kind") == "Node" and self._has_live_claim(node):
+        find = self.announcements_by_command if self.truth.is_beside else self.deletions_by_command
+        return find(entry)
+
+    def announcements_by_command(self, entry: WriteRecord) -> Iterator[tuple[JSON, JSON]]:
+        """Yield (node, command) if unmoor's write announces a drain before the node's deletion."""
+        if (node := entry.old) and node.get("kind") == "Node" and self._has_live_claim(node):
             added = set(list_marks(entry.obj)).difference(list_marks(node))
             yield from self._pair_with_commands(node) if names.TO_BE_DELETED in added else ()
 

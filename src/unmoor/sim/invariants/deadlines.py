@@ -26,7 +26,15 @@ from unmoor.sim.invariants.holds import REPORT_INTERVAL_S
 
 INVARIANT = "a-due-node-goes-by-its-deadline"
 UNREQUESTED_REASONS = frozenset(
-    {"running-work", "gang", "scheduler-not-simulated", "workload-not-recovered", "local-volume"}
+    {
+        "running-work",
+        "gang",
+        "scheduler-not-simulated",
+        "workload-not-recovered",
+        "local-volume",
+        "pods-cannot-start",
+        "last-replica",
+    }
 )
 """The reasons for which unmoor may keep a due node only until its deadline."""
 

@@ -1,22 +1,24 @@
-"""Invariants for voluntary disruption: cost, protection, workload cooldown and budgets.
+"""Invariants for voluntary disruption: cost, protection and workload cooldown.
 
 They read raw objects and share no code with the policy that they check.
 """
 
 from __future__ import annotations
 
-import json
-import re
-from collections import Counter
 from collections.abc import Iterator
-from math import ceil, inf
-from typing import Any, Protocol
+from math import inf
+from typing import Protocol
 
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants import command_history, concurrency, repair, surge
-from unmoor.sim.invariants.availability import LastReplicaInvariant, is_deadline_near
+from unmoor.sim.invariants.availability import (
+    ConsolidationReplicaInvariant,
+    LastReplicaInvariant,
+    is_deadline_near,
+)
+from unmoor.sim.invariants.budgets import BudgetInvariant, DrainBudgetInvariant
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.commitments import BillInvariant, get_commitments
 from unmoor.sim.invariants.devices import DeviceInvariant
@@ -27,15 +29,12 @@ from unmoor.sim.invariants.ground_truth import (
     has_condition,
     is_active,
     is_deleting,
-    kind_of,
-    list_budgets,
     name_of,
     owner_uid,
     pdb_selects,
-    pool_name,
     uid_of,
 )
-from unmoor.sim.invariants.methods import METHODS, command_method, is_cost_driven
+from unmoor.sim.invariants.methods import is_cost_driven
 from unmoor.sim.invariants.running_work import RunningWorkInvariant
 from unmoor.sim.invariants.surge_undo import SurgeUndoInvariant
 from unmoor.sim.invariants.tally import Check
@@ -330,217 +329,6 @@ def _is_in_moved_status(pod: JSON, command: JSON) -> bool:
     return owner_uid(pod) in {owner["uid"] for owner in moved}
 
 
-HOUR_S = 3600.0
-POD_EVICTION_DELAY_S = 300.0
-HOURLY_SCHEDULE = re.compile(r"(\d+) \* \* \* \*")
-DURATION_MINUTES = re.compile(r"(\d+)m")
-
-
-class BudgetInvariant:
-    """No command exceeds a NodePool's disruption budgets.
-
-    Checked against ``unmoor.dev/budgets`` when the Disruption is created. Only hourly schedules are
-    supported; any other fails an assertion rather than passing unchecked.
-
-    A NotReady node counts against the budget whether or not a command removes it. So a command of
-    only such nodes exceeds no budget but one of zero, unless a node's pods may still be serving:
-    for its first five minutes, a NotReady node with pods must itself be within the budget.
-    Against a repair, only the nodes that are being removed count.
-    """
-
-    name = "budgets-of-nodes-hold"
-
-    def __init__(self, history: CommandHistory) -> None:
-        self._history = history
-        self._truth = history.truth
-        self._disrupting_since: dict[str, float] = {}
-        """By UID: since when a node has continuously counted against the budget."""
-        self._leaving_since: dict[str, float] = {}
-        """The same, for the nodes that are deleted or in a command."""
-        self._unready: dict[str, tuple[float, float]] = {}
-        """By UID: when a node last became NotReady, and when it was Ready again."""
-        self._deleted_nodes: dict[str, tuple[str, float]] = {}
-        """By UID: a deleted node's NodePool and deletion time."""
-        self._budget_history: dict[str, list[tuple[float, str]]] = {}
-        """By NodePool name: each version of its budgets and when it was set."""
-
-    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        command = entry.obj
-        is_new = command.get("kind") == "Disruption" and entry.type == "ADDED"
-        if not is_new or command["spec"].get("observed"):
-            return
-        yield Check.APPLIES
-        requested: dict[str, Counter[str]] = {}
-        may_serve: set[str] = set()
-        cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
-        for candidate in command["spec"].get("nodes") or ():
-            node = self._truth.get("Node", candidate["name"])
-            if node is None or uid_of(node) != candidate["uid"]:
-                continue
-            if reason := self._reason(command, node):
-                was_ready = self._unready.get(uid_of(node), (-inf, -inf))[1] < cutoff_s
-                requested.setdefault(_budget_node_pool(node), Counter())[reason] += was_ready
-                if self._may_still_serve(node, command):
-                    may_serve.add(_budget_node_pool(node))
-        for node_pool, counts in sorted(requested.items()):
-            yield from self._check_node_pool(
-                node_pool, counts, command, writer, may_serve=node_pool in may_serve
-            )
-
-    def _may_still_serve(self, node: JSON, command: JSON) -> bool:
-        """Return whether the node has pods, and cannot seem to be NotReady for five minutes."""
-        start_s, _ = self._unready.get(uid_of(node), (-inf, -inf))
-        age_s = self._truth.time_s() - start_s + self._history.tolerances.skew_s
-        return age_s < POD_EVICTION_DELAY_S and bool(self._history.known_pods(node, command))
-
-    def _reason(self, command: JSON, node: JSON) -> str:
-        """Return the budget reason under which the node is disrupted, such as Empty.
-
-        Return "" if its pods changed so recently that unmoor may see it as either empty or
-        underutilized.
-        """
-        spec = METHODS.get(command_method(command))
-        if spec is not None and spec.budget_reason:
-            return spec.budget_reason
-        if self._history.known_pods(node, command):
-            return "Underutilized"
-        changed_s = self._truth.pods_changed_at.get(name_of(node), -inf)
-        is_recent = changed_s >= self._truth.time_s() - self._history.tolerances.staleness_s
-        return "" if is_recent else "Empty"
-
-    def _check_node_pool(
-        self,
-        node_pool: str,
-        requested: Counter[str],
-        command: JSON,
-        writer: str,
-        *,
-        may_serve: bool,
-    ) -> Iterator[str]:
-        cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
-        excluded = {node["uid"] for node in command["spec"]["nodes"]}
-        excluded -= {
-            uid for uid, (start, end) in self._unready.items() if start < cutoff_s and end == inf
-        }
-        for other in self._truth.all("Disruption"):
-            if self._truth.is_unseen_command(other, writer, self._history.tolerances.staleness_s):
-                excluded |= {node["uid"] for node in other["spec"].get("nodes") or ()}
-        owned = [n for n in self._truth.all("Node") if _budget_node_pool(n) == node_pool]
-        owned = [node for node in owned if self._truth.is_managed_node(node)]
-        recently_deleted = [
-            at
-            for owner, at in self._deleted_nodes.values()
-            if owner == node_pool and at >= cutoff_s
-        ]
-        for reason, count in requested.items():
-            since = self._leaving_since if reason == "Unhealthy" else self._disrupting_since
-            disrupting = sum(
-                uid_of(node) not in excluded and since.get(uid_of(node), cutoff_s) < cutoff_s
-                for node in owned
-            )
-            allowed = self._max_allowed(node_pool, reason, len(owned) + len(recently_deleted))
-            used = count + disrupting if count or may_serve else 0
-            if allowed is not None and max(used, 1) > allowed:
-                yield (
-                    f"the command disrupts {count} nodes of {node_pool} for {reason} with "
-                    f"{disrupting} already disrupting, but the budget allows {allowed}"
-                )
-
-    def _max_allowed(self, node_pool: str, reason: str, node_count: int) -> int | None:
-        """Return the most generous limit among the versions of the budgets that unmoor may still
-        have cached, or None for no limit.
-        """
-        cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
-        versions = self._budget_history.get(node_pool, [])
-        current = [
-            text
-            for index, (_, text) in enumerate(versions)
-            if index + 1 == len(versions) or versions[index + 1][0] >= cutoff_s
-        ]
-        limits = [self._allowed_disruptions(text, reason, node_count) for text in current or [""]]
-        return None if None in limits else max(limit for limit in limits if limit is not None)
-
-    def _allowed_disruptions(self, text: str, reason: str, node_count: int) -> int | None:
-        budgets: list[JSON] = json.loads(text) if text else []
-        amounts = [
-            _resolve_node_count(budget["nodes"], node_count)
-            for budget in budgets
-            if reason in budget.get("reasons", (reason,)) and self._is_active(budget)
-        ]
-        return min(amounts, default=None)
-
-    def _is_active(self, budget: JSON) -> bool:
-        """Return whether unmoor must see the budget as active, even with clock skew and a stale
-        cache.
-        """
-        if "schedule" not in budget:
-            return True
-        minute = HOURLY_SCHEDULE.fullmatch(budget["schedule"])
-        length = DURATION_MINUTES.fullmatch(budget["duration"])
-        assert minute is not None, "the budget invariant supports only hourly schedules"
-        assert length is not None, "the budget invariant supports only durations in minutes"
-        skew_s = self._history.tolerances.skew_s
-        early_s = self._history.tolerances.staleness_s + skew_s
-        since_s = (self._truth.now().timestamp() - early_s - 60.0 * int(minute[1])) % HOUR_S
-        return since_s + early_s + skew_s < 60.0 * int(length[1])
-
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        del writer
-        obj, now_s = entry.obj, self._truth.time_s()
-        match kind_of(obj):
-            case "NodePool":
-                self._record_budgets(name_of(obj), json.dumps(list_budgets(obj)))
-            case "Node" if entry.type == "DELETED":
-                self._disrupting_since.pop(uid_of(obj), None)
-                self._leaving_since.pop(uid_of(obj), None)
-                self._deleted_nodes[uid_of(obj)] = (_budget_node_pool(obj), now_s)
-            case "Node":
-                self._record_readiness(obj)
-                self._record_disrupting(obj)
-            case "NodeClaim" if is_deleting(obj) or entry.type == "DELETED":
-                provider_id = get_status(obj).get("providerID", "")
-                for node in self._truth.nodes_for(provider_id):
-                    self._record_disrupting(node)
-            case _:
-                pass
-
-    def _record_budgets(self, node_pool: str, text: str) -> None:
-        versions = self._budget_history.setdefault(node_pool, [])
-        if not versions or versions[-1][1] != text:
-            versions.append((self._truth.time_s(), text))
-
-    def _record_readiness(self, node: JSON) -> None:
-        start_s, end_s = self._unready.get(uid_of(node), (-inf, -inf))
-        if has_condition(node, "Ready") == (end_s == inf):
-            now_s = self._truth.time_s()
-            self._unready[uid_of(node)] = (start_s, now_s) if end_s == inf else (now_s, inf)
-
-    def _record_disrupting(self, node: JSON) -> None:
-        node_claims = self._truth.node_claims_for(node["spec"].get("providerID", ""))
-        is_deleted = is_deleting(node) or any(is_deleting(m) for m in node_claims)
-        is_leaving = is_deleted or names.DISRUPTION in get_annotations(node)
-        for since, is_counted in (
-            (self._leaving_since, is_leaving),
-            (self._disrupting_since, is_leaving or not has_condition(node, "Ready")),
-        ):
-            if is_counted:
-                since.setdefault(uid_of(node), self._truth.time_s())
-            else:
-                since.pop(uid_of(node), None)
-
-
-def _budget_node_pool(node: JSON) -> str:
-    """Return an initialized node's NodePool, or "" for a node that does not count."""
-    labels = node["metadata"].get("labels") or {}
-    is_initialized = labels.get(names.INITIALIZED) == names.TRUE
-    return pool_name(node) if is_initialized else ""
-
-
-def _resolve_node_count(nodes: Any, total: int) -> int:
-    text = str(nodes)
-    return ceil(int(text[:-1]) * total / 100) if text.endswith("%") else int(text)
-
-
 class DisruptionInvariant(Protocol):
     """A stateful invariant about disruption commands."""
 
@@ -557,6 +345,7 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
     return (
         ProtectionInvariant(history),
         BudgetInvariant(history),
+        DrainBudgetInvariant(history),
         WindowInvariant(history),
         repair.RepairInvariant(history),
         CooldownInvariant(history),
@@ -566,6 +355,7 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         concurrency.CommandLimitInvariant(history),
         concurrency.ReservationInvariant(history),
         LastReplicaInvariant(history),
+        ConsolidationReplicaInvariant(history),
         RunningWorkInvariant(history),
         surge.SurgeInvariant(history),
         SurgeUndoInvariant(history),

@@ -438,6 +438,10 @@ def pool_name(obj: JSON) -> str:
     return names.get_pool_name(obj["metadata"].get("labels") or {})
 
 
+def get_zone(node: JSON) -> str:
+    return str((node["metadata"].get("labels") or {}).get(names.ZONE, ""))
+
+
 def get_pool_and_type(node: JSON) -> tuple[str, str]:
     return pool_name(node), (node["metadata"].get("labels") or {}).get(names.INSTANCE_TYPE, "")
 

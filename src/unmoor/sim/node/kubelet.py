@@ -14,7 +14,7 @@ and graceful node shutdown is in ``host``.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar
 
 import msgspec
@@ -85,6 +85,7 @@ class HollowKubelets(SimController):
         self._leased: set[str] = set()
         self._heartbeat_at: dict[str, float] = {}
         self._down_until: dict[str, float] = {}
+        self._down_zones: frozenset[str] = frozenset()
         self._crash_at: dict[str, float] = {}
         self._bound_at: dict[str, float] = {}
         self._stop_at: dict[str, float] = {}
@@ -93,6 +94,8 @@ class HollowKubelets(SimController):
     def is_running(self, node_name: str) -> bool:
         down_until = self._down_until.get(node_name)
         if down_until is not None and self.ctx.clock.now().mono < down_until:
+            return False
+        if self._down_zones and self._get_zone(node_name) in self._down_zones:
             return False
         host = self.hosts.get(node_name)
         return (host is None or host.is_up) and self.has_power(node_name)
@@ -108,6 +111,20 @@ class HollowKubelets(SimController):
         """Stop one kubelet for a while; its containers keep running."""
         self._down_until[node_name] = self.ctx.clock.now().mono + for_s
         self.enqueue(("node", node_name))
+
+    def set_down_zones(self, zones: Iterable[str]) -> None:
+        """Stop the kubelets of these zones, also of new instances, and restart those of others."""
+        before, self._down_zones = self._down_zones, frozenset(zones)
+        for machine in (*self.store.sorted(INSTANCES), *self.store.sorted(NODES)):
+            is_back = self._get_zone(machine.name) in before - self._down_zones
+            if is_back and machine.name not in self._down_until:
+                self.crash(machine.name, 0.0)
+
+    def _get_zone(self, node_name: str) -> str:
+        if instance := self.store.get(INSTANCES, node_name):
+            return instance.spec.zone
+        node = self.store.node(node_name)
+        return node.metadata.labels.get(names.ZONE, "") if node else ""
 
     async def run(self) -> None:
         """Run until cancelled; the shutdown managers stop with it."""

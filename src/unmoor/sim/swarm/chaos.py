@@ -25,7 +25,7 @@ from unmoor.runtime.trace import StepRecord, Trace
 from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.faults.crash_points import CrashPoint, CrashTiming
 from unmoor.sim.faults.injectors import FaultyApi, FaultyCloud
-from unmoor.sim.invariants import deadlines, nominations
+from unmoor.sim.invariants import deadlines, hold_causes, nominations
 from unmoor.sim.invariants.audit import CLOUD_SUFFIX, AuditLog
 from unmoor.sim.invariants.holds import HoldTracker
 from unmoor.sim.invariants.nominations import NominationChecker
@@ -125,6 +125,7 @@ class ChaosRunner:
         self._nominations = NominationChecker(checker.truth, checker.report)
         self.holds = HoldTracker(checker.truth)
         self.deadlines = deadlines.DeadlineTracker(checker.history)
+        self._hold_causes = hold_causes.HoldCauseChecker(checker.history)
         self.primary = ChaosReplica(self, "unmoor-a", LEASE)
         self.standby = ChaosReplica(self, "unmoor-b", LEASE)
         self.unelected = ChaosReplica(self, "unmoor-c", None)
@@ -145,6 +146,8 @@ class ChaosRunner:
         """Check that a step keeps no node too long, and has valid nominations."""
         for message in self.deadlines.check(record):
             self.checker.report(deadlines.INVARIANT, message)
+        for message in self._hold_causes.check(record):
+            self.checker.report(hold_causes.INVARIANT, message)
         batch = nominations.extract_nominations(identity, record)
         if batch is not None:
             watch_lag_s = self.checker.tolerances.watch_lag_s

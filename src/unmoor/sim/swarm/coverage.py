@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from unmoor.sim.invariants.methods import METHODS
-from unmoor.sim.swarm import claims, interruptions, spread, stalls, surges, work
+from unmoor.sim.swarm import bad_days, claims, interruptions, spread, stalls, surges, work
 from unmoor.sim.swarm.beside import handovers, processes
 from unmoor.sim.swarm.scenario import CONSISTENCY_FAULTS, FAULT_KINDS
 from unmoor.sim.swarm.shutdown.scenario import OUTAGES, OUTCOMES
@@ -43,6 +43,7 @@ def expected_points(*, shutdowns: bool = False) -> list[str]:
         "commands concurrent",
         "commands repack",
         "commands with a grace period",
+        *bad_days.FAULTS,
         *FAULTS,
     ]
 
@@ -55,7 +56,7 @@ def format_coverage(hits: Mapping[str, int], *, shutdowns: bool = False) -> Iter
     """Yield one line for each kind of command and one for the faults."""
     groups: dict[str, list[str]] = {}
     for point in expected_points(shutdowns=shutdowns):
-        is_fault = point in FAULTS or point in OUTAGES
+        is_fault = point in (*FAULTS, *OUTAGES, *bad_days.FAULTS)
         kind, _, phase = ("faults", "", point) if is_fault else point.partition(" ")
         groups.setdefault(kind, []).append(f"{phase} {hits.get(point, 0):,}")
     yield from (f"{kind}: {', '.join(counts)}" for kind, counts in groups.items())

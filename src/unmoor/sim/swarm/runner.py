@@ -34,7 +34,7 @@ from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances,
 from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
 from unmoor.sim.invariants.tally import Tally
 from unmoor.sim.node.kubelet import KubeletDelays
-from unmoor.sim.swarm import claims, interruptions, spread, stalls, surges, versions, work
+from unmoor.sim.swarm import bad_days, claims, interruptions, spread, stalls, surges, versions, work
 from unmoor.sim.swarm.chaos import ChaosRunner, Interceptor
 from unmoor.sim.swarm.provisioning_scenario import ShortageInjector
 from unmoor.sim.swarm.scenario import (
@@ -192,6 +192,10 @@ class SwarmRun:
             self._disturber = surges.SurgeDisturber(self._user, self._truth, scenario.seed)
             for replica in self._chaos.replicas:
                 replica.api.admit = self._disturber.admit
+        faults = bad_days.draw_faults(scenario.seed) if self._may_stall else ()
+        self._bad_days = bad_days.BadDayInjector(
+            self._user, self._truth, self._env.kubelets, faults
+        )
         self._stalls: stalls.StallInjector | None = None
         if self._may_stall and stalls.has_stalls(scenario.seed):
             self._stalls = stalls.StallInjector(self._user, self._checker, scenario.seed)
@@ -235,6 +239,7 @@ class SwarmRun:
             **({"work": self._work.run()} if self._work else {}),
             **({"endless work": self._endless.run()} if self._endless else {}),
             **({"claims": self._claims.run()} if self._claims else {}),
+            **({"bad days": self._bad_days.run()} if self._bad_days.faults else {}),
         }
 
     async def _recover(self) -> None:
@@ -244,6 +249,7 @@ class SwarmRun:
         if self._disturber is not None:
             await self._disturber.end()
         await self._shortages.end()
+        await self._bad_days.end()
         await self._user.remove_blockers()
 
     def _liveness_gaps(self) -> list[tuple[str, str, Ref]]:
@@ -258,6 +264,7 @@ class SwarmRun:
         counts = self._interruptions.counts.items() if self._interruptions else ()
         return {
             **self._chaos.fault_counts(),
+            **self._bad_days.counts,
             **({spread.COVERAGE_POINT: 1} if self._has_checked_spread else {}),
             **({claims.COVERAGE_POINT: self._claims.submitted} if self._claims else {}),
             **({work.ENDLESS_COVERAGE_POINT: self._endless.submitted} if self._endless else {}),
@@ -271,7 +278,8 @@ class SwarmRun:
         }
 
     def _trace_header(self, _violation: InvariantViolation) -> Iterable[str]:
-        return self._scenario.describe()
+        yield from self._scenario.describe()
+        yield f"  bad days: {', '.join(self._bad_days.faults) or 'none'}"
 
     # The three phases of a run.
 
@@ -288,7 +296,7 @@ class SwarmRun:
         )
         await self._await_pools()
         await user.apply(
-            *(
+            *self._bad_days.spread(
                 fixtures.machine(name, owner, cluster=scenario.claim_owner, types=scenario.types)
                 for name, owner in scenario.node_claims
             ),

@@ -1,0 +1,349 @@
+"""Invariants for a NodePool's disruption budgets: when a command is created, and when it drains.
+
+They read raw objects and share no code with the policy that they check.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+from collections.abc import Iterator
+from math import ceil, inf
+from typing import Any
+
+from unmoor.model import names
+from unmoor.model.cluster import MAINTENANCE, SPOT_WARNING
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants import command_history, surge
+from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.ground_truth import (
+    get_annotations,
+    get_status,
+    has_condition,
+    is_deleting,
+    is_workload,
+    kind_of,
+    list_budgets,
+    name_of,
+    pool_name,
+    uid_of,
+)
+from unmoor.sim.invariants.methods import METHODS, command_method
+from unmoor.sim.invariants.tally import Check
+
+HOUR_S = 3600.0
+POD_EVICTION_DELAY_S = 300.0
+HOURLY_SCHEDULE = re.compile(r"(\d+) \* \* \* \*")
+DURATION_MINUTES = re.compile(r"(\d+)m")
+
+
+class BudgetInvariant:
+    """No command exceeds a NodePool's disruption budgets.
+
+    Checked against ``unmoor.dev/budgets`` when the Disruption is created. Only hourly schedules are
+    supported; any other fails an assertion rather than passing unchecked.
+
+    A NotReady node counts against the budget whether or not a command removes it. So a command of
+    only such nodes exceeds no budget but one of zero, unless a node's pods may still be serving:
+    for its first five minutes, a NotReady node with pods must itself be within the budget.
+    Against a repair, only the nodes that are being removed count.
+    """
+
+    name = "budgets-of-nodes-hold"
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._history = history
+        self._truth = history.truth
+        self._disrupting_since: dict[str, float] = {}
+        """By UID: since when a node has continuously counted against the budget."""
+        self._leaving_since: dict[str, float] = {}
+        """The same, for the nodes that are deleted or in a command."""
+        self._unready: dict[str, tuple[float, float]] = {}
+        """By UID: when a node last became NotReady, and when it was Ready again."""
+        self._deleted_nodes: dict[str, tuple[str, float]] = {}
+        """By UID: a deleted node's NodePool and deletion time."""
+        self._budget_history: dict[str, list[tuple[float, str]]] = {}
+        """By NodePool name: each version of its budgets and when it was set."""
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        command = entry.obj
+        is_new = command.get("kind") == "Disruption" and entry.type == "ADDED"
+        if not is_new or command["spec"].get("observed"):
+            return
+        yield Check.APPLIES
+        requested: dict[str, Counter[str]] = {}
+        may_serve: set[str] = set()
+        cutoff_s = self._get_cutoff_s()
+        for candidate in command["spec"].get("nodes") or ():
+            node = self._truth.get("Node", candidate["name"])
+            if node is None or uid_of(node) != candidate["uid"]:
+                continue
+            if reason := self._reason(command, node):
+                was_ready = self._unready.get(uid_of(node), (-inf, -inf))[1] < cutoff_s
+                requested.setdefault(_budget_node_pool(node), Counter())[reason] += was_ready
+                if self._may_still_serve(node, command):
+                    may_serve.add(_budget_node_pool(node))
+        for node_pool, counts in sorted(requested.items()):
+            yield from self._check_node_pool(
+                node_pool, counts, command, writer, may_serve=node_pool in may_serve
+            )
+
+    def _may_still_serve(self, node: JSON, command: JSON) -> bool:
+        """Return whether the node has pods, and cannot seem to be NotReady for five minutes."""
+        start_s, _ = self._unready.get(uid_of(node), (-inf, -inf))
+        age_s = self._truth.time_s() - start_s + self._history.tolerances.skew_s
+        return age_s < POD_EVICTION_DELAY_S and bool(self._history.known_pods(node, command))
+
+    def _reason(self, command: JSON, node: JSON) -> str:
+        """Return the budget reason under which the node is disrupted, such as Empty.
+
+        Return "" if its pods changed so recently that unmoor may see it as either empty or
+        underutilized.
+        """
+        spec = METHODS.get(command_method(command))
+        if spec is not None and spec.budget_reason:
+            return spec.budget_reason
+        if self._history.known_pods(node, command):
+            return "Underutilized"
+        changed_s = self._truth.pods_changed_at.get(name_of(node), -inf)
+        is_recent = changed_s >= self._truth.time_s() - self._history.tolerances.staleness_s
+        return "" if is_recent else "Empty"
+
+    def _check_node_pool(
+        self,
+        node_pool: str,
+        requested: Counter[str],
+        command: JSON,
+        writer: str,
+        *,
+        may_serve: bool,
+    ) -> Iterator[str]:
+        cutoff_s = self._get_cutoff_s()
+        excluded = {node["uid"] for node in command["spec"]["nodes"]}
+        excluded -= {
+            uid for uid, (start, end) in self._unready.items() if start < cutoff_s and end == inf
+        }
+        for other in self._truth.all("Disruption"):
+            if self._truth.is_unseen_command(other, writer, self._history.tolerances.staleness_s):
+                excluded |= {node["uid"] for node in other["spec"].get("nodes") or ()}
+        owned, size = self._list_owned(node_pool)
+        for reason, count in requested.items():
+            since = self._leaving_since if reason == "Unhealthy" else self._disrupting_since
+            disrupting = sum(
+                uid_of(node) not in excluded and since.get(uid_of(node), cutoff_s) < cutoff_s
+                for node in owned
+            )
+            allowed = self._max_allowed(node_pool, reason, size)
+            used = count + disrupting if count or may_serve else 0
+            if allowed is not None and max(used, 1) > allowed:
+                yield (
+                    f"the command disrupts {count} nodes of {node_pool} for {reason} with "
+                    f"{disrupting} already disrupting, but the budget allows {allowed}"
+                )
+
+    def _get_cutoff_s(self) -> float:
+        """Return the time after which a change may be unknown to unmoor."""
+        return self._truth.time_s() - self._history.tolerances.staleness_s
+
+    def _list_owned(self, node_pool: str) -> tuple[list[JSON], int]:
+        """Return a NodePool's nodes, and the most that it may seem to have."""
+        owned = [n for n in self._truth.all("Node") if _budget_node_pool(n) == node_pool]
+        owned = [node for node in owned if self._truth.is_managed_node(node)]
+        deletions = (at for owner, at in self._deleted_nodes.values() if owner == node_pool)
+        return owned, len(owned) + sum(at >= self._get_cutoff_s() for at in deletions)
+
+    def _max_allowed(self, node_pool: str, reason: str, node_count: int) -> int | None:
+        """Return the most generous limit among the versions of the budgets that unmoor may still
+        have cached, or None for no limit.
+        """
+        cutoff_s = self._get_cutoff_s()
+        versions = self._budget_history.get(node_pool, [])
+        current = [
+            text
+            for index, (_, text) in enumerate(versions)
+            if index + 1 == len(versions) or versions[index + 1][0] >= cutoff_s
+        ]
+        limits = [self._allowed_disruptions(text, reason, node_count) for text in current or [""]]
+        return None if None in limits else max(limit for limit in limits if limit is not None)
+
+    def _allowed_disruptions(self, text: str, reason: str, node_count: int) -> int | None:
+        budgets: list[JSON] = json.loads(text) if text else []
+        amounts = [
+            _resolve_node_count(budget["nodes"], node_count)
+            for budget in budgets
+            if reason in budget.get("reasons", (reason,)) and self._is_active(budget)
+        ]
+        return min(amounts, default=None)
+
+    def _is_active(self, budget: JSON) -> bool:
+        """Return whether unmoor must see the budget as active, even with clock skew and a stale
+        cache.
+        """
+        if "schedule" not in budget:
+            return True
+        minute = HOURLY_SCHEDULE.fullmatch(budget["schedule"])
+        length = DURATION_MINUTES.fullmatch(budget["duration"])
+        assert minute is not None, "the budget invariant supports only hourly schedules"
+        assert length is not None, "the budget invariant supports only durations in minutes"
+        skew_s = self._history.tolerances.skew_s
+        early_s = self._history.tolerances.staleness_s + skew_s
+        since_s = (self._truth.now().timestamp() - early_s - 60.0 * int(minute[1])) % HOUR_S
+        return since_s + early_s + skew_s < 60.0 * int(length[1])
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        del writer
+        obj, now_s = entry.obj, self._truth.time_s()
+        match kind_of(obj):
+            case "NodePool":
+                self._record_budgets(name_of(obj), json.dumps(list_budgets(obj)))
+            case "Node" if entry.type == "DELETED":
+                self._disrupting_since.pop(uid_of(obj), None)
+                self._leaving_since.pop(uid_of(obj), None)
+                self._deleted_nodes[uid_of(obj)] = (_budget_node_pool(obj), now_s)
+            case "Node":
+                self._record_readiness(obj)
+                self._record_disrupting(obj)
+            case "NodeClaim" if is_deleting(obj) or entry.type == "DELETED":
+                provider_id = get_status(obj).get("providerID", "")
+                for node in self._truth.nodes_for(provider_id):
+                    self._record_disrupting(node)
+            case _:
+                pass
+
+    def _record_budgets(self, node_pool: str, text: str) -> None:
+        versions = self._budget_history.setdefault(node_pool, [])
+        if not versions or versions[-1][1] != text:
+            versions.append((self._truth.time_s(), text))
+
+    def _record_readiness(self, node: JSON) -> None:
+        start_s, end_s = self._unready.get(uid_of(node), (-inf, -inf))
+        if has_condition(node, "Ready") == (end_s == inf):
+            now_s = self._truth.time_s()
+            self._unready[uid_of(node)] = (start_s, now_s) if end_s == inf else (now_s, inf)
+
+    def _record_disrupting(self, node: JSON) -> None:
+        node_claims = self._truth.node_claims_for(node["spec"].get("providerID", ""))
+        is_deleted = is_deleting(node) or any(is_deleting(m) for m in node_claims)
+        is_leaving = is_deleted or names.DISRUPTION in get_annotations(node)
+        for since, is_counted in (
+            (self._leaving_since, is_leaving),
+            (self._disrupting_since, is_leaving or not has_condition(node, "Ready")),
+        ):
+            if is_counted:
+                since.setdefault(uid_of(node), self._truth.time_s())
+            else:
+                since.pop(uid_of(node), None)
+
+
+class DrainBudgetInvariant(BudgetInvariant):
+    """No drain starts beyond its NodePool's budgets, however long ago the command was created.
+
+    The node itself counts, as does each other node that is being drained, is deleted or, except
+    against a repair, is NotReady. A node that has been NotReady for five minutes, or is NotReady
+    and empty, needs only a budget above zero. If it recovers before it is deleted, it counts again:
+    the next step of its drain is a new start.
+    """
+
+    name = "no-drain-starts-beyond-its-budget"
+
+    def __init__(self, history: CommandHistory) -> None:
+        super().__init__(history)
+        self._drains: dict[str, tuple[str, str, float]] = {}
+        """By node UID: the command's name, the process and the time of a drain that counts."""
+        self._deleted_at: dict[str, float] = {}
+        """By provider ID: when the deletion of the node or its NodeClaim began."""
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        for node, command in self._list_starts(entry, writer):
+            yield Check.APPLIES
+            pool, reason = _budget_node_pool(node), self._get_reason_now(command, node)
+            owned, size = self._list_owned(pool)
+            allowed = self._max_allowed(pool, reason, size)
+            others = [
+                name_of(other)
+                for other in (() if self._is_exempt(node) else owned)
+                if uid_of(other) != uid_of(node) and self._is_counted(other, reason, writer)
+            ]
+            if allowed is not None and len(others) >= allowed:
+                yield (
+                    f"the drain of node {name_of(node)} starts, but the budget of {pool} allows "
+                    f"{allowed} for {reason or 'any reason'}, and it is used by {others}"
+                )
+
+    def _list_starts(self, entry: WriteRecord, writer: str) -> Iterator[tuple[JSON, JSON]]:
+        """Yield (node, command) if the write is a step of a drain that has not counted so far."""
+        old, history = entry.old, self._history
+        steps = [*history.deletions_by_command(entry), *history.announcements_by_command(entry)]
+        is_pod = old is not None and old.get("kind") == "Pod" and not is_deleting(old)
+        is_moved = entry.type == "DELETED" or is_deleting(entry.obj) or surge.is_release(entry)
+        if old and is_pod and is_moved and (drain := history.voluntary_drain(old, writer)):
+            steps.append(drain)
+        for node, command in steps[:1]:
+            is_new = self._drains.get(uid_of(node), ("",))[0] != name_of(command)
+            is_due = command_history.command_phase(command) == "Deleting"
+            if is_new and is_due and _budget_node_pool(node) and not self._is_going_anyway(node):
+                yield node, command
+
+    def _is_going_anyway(self, node: JSON) -> bool:
+        provider_id = node["spec"].get("providerID", "")
+        instance = self._truth.instance_for(provider_id)
+        labels = (instance["metadata"].get("labels") or {}) if instance else {}
+        return provider_id in self._deleted_at or not {SPOT_WARNING, MAINTENANCE}.isdisjoint(labels)
+
+    def _get_reason_now(self, command: JSON, node: JSON) -> str:
+        """Return "" if the node may seem either empty or underutilized."""
+        if reason := METHODS[command_method(command)].budget_reason:
+            return reason
+        pods = [*filter(is_workload, self._truth.pods_on(name_of(node)))]
+        if self._have_pods_changed(node) or any(map(is_deleting, pods)):
+            return ""
+        return "Underutilized" if pods else "Empty"
+
+    def _have_pods_changed(self, node: JSON) -> bool:
+        return self._truth.pods_changed_at.get(name_of(node), -inf) >= self._get_cutoff_s()
+
+    def _is_exempt(self, node: JSON) -> bool:
+        """Return whether unmoor may see the node as NotReady, and as serving no pod."""
+        start_s, end_s = self._unready.get(uid_of(node), (-inf, -inf))
+        if end_s < self._get_cutoff_s():
+            return False
+        age_s = self._truth.time_s() - start_s + self._history.tolerances.skew_s
+        pods = (pod for pod in self._truth.pods_on(name_of(node)) if not is_deleting(pod))
+        known = (p for p in pods if self._truth.bound_at.get(uid_of(p), inf) < self._get_cutoff_s())
+        return age_s >= POD_EVICTION_DELAY_S or not any(map(is_workload, known))
+
+    def _is_counted(self, node: JSON, reason: str, writer: str) -> bool:
+        """Return whether the writer must know that the node uses the budget."""
+        cutoff_s = self._get_cutoff_s()
+        command, drainer, drained_s = self._drains.get(uid_of(node), ("", "", inf))
+        if command and (drainer == writer or drained_s < cutoff_s):
+            return True
+        start_s, end_s = self._unready.get(uid_of(node), (-inf, -inf))
+        is_unready = reason != "Unhealthy" and start_s < cutoff_s and end_s == inf
+        return is_unready or self._deleted_at.get(node["spec"]["providerID"], inf) < cutoff_s
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        obj, now_s = entry.obj, self._truth.time_s()
+        for node, command in [*self._list_starts(entry, writer)] if writer else ():
+            if not self._is_exempt(node):
+                self._drains[uid_of(node)] = (name_of(command), writer, now_s)
+        if (kind := kind_of(obj)) in {"Node", "NodeClaim"} and is_deleting(obj):
+            holder = obj["spec"] if kind == "Node" else get_status(obj)
+            self._deleted_at.setdefault(holder.get("providerID", "-"), now_s)
+        elif kind == "Node" and names.DISRUPTION not in get_annotations(obj):
+            self._drains.pop(uid_of(obj), None)
+        super().record(entry, writer)
+
+
+def _budget_node_pool(node: JSON) -> str:
+    """Return an initialized node's NodePool, or "" for a node that does not count."""
+    labels = node["metadata"].get("labels") or {}
+    is_initialized = labels.get(names.INITIALIZED) == names.TRUE
+    return pool_name(node) if is_initialized else ""
+
+
+def _resolve_node_count(nodes: Any, total: int) -> int:
+    text = str(nodes)
+    return ceil(int(text[:-1]) * total / 100) if text.endswith("%") else int(text)

@@ -1,0 +1,131 @@
+"""unmoor holds a node for a zone outage or a broken workload only while that cause is there.
+
+Unlike ``holds``, this is checked on every step, also while faults are injected. The verdicts say
+what unmoor holds back, and the causes are read from the server's true state.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+from unmoor.model.kinds import Resource
+from unmoor.runtime.trace import StepRecord
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants.availability import CONTROLLER_KINDS
+from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.ground_truth import (
+    get_status,
+    get_zone,
+    has_condition,
+    is_workload,
+    owner_uid,
+    uid_of,
+)
+from unmoor.sim.invariants.methods import METHODS
+from unmoor.sim.invariants.surge import is_serving
+
+if TYPE_CHECKING:
+    from unmoor.policy.verdict import Verdict
+
+INVARIANT = "a-hold-has-its-cause"
+PASS_S = 60.0
+"""A pass may report a verdict this long after it has read its view."""
+ZONE_CALM_S = 300.0
+"""A zone counts as down for this long after its nodes are back."""
+MIN_FAILED_NODES = 2
+WORKLOAD_REASONS = frozenset({"pods-cannot-start", "last-replica"})
+
+
+class HoldCauseChecker:
+    """Records when each cause was last there, and finds the holds that have none."""
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._history, self._truth = history, history.truth
+        self._failures: dict[str, tuple[str, float]] = {}
+        """By UID of a node that has ceased to be Ready: its zone, and when it was back or gone."""
+        self._pods_changed_at: dict[str, float] = {}
+        """By owner UID, and by node name: when its pods, or their desired number, last changed."""
+        self._command_deleted_at = -inf
+        self._truth.tally.declare([INVARIANT])
+        self._truth.server.observers.append(self._observe)
+
+    def check(self, record: StepRecord) -> Iterator[str]:
+        tolerances = self._history.tolerances
+        margin_s = PASS_S + tolerances.staleness_s + tolerances.skew_s
+        for verdict in record.step.verdicts:
+            if (end_s := self._get_cause_end_s(verdict)) is None:
+                continue
+            since_s = self._truth.time_s() - end_s
+            self._truth.tally.count(INVARIANT, excused=PASS_S < since_s <= margin_s)
+            if since_s > margin_s:
+                yield f"{verdict.subject} is held without a cause: {verdict.message}"
+
+    def _get_cause_end_s(self, verdict: Verdict) -> float | None:
+        """Return until when the hold's cause may have lasted, or None for another verdict."""
+        if verdict.reason == "zone-outage":
+            return self._get_outage_end_s()
+        if verdict.reason == "braked" and "have not recovered" in verdict.message:
+            return self._get_common_failure_end_s()
+        if verdict.reason not in WORKLOAD_REASONS or verdict.subject.kind != "Node":
+            return None
+        pods = self._truth.pods_on(verdict.subject.name)
+        if verdict.method in METHODS:  # A workload without a serving pod keeps no node.
+            owners = (owner_uid(pod) for pod in pods if is_serving(pod))
+            ends = [self._get_shortage_end_s(uid) for uid in owners if uid]
+        elif verdict.method == "lifecycle":
+            ends = [inf] * (sum(get_status(pod).get("phase") == "Pending" for pod in pods) > 1)
+        else:
+            return None
+        return max([*ends, self._pods_changed_at.get(verdict.subject.name, -inf)])
+
+    def _get_common_failure_end_s(self) -> float:
+        """Return until when several workloads that commands have moved lacked ready pods."""
+        parts = (p for c in self._truth.all("Disruption") for p in (c["spec"], get_status(c)))
+        moved = {owner["uid"] for part in parts for owner in part.get("moved") or ()}
+        ends = sorted([-inf, -inf, *map(self._get_shortage_end_s, moved)])
+        return max(ends[-2], self._command_deleted_at)
+
+    def _get_shortage_end_s(self, uid: str) -> float:
+        """Return until when an owner, or any ReplicaSet of its Deployment, lacked ready pods."""
+        controllers = [obj for kind in CONTROLLER_KINDS for obj in self._truth.all(kind)]
+        parents = {owner_uid(obj) for obj in controllers if uid_of(obj) == uid} - {""}
+        related = [obj for obj in controllers if uid_of(obj) == uid or owner_uid(obj) in parents]
+        uids = {uid, *map(uid_of, related)}
+        pods = [p for p in self._truth.all("Pod") if owner_uid(p) in uids and is_workload(p)]
+        desired = sum(obj["spec"].get("replicas", 1) for obj in related)
+        if len(pods) < desired or not all(map(is_serving, pods)):
+            return inf
+        return max(self._pods_changed_at.get(uid, -inf) for uid in uids)
+
+    def _get_outage_end_s(self) -> float:
+        """Return until when some zone has had several nodes that were NotReady or just back."""
+        seen: Counter[str] = Counter()
+        for zone, end_s in sorted(self._failures.values(), key=lambda failure: -failure[1]):
+            seen[zone] += 1
+            if seen[zone] >= MIN_FAILED_NODES:
+                return end_s + ZONE_CALM_S
+        return -inf
+
+    def _observe(self, _resource: Resource[Any], entry: WriteRecord) -> None:
+        obj, now_s = entry.obj, self._truth.time_s()
+        if obj.get("kind") == "Pod":
+            keys = (owner_uid(obj), owner_uid(entry.old or obj), obj["spec"].get("nodeName", ""))
+            self._pods_changed_at |= dict.fromkeys(keys, now_s)
+        elif obj.get("kind") in CONTROLLER_KINDS:
+            self._pods_changed_at[uid_of(obj)] = now_s
+        elif obj.get("kind") == "Disruption" and entry.type == "DELETED":
+            self._command_deleted_at = now_s
+        elif obj.get("kind") == "Node":
+            self._record_node(entry, now_s)
+
+    def _record_node(self, entry: WriteRecord, now_s: float) -> None:
+        obj = entry.obj
+        zone, end_s = self._failures.get(uid_of(obj), (get_zone(obj), -inf))
+        if entry.type == "DELETED" or has_condition(obj, "Ready"):
+            if end_s == inf:
+                self._failures[uid_of(obj)] = (zone, now_s)
+        elif has_condition(entry.old, "Ready"):
+            self._failures[uid_of(obj)] = (zone, inf)
