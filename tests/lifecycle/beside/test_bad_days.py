@@ -5,6 +5,7 @@ import pytest
 from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NAMESPACES, NODE_CLAIMS, NODES, PODS
 from unmoor.model.moment import HOUR, MINUTE
+from unmoor.model.names import HOSTNAME
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
 
@@ -151,3 +152,19 @@ async def test_a_scale_in_during_a_command_is_no_missing_pod(cluster):
     await cluster.run_for(60)
     assert ("Succeeded", None) in list_outcomes(cluster)
     assert not cluster.events("WorkloadNotRecovered")
+
+
+@in_virtual_time
+async def test_replicas_that_would_return_to_their_node_are_not_consolidated_together(cluster):
+    cluster.add_pool()
+    cluster.add_node("old")
+    siblings = {"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "web"}}}
+    preferred = [{"weight": 100, "podAffinityTerm": siblings}]
+    together = {"podAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": preferred}}
+    cluster.deploy(replicas=2, cpu="500m", tolerations=[{"operator": "Exists"}], affinity=together)
+    await cluster.until(lambda: count_ready(cluster) == 2)
+    annotate(cluster, WEB, {START_SECONDS: "20"})
+    await cluster.start()
+
+    assert await watch_fewest(cluster, 5 * MINUTE) == 2
+    assert "all serving replicas" in cluster.events("Unconsolidatable")

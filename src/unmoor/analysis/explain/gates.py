@@ -92,6 +92,7 @@ PROTECTION = (
             Reason.REPLICAS_LOST,
             Reason.PODS_CANNOT_START,
             Reason.LAST_REPLICA,
+            Reason.RETURNING_PODS,
             Reason.SURGE_BLOCKED,
             Reason.SURGE_FAILED,
         ),

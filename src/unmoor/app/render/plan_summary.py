@@ -107,6 +107,7 @@ BLOCKING_REASONS = {
     Reason.LOCAL_VOLUME,
     Reason.PODS_CANNOT_START,
     Reason.LAST_REPLICA,
+    Reason.RETURNING_PODS,
     Reason.DO_NOT_REPAIR,
     Reason.REPAIR_QUEUED,
     Reason.REPAIR_OUTAGE,

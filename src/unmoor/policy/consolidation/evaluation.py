@@ -32,6 +32,7 @@ from unmoor.policy.disruption.worth.removal import (
 )
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.termination import last_replica
 from unmoor.policy.verdict import Method, Reason
 
 
@@ -130,15 +131,9 @@ def _select_to_keep(nodes: Sequence[Candidate], left_over: Iterable[Key]) -> fro
 
 def check_drain(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
     """Return why a removal must not begin now. This is too slow to run for every set."""
-    # A drain that never ends blocks every later command, which no saving justifies.
-    tolerating = (pod for c in removal.nodes for pod in c.pods if tolerates_cordon(pod))
-    too_strict = pdb_deadlock.find_too_strict_pdbs(tolerating, ctx.candidate_cache.get_pdbs)
-    for pdb_key, needed in too_strict.items():
-        cause = pdb_deadlock.describe_returning_pods(pdb_key, needed)
-        message = f"the drain might never finish: {cause}"
-        return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb_key)})
     if rejection := (
-        check_backoff(ctx, removal, Method.CONSOLIDATION)
+        _check_returning(ctx, removal)
+        or check_backoff(ctx, removal, Method.CONSOLIDATION)
         or _check_targets(ctx, removal)
         or _check_terminating(ctx, removal)
         or availability.check_saving(ctx, removal)
@@ -151,6 +146,27 @@ def check_drain(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | 
         return None
     ctx.work.search -= REJECTED_DRAIN_COST
     return replace(rejection, nodes=frozenset(prediction.nodes_to_omit))
+
+
+def _check_returning(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
+    """Pods that tolerate the cordon may keep returning, and must then be evicted all at once."""
+    tolerating = [pod for c in removal.nodes for pod in c.pods if tolerates_cordon(pod)]
+    # A drain that never ends blocks every later command, which no saving justifies.
+    too_strict = pdb_deadlock.find_too_strict_pdbs(tolerating, ctx.candidate_cache.get_pdbs)
+    for pdb_key, needed in too_strict.items():
+        cause = pdb_deadlock.describe_returning_pods(pdb_key, needed)
+        message = f"the drain might never finish: {cause}"
+        return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb_key)})
+    node_names = [candidate.node.name for candidate in removal.nodes]
+    last = last_replica.predict_kept_pods(ctx.view, node_names, tolerating)
+    for pod in (pod for pod in tolerating if pod.uid in last):
+        workload = str(last_replica.get_protected_workload(ctx.view, pod))
+        message = (
+            f"all serving replicas of {workload} tolerate the cordon, so they could return and be "
+            "evicted together; narrow their tolerations, or spread them over more nodes"
+        )
+        return RemovalRejection(Reason.RETURNING_PODS, message, {"owner": workload})
+    return None
 
 
 def _check_targets(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
