@@ -56,7 +56,13 @@ async def list_violations(ready: int, unready: int, deleted: str) -> list[str]:
         await env.api.patch(web[0], {"spec": {"replicas": ready + unready}})
         await env.clock.sleep(5)
         await env.api.patch(node, {"metadata": {"annotations": {names.REPLACE: "true"}}})
-        await cluster.eventually("the drain", lambda: cluster.is_draining(name))
+
+        async def is_drained() -> bool:
+            """A node with a last replica is deleted only after its drain."""
+            current = await cluster.node(name)
+            return current.has_drain_signal or current.is_deleting
+
+        await cluster.eventually("the drain", is_drained)
         if deleted:
             pods = (p for p in await cluster.pods(pool) if p.node_name == name)
             await api.delete(
