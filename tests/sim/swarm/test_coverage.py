@@ -35,6 +35,7 @@ def test_each_kind_of_command_has_a_line() -> None:
     assert expected in lines
     assert lines[-1].startswith("faults: api lost_request 0, ")
     assert "kill 2, " in lines[-1]
+    assert lines[-1].endswith(", zone outage 0")
 
 
 @pytest.mark.slow

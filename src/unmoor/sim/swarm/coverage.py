@@ -43,8 +43,8 @@ def expected_points(*, shutdowns: bool = False) -> list[str]:
         "commands concurrent",
         "commands repack",
         "commands with a grace period",
-        *bad_days.FAULTS,
         *FAULTS,
+        *bad_days.FAULTS,
     ]
 
 
