@@ -152,7 +152,7 @@ async def test_repair_avoids_a_zone_that_is_down_but_does_not_wait_for_it(cluste
 
 async def take_dead_nodes(cluster, down_s):
     """Let one command take two dead nodes under a budget of one. Their zones are not down."""
-    await build(cluster, ["a0", "b0", "c0"])
+    await build(cluster, ["a0", "b0", "c0", "c1"])
     before = get_pods(cluster)
     stop(cluster, ["a0", "b0"], down_s)
     await cluster.run_for(400)
@@ -248,7 +248,7 @@ async def test_soft_taints_are_lifted_during_an_outage(cluster):
 
 @in_virtual_time
 async def test_an_observer_withdraws_its_consolidation_and_reports_the_outage(cluster):
-    await build(cluster, ["a0", "a1", "b0"], budget="100%")
+    await build(cluster, ["a0", "a1", "b0", "c0"], budget="100%")
     allow_consolidation(cluster)
     release(cluster)
     await cluster.start(is_observing=True)
