@@ -168,7 +168,8 @@ def _get_owner(ref: Ref, meta: JSON) -> Ref:
 def _estimate_start_s(pods: list[_DumpedPod]) -> float:
     """Return the median start time, and at least the initial delay of the probes."""
     containers = [c for pod in pods for c in (*pod.spec.init_containers, *pod.spec.containers)]
-    delays = (p.initial_delay_seconds for c in containers for p in msgspec.structs.astuple(c))
+    probes = (probe for c in containers for probe in (c.startup_probe, c.readiness_probe))
+    delays = (probe.initial_delay_seconds for probe in probes)
     allowed = (
         probe.initial_delay_seconds + probe.period_seconds * probe.failure_threshold
         for probe in (container.startup_probe for container in containers)

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from math import isfinite
+from typing import Any
 
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Object
 from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import View
 
 START_SECONDS = f"{names.SIM_GROUP}/start-seconds"
@@ -30,7 +32,7 @@ NO_SANDBOX = "ContainerCreating"
 UNREADY = "Unready"
 """The containers run, but their readiness probe never succeeds."""
 
-OWNER_KINDS = {
+OWNER_KINDS: dict[str, Resource[Any]] = {
     resource.kind: resource
     for resource in (
         kinds.REPLICA_SETS,
