@@ -86,7 +86,7 @@ FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
     (disruption_bugs.ExhaustedPdbIgnored, "a-started-drain-finishes"): 45,
     (disruption_bugs.BudgetNeverReleased, holds.INVARIANT): 13,
     (disruption_bugs.BudgetCheckedOnlyOnce, "no-drain-starts-beyond-its-budget"): 121,
-    (disruption_bugs.ConsolidationWaitEnds, "consolidation-keeps-a-replica"): 11,
+    (disruption_bugs.ConsolidationWaitEnds, "consolidation-keeps-a-replica"): 116,
     (disruption_bugs.OutageNeverEnds, hold_causes.INVARIANT): 33,
 }
 """The seed at which the search for a bug starts."""
