@@ -143,6 +143,19 @@ def test_a_stateful_set_creates_no_pod_behind_one_that_fails(policy, is_kept):
     assert bool(find_failure(*items, name="db-1")) is is_kept
 
 
+@pytest.mark.parametrize(
+    ("seen", "age_s", "is_kept"), [(1, DAY_S, True), (2, DAY_S, False), (1, 60, False)]
+)
+def test_a_stateful_set_that_stays_short_of_pods_is_being_refused(seen, age_s, is_kept):
+    status = {"status": {"replicas": seen, "readyReplicas": seen}}
+    items = [
+        owner("db", 2, "StatefulSet") | status,
+        replica("db-0", "a", kind="StatefulSet", age_s=age_s),
+    ]
+
+    assert bool(find_failure(*items, name="db-0")) is is_kept
+
+
 def stuck(*names, reason="ContainerCreating", **more):
     return [unready(name, "b", reason, **more) for name in names]
 
@@ -159,4 +172,4 @@ def stuck(*names, reason="ContainerCreating", **more):
     ],
 )
 def test_a_node_is_blamed_if_the_newest_pods_of_several_workloads_are_stuck(pods, is_stuck):
-    assert [*workload_health.find_stuck_nodes(*load(*pods))] == (["b"] if is_stuck else [])
+    assert [*workload_health.StuckNodes(*load(*pods)).find_all()] == (["b"] if is_stuck else [])

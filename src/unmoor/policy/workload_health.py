@@ -7,7 +7,6 @@ restart, and change as soon as the cluster does.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import NamedTuple
@@ -23,7 +22,7 @@ from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names
-from unmoor.model.moment import HOUR, MINUTE, Moment, to_utc
+from unmoor.model.moment import HOUR, MIN_TIME, MINUTE, Moment, to_utc
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 
@@ -48,8 +47,9 @@ TEMPLATE_ERRORS = frozenset(
 )
 """The waiting reasons for an image, Secret or ConfigMap that every new pod of an owner needs."""
 STUCK_NODE_REMEDY = "see the events of those pods, or replace the node with unmoor replace"
-CRASH_LOOP = "CrashLoopBackOff"
-START_ERRORS = TEMPLATE_ERRORS | {CRASH_LOOP, "CreateContainerError", "RunContainerError"}
+_WORKLOAD_ERRORS = TEMPLATE_ERRORS | {"CrashLoopBackOff"}
+"""The waiting reasons for which a node is never blamed."""
+START_ERRORS = _WORKLOAD_ERRORS | {"CreateContainerError", "RunContainerError"}
 
 
 # Workloads and their serving replicas.
@@ -73,10 +73,16 @@ class Workload(msgspec.Struct, frozen=True):
 
     def list_pods(self, view: View) -> Iterator[Pod]:
         """Yield the pods that are neither terminating nor finished."""
-        return (pod for uid in self.controller_uids for pod in list_replicas(view, uid))
+        pods = (pod for uid in self.controller_uids for pod in view.pods_owned_by(uid))
+        return (pod for pod in pods if not (pod.is_deleting or pod.is_terminal))
 
     def list_serving(self, view: View) -> Iterator[Pod]:
         return (pod for pod in self.list_pods(view) if is_serving(view, pod))
+
+    def count_serving(self, view: View) -> int:
+        if view.has_shifted_zone:
+            return sum(1 for _ in self.list_serving(view))
+        return sum(count_ready(view, uid) for uid in self.controller_uids)
 
     def has_several_replicas(self, view: View, moved: Iterable[MovedOwner] = ()) -> bool:
         """Return whether the workload should have two or more pods.
@@ -130,7 +136,7 @@ def is_serving(view: View, pod: Pod) -> bool:
 
 def count_ready(view: View, owner_uid: str) -> int:
     """Count an owner's pods that have started, even in a shifted zone."""
-    return sum(pod.is_ready and not pod.is_deleting for pod in view.pods_owned_by(owner_uid))
+    return view.count_pods_owned_by(owner_uid) - view.count_unready_pods(owner_uid)
 
 
 def is_complete(view: View, pod: Pod) -> bool:
@@ -138,7 +144,7 @@ def is_complete(view: View, pod: Pod) -> bool:
     owner = pod.metadata.controller
     if owner is None:
         return True
-    if view.has_shifted_zone or view.has_unready_pods(owner.uid):
+    if view.has_shifted_zone or view.count_unready_pods(owner.uid):
         return False
     controller = get_owner(view, pod)
     if not isinstance(controller, ReplicaSet | StatefulSet):
@@ -282,8 +288,12 @@ def is_starting(view: View, pod: Pod, moment: Moment) -> bool:
     """Return whether an unready pod can be expected to become ready by itself."""
     if pod.is_ready or pod.is_deleting or pod.is_terminal or get_start_error(pod):
         return False
-    limit_s = max(get_start_time(view, pod).limit_s, MIN_FAILING_S)
-    is_young = moment.is_recent(pod.status.start_time or pod.metadata.creation_timestamp, limit_s)
+    since = pod.status.start_time or pod.metadata.creation_timestamp
+    # Reading the start time visits every sibling, so the bounds are tried first.
+    is_young = moment.is_recent(since, MIN_FAILING_S) or (
+        moment.is_recent(since, MAX_START_S)
+        and moment.is_recent(since, get_start_time(view, pod).limit_s)
+    )
     return is_young and not find_start_failure(view, pod, moment)
 
 
@@ -296,17 +306,19 @@ def find_start_failure(view: View, pod: Pod, moment: Moment) -> str:
     owner = pod.metadata.controller
     if owner is None or pod.is_daemon_or_static or pod.runs_to_completion:
         return ""
-    controller, siblings = get_owner(view, pod), list_replicas(view, owner.uid)
+    controller = get_owner(view, pod)
     if isinstance(controller, ReplicaSet) and (cause := describe_refusal(view, controller)):
         return cause
-    if all(sibling.is_ready for sibling in siblings):
+    if isinstance(controller, StatefulSet) and _is_refused(view, controller, moment):
+        return f"StatefulSet {'/'.join(controller.key)} does not create the pods that it lacks"
+    unready = (
+        p for p in view.unready_pods_owned_by(owner.uid) if not (p.is_deleting or p.is_terminal)
+    )
+    if not (late := [p for p in unready if describe_failure(p, MIN_FAILING_S, moment)]):
         return ""
     limit_s = max(get_start_time(view, pod).limit_s, MIN_FAILING_S)
-    failures = {
-        sibling.name: failure
-        for sibling in siblings
-        if (failure := describe_failure(sibling, limit_s, moment))
-    }
+    failures = {p.name: failure for p in late if (failure := describe_failure(p, limit_s, moment))}
+    siblings = list_replicas(view, owner.uid)
     if isinstance(controller, StatefulSet):
         if blocker := controller.find_predecessor(pod.name, failures):
             return (
@@ -314,9 +326,25 @@ def find_start_failure(view: View, pod: Pod, moment: Moment) -> str:
             )
         if controller.keeps_old_revision(pod.name):
             siblings = [s for s in siblings if controller.keeps_old_revision(s.name)]
-    failed = [s for s in siblings if s.name in failures and not is_held_by_node(view, s, moment)]
+    nodes = StuckNodes(view, moment)
+    failed = [s for s in siblings if s.name in failures and not nodes.is_at_fault(s)]
     found = _find_typical_failure(failed, [s for s in siblings if s.is_ready])
     return failures[found.name] if found else ""
+
+
+def _is_refused(view: View, stateful_set: StatefulSet, moment: Moment) -> bool:
+    """Return whether a StatefulSet lacks pods although nothing keeps it from creating them.
+
+    It has no condition for a refusal. Its status must have the same pods as the view, or the
+    controller may simply not have seen a deletion yet.
+    """
+    count, status = view.count_pods_owned_by(stateful_set.uid), stateful_set.status
+    if not count == status.replicas == status.ready_replicas < stateful_set.spec.desired:
+        return False
+    pods = view.pods_owned_by(stateful_set.uid)
+    return not view.count_unready_pods(stateful_set.uid) and not any(
+        moment.is_recent(pod.ready_changed_at, MIN_FAILING_S) for pod in pods
+    )
 
 
 def _find_typical_failure(failed: Sequence[Pod], ready: Sequence[Pod]) -> Pod | None:
@@ -351,55 +379,64 @@ def describe_refusal(view: View, replica_set: ReplicaSet) -> str:
     return f"ReplicaSet {'/'.join(replica_set.key)} has the condition ReplicaFailure{detail}"
 
 
-def is_held_by_node(view: View, pod: Pod, moment: Moment) -> bool:
-    """Return whether the pod is unready because of its node, so that it would start elsewhere."""
-    if get_start_error(pod) in TEMPLATE_ERRORS | {CRASH_LOOP}:
-        return False
-    node = view.node(pod.node_name)
-    if node is None or not node.is_ready:
-        return True
-    return pod.status.phase == "Pending" and bool(describe_stuck_node(view, pod.node_name, moment))
+# Whether a node can start pods.
 
 
-def describe_stuck_node(view: View, node_name: str, moment: Moment) -> str:
-    """Say what shows that new pods cannot start on a node, or return "".
+class StuckNodes:
+    """Finds the nodes on which new pods cannot start, in one view."""
 
-    That is so if the pods of several workloads are stuck before their first container, and no pod
-    that was created after them has started there. A pod on the host's network proves nothing,
-    since it needs no IP address.
-    """
-    pods = [p for p in view.pods_on(node_name) if not (p.is_deleting or p.is_terminal)]
-    started = (p for p in pods if p.status.phase == "Running" and not p.spec.host_network)
-    last_start = max((pod.created_at for pod in started), default=None)
-    stuck = {
-        (pod.metadata.controller or pod).uid: "/".join(pod.key)
-        for pod in pods
-        if (last_start is None or pod.created_at >= last_start) and _is_stuck(view, pod, moment)
-    }
-    if len(stuck) < MIN_STUCK_WORKLOADS:
-        return ""
-    examples = format_names([*stuck.values()])
-    return f"the new pods of {len(stuck)} workloads cannot start there ({examples})"
+    def __init__(self, view: View, moment: Moment) -> None:
+        self._view, self._moment = view, moment
+        self._causes: dict[str, str] = {}
+        self._limits_s: dict[str, float] = {}
+
+    def find_all(self) -> dict[str, str]:
+        """Return the Ready nodes on which new pods cannot start, each with the evidence."""
+        view, moment = self._view, self._moment
+        late = (p for p in view.bound_pending_pods() if get_unready_s(p, moment) >= MIN_FAILING_S)
+        nodes = filter(None, map(view.node, sorted({pod.node_name for pod in late})))
+        return {n.name: cause for n in nodes if n.is_ready and (cause := self._describe(n.name))}
+
+    def is_at_fault(self, pod: Pod) -> bool:
+        """Return whether the pod is unready because of its node, so it would start elsewhere."""
+        if get_start_error(pod) in _WORKLOAD_ERRORS:
+            return False
+        node = self._view.node(pod.node_name)
+        if node is None or not node.is_ready:
+            return True
+        return pod.status.phase == "Pending" and bool(self._describe(node.name))
+
+    def _describe(self, node_name: str) -> str:
+        """Say what shows that new pods cannot start on a node, or return "".
+
+        That is so if the pods of several workloads are stuck before their first container, and no
+        pod that was created after them has started there. A pod on the host's network proves
+        nothing, since it needs no IP address.
+        """
+        if node_name not in self._causes:
+            pods = [pod for pod in self._view.pods_on(node_name) if not pod.is_deleting]
+            started = (p for p in pods if p.status.phase == "Running" and not p.spec.host_network)
+            last_start = max((pod.created_at for pod in started), default=MIN_TIME)
+            new = (pod for pod in pods if pod.created_at >= last_start and self._is_stuck(pod))
+            stuck = [*{_get_owner_uid(pod): "/".join(pod.key) for pod in new}.values()]
+            cause = (
+                f"the new pods of {len(stuck)} workloads cannot start there ({format_names(stuck)})"
+            )
+            self._causes[node_name] = cause if len(stuck) >= MIN_STUCK_WORKLOADS else ""
+        return self._causes[node_name]
+
+    def _is_stuck(self, pod: Pod) -> bool:
+        """Return whether the kubelet has started none of the pod's containers in the usual time."""
+        status, unready_s = pod.status, get_unready_s(pod, self._moment)
+        containers = (*status.init_container_statuses, *status.container_statuses)
+        if status.phase != "Pending" or any(c.state.waiting is None for c in containers):
+            return False
+        if unready_s < MIN_FAILING_S or get_start_error(pod) in _WORKLOAD_ERRORS:
+            return False
+        if (uid := _get_owner_uid(pod)) not in self._limits_s:
+            self._limits_s[uid] = get_start_time(self._view, pod).limit_s
+        return unready_s >= self._limits_s[uid]
 
 
-def _is_stuck(view: View, pod: Pod, moment: Moment) -> bool:
-    """Return whether the kubelet has started none of the pod's containers in the usual time."""
-    status = pod.status
-    if status.phase != "Pending" or (unready_s := get_unready_s(pod, moment)) < MIN_FAILING_S:
-        return False
-    containers = (*status.init_container_statuses, *status.container_statuses)
-    if any(c.state.waiting is None for c in containers):
-        return False
-    if get_start_error(pod) in TEMPLATE_ERRORS | {CRASH_LOOP}:
-        return False
-    return unready_s >= get_start_time(view, pod).limit_s
-
-
-def find_stuck_nodes(view: View, moment: Moment) -> dict[str, str]:
-    """Return the Ready nodes on which new pods cannot start, by name, each with the evidence."""
-    pending = defaultdict[str, int](int)
-    for pod in view.bound_pending_pods():
-        pending[pod.node_name] += get_unready_s(pod, moment) >= MIN_FAILING_S
-    nodes = (view.node(name) for name in sorted(pending) if pending[name] >= MIN_STUCK_WORKLOADS)
-    causes = {n.name: describe_stuck_node(view, n.name, moment) for n in nodes if n and n.is_ready}
-    return {name: cause for name, cause in causes.items() if cause}
+def _get_owner_uid(pod: Pod) -> str:
+    return (pod.metadata.controller or pod).uid

@@ -176,7 +176,8 @@ def _estimate_start_s(pods: list[_DumpedPod]) -> float:
     )
     limit_s = min(max((PLAUSIBLE_START_S, *allowed)), LONGEST_START_S)
     samples = [s for pod in pods if (s := _measure_start_s(pod)) is not None and 0 <= s <= limit_s]
-    return min(max((median_low(samples or [0.0]), *delays)), LONGEST_START_S)
+    start_s: float = max((median_low(samples or [0.0]), *delays))
+    return min(start_s, LONGEST_START_S)
 
 
 def _measure_start_s(pod: _DumpedPod) -> float | None:

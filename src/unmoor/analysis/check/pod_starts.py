@@ -23,7 +23,7 @@ def check_workloads(cluster: CheckContext) -> Iterator[Finding]:
 
 
 def check_nodes(cluster: CheckContext) -> Iterator[Finding]:
-    for name, cause in workload_health.find_stuck_nodes(cluster.view, cluster.moment).items():
+    for name, cause in workload_health.StuckNodes(cluster.view, cluster.moment).find_all().items():
         fix = workload_health.STUCK_NODE_REMEDY
         yield cluster.make_finding("node-cannot-start-pods", f"node/{name}", cause, fix, [name])
 

@@ -251,7 +251,7 @@ class Projection(View):
         if serving.get_failure(pod):
             return False
         is_expected = pod.is_ready or pod.key in self.ready_at
-        return is_expected or workload_health.is_held_by_node(self, pod, self.moment)
+        return is_expected or workload_health.StuckNodes(self, self.moment).is_at_fault(pod)
 
     def _predict_status(self, pod: Pod, failing: Container[Key]) -> Pod:
         """Return the pod with its successor's status. Its PDBs lose it if it no longer serves."""

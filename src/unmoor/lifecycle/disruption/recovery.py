@@ -26,7 +26,7 @@ MAX_EVENTS_PER_STEP = 20
 
 def reconcile(view: View, moment: Moment) -> Step[Any]:
     failed = failed_workloads.list_failed(view, moment)
-    stuck = workload_health.find_stuck_nodes(view, moment)
+    stuck = workload_health.StuckNodes(view, moment).find_all()
     gauges = (
         MetricSample("workloads_not_recovered", value=len(failed)),
         MetricSample("nodes_not_starting_pods", value=len(stuck)),

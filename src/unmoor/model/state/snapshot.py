@@ -359,9 +359,12 @@ class View:
     def count_pods_owned_by(self, owner_uid: str) -> int:
         return len(self._indexes["pods_by_owner"].get(owner_uid, ()))
 
-    def has_unready_pods(self, owner_uid: str) -> bool:
-        """Whether the owner has a pod that is not ready, or is terminating."""
-        return owner_uid in self._indexes["unready_pods_by_owner"]
+    def unready_pods_owned_by(self, owner_uid: str) -> tuple[Pod, ...]:
+        """The owner's pods that are not ready, or are terminating."""
+        return self._lookup("unready_pods_by_owner", "Pod", owner_uid)
+
+    def count_unready_pods(self, owner_uid: str) -> int:
+        return len(self._indexes["unready_pods_by_owner"].get(owner_uid, ()))
 
     def bound_pending_pods(self) -> tuple[Pod, ...]:
         """The pods that have a node, but whose containers have not all started."""

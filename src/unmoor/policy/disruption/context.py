@@ -150,7 +150,7 @@ class DisruptionContext:
     def stuck_nodes(self) -> dict[str, str]:
         """The nodes on which new pods cannot start, each with the evidence."""
         is_checked = self.view.settings.checks_workload_health
-        return workload_health.find_stuck_nodes(self.view, self.moment) if is_checked else {}
+        return workload_health.StuckNodes(self.view, self.moment).find_all() if is_checked else {}
 
     @cached_property
     def overdue_nodes(self) -> frozenset[str]:

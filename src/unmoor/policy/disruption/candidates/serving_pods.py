@@ -57,7 +57,7 @@ class ServingPods:
         self._view, self._moment = view, moment
         self._is_complete: dict[str, bool] = {}
         self._failures: dict[tuple[str, str], str] = {}
-        self._serving: dict[Workload, list[Pod]] = {}
+        self._serving: dict[Workload, int] = {}
 
     def find_kept(self, node: Node, node_pods: Iterable[Pod], method: str) -> Iterator[KeptPod]:
         """Yield the pods that keep the node from being chosen by a method."""
@@ -120,8 +120,8 @@ class ServingPods:
         if view.settings.last_replica_wait_s is None or pod.runs_to_completion:
             return False
         if workload not in self._serving:
-            self._serving[workload] = [*workload.list_serving(view)]
-        if len(self._serving[workload]) > 1 or not workload.has_several_replicas(view, moved):
+            self._serving[workload] = workload.count_serving(view)
+        if self._serving[workload] > 1 or not workload.has_several_replicas(view, moved):
             return False
         return not surge_eligibility.will_surge(view, pod)
 
@@ -156,7 +156,8 @@ def _is_cured_by_removal(view: View, node: Node, workload: Workload, method: str
     """
     if method not in EVENTUAL_METHODS:
         return False
-    if not any(p.node_name == node.name and not p.is_ready for p in workload.list_pods(view)):
+    unready = (p for uid in workload.controller_uids for p in view.unready_pods_owned_by(uid))
+    if not any(pod.node_name == node.name and not pod.is_deleting for pod in unready):
         return False
     if method == Method.REPAIR:
         return True

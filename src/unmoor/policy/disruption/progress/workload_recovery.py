@@ -9,7 +9,8 @@ That wait is limited. An owner that has not recovered by then loses no further r
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from math import ceil
 
@@ -146,20 +147,30 @@ def find_awaited(view: View, command: Disruption) -> tuple[UnrecoveredWorkload, 
     During a rollout, a large workload may never have all its pods ready at once.
     """
     found = find_unrecovered(view, command.moved, command.metadata.creation_timestamp)
+    others = defaultdict[str, list[Disruption]](list)
+    for other in view.all(DISRUPTIONS).values():
+        if found and other.is_evicting and other.name != command.name:
+            for owner in other.moved:
+                others[owner.uid].append(other)
     return tuple(
-        w for w in found if w.ready + _count_moved_later(view, command, w.owner) < w.desired
+        workload
+        for workload in found
+        if workload.ready
+        + _count_moved_by(view, others[workload.owner.uid], command, workload.owner)
+        < workload.desired
     )
 
 
-def _count_moved_later(view: View, command: Disruption, owner: MovedOwner) -> int:
-    running = (c for c in view.all(DISRUPTIONS).values() if c.is_evicting and c is not command)
-    others = [c for c in running if any(moved.uid == owner.uid for moved in c.moved)]
+def _count_moved_by(
+    view: View, others: Sequence[Disruption], command: Disruption, owner: MovedOwner
+) -> int:
+    """Count the owner's unready pods that the ``others`` have moved, and the command has not."""
     other_nodes = {node.name for other in others for node in other.nodes}
     count = 0
-    for pod in view.pods_owned_by(owner.uid) if others else ():
+    for pod in view.unready_pods_owned_by(owner.uid):
         if pod.is_deleting:  # Only a StatefulSet has no new pod while the old one terminates.
             count += owner.kind == STATEFUL_SETS.kind and pod.node_name in other_nodes
-        elif not (pod.is_ready or pod.is_terminal or may_have_moved(command, pod)):
+        elif not (pod.is_terminal or may_have_moved(command, pod)):
             count += any(may_have_moved(other, pod) for other in others)
     return count
 
@@ -177,7 +188,7 @@ def lacks_pods(view: View, workload: UnrecoveredWorkload) -> bool:
     owner = workload.owner
     if owner.kind == REPLICA_SETS.kind:
         return len(workload_health.list_replicas(view, owner.uid)) < workload.desired
-    return owner.kind == STATEFUL_SETS.kind and not view.has_unready_pods(owner.uid)
+    return owner.kind == STATEFUL_SETS.kind and not view.count_unready_pods(owner.uid)
 
 
 def describe_uncreated(view: View, command: Disruption) -> str:
