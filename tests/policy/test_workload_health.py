@@ -132,11 +132,12 @@ def test_a_refusal_counts_while_the_replica_set_lacks_pods():
     assert find_failure(owner("web", 1, refusal="denied"), WEB) == ""
 
 
+@pytest.mark.parametrize(("host", "reason"), [("b", "CrashLoopBackOff"), ("lost", ""), ("", "")])
 @pytest.mark.parametrize(("policy", "is_kept"), [("OrderedReady", True), ("Parallel", False)])
-def test_a_stateful_set_creates_no_pod_behind_one_that_fails(policy, is_kept):
+def test_a_stateful_set_creates_no_pod_behind_one_that_fails(policy, is_kept, host, reason):
     items = [
         owner("db", 2, "StatefulSet", podManagementPolicy=policy),
-        unready("db-0", "b", "CrashLoopBackOff", age_s=2 * DAY_S, kind="StatefulSet"),
+        unready("db-0", host, reason, age_s=2 * DAY_S, kind="StatefulSet"),
         replica("db-1", "a", kind="StatefulSet"),
     ]
 

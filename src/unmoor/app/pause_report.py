@@ -45,7 +45,7 @@ class RunningCommand(msgspec.Struct, frozen=True, kw_only=True):
     message: str
 
 
-class Hold(msgspec.Struct, frozen=True):
+class RemainingBlocker(msgspec.Struct, frozen=True):
     """Something that keeps nodes of these objects from being disrupted."""
 
     objects: tuple[str, ...]
@@ -132,7 +132,9 @@ def _warn_of_karpenter(pauser: Pauser, nodes: Sequence[Node]) -> Iterator[str]:
         )
 
 
-async def find_holds(pauser: Pauser, progress: Callable[[str], None]) -> list[Hold] | None:
+async def find_holds(
+    pauser: Pauser, progress: Callable[[str], None]
+) -> list[RemainingBlocker] | None:
     """Return what holds the resumed pools as a whole, and their paused nodes. None is unknown."""
     settings = pauser.request.settings
     inventory = Inventory((settings.namespace, settings.name), progress=progress)
@@ -147,7 +149,9 @@ async def find_holds(pauser: Pauser, progress: Callable[[str], None]) -> list[Ho
     objects: dict[str, list[str]] = {}
     for subject, message in _list_holds(snapshot, pauser.request.pool_names):
         objects.setdefault(message, []).append(subject)
-    return [Hold(tuple(dict.fromkeys(found)), message) for message, found in objects.items()]
+    return [
+        RemainingBlocker(tuple(dict.fromkeys(found)), message) for message, found in objects.items()
+    ]
 
 
 def _list_holds(snapshot: ClusterSnapshot, selected: Collection[str]) -> Iterator[tuple[str, str]]:

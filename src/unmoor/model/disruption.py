@@ -286,6 +286,7 @@ class DisruptionStatus(Struct):
     ``moved`` has the owners of the pods that were bound to the nodes between creation and
     validation. ``evict_first`` has the owners whose pods must be scheduled before other pods are
     evicted. ``unschedulable`` names the replacement pods that fit on no node, by owner UID.
+    Pods that are created after ``drained_at`` were not moved by the command.
 
     ``health`` has the result for each pool in ``spec.revisions``, once it is known.
     ``last_unready_at`` is when a new node or a moved pod was last seen unready in the bake time.
@@ -305,6 +306,7 @@ class DisruptionStatus(Struct):
     unschedulable: dict[str, str] = msgspec.field(default={}, name="homeless")
     evict_first: tuple[EvictionPriority, ...] = ()
     started_at: datetime | None = None
+    drained_at: datetime | None = None
     finished_at: datetime | None = None
     actual: ActualCosts | None = None
     stalled: Stall | None = None
@@ -373,6 +375,11 @@ class Disruption(Object):
         """What blocks the drain, if the command is running and marked as stalled."""
         is_draining = self.is_running and self.phase is DisruptionPhase.DELETING
         return self.status.stalled if is_draining else None
+
+    @property
+    def ended_at(self) -> datetime | None:
+        """When the command finished or stalled, since a stalled drain may never end."""
+        return self.stall.since if self.stall else self.status.finished_at
 
     @property
     def is_active_observation(self) -> bool:
@@ -447,7 +454,13 @@ class Disruption(Object):
 
     @property
     def cooldown_uids(self) -> tuple[str, ...]:
-        return self._excluded_uids(*_COOLDOWN_REASONS)
+        return self._excluded_uids(*_COOLDOWN_REASONS) + self.kept_uids
+
+    @property
+    def kept_uids(self) -> tuple[str, ...]:
+        """The nodes that stayed because the pods which the command had evicted did not recover."""
+        has_failed = self.status.outcome in {NOT_RECOVERED, RECOVERED_LATE}
+        return self._excluded_uids(ExclusionReason.INELIGIBLE) if has_failed else ()
 
     def _excluded_uids(self, *reasons: ExclusionReason) -> tuple[str, ...]:
         excluded = self.status.excluded

@@ -182,11 +182,11 @@ def get_start_time(view: View, pod: Pod, recorded_s: float = 0.0) -> StartTime:
     limit_s, basis = max(
         (measured_s * START_MARGIN, f"its running pods needed {format_duration(measured_s)}"),
         (allowed_s and allowed_s + IMAGE_PULL_S, f"its probes allow {format_duration(allowed_s)}"),
-        (recorded_s, "its evicted pods needed nearly as long"),
+        (recorded_s, "recorded before its pods were evicted"),
         key=lambda option: option[0],
     )
     if limit_s > MAX_START_S:
-        limit_s, basis = MAX_START_S, f"{basis}, but no pod is given longer"
+        limit_s, basis = MAX_START_S, f"{basis}, capped at {format_duration(MAX_START_S)}"
     return StartTime(min(max(measured_s, delay_s), limit_s), limit_s, basis if limit_s else "")
 
 
@@ -309,8 +309,10 @@ def find_start_failure(view: View, pod: Pod, moment: Moment) -> str:
     controller = get_owner(view, pod)
     if isinstance(controller, ReplicaSet) and (cause := describe_refusal(view, controller)):
         return cause
-    if isinstance(controller, StatefulSet) and _is_refused(view, controller, moment):
-        return f"StatefulSet {'/'.join(controller.key)} does not create the pods that it lacks"
+    if isinstance(controller, StatefulSet) and (
+        cause := _explain_no_pod(view, controller, pod, moment)
+    ):
+        return cause
     unready = (
         p for p in view.unready_pods_owned_by(owner.uid) if not (p.is_deleting or p.is_terminal)
     )
@@ -319,17 +321,31 @@ def find_start_failure(view: View, pod: Pod, moment: Moment) -> str:
     limit_s = max(get_start_time(view, pod).limit_s, MIN_FAILING_S)
     failures = {p.name: failure for p in late if (failure := describe_failure(p, limit_s, moment))}
     siblings = list_replicas(view, owner.uid)
-    if isinstance(controller, StatefulSet):
-        if blocker := controller.find_predecessor(pod.name, failures):
-            return (
-                f"{failures[blocker]}, and its StatefulSet creates no later pod until it is ready"
-            )
-        if controller.keeps_old_revision(pod.name):
-            siblings = [s for s in siblings if controller.keeps_old_revision(s.name)]
+    if isinstance(controller, StatefulSet) and controller.keeps_old_revision(pod.name):
+        siblings = [sibling for sibling in siblings if controller.keeps_old_revision(sibling.name)]
     nodes = StuckNodes(view, moment)
     failed = [s for s in siblings if s.name in failures and not nodes.is_at_fault(s)]
     found = _find_typical_failure(failed, [s for s in siblings if s.is_ready])
     return failures[found.name] if found else ""
+
+
+def _explain_no_pod(view: View, stateful_set: StatefulSet, pod: Pod, moment: Moment) -> str:
+    """Say why a StatefulSet would not create the pod again, or return ""."""
+    name = f"StatefulSet {'/'.join(stateful_set.key)}"
+    if _is_refused(view, stateful_set, moment):
+        return f"{name} does not create the pods that it lacks"
+    unready = view.unready_pods_owned_by(stateful_set.uid)
+    for earlier in (p for p in unready if stateful_set.creates_first(p.name, pod.name)):
+        if earlier.is_deleting or not earlier.node_name:
+            is_late = moment.since_s(earlier.gone_by or earlier.created_at) >= MIN_FAILING_S
+            state = "is stuck terminating" if earlier.is_deleting else "has no node"
+            failure = f"pod {'/'.join(earlier.key)} {state}" if is_late else ""
+        else:
+            limit_s = max(get_start_time(view, earlier).limit_s, MIN_FAILING_S)
+            failure = describe_failure(earlier, limit_s, moment)
+        if failure:
+            return f"{failure}, and {name} creates no later pod until that one is ready"
+    return ""
 
 
 def _is_refused(view: View, stateful_set: StatefulSet, moment: Moment) -> bool:

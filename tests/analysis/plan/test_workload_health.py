@@ -115,6 +115,15 @@ def test_moving_an_unready_pod_does_not_free_its_sibling():
     assert removed([*items, settings(driftCanary="false")], "--wait", "80h") == [["b"]]
 
 
+def test_a_plan_keeps_the_siblings_of_a_failing_pod_after_moving_it():
+    nodes = [*member("a", "Drifted"), *member("b", "Drifted"), *SPARE]
+    pods = [WEB, replica("web-1", "spare"), unready("web-2", "b")]
+
+    assert removed(
+        [drift_pool("1"), *nodes, owner("web", 3), *pods, settings(driftCanary="false")]
+    ) == [["b"]]
+
+
 SLOW = [owner("web", 2), *(replica(f"web-{index}", "a", start_s=480) for index in range(2))]
 
 

@@ -118,7 +118,9 @@ async def test_consolidation_stops_once_evicted_pods_do_not_come_back(cluster, f
     await cluster.start()
 
     await cluster.until(lambda: count_ready(cluster) < 8)
-    await cluster.until(lambda: cluster.events("WorkloadNotRecovered"), 90)
+    await cluster.until(
+        lambda: cluster.events("WorkloadNotRecovered"), 330 if fault == "unready" else 20
+    )
     assert await watch_fewest(cluster, 13 * MINUTE) == 6
 
     assert ("Succeeded", "NotRecovered") in list_outcomes(cluster)

@@ -79,6 +79,7 @@ class PlanCaches:
 
 NEW_PREFIX = "new"
 LATE_START_S = 60.0
+"""A pod that is this far past its usual start time is assumed to be failing."""
 TIME_BASED_CONDITIONS = (
     disruption_conditions.check_expiration,
     disruption_conditions.check_emptiness,
@@ -137,7 +138,6 @@ class Projection(View):
             if pod.node_name and workload_health.is_starting(self, pod, self.moment):
                 start = workload_health.get_start_time(self, pod)
                 left_s = start.usual_s - workload_health.get_unready_s(pod, self.moment)
-                # A pod that is already late may be failing, so the plan does not count on it.
                 if left_s > -LATE_START_S:
                     yield pod.key, self.moment.after(left_s)
 
@@ -222,9 +222,11 @@ class Projection(View):
         for ref in command.nodes:
             for pod in self.pods_on(ref.name):
                 if (to := command.plan.placements.get(pod.key)) is None:
-                    is_stranded = not pod.is_unmanaged and local_volumes.list_for_pod(self, pod)
+                    waits_for_volume = not pod.is_unmanaged and local_volumes.list_for_pod(
+                        self, pod
+                    )
                     self._delete_pod(pod)
-                    if is_stranded:  # Its replacement waits for the volume, and is not ready.
+                    if waits_for_volume:  # Its replacement waits for the volume, and is not ready.
                         self._move(replace(pod, status=PodStatus(phase="Pending")), "")
                 else:
                     self._count_job_failure(pod)
@@ -303,10 +305,12 @@ class Projection(View):
         """Move a pod. It keeps its name, so that it can be followed through the plan.
 
         Its Ready condition moves with its start, so that it still shows how long the pod needs.
+        A pod that was failing keeps its start, so that it does not seem to be starting.
         """
         now = self.moment.wall
         start_s = workload_health.measure_start_s(pod)
-        status = replace(pod.status, start_time=now)
+        is_still_failing = pod.key in self.moved_unready and pod.status.start_time
+        status = pod.status if is_still_failing else replace(pod.status, start_time=now)
         if start_s:
             ready = TimedCondition(READY, "True", last_transition_time=add_seconds(now, start_s))
             status = replace(status, conditions=(ready,))

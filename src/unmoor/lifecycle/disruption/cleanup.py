@@ -22,7 +22,7 @@ from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.limits import pool_breaker, repair_holds, rollout
-from unmoor.policy.disruption.progress.workload_recovery import LostReplicas
+from unmoor.policy.disruption.progress.workload_recovery import LostReplicas, get_timeout_s
 from unmoor.policy.disruption.worth.cooldown import get_workload_cooldown_s
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -119,5 +119,5 @@ def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
     within_s = settings.timing.uncordon_cooldown_s if command.cooldown_uids else 0.0
     if command.moved and not command.failed_validation:
         cooldown_s = get_workload_cooldown_s(settings)
-        within_s = max(within_s, cooldown_s, settings.timing.workload_recovery_timeout_s)
+        within_s = max(within_s, cooldown_s, get_timeout_s(view, command.moved))
     return moment.is_recent(finished_at, within_s)

@@ -265,6 +265,8 @@ def phase_status(command: Disruption, phase: DisruptionPhase, moment: Moment) ->
             status["stalled"] = None
     if command.status.started_at is None:
         status["startedAt"] = moment.wall
+    if phase is DisruptionPhase.WORKLOAD_RECOVERY and phase is not command.phase:
+        status["drainedAt"] = moment.wall
     if phase.is_final:
         status["finishedAt"] = moment.wall
     return status

@@ -1,4 +1,4 @@
-"""Gives up the nodes of a draining command whose pods have been held for too long.
+"""Cancels the drain of a node whose pods have been held for too long, so that the node stays.
 
 ``policy.disruption.progress.held_drains`` decides which pods those are. The timers are in memory,
 so a restart can lengthen a wait but never cuts it short.
@@ -19,13 +19,15 @@ from unmoor.policy.disruption.candidates.serving_pods import KeptPod
 from unmoor.policy.disruption.progress import held_drains, stall
 from unmoor.policy.methods.registry import get_method
 from unmoor.policy.termination import last_replica
-from unmoor.policy.verdict import Verdict
+from unmoor.policy.verdict import Reason, Verdict
+
+REASONS = frozenset({Reason.LAST_REPLICA, Reason.PODS_CANNOT_START})
 
 
 def find_kept_nodes(
     view: View, command: Disruption, held_since: Mapping[str, float], moment: Moment
 ) -> tuple[tuple[Verdict, ...], dict[str, float]]:
-    """Return a verdict for each node to give up, and since when each pod is held, by UID."""
+    """Return a verdict for each node that stays, and since when each pod is held, by UID."""
     if command.phase is not DisruptionPhase.DELETING:
         return (), {}
     verdicts, timers = dict[str, Verdict](), dict[str, float]()

@@ -270,7 +270,11 @@ def _finish_or_exclude(
         case ExcludingNodes(verdicts):
             # Record the exclusion first; the next step uncordons the nodes.
             excluded = {v.subject.name: events.verdict_exclusion(v) for v in verdicts}
-            patch = _patch_status(command, command.phase, moment, excluded=excluded)
+            is_kept = command.has_drained and any(v.reason in kept_nodes.REASONS for v in verdicts)
+            outcome = NOT_RECOVERED if is_kept else ""
+            patch = _patch_status(
+                command, command.phase, moment, excluded=excluded, outcome=outcome
+            )
             return Step(
                 effects=(patch, *publish_all(verdicts[:MAX_NODE_EVENTS])), verdicts=verdicts
             )

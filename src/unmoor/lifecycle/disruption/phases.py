@@ -231,12 +231,13 @@ def _check_earlier_evictions(
     """Hold a command that was proposed before the pods of other commands failed to come back."""
     if not command.moved or command.spec.method == Method.REPAIR:
         return None
-    hold = failed_workloads.find_hold(view, moment)
-    cause = hold.message if hold else concurrency.describe_uncreated_pods(view)
+    breaker = failed_workloads.find_breaker(view, moment)
+    cause = breaker.message if breaker else concurrency.describe_uncreated_pods(view)
     nodes = _filter_undeleted(view, stall.list_remaining_nodes(view, command)) if cause else ()
     if not (verdicts := tuple(events.kept_verdict(command, node, cause) for node in nodes)):
         return None
-    is_final = hold or _has_timed_out(view, command, memory, moment)
+    is_lasting = breaker and not any(found.is_early for found in breaker.failed)
+    is_final = is_lasting or _has_timed_out(view, command, memory, moment)
     return ExcludingNodes(verdicts) if is_final else TemporarilyBlocked(verdicts)
 
 

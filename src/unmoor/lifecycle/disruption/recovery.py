@@ -25,7 +25,7 @@ MAX_EVENTS_PER_STEP = 20
 
 
 def reconcile(view: View, moment: Moment) -> Step[Any]:
-    failed = failed_workloads.list_failed(view, moment)
+    failed = [found for found in failed_workloads.list_failed(view, moment) if not found.is_early]
     stuck = workload_health.StuckNodes(view, moment).find_all()
     gauges = (
         MetricSample("workloads_not_recovered", value=len(failed)),
@@ -44,8 +44,12 @@ def _record_outcomes(view: View, failed: Iterable[FailedWorkload]) -> Iterator[P
         if command.is_finished and not command.status.outcome:
             yield _patch_outcome(command, NOT_RECOVERED)
     for command in view.sorted(DISRUPTIONS):
-        is_open = command.status.outcome == NOT_RECOVERED and not command.is_deleting
-        if is_open and not workload_recovery.find_short_of_pods(view, command):
+        is_open = command.status.outcome == NOT_RECOVERED and command.is_finished
+        if (
+            is_open
+            and not command.is_deleting
+            and not workload_recovery.find_short_of_pods(view, command)
+        ):
             yield _patch_outcome(command, RECOVERED_LATE)
 
 
@@ -61,7 +65,7 @@ def _report_workload(found: FailedWorkload) -> Verdict:
         subject=object_ref(command),
         method=get_method(command),
         reason=Reason.REPLICAS_LOST,
-        message=f"{command.name} evicted pods that do not come back: {cause}",
+        message=f"{command.name} evicted pods whose replacements are not ready: {cause}",
         cause=cause,
         evidence={"disruption": command.name},
         event="WorkloadNotRecovered",

@@ -27,7 +27,7 @@ from unmoor.policy.disruption.progress import held_drains
 from unmoor.policy.termination import last_replica, reclaim
 from unmoor.policy.termination.drain import DrainPlan
 from unmoor.policy.termination.last_replica import SETTING
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 from unmoor.policy.workload_health import Workload
 
 
@@ -52,6 +52,8 @@ def keep_last_replicas(
     node, may_wait = drain.node, [p for p in plan.to_evict if _may_wait(view, drain, memory, p)]
     found = held_drains.find_held_pods(view, node, may_wait, drain.purpose, drain.moved, moment)
     held = {kept.pod.uid: kept for kept in found}
+    # No saving justifies an outage, so a consolidation that cannot be cancelled stalls instead.
+    is_optional = bool(drain.purpose) and drain.purpose not in EVENTUAL_METHODS
     kept_since, timed_out = dict(memory.kept_since), set(memory.wait_timed_out)
     waiting, verdicts, metrics = set[str](), list[Verdict](), list[MetricSample]()
     for pod in may_wait:
@@ -68,7 +70,7 @@ def keep_last_replicas(
         start = last_replica.get_start_time(view, pod, drain.moved)
         waited_s = moment.mono - kept_since[pod.uid]
         is_due = waited_s >= workload_health.get_timeout_s(view, SETTING, start.limit_s)
-        if not is_due or kept or held_drains.keeps_waiting(view, node, drain.purpose, waited_s):
+        if not is_due or kept or is_optional:
             waiting.add(pod.uid)
             message = last_replica.describe_wait(view, pod, workload, start)
             verdict = _report(drain, pod, workload, Reason.LAST_REPLICA, message)

@@ -6,7 +6,6 @@ replacement pods, and to tell when evicted workloads are ready again.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from datetime import datetime
 
 from unmoor.model import names
@@ -189,13 +188,11 @@ class StatefulSet(Object):
         ordinal = _get_ordinal(pod_name)
         return ordinal is not None and ordinal < self.spec.ordinals.start + partition
 
-    def find_predecessor(self, pod_name: str, others: Iterable[str]) -> str:
-        """Return one of these pods that must be ready before the named one is created, or ""."""
-        own = _get_ordinal(pod_name)
-        if own is None or self.spec.pod_management_policy == "Parallel":
-            return ""
-        ordinals = ((name, _get_ordinal(name)) for name in others)
-        return next((name for name, n in ordinals if n is not None and n < own), "")
+    def creates_first(self, first_name: str, second_name: str) -> bool:
+        """Return whether the first pod must be ready before the second one is created."""
+        first, second = _get_ordinal(first_name), _get_ordinal(second_name)
+        is_ordered = self.spec.pod_management_policy != "Parallel"
+        return is_ordered and first is not None and second is not None and first < second
 
 
 def _get_ordinal(pod_name: str) -> int | None:

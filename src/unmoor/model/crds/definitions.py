@@ -305,6 +305,7 @@ def _disruption_status() -> JSON:
             mostAllocated=schema.integer("Number of pods that MostAllocated explains."),
         ),
         startedAt=schema.time("When its nodes were first marked for disruption."),
+        drainedAt=schema.time("When its last node was gone."),
         finishedAt=schema.time("When it finished."),
         outcome=schema.string(
             "How an observed command ended: Matched, PartlyMatched, Withdrawn. For another "

@@ -257,7 +257,7 @@ def check_still_removable(view: View, disruption: Disruption, node: Node) -> Ver
     if cause := zonal_shift.explain_shift(node):
         message = f"{disruption.name} keeps node {node.name}: {cause}"
         return keep(reason=Reason.ZONAL_SHIFT, message=message, event="DeprovisioningCancelled")
-    if cause := local_data.describe_unasked_loss(view, node):
+    if cause := local_data.describe_data_loss_blocker(view, node):
         message = f"{disruption.name} keeps node {node.name}: {cause}"
         return keep(reason=Reason.LOCAL_VOLUME, message=message, event="DeprovisioningCancelled")
     if ownership.is_managed_node(view, node):

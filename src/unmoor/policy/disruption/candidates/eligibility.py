@@ -24,6 +24,7 @@ from unmoor.model import names
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter import unknown_values
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_claim import NodeClaim
@@ -66,7 +67,7 @@ ShouldDisrupt: TypeAlias = Callable[[Candidate, Moment], Verdict]
 """A method's eligibility test. It returns a non-blocking verdict if the node is eligible."""
 MAX_VERDICTS_PER_REASON = 3
 """The most pods that are reported as blocking one node for the same reason."""
-MAX_SURGE_BACKOFF_S = 4 * HOUR
+MAX_BACKOFF_S = 4 * HOUR
 OVERRIDES = "overrides"
 """The evidence key for the first blocker that a ``terminationGracePeriod`` overrides."""
 
@@ -291,6 +292,7 @@ def _check_node_state(
         _check_replacement_backoff(view, candidate, method, moment),
         _check_exclusion_cooldown(view, node, moment),
         _check_surge_backoff(view, candidate, method, moment),
+        _check_recovery_backoff(view, node, moment),
     )
     yield from filter(None, backoffs)
 
@@ -318,7 +320,7 @@ def _check_exclusion_cooldown(view: View, node: Node, moment: Moment) -> Removal
         since = command.status.finished_at
         if since is None or not moment.is_recent(since, cooldown_s):
             continue
-        if node.uid in command.unreplaced_uids or node.uid in command.failed_surge_uids:
+        if node.uid in (*command.unreplaced_uids, *command.failed_surge_uids, *command.kept_uids):
             continue
         if node.uid in command.uncordoned_uids:
             reason = Reason.MANUALLY_UNCORDONED
@@ -348,14 +350,30 @@ def _check_surge_backoff(
             return RemovalRejection(Reason.SURGE_FAILED, surge.describe_wait(pod))
     if not any(p.is_released or surge_eligibility.will_surge(view, p) for p in candidate.pods):
         return None
+    return _back_off(view, node, failed, Reason.SURGE_FAILED, moment)
+
+
+def _check_recovery_backoff(view: View, node: Node, moment: Moment) -> RemovalRejection | None:
+    """Back off from a node whose drain was cancelled repeatedly because its pods did not recover.
+
+    A pod that finds no other node returns to this one after the cancellation, and looks healthy.
+    """
+    failed = [c for c in view.disruptions_excluding(node.uid) if node.uid in c.kept_uids]
+    repeats = sorted(failed, key=lambda command: command.sort_key)[1:]
+    return _back_off(view, node, repeats, Reason.REPLICAS_LOST, moment) if repeats else None
+
+
+def _back_off(
+    view: View, node: Node, failed: Sequence[Disruption], reason: Reason, moment: Moment
+) -> RemovalRejection | None:
     last = max(failed, key=lambda c: c.sort_key)
     cooldown_s = view.settings.timing.uncordon_cooldown_s
-    delay_s = exponential_delay_s(cooldown_s, len(failed) - 1, MAX_SURGE_BACKOFF_S)
+    delay_s = exponential_delay_s(cooldown_s, len(failed) - 1, MAX_BACKOFF_S)
     since = last.status.finished_at or moment.wall
     if not moment.is_recent(since, delay_s):
         return None
     cause, until = last.status.excluded[node.name].message, add_seconds(since, delay_s)
-    return _skip_until(Reason.SURGE_FAILED, cause, last.name, until)
+    return _skip_until(reason, cause, last.name, until)
 
 
 def _skip_until(reason: Reason, cause: str, command: str, until: datetime) -> RemovalRejection:

@@ -50,7 +50,7 @@ def check(view: View, candidate: Candidate, method: Method, moment: Moment) -> I
         yield _hold(view, candidate, method, confined)
 
 
-def describe_unasked_loss(view: View, node: Node) -> str:
+def describe_data_loss_blocker(view: View, node: Node) -> str:
     """Return why a drain that has begun must not end in the node's deletion, or "".
 
     An earlier release may have begun it, or the user may have removed the limit since.

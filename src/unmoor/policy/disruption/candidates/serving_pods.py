@@ -1,4 +1,4 @@
-"""Decides which serving pods keep their node because an eviction would not be made up for.
+"""Decides which serving pods keep their node because no ready pod would replace them.
 
 A pod stays if the cluster shows that its successor would fail, or if it is the last serving replica
 of its workload and no other one is on its way. Consolidation is optional, so it never passes such a
@@ -9,21 +9,28 @@ The same rules apply before a command and during its drain.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from functools import cached_property
 from typing import NamedTuple
 
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import MovedOwner
+from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.kinds import DISRUPTIONS
-from unmoor.model.moment import Moment
+from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
+from unmoor.policy.disruption.capacity import pod_constraints
+from unmoor.policy.disruption.progress import workload_recovery
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.termination import last_replica, surge_eligibility
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
 from unmoor.policy.workload_health import Workload
+
+MEMORY_S = 4 * HOUR
+"""For this long, a finished command is read for what it has shown about its workloads."""
 
 
 class KeptPod(NamedTuple):
@@ -63,11 +70,11 @@ class ServingPods:
         """Yield the pods that keep the node from being chosen by a method."""
         view = self._view
         for pod, workload in self._list_at_risk(node, node_pods, method):
-            if failure := self.get_failure(pod):
+            if failure := self.get_failure(pod) or self._find_moved_unready(pod):
                 yield KeptPod(pod, workload, failure)
-            elif self._is_last(pod, workload, ()) and not (
+            elif self._is_last(pod, workload, self._list_lost(workload)) and not (
                 method in EVENTUAL_METHODS
-                and (self._expects_replica(workload) or may_take_last(view, workload, method))
+                and (self._expects_replica(workload) or may_take_last(view, pod, workload, method))
             ):
                 yield KeptPod(pod, workload)
 
@@ -79,7 +86,7 @@ class ServingPods:
             if failure := self.get_failure(pod):
                 yield KeptPod(pod, workload, failure)
             elif self._is_last(pod, workload, moved) and not may_take_last(
-                self._view, workload, method
+                self._view, pod, workload, method
             ):
                 yield KeptPod(pod, workload)
 
@@ -92,6 +99,40 @@ class ServingPods:
         if key not in self._failures:
             self._failures[key] = workload_health.find_start_failure(self._view, pod, self._moment)
         return self._failures[key]
+
+    @cached_property
+    def _recent_moves(self) -> dict[str, list[tuple[Disruption, MovedOwner]]]:
+        """The commands that have recently finished moving pods, by the UID of each owner."""
+        moves = defaultdict[str, list[tuple[Disruption, MovedOwner]]](list)
+        for command in self._view.sorted(DISRUPTIONS):
+            if command.has_drained and self._moment.is_recent(command.status.finished_at, MEMORY_S):
+                for owner in command.moved:
+                    moves[owner.uid].append((command, owner))
+        return moves
+
+    def _find_moved_unready(self, pod: Pod) -> str:
+        """Name a sibling that was unready before a command moved it, and only looks new."""
+        view, uid = self._view, (pod.metadata.controller or pod).uid
+        for command, moved in self._recent_moves.get(uid, ()):
+            if moved.ready != workload_health.count_ready(view, uid):
+                continue
+            for sibling in view.unready_pods_owned_by(uid):
+                is_moved = workload_recovery.may_have_moved(command, sibling)
+                if is_moved and workload_health.is_starting(view, sibling, self._moment):
+                    name = "/".join(sibling.key)
+                    return f"pod {name} replaces an unready pod, and is not ready either"
+        return ""
+
+    def _list_lost(self, workload: Workload) -> list[MovedOwner]:
+        """Return the earlier ready counts of a custom owner that has not replaced evicted pods.
+
+        Its replica count is unknown, so a refusal looks like a scale-in to a single replica.
+        """
+        if workload.replicas is not None:
+            return []
+        newest = max(pod.created_at for pod in workload.list_pods(self._view))
+        moves = (m for uid in workload.controller_uids for m in self._recent_moves.get(uid, ()))
+        return [moved for command, moved in moves if newest < command.created_at]
 
     def _has_all_replicas(self, pod: Pod) -> bool:
         if (owner := pod.metadata.controller) is None:
@@ -136,17 +177,18 @@ class ServingPods:
         )
 
 
-def may_take_last(view: View, workload: Workload, method: str) -> bool:
+def may_take_last(view: View, pod: Pod, workload: Workload, method: str) -> bool:
     """Return whether the method evicts a last replica once ``unmoor.lastReplicaWait`` has passed.
 
-    Expiration and drift do so if the user has set that limit, or if another replica has no node
-    yet, since it may need this one to go first.
+    Expiration and drift do so if the user has set that limit, or if a topology constraint may keep
+    another replica Pending until this one is gone.
     """
     if method not in EVENTUAL_METHODS:
         return False
     if method == Method.REPAIR or view.settings.is_set(LAST_REPLICA_WAIT):
         return True
-    return any(not other.node_name for other in workload.list_pods(view))
+    is_pending = any(not other.node_name for other in workload.list_pods(view))
+    return is_pending and bool(pod_constraints.list_selectors(view, pod))
 
 
 def _is_cured_by_removal(view: View, node: Node, workload: Workload, method: str) -> bool:

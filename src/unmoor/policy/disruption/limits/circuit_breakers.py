@@ -96,7 +96,9 @@ def _check_alert_query(view: View, moment: Moment) -> Iterator[OpenBreaker]:
 
 
 def _check_failed_workloads(view: View, moment: Moment) -> Iterator[OpenBreaker]:
-    if view.settings.checks_workload_health and (hold := failed_workloads.find_hold(view, moment)):
+    if view.settings.checks_workload_health and (
+        hold := failed_workloads.find_breaker(view, moment)
+    ):
         unhealthy = [Method.REPAIR] if any(node_health.list_unhealthy(view)) else []
         yield OpenBreaker(hold.message, hold.until, frozenset([Method.EMPTINESS, *unhealthy]))
 

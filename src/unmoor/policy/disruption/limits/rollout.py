@@ -31,7 +31,6 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.limits.rollout_health import (
     Undecided,
     find_late_success,
-    get_end_time,
     has_unready_pods,
     judge,
     judge_canary,
@@ -150,7 +149,7 @@ def _get_retry_time(view: View, failures: list[Disruption], share: float = 1.0) 
         timing.failed_offering_ttl_s, len(failures) - 1, timing.max_failed_offering_ttl_s
     )
     for command in failures:
-        if (ended_at := get_end_time(command)) is None:
+        if (ended_at := command.ended_at) is None:
             return None
         # A command that has moved pods can be judged a failure this long after its end.
         judged_s = view.settings.drift_bake_time_s + get_timeout_s(view, command.moved)

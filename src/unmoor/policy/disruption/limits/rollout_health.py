@@ -54,7 +54,7 @@ def judge(view: View, command: Disruption, pool: str, moment: Moment) -> Health 
         return recorded
     if command.phase is DisruptionPhase.CANCELLED and not has_unready_pods(view, command, pool):
         return Health(HealthResult.INCONCLUSIVE, "the command was cancelled")
-    bake_s, ended_at = view.settings.drift_bake_time_s, get_end_time(command)
+    bake_s, ended_at = view.settings.drift_bake_time_s, command.ended_at
     nodes = _list_new_nodes(view, command, pool)
     if unready := [*_find_unready(view, command, pool, nodes)]:
         return _judge_unready(command, unready, bake_s, moment)
@@ -78,7 +78,7 @@ def judge(view: View, command: Disruption, pool: str, moment: Moment) -> Health 
 def _judge_unready(
     command: Disruption, unready: list[_Unready], bake_s: float, moment: Moment
 ) -> Health | Undecided:
-    ended_at = get_end_time(command)
+    ended_at = command.ended_at
     # What was ready when the command ended may recover, but has a limited time to stay ready.
     was_ready = command.phase is DisruptionPhase.SUCCEEDED and not command.status.message
     unready.sort(key=lambda item: (item.since, item.health.message))
@@ -111,7 +111,7 @@ def judge_canary(view: View, command: Disruption, pool: str, moment: Moment) -> 
 
     Evicting Prometheus makes the query fail, so an error only delays the result.
     """
-    result, ended_at = judge(view, command, pool, moment), get_end_time(command)
+    result, ended_at = judge(view, command, pool, moment), command.ended_at
     is_baking = isinstance(result, Undecided) or result.result is HealthResult.HEALTHY
     if ended_at is None or pool in command.status.health or not is_baking:
         return result
@@ -123,11 +123,6 @@ def judge_canary(view: View, command: Disruption, pool: str, moment: Moment) -> 
     if status.error and isinstance(result, Health):
         return Undecided(f"{alerts.SETTING} cannot be answered: {status.error}")
     return result
-
-
-def get_end_time(command: Disruption) -> datetime | None:
-    """Return when the command finished or stalled, since a stalled drain may never end."""
-    return command.stall.since if command.stall else command.status.finished_at
 
 
 def has_unready_pods(view: View, command: Disruption, pool: str) -> bool:

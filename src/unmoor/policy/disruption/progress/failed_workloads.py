@@ -23,7 +23,9 @@ from unmoor.policy.disruption.progress.workload_recovery import UnrecoveredWorkl
 CREATION_TIMEOUT_S = 30.0
 """An owner that has not created a pod this long after the drain is taken to be unable to."""
 MIN_DOWN_S = 1 * MINUTE
-"""A workload without any ready pod has failed after this long, unless it is known to be slow."""
+"""A workload that has had no ready pod for this long counts for the breaker, unless it is known to
+be slow. It may only be pulling its image, so it is not reported yet.
+"""
 MIN_FAILED_WORKLOADS = 2
 """One broken workload is normal, and holds only its own nodes."""
 MIN_HOLD_S, MAX_HOLD_S = 30 * MINUTE, 8 * HOUR
@@ -33,11 +35,15 @@ MAX_REFUSED_HOLD_S = 72 * HOUR
 
 
 class FailedWorkload(NamedTuple):
-    """A workload that a command has left short of ready pods, and what shows that it stays so."""
+    """A workload that a command has left short of ready pods, and what shows that it stays so.
+
+    With ``is_early``, it has only been down for ``MIN_DOWN_S``.
+    """
 
     command: Disruption
     workload: UnrecoveredWorkload
     cause: str
+    is_early: bool = False
 
     def __str__(self) -> str:
         return f"{self.workload}; {self.cause}" if self.cause else str(self.workload)
@@ -64,14 +70,19 @@ def _is_watched(view: View, command: Disruption, moment: Moment) -> bool:
 
 
 def find_failed(view: View, command: Disruption, moment: Moment) -> Iterator[FailedWorkload]:
-    has_given_up = command.status.outcome == NOT_RECOVERED
+    has_given_up = command.phase is DisruptionPhase.SUCCEEDED
     for workload in workload_recovery.find_short_of_pods(view, command):
-        if (cause := _describe_failure(view, command, workload, moment)) or has_given_up:
+        cause = _describe_failure(view, command, workload, workload_health.MIN_FAILING_S, moment)
+        if cause or has_given_up or (command.is_finished and workload.unschedulable_pod):
             yield FailedWorkload(command, workload, cause)
+        elif not workload.ready and (
+            cause := _describe_failure(view, command, workload, MIN_DOWN_S, moment)
+        ):
+            yield FailedWorkload(command, workload, cause, is_early=True)
 
 
 def _describe_failure(
-    view: View, command: Disruption, workload: UnrecoveredWorkload, moment: Moment
+    view: View, command: Disruption, workload: UnrecoveredWorkload, min_s: float, moment: Moment
 ) -> str:
     owner = workload.owner
     if workload_recovery.lacks_pods(view, workload):
@@ -81,16 +92,18 @@ def _describe_failure(
         is_drained = command.phase is not DisruptionPhase.DELETING
         if is_drained and moment.since_s(command.status.phase_since) >= CREATION_TIMEOUT_S:
             return "its new pods have not been created"
-    replicas = workload_health.list_replicas(view, owner.uid)
-    if not (new := [p for p in replicas if not p.is_ready and p.created_at >= command.created_at]):
+    unready = (
+        p for p in view.unready_pods_owned_by(owner.uid) if not (p.is_deleting or p.is_terminal)
+    )
+    if not (new := [pod for pod in unready if workload_recovery.may_have_moved(command, pod)]):
         return ""
     start = workload_health.get_start_time(view, new[0], owner.start_seconds)
-    limit_s = max(start.limit_s, workload_health.MIN_FAILING_S if workload.ready else MIN_DOWN_S)
+    limit_s = max(start.limit_s, min_s)
     failures = (workload_health.describe_failure(pod, limit_s, moment) for pod in new)
     return next(filter(None, failures), "")
 
 
-class Hold(NamedTuple):
+class RecoveryBreaker(NamedTuple):
     """The workloads that open the breaker, and when it closes if that is known."""
 
     failed: Sequence[FailedWorkload]
@@ -106,7 +119,7 @@ class Hold(NamedTuple):
         )
 
 
-def find_hold(view: View, moment: Moment) -> Hold | None:
+def find_breaker(view: View, moment: Moment) -> RecoveryBreaker | None:
     """Return the workloads for which no further pods should be evicted now, if there are several.
 
     An old failure no longer counts once a later command has moved pods successfully. A rollout
@@ -119,27 +132,33 @@ def find_hold(view: View, moment: Moment) -> Hold | None:
     ]
     if len(failed) < MIN_FAILED_WORKLOADS:
         return None
-    successes = [c.created_at for c in view.all(DISRUPTIONS).values() if _has_moved_well(c)]
+    successes = [
+        c.created_at for c in view.all(DISRUPTIONS).values() if _has_recovered_workloads(c)
+    ]
     failed = [
         found
         for found in failed
-        if moment.is_recent(found.command.status.finished_at or moment.wall, MIN_HOLD_S)
+        if moment.is_recent(found.command.ended_at or moment.wall, MIN_HOLD_S)
         or not any(created_at > found.command.created_at for created_at in successes)
     ]
     if len(failed) < MIN_FAILED_WORKLOADS:
         return None
-    ends = {found.command.name: found.command.status.finished_at for found in failed}
+    ends = {found.command.name: found.command.ended_at for found in failed}
     if None in ends.values():
-        return Hold(failed, None)
+        return RecoveryBreaker(failed, None)
     last = max(filter(None, ends.values()))
     is_refused = any(workload_recovery.lacks_pods(view, found.workload) for found in failed)
     if is_refused and moment.is_recent(last, MAX_REFUSED_HOLD_S) and not _has_new_pod(view, last):
-        return Hold(failed, None)
+        return RecoveryBreaker(failed, None)
     hold_s = exponential_delay_s(MIN_HOLD_S, len(ends) - 1, MAX_HOLD_S)
-    return Hold(failed, add_seconds(last, hold_s)) if moment.is_recent(last, hold_s) else None
+    return (
+        RecoveryBreaker(failed, add_seconds(last, hold_s))
+        if moment.is_recent(last, hold_s)
+        else None
+    )
 
 
-def _has_moved_well(command: Disruption) -> bool:
+def _has_recovered_workloads(command: Disruption) -> bool:
     has_succeeded = command.phase is DisruptionPhase.SUCCEEDED and not command.status.message
     return has_succeeded and bool(command.moved)
 

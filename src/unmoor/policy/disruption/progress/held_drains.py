@@ -1,6 +1,6 @@
 """Decides which pods a command's drain holds back, and when the command keeps their node instead.
 
-``serving_pods`` has the rules. A drain never evicts such a pod, so its command gives the node up
+``serving_pods`` has the rules. A drain never evicts such a pod, so its command cancels the drain
 once the pod has been held for long enough. The node then stays for as long as the cause lasts.
 """
 
@@ -42,25 +42,13 @@ def find_held_pods(
     return [kept for kept in held if not surge_eligibility.will_surge(view, kept.pod)]
 
 
-def keeps_waiting(view: View, node: Node, method: str, waited_s: float) -> bool:
-    """Return whether a last replica stays after its timeout although it cannot keep the node.
-
-    No saving justifies an outage, so the drain of a consolidation stalls instead, for as long as a
-    drifted node would wait.
-    """
-    if not method or method in EVENTUAL_METHODS:
-        return False
-    limit_s = max_wait.get_limit_s(view, node)
-    return limit_s is None or waited_s < limit_s
-
-
 def _may_wait(view: View, node: Node, method: str, moment: Moment) -> bool:
     is_over = method in EVENTUAL_METHODS and max_wait.is_over(view, node, moment.wall)
     return not (is_over or surge.is_leaving(view, node))
 
 
 def may_keep_node(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
-    """Return whether the command would give the node up for a held pod.
+    """Return whether the command would cancel the node's drain for a held pod.
 
     A forced drain does not. It holds the pod until its deadline is near.
     """

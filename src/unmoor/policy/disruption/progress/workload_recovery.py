@@ -135,7 +135,7 @@ def may_have_moved(command: Disruption, pod: Pod) -> bool:
     """
     if pod.created_at < command.created_at or not command.has_drained:
         return False
-    since = command.status.phase_since
+    since = command.status.drained_at or command.status.phase_since
     if since is None or command.phase is DisruptionPhase.DELETING or has_stopped_waiting(command):
         return True
     return pod.created_at <= add_seconds(since, CLOCK_MARGIN_S)
