@@ -1,20 +1,15 @@
 """Consolidation beside real Karpenter while admission or a quota refuses new pods."""
 
-import asyncio
 import time
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 
 import pytest
-import yaml
 
 from tests.support import ports
 from tests.support.e2e.beside import get_phase
-from tests.support.e2e.chart import CHART
 from tests.support.e2e.karpenter import conditions, deployment, node_pool
-from tests.support.e2e.prometheus import run_prometheus
-from unmoor.app.operator.prometheus import PrometheusClient
+from tests.support.e2e.prometheus import watching_alerts
 from unmoor.model import names
-from unmoor.runtime.ports import Unreachable
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -82,22 +77,6 @@ def count_ready(beside, pool):
     return sum(conditions(pod).get("Ready") == "True" for pod in running)
 
 
-@contextmanager
-def watching_alerts(directory, port):
-    """Yield a function that lists the chart's alerts that fire, without their delays."""
-    [group] = yaml.safe_load((CHART / "files/alerts.yaml").read_text())["groups"]
-    rules = [rule | {"for": "0s"} for rule in group["rules"]]
-    scrape = {"job_name": "unmoor", "static_configs": [{"targets": [f"127.0.0.1:{port}"]}]}
-    with run_prometheus(directory, rules, [scrape]) as url:
-
-        def list_firing():
-            with suppress(Unreachable):
-                return " ".join(asyncio.run(PrometheusClient(url).query("ALERTS")))
-            return ""
-
-        yield list_firing
-
-
 def test_consolidation_stops_and_alerts_while_admission_refuses_pods(karpenter, beside, tmp_path):
     pool, port = "refused", ports.free()
     beside.configure({"timing.workloadRecoveryTimeout": "10s"})
@@ -107,22 +86,23 @@ def test_consolidation_stops_and_alerts_while_admission_refuses_pods(karpenter, 
     claims = create_oversized(karpenter, beside, pool, singles)
     assert len(claims) == 4
 
-    with watching_alerts(tmp_path, port) as list_firing:
+    with watching_alerts(tmp_path, port) as is_firing:
         with refusing_pods(beside, *POLICY):
             start_consolidating(beside, pool)
             command = beside.wait_for_phase(claims, "Succeeded")
             beside.wait_for_event(
                 command["metadata"]["name"], "WorkloadNotRecovered", "no pods today"
             )
-            beside.until("alert", lambda: "UnmoorWorkloadNotRecovered" in list_firing())
-            beside.until("alert", lambda: 'brake="workloads-not-recovered"' in list_firing())
+            beside.until("alert", lambda: is_firing("UnmoorWorkloadNotRecovered"))
+            breaker = 'brake="workloads-not-recovered"'
+            beside.until("alert", lambda: is_firing("UnmoorCircuitBreakerOpen", breaker))
             time.sleep(WATCH_S)  # noqa: TID251
 
             assert command["status"]["outcome"] == "NotRecovered"
             assert (count_ready(beside, pool), beside.count_evictions(pool)) == (6, 2)
             assert "have not recovered" in beside.cli("history")
 
-        beside.until("end of the alert", lambda: "NotRecovered" not in list_firing())
+        beside.until("end of the alert", lambda: not is_firing("UnmoorWorkloadNotRecovered"))
     assert beside.commands(claims)[0]["status"]["outcome"] == "RecoveredLate"
     beside.cli("pause", f"nodepool/{pool}", "--reason=the test is over")
 
