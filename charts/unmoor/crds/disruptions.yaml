@@ -286,6 +286,10 @@ spec:
                       type: object
                     type: array
                 type: object
+              drainedAt:
+                description: When its last node was gone.
+                format: date-time
+                type: string
               evictFirst:
                 description: Owners whose pods are evicted first, in ascending order
                   of turn.
