@@ -91,6 +91,13 @@ FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
 }
 """The seed at which the search for a bug starts."""
 
+BAD_DAY_BUGS = (
+    disruption_bugs.BudgetCheckedOnlyOnce,
+    disruption_bugs.ConsolidationWaitEnds,
+    disruption_bugs.OutageNeverEnds,
+)
+"""Only the search for these runs with slow, stuck and refused pods and with zone outages."""
+
 SHORT_HOURS: dict[type[Interceptor], float] = {
     disruption_bugs.ExhaustedPdbIgnored: 0.05,
     planted_bugs.BatchNeverEnds: 0.2,
@@ -112,11 +119,11 @@ SHORT_HOURS: dict[type[Interceptor], float] = {
 def test_a_planted_bug_is_found(bug: type[Interceptor], invariant: str) -> None:
     seeds = range(FIRST_SEEDS.get((bug, invariant), 1), MAX_SEED + 1)
     hours = SHORT_HOURS.get(bug, HOURS)
-    results = (planted_bugs.run_swarm_seed(seed, hours, bug()) for seed in seeds)
+    results = (planted_bugs.run_swarm_seed(seed, hours, _plant(bug())) for seed in seeds)
     failure = next((result for result in results if result.invariant == invariant), None)
 
     assert failure is not None, f"no seed up to {MAX_SEED} detects the bug"
-    assert _failure_without_bug(failure, hours) == ""
+    assert _failure_without_bug(failure, hours, bug) == ""
 
 
 ENGINE_BUGS = [
@@ -137,16 +144,28 @@ def test_a_bug_planted_in_the_engine_is_found(
 ) -> None:
     with mutants.mutated_bin_packer(bug, tmp_path) as engine:
         seeds = range(first_seed, MAX_SEED + 1)
-        results = (planted_bugs.run_swarm_seed(seed, HOURS, BuggyEngine(engine)) for seed in seeds)
+        results = (
+            planted_bugs.run_swarm_seed(seed, HOURS, _plant(BuggyEngine(engine))) for seed in seeds
+        )
         failure = next((result for result in results if result.invariant == invariant), None)
 
     assert failure is not None, f"no seed from {first_seed} to {MAX_SEED} detects the bug"
     assert _failure_without_bug(failure, HOURS) == ""
 
 
-def _failure_without_bug(failure: SeedResult, hours: float) -> str:
+def _plant(bug: Interceptor) -> Interceptor:
+    bug.allows_bad_days = type(bug) in BAD_DAY_BUGS
+    return bug
+
+
+def _failure_without_bug(
+    failure: SeedResult, hours: float, bug: type[Interceptor] = Interceptor
+) -> str:
     """Return the seed's failure summary without the bug, or "" if it passes."""
-    result = planted_bugs.run_swarm_seed(failure.seed, min(failure.violated_at_s / 3600.0, hours))
+    no_bug = Interceptor()
+    no_bug.allows_bad_days = bug in BAD_DAY_BUGS
+    hours = min(failure.violated_at_s / 3600.0, hours)
+    result = planted_bugs.run_swarm_seed(failure.seed, hours, no_bug)
     return "" if result.ok else result.summary
 
 
@@ -154,7 +173,9 @@ def _failure_without_bug(failure: SeedResult, hours: float) -> str:
 @pytest.mark.timeout(600)
 def test_evicting_a_pod_without_free_devices_is_found_on_v1() -> None:
     results = (
-        planted_bugs.run_swarm_seed(seed, HOURS, disruption_bugs.DevicesAssumed(), KarpenterApi.V1)
+        planted_bugs.run_swarm_seed(
+            seed, HOURS, _plant(disruption_bugs.DevicesAssumed()), KarpenterApi.V1
+        )
         for seed in filter(claims.has_claims, range(21, MAX_SEED + 1))
     )
 
@@ -166,7 +187,7 @@ def test_evicting_a_pod_without_free_devices_is_found_on_v1() -> None:
 def test_evicting_work_that_is_not_retried_is_found_on_v1() -> None:
     results = (
         planted_bugs.run_swarm_seed(
-            seed, HOURS, disruption_bugs.RunningWorkIgnored(), KarpenterApi.V1
+            seed, HOURS, _plant(disruption_bugs.RunningWorkIgnored()), KarpenterApi.V1
         )
         for seed in filter(work.has_work, range(4, MAX_SEED + 1))
     )
@@ -179,7 +200,7 @@ def test_evicting_work_that_is_not_retried_is_found_on_v1() -> None:
 @pytest.mark.parametrize("bug", [disruption_bugs.DeadlineMissed, disruption_bugs.WaitNeverEnds])
 def test_a_wait_that_does_not_end_is_found_on_v1(bug: type[Interceptor]) -> None:
     results = (
-        planted_bugs.run_swarm_seed(seed, 0.25, bug(), KarpenterApi.V1)
+        planted_bugs.run_swarm_seed(seed, 0.25, _plant(bug()), KarpenterApi.V1)
         for seed in filter(work.has_endless_work, range(32, MAX_SEED + 1))
     )
 
@@ -190,7 +211,7 @@ def test_a_wait_that_does_not_end_is_found_on_v1(bug: type[Interceptor]) -> None
 @pytest.mark.timeout(600)
 def test_an_undo_that_costs_the_last_ready_pod_is_found() -> None:
     results = (
-        planted_bugs.run_swarm_seed(seed, 0.2, disruption_bugs.ReleasedPodAlwaysRestored())
+        planted_bugs.run_swarm_seed(seed, 0.2, _plant(disruption_bugs.ReleasedPodAlwaysRestored()))
         for seed in filter(surges.has_disturbances, range(544, 544 + MAX_SEED))
     )
     failure = next((r for r in results if r.invariant == SurgeUndoInvariant.name), None)
@@ -212,11 +233,12 @@ def test_a_bug_in_the_handover_is_found(
     bug: type[Interceptor], invariant: str, first_seed: int, hours: float
 ) -> None:
     results = (
-        handover_bugs.run_seed(seed, hours, bug()) for seed in range(first_seed, MAX_SEED + 1)
+        handover_bugs.run_seed(seed, hours, _plant(bug()))
+        for seed in range(first_seed, MAX_SEED + 1)
     )
     failure = next((result for result in results if result.invariant == invariant), None)
 
     assert failure is not None
-    without_bug = handover_bugs.run_seed(failure.seed, hours)
+    without_bug = handover_bugs.run_seed(failure.seed, hours, _plant(Interceptor()))
     assert without_bug.ok, without_bug.summary
     assert without_bug.tally[invariant].checked > without_bug.tally[invariant].excused

@@ -90,6 +90,9 @@ class ChaosReplica:
 class Interceptor:
     """Hooks that let a test inject a bug, to check that the invariants catch it."""
 
+    allows_bad_days = True
+    """Without them, a seed that is known to find a rare bug does not depend on their draws."""
+
     def wrap_api(self, api: Api) -> Api:
         """Wrap a process's API port, outside its fault injector."""
         return api

@@ -172,9 +172,9 @@ class SwarmRun:
             for replica in self._chaos.replicas:
                 replica.process.interruptions = self._interruptions
         self._has_checked_spread = False
-        self._draw_workloads(scenario)
+        self._draw_workloads(scenario, interceptor)
 
-    def _draw_workloads(self, scenario: SwarmScenario) -> None:
+    def _draw_workloads(self, scenario: SwarmScenario, interceptor: Interceptor) -> None:
         """Draw the optional workloads, each from a random stream of its own."""
         if self._may_stall:
             self._truth.tally.declare(OPTIONAL_INVARIANTS)
@@ -192,7 +192,8 @@ class SwarmRun:
             self._disturber = surges.SurgeDisturber(self._user, self._truth, scenario.seed)
             for replica in self._chaos.replicas:
                 replica.api.admit = self._disturber.admit
-        faults = bad_days.draw_faults(scenario.seed) if self._may_stall else ()
+        faults = bad_days.draw_faults(scenario.seed)
+        faults = faults if self._may_stall and interceptor.allows_bad_days else ()
         self._bad_days = bad_days.BadDayInjector(
             self._user, self._truth, self._env.kubelets, faults
         )
