@@ -53,6 +53,22 @@ def issue(directory: Path, common_name: str, stem: Path) -> None:
     stem.with_suffix(".crt").write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
 
 
+def expire_server(directory: Path) -> None:
+    """Replace the server's certificate with one that has expired, and is otherwise the same."""
+    old = x509.load_pem_x509_certificate((directory / "server.crt").read_bytes())
+    authority = serialization.load_pem_private_key((directory / "ca.key").read_bytes(), None)
+    names = old.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    subject = {NameOID.COMMON_NAME: "server"}
+    new = _certificate(subject, old.public_key(), [(names, False)], authority, last_year=2021)
+    (directory / "server.crt").write_bytes(new.public_bytes(serialization.Encoding.PEM))
+
+
+def read_fingerprint(path: Path) -> str:
+    """Return a certificate's SHA-256 fingerprint as OpenSSL prints it."""
+    certificate = x509.load_pem_x509_certificate(path.read_bytes())
+    return certificate.fingerprint(hashes.SHA256()).hex(":").upper()
+
+
 def _write_key(path: Path) -> ec.EllipticCurvePrivateKey:
     key = ec.generate_private_key(ec.SECP256R1())
     pem, plain = serialization.Encoding.PEM, serialization.NoEncryption()
@@ -66,6 +82,7 @@ def _certificate(
     key: ec.EllipticCurvePublicKey,
     extensions: Sequence[tuple[x509.ExtensionType, bool]],
     authority: ec.EllipticCurvePrivateKey,
+    last_year: int = 2049,
 ) -> x509.Certificate:
     signer = x509.AuthorityKeyIdentifier.from_issuer_public_key(authority.public_key())
     builder = (
@@ -75,7 +92,7 @@ def _certificate(
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(dt.datetime(2020, 1, 1, tzinfo=dt.UTC))
-        .not_valid_after(dt.datetime(2049, 1, 1, tzinfo=dt.UTC))
+        .not_valid_after(dt.datetime(last_year, 1, 1, tzinfo=dt.UTC))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
         .add_extension(signer, critical=False)
     )

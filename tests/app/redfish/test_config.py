@@ -38,6 +38,8 @@ def test_entry_inherits_defaults_and_hides_its_password(tmp_path, encoding):
         ("b: {password: hidden, password: hidden}", "password appears twice here"),
         ("b: {address: 'https://b..invalid'}", "address must be https"),
         ("b: {address: 'https://b.invalid', tlsServerName: a..b}", "must be a host name"),
+        (f"b: {{address: 'https://b.invalid', fingerprint: {'ab' * 20}}}", "SHA-256 fingerprint"),
+        ("b: {address: 'https://b.invalid', fingerprint: }", "SHA-256 fingerprint"),
         ("b: hidden", "only the fields"),
         ("b: {password: half,hidden}", "only the fields"),
         ("b: {address: 'http://b.invalid'}", "address must be https"),
@@ -55,6 +57,26 @@ def test_invalid_entry_affects_only_its_node(tmp_path, entry, problem):
         config.get_system("b")
     assert "hidden" not in str(raised.value)
     assert config.get_system("a").origin == "https://a.invalid"
+
+
+DIGEST = bytes(range(160, 192))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        DIGEST.hex(),
+        DIGEST.hex(" "),
+        DIGEST.hex(":").upper(),
+        f"sha256:{DIGEST.hex()}",
+        f"sha256 Fingerprint={DIGEST.hex(':').upper()}",
+    ],
+)
+def test_fingerprint_is_read_as_tools_print_it(tmp_path, text):
+    config = load(tmp_path, f"{VALID}  b:\n    address: https://b.invalid\n    fingerprint: {text}")
+
+    assert config.get_system("b").fingerprint == DIGEST
+    assert not config.get_system("a").fingerprint
 
 
 def test_entry_overrides_a_merged_field(tmp_path):

@@ -144,6 +144,42 @@ async def test_doubtful_reply_is_unknown(bmc, answer, fields, cause):
     assert LOGIN not in str(raised.value)
 
 
+async def test_expired_certificate_is_trusted_only_once_it_is_pinned(tmp_path):
+    certificates.write(tmp_path)
+    certificates.expire_server(tmp_path)
+    async with serve_redfish(tmp_path) as bmc:
+        bmc.write_config(a={})
+        plugin = load(bmc)
+        with pytest.raises(Unreachable, match=r"has expired.*renew it, or pin it .* fingerprint"):
+            await plugin.power_state(TARGET)
+        assert not bmc.requests
+
+        pin = certificates.read_fingerprint(tmp_path / "server.crt")
+        bmc.write_config(a={"fingerprint": pin, "caFile": "missing.crt", "tlsServerName": "other"})
+        assert await plugin.power_state(TARGET) is PowerState.OFF
+        assert len({request.protocol for request in bmc.requests}) == 1
+
+
+async def test_valid_certificate_with_another_fingerprint_gets_no_credentials(bmc, tmp_path):
+    bmc.write_config(a={"fingerprint": certificates.read_fingerprint(tmp_path / "ca.crt")})
+
+    with pytest.raises(Unreachable, match="does not have the pinned fingerprint"):
+        await load(bmc).power_state(TARGET)
+    assert not bmc.requests
+
+
+async def test_open_connection_is_not_reused_under_another_fingerprint(bmc, tmp_path):
+    class RepinningClock(SkippingClock):
+        async def sleep(self, _seconds):
+            bmc.write_config(a={"fingerprint": "ab" * 32})
+
+    bmc.write_config(a={"fingerprint": certificates.read_fingerprint(tmp_path / "server.crt")})
+
+    with pytest.raises(Unreachable, match="does not have the pinned fingerprint"):
+        await load(bmc, RepinningClock()).power_state(TARGET)
+    assert len(bmc.requests) == 1
+
+
 async def test_rejected_login_is_repeated_only_after_a_pause_or_a_correction(bmc):
     clock = SkippingClock()
     plugin = load(bmc, clock)

@@ -1,7 +1,8 @@
 """Fetches a resource from a BMC. The only request that it ever sends is a GET over verified TLS.
 
 It uses Basic authentication, which every Redfish service must accept, and which leaves no session
-behind. Errors quote nothing that the BMC sent, so they hold no credentials and are the same each
+behind. The certificate is checked, against the CAs or a pinned fingerprint, before a request is
+sent. Errors quote nothing that the BMC sent, so they hold no credentials and are the same each
 time.
 """
 
@@ -24,6 +25,8 @@ from unmoor.kube.connection import ResponseTooLargeError, read_body
 MAX_RESPONSE_BYTES = 2**18
 MAX_REDIRECTS = 3
 _REDIRECTS = frozenset({301, 302, 303, 307, 308})
+_DATE_ERRORS = frozenset({9, 10})
+"""OpenSSL's codes for a certificate that is not yet valid, and for one that has expired."""
 _HEADERS = {
     "Accept": "application/json",
     "Accept-Encoding": "identity",
@@ -56,8 +59,12 @@ async def fetch_system(
     except ResponseTooLargeError:
         problem = f"the reply is longer than {MAX_RESPONSE_BYTES >> 10} KiB; check the system"
     except aiohttp.ClientConnectorCertificateError as error:
-        reason = getattr(error.certificate_error, "verify_message", "verification failed")
-        problem = f"the certificate is not trusted ({reason}); check caFile and tlsServerName"
+        problem = _describe_untrusted(error.certificate_error)
+    except aiohttp.ServerFingerprintMismatch:
+        problem = (
+            "the certificate does not have the pinned fingerprint; check the address, and update "
+            "fingerprint if the certificate was replaced"
+        )
     except aiohttp.ClientSSLError:
         problem = "the TLS handshake failed; check that the port serves TLS 1.2 or later"
     except aiohttp.ClientConnectorDNSError:
@@ -70,6 +77,16 @@ async def fetch_system(
     raise RedfishError(problem)
 
 
+def _describe_untrusted(error: Exception) -> str:
+    reason = getattr(error, "verify_message", "verification failed")
+    is_outdated = getattr(error, "verify_code", None) in _DATE_ERRORS
+    remedy = "renew it" if is_outdated else "check caFile and tlsServerName"
+    return (
+        f"the certificate is not trusted ({reason}); {remedy}, or pin it by setting fingerprint "
+        "to its SHA-256 fingerprint"
+    )
+
+
 async def _follow_redirects(
     session: aiohttp.ClientSession, system: RedfishSystem, deadline: float
 ) -> bytes:
@@ -79,7 +96,7 @@ async def _follow_redirects(
             url,
             headers={"Authorization": f"Basic {login}"},
             allow_redirects=False,
-            ssl=_get_tls_context(system),
+            ssl=_pin(system.fingerprint) if system.fingerprint else _get_tls_context(system),
             server_hostname=system.tls_server_name or None,
         ) as response:
             if response.status not in _REDIRECTS:
@@ -106,6 +123,12 @@ def _check_response(response: aiohttp.ClientResponse) -> None:
         raise RedfishError(f"it answers with HTTP {status}; check the BMC")
     if response.headers.get("Age", "0") != "0":
         raise RedfishError("the reply comes from a cache; use the BMC's own address")
+
+
+@lru_cache(maxsize=1024)
+def _pin(digest: bytes) -> aiohttp.Fingerprint:
+    """Cached, because aiohttp reuses a connection only for the same object."""
+    return aiohttp.Fingerprint(digest)
 
 
 def _get_tls_context(system: RedfishSystem) -> ssl.SSLContext:

@@ -22,6 +22,8 @@ from unmoor.kube.secret import Secret
 from unmoor.policy.shutdown.non_graceful import format_items
 
 _HOST_NAME = r"[-\w]{1,63}(\.[-\w]{1,63})*\.?"
+_FINGERPRINT = r"(?ia)(?:(?:sha-?256(?: fingerprint)? ?[=:] ?)?((?:[0-9a-f]{2}[-: ]?){32}))?"
+"""As OpenSSL and browsers show it, or empty."""
 _TEXT_FIELDS = {
     "address": (
         rf"(?ia)https://({_HOST_NAME}|\[[0-9a-f:.]+\])(:\d+)?/?",
@@ -32,6 +34,7 @@ _TEXT_FIELDS = {
     "password": (r"[^\x00-\x1f]+", "one line of text; put it in single quotes"),
     "caFile": (r"[^\x00-\x1f]*", "the path of a PEM file"),
     "tlsServerName": (f"(?a)({_HOST_NAME})?", "a host name"),
+    "fingerprint": (_FINGERPRINT, "the certificate's SHA-256 fingerprint, 64 hexadecimal digits"),
 }
 """The pattern of each field, and how to describe it."""
 _FIELDS = (*_TEXT_FIELDS, "verifyUUID")
@@ -51,6 +54,8 @@ class RedfishSystem(msgspec.Struct, frozen=True, kw_only=True):
     credentials: Secret
     ca_file: Path | None
     tls_server_name: str
+    fingerprint: bytes
+    """If it is not empty, only the certificate with this SHA-256 digest is trusted."""
     verifies_uuid: bool
 
     @property
@@ -163,8 +168,8 @@ def _parse_entry(defaults: dict[str, Any], entry: object, directory: Path) -> Re
         entry = {}
     if not isinstance(entry, dict) or (defaults | entry).keys() - set(_FIELDS):
         raise RedfishError(f"it and the defaults may have only the fields {', '.join(_FIELDS)}")
-    fields: dict[str, Any] = {"caFile": "", "tlsServerName": "", "verifyUUID": True}
-    fields |= defaults | entry
+    fields: dict[str, Any] = dict.fromkeys(("caFile", "tlsServerName", "fingerprint"), "")
+    fields |= {"verifyUUID": True} | defaults | entry
     if repeated := next((key for key in _FIELDS if fields.get(key) is _REPEATED), None):
         place = "here" if repeated in entry else "under defaults"
         raise RedfishError(f"{repeated} appears twice {place}; remove one")
@@ -183,5 +188,10 @@ def _parse_entry(defaults: dict[str, Any], entry: object, directory: Path) -> Re
         credentials=Secret(f"{fields['username']}:{fields['password']}"),
         ca_file=directory / fields["caFile"] if fields["caFile"] else None,
         tls_server_name=fields["tlsServerName"],
+        fingerprint=_parse_fingerprint(fields["fingerprint"]),
         verifies_uuid=fields["verifyUUID"],
     )
+
+
+def _parse_fingerprint(text: str) -> bytes:
+    return bytes.fromhex(re.sub("[-: ]", "", re.sub(_FINGERPRINT, r"\1", text, count=1)))
