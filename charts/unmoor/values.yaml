@@ -41,7 +41,8 @@ redfish:
   secret: ""
 
 karpenter:
-  # Reads prices from Karpenter's metrics: a URL, or "leader", which grants get on pods/proxy in its namespace.
+  # Beside Karpenter, prices come from the metrics of its leader's pod by default, unless prices or aws.statusChecks is set.
+  # A URL is read instead. "leader" also falls back to the API server, and so grants get on pods/proxy in the namespace below.
   metrics: ""
   namespace: kube-system
 

@@ -5,9 +5,7 @@ from click.testing import CliRunner
 
 from tests.support.app.loopback_cluster import serve_cluster
 from tests.support.app.run import run_controller
-from tests.support.kube.fake_server import FakeServer, respond
 from tests.support.scenarios import objects
-from unmoor.app import karpenter
 from unmoor.app.cli.run import run
 from unmoor.app.connect import check_served, connect
 from unmoor.app.errors import Failure
@@ -15,8 +13,6 @@ from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog, check_cr
 from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
-from unmoor.model.config.settings import Settings
-from unmoor.model.config.timing import Timing
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import CloudError
@@ -83,7 +79,7 @@ async def test_it_starts_without_the_aws_kinds_and_says_that_nothing_is_handed_o
             warning = "no NodePool is handed over yet, so no node is disrupted"
             await controller.wait_for_log(cluster, warning)
 
-    assert (started["mode"], started["prices"]) == ("beside", "the bundled catalog")
+    assert (started["mode"], started["prices"]) == ("beside", "Karpenter's metrics")
 
 
 @pytest.mark.slow
@@ -107,38 +103,10 @@ async def test_it_names_its_settings_and_those_that_it_ignores(tmp_path):
     assert ignored["configmap"] == "other/karpenter-global-settings"
 
 
-def build_catalog(metrics="", cloud=None):
-    options = BesideOptions(PriceSource(), metrics=metrics)
-    catalog = KarpenterCatalog(None, SystemClock(), options, cloud)
-    catalog.attach(Store(Settings(timing=Timing(instance_types_ttl_s=0))), InlineExecutor())
-    return catalog
-
-
-def respond_with_offering(price, available):
-    labels = '{instance_type="m5.large",zone="us-east-1a",capacity_type="spot"}'
-    values = {karpenter.PRICE_METRIC: price, karpenter.AVAILABLE_METRIC: available}
-    return respond(200, "".join(f"{name}{labels} {v}\n" for name, v in values.items()).encode())
-
-
-async def test_karpenters_prices_and_availability_are_read_again():
-    async def read_offering():
-        [kind] = [kind for kind in await catalog.instance_types() if kind.name == "m5.large"]
-        [found] = [offering for offering in kind.offerings if offering.price_usd_per_h]
-        return found.price_usd_per_h, found.is_available
-
-    responses = respond_with_offering(0.03, 1), respond(503, b""), respond_with_offering(0.04, 0)
-    async with FakeServer(*responses) as server:
-        catalog = build_catalog(f"{server.url}/metrics")
-
-        assert await read_offering() == (0.03, True)
-        with pytest.raises(CloudError, match="HTTP 503"):
-            await read_offering()
-        assert await read_offering() == (0.04, False)
-
-
 async def test_a_cloud_only_lists_its_types():
     cloud = SimulatedCloud(None)
-    catalog = build_catalog(cloud=cloud)
+    catalog = KarpenterCatalog(None, SystemClock(), BesideOptions(PriceSource()), cloud)
+    catalog.attach(Store(), InlineExecutor())
 
     listed = {kind.name for kind in await catalog.instance_types()}
 

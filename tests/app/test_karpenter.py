@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import socket
 from subprocess import PIPE
 
 import pytest
@@ -13,6 +14,7 @@ from tests.support.app.run import run_controller
 from tests.support.kube.fake_server import (
     FakeServer,
     ManualClock,
+    hang,
     reset_connection,
     respond,
     respond_status,
@@ -20,8 +22,10 @@ from tests.support.kube.fake_server import (
 from unmoor.app import karpenter
 from unmoor.app.cli import main
 from unmoor.app.errors import Failure
-from unmoor.app.karpenter import AVAILABLE_METRIC, PRICE_METRIC
+from unmoor.app.karpenter import AVAILABLE_METRIC, PRICE_METRIC, Timeouts
 from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.kube.auth.types import TokenAuth
+from unmoor.kube.secret import Secret
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
 from unmoor.runtime.clock import SystemClock
@@ -47,17 +51,37 @@ METRICS = "".join(
 )
 
 
-def leases(renewed="2026-01-01T00:00:00.000000Z"):
-    meta = {"name": "karpenter-leader-election", "namespace": "infra", "resourceVersion": "1"}
+STANDBY = 'go_goroutines 7\nleader_election_master_status{name="karpenter-leader-election"} 0\n'
+
+
+def leases(renewed="2026-01-01T00:00:00.000000Z", namespaces=("infra",)):
+    meta = {"name": "karpenter-leader-election", "resourceVersion": "1"}
     spec = {"holderIdentity": "karpenter-1_1234", "renewTime": renewed}
-    items = [{"metadata": meta, "spec": spec}]
+    items = [{"metadata": meta | {"namespace": name}, "spec": spec} for name in namespaces]
     return respond(200, {"kind": "LeaseList", "metadata": {"resourceVersion": "1"}, "items": items})
 
 
-def leader_pod(*ports):
+def leader_pod(*ports, address=""):
     meta = {"name": "karpenter-1", "namespace": "infra", "resourceVersion": "1", "uid": "1"}
     spec = {"containers": [{"ports": ports}]}
-    return respond(200, {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec})
+    body = {"metadata": meta, "spec": spec, "status": {"podIP": address}}
+    return respond(200, {"apiVersion": "v1", "kind": "Pod", **body})
+
+
+def pod_on_loopback(port):
+    return leader_pod({"name": "http-metrics", "containerPort": port}, address="127.0.0.1")
+
+
+@pytest.fixture
+def closed_port():
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        yield bound.getsockname()[1]
+
+
+@pytest.fixture
+def in_cluster(monkeypatch):
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
 
 
 def test_only_real_prices_are_listed():
@@ -97,12 +121,69 @@ async def test_the_leaders_pod_is_read_through_the_api_server(ports, port):
     assert server.requests[0].query == {"fieldSelector": "metadata.name=karpenter-leader-election"}
 
 
+@pytest.mark.usefixtures("in_cluster")
+async def test_inside_the_cluster_the_leaders_pod_is_read_directly_and_gets_no_credentials():
+    async with (
+        FakeServer(respond(200, METRICS.encode())) as leader,
+        FakeServer(leases(), pod_on_loopback(leader.port)) as server,
+        server.api(auth=TokenAuth(Secret("the-token"))) as api,
+    ):
+        book = await karpenter.read_leader_prices(api, ManualClock())
+
+    assert book == karpenter.parse_metrics(METRICS)
+    assert ["Authorization" in request.headers for request in server.requests] == [True, True]
+    [request] = leader.requests
+    assert (request.path, "Authorization" in request.headers) == ("/metrics", False)
+
+
+async def test_a_pod_that_is_connected_to_another_cluster_uses_the_proxy(monkeypatch, closed_port):
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.2")
+    handlers = leases(), pod_on_loopback(closed_port), respond(200, METRICS.encode())
+    async with FakeServer(*handlers) as server, server.api() as api:
+        assert await karpenter.read_leader_prices(api, ManualClock(), may_proxy=False)
+
+
+@pytest.mark.usefixtures("in_cluster")
+async def test_a_blocked_pod_is_read_through_the_proxy_only_if_that_was_chosen(closed_port):
+    lookup = leases(), pod_on_loopback(closed_port)
+    handlers = *lookup, *lookup, respond(200, METRICS.encode())
+    async with FakeServer(*handlers) as server, server.api() as api:
+        with pytest.raises(Failure, match=f"karpenter-1: .*{closed_port}.*security group"):
+            await karpenter.read_leader_prices(api, ManualClock(), may_proxy=False)
+        assert await karpenter.read_leader_prices(api, ManualClock(), may_proxy=True)
+
+
+async def test_dropped_packets_are_told_from_a_slow_response():
+    # Linux drops the packets of further connections while the backlog is full.
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as full:
+        address, port = full.getsockname()
+        with (
+            socket.create_connection((address, port)),
+            pytest.raises(Failure, match=r"no connection within .*security group"),
+        ):
+            await karpenter.read_url_prices(
+                f"http://{address}:{port}/metrics", timeouts=Timeouts(connect_s=0.1)
+            )
+    async with FakeServer(hang()) as server:
+        with pytest.raises(Failure, match="no complete response within"):
+            await karpenter.read_url_prices(f"{server.url}/metrics", timeouts=Timeouts(total_s=0.1))
+
+
+async def test_an_enormous_response_through_the_proxy_does_not_blame_the_network():
+    handlers = leases(), leader_pod(), respond(200, b"#" * (karpenter.MAX_METRICS_BYTES + 1))
+    async with FakeServer(*handlers) as server, server.api() as api:
+        with pytest.raises(Failure, match=r"response is longer than .*: check Karpenter"):
+            await karpenter.read_leader_prices(api, ManualClock())
+
+
 @pytest.mark.parametrize(
     ("handlers", "message"),
     [
         ([leases("2025-01-01T00:00:00Z")], "was last renewed at 2025-01-01"),
         ([leases(), respond_status(404, "NotFound")], "or pass the URL"),
         ([leases(), leader_pod(), respond_status(403, "Forbidden")], "pods/proxy"),
+        ([leases(), leader_pod(), respond_status(503, "ServiceUnavailable")], "security group"),
+        ([leases(namespaces=("infra", "tenant"))], "is held in infra.*tenant"),
     ],
 )
 async def test_an_unreachable_leader_is_explained(handlers, message):
@@ -115,6 +196,8 @@ async def test_an_unreachable_leader_is_explained(handlers, message):
     ("handler", "message"),
     [
         (respond(200, b"go_goroutines 7\n"), "there are no prices"),
+        (respond(200, b""), "the response is empty"),
+        (respond(200, STANDBY.encode()), "standby answered"),
         (respond(200, b"\xff\x00<html>"), "there are no prices"),
         (respond(200, b"#" * 1001), "response is longer than"),
         (respond(200, offering("a", "spot", "cheap").encode()), "cannot read the line"),

@@ -87,6 +87,23 @@ tests:
               summary: Zone long is down, so nothing is consolidated.
               runbook: docs/monitoring.md#unmoorzonedown
       - {alertname: UnmoorZoneDown, eval_time: 22m}
+  - name: the leader a has no real spot prices for 30 minutes, and the standby b never has any
+    interval: 1m
+    input_series:
+      - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x60"}
+      - {series: 'unmoor_leader{job="unmoor", instance="b"}', values: "0x60"}
+      - {series: 'unmoor_nodepool_spot_prices_estimated{job="unmoor", instance="a", provisioner="web"}', values: "1x30 stale"}
+      - {series: 'unmoor_nodepool_spot_prices_estimated{job="unmoor", instance="b", provisioner="web"}', values: "1x60"}
+    alert_rule_test:
+      - {alertname: UnmoorSpotPricesEstimated, eval_time: 14m}
+      - alertname: UnmoorSpotPricesEstimated
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, provisioner: web}
+            exp_annotations:
+              summary: unmoor has no real spot prices, so it moves no pod of NodePool web to spot.
+              runbook: docs/monitoring.md#unmoorspotpricesestimated
+      - {alertname: UnmoorSpotPricesEstimated, eval_time: 35m}
   - name: only the leader's gauges count
     interval: 1m
     input_series:

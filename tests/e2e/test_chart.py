@@ -24,6 +24,7 @@ from tests.support.e2e.chart import (
 from tests.support.e2e.deployment import DEPLOY, UNMOOR
 from unmoor.app import pricing
 from unmoor.app.operator import permissions
+from unmoor.lifecycle.beside import prices
 from unmoor.lifecycle.termination import surge_patches
 from unmoor.model.config import settings
 from unmoor.model.core.pod import Pod
@@ -188,6 +189,23 @@ def test_rescue_mode_may_only_patch_nodes_and_can_be_switched_off():
 
 def test_empty_settings_keep_their_field_so_that_an_upgrade_keeps_a_pause():
     assert find(render("beside"), "ConfigMap", settings.CONFIG_MAP_NAME)["data"] == {}
+
+
+@pytest.mark.parametrize(
+    ("mode", "values", "source"),
+    [
+        ("beside", {}, "Karpenter's metrics"),
+        ("observe", {}, "Karpenter's metrics"),
+        ("beside", {"prices": PRICES}, "your prices"),
+    ],
+)
+def test_the_notes_say_what_happens_without_real_prices(mode, values, source):
+    args = ("install", "unmoor", CHART, "--dry-run=client", values_option(mode), "--values=-")
+    result = run_tool("helm", *args, stdin=json.dumps(values))
+
+    notes = result.stdout.rpartition("NOTES:")[2]
+    assert source in notes, result.stderr
+    assert f"reason={prices.EVENT}" in notes
 
 
 def test_proxy_permission_is_optional_and_limited_to_one_namespace():

@@ -37,6 +37,17 @@ groups:
         annotations:
           summary: unmoor does not serve the handover of NodePool {{ $labels.provisioner }} ({{ $labels.state }}).
           runbook: docs/monitoring.md#unmoorhandoverunserved
+      - alert: UnmoorSpotPricesEstimated
+        expr: >-
+          max by (job, namespace, provisioner) (
+            unmoor_nodepool_spot_prices_estimated{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          ) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: unmoor has no real spot prices, so it moves no pod of NodePool {{ $labels.provisioner }} to spot.
+          runbook: docs/monitoring.md#unmoorspotpricesestimated
       - alert: UnmoorDrainStalled
         expr: >-
           max by (job, namespace, blocker) (

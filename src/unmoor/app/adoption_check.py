@@ -25,10 +25,11 @@ from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.sources import live
 from unmoor.app.snapshot.types import ClusterSnapshot, InputLocation, Inventory, TypeMeta
 from unmoor.model import names
+from unmoor.model.cluster import Lease
 from unmoor.model.core.meta import JSON, with_meta
 from unmoor.model.kinds import LEASES, NODE_CLAIMS, NODE_POOLS, NODES
 from unmoor.policy.karpenter_lease import judge_leases
-from unmoor.runtime.leader_election import LEASE_NAME
+from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError, Query
 
 _NEEDED_FOR = {
@@ -101,12 +102,21 @@ async def read_facts(api: Api, clock: Clock, snapshot: ClusterSnapshot) -> Hando
         is_held = judge_leases(page.items, clock.now().wall).state == "alive"
         facts = replace(facts, has_controller=is_held)
         facts = replace(facts, karpenter=await karpenter.read_status(api, clock))
+        query = Query(fields=f"metadata.name={OBSERVER_LEASE_NAME}")
+        observers = () if is_held else (await api.list(LEASES, query)).items
+        facts = replace(facts, spot_prices=_find_spot_prices((*page.items, *observers)))
     with suppress(PortError):
         pools = (await api.list(NODE_POOLS.raw())).items
         facts = replace(facts, metadata={p["metadata"]["name"]: p["metadata"] for p in pools})
     with suppress(PortError):
         facts = replace(facts, serves_v1beta1=await _is_v1beta1_served(api))
     return facts
+
+
+def _find_spot_prices(leases: Iterable[Lease]) -> str:
+    """Return the annotation of the Lease that was renewed last. Its holder may have stopped."""
+    renewed = {lease.spec.renew_time: lease for lease in leases if lease.spec.renew_time}
+    return renewed[max(renewed)].metadata.annotations.get(names.SPOT_PRICES, "") if renewed else ""
 
 
 async def _is_v1beta1_served(api: Api) -> bool:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 from contextlib import suppress
 from http import HTTPStatus
+from ipaddress import IPv6Address, ip_address
 from random import Random
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 import aiohttp
@@ -21,6 +24,8 @@ from unmoor.model.cloudprovider.overlays import KARPENTER_BOOK
 from unmoor.model.cloudprovider.pricing import PriceBook, PriceError
 from unmoor.model.cloudprovider.types import MAX_PRICE, MIN_PRICE
 from unmoor.model.cluster import Lease
+from unmoor.model.core.meta import Ref
+from unmoor.model.formatting import format_names
 from unmoor.model.kinds import LEASES, PODS
 from unmoor.model.validation import truncate_text
 from unmoor.policy.karpenter_lease import LEASE_NAME, KarpenterStatus, judge_leases
@@ -36,7 +41,6 @@ AVAILABLE_METRIC = "karpenter_cloudprovider_instance_type_offering_available"
 OFFERING_LABELS = ("instance_type", "zone", "capacity_type")
 METRICS_PORT_NAME, DEFAULT_METRICS_PORT = "http-metrics", 8080
 MAX_METRICS_BYTES = 64 * 2**20
-TIMEOUT_S = 30.0
 BOOK_NAME = KARPENTER_BOOK
 CONFLICT_REMEDY = (
     "both would launch and terminate the same nodes. Use --mode beside or --observe, or scale "
@@ -45,6 +49,30 @@ CONFLICT_REMEDY = (
 
 _LEASE_QUERY = Query(fields=f"metadata.name={LEASE_NAME}")
 _OFFERING_LINE = re.compile(rf"^(?:{PRICE_METRIC}|{AVAILABLE_METRIC})\b.*", re.MULTILINE)
+_STANDBY_LINE = re.compile(rf'(?m)^leader_election_master_status{{name="{LEASE_NAME}"}} 0')
+_API_SERVICE_NAMES = ("kubernetes.default.svc", "kubernetes.default.svc.cluster.local")
+_ALTERNATIVE = "or pass the URL of the leader's metrics"
+_CHECK_POD = "check Karpenter and its pod"
+_CHECK_ENDPOINT = "check that this is Karpenter's metrics endpoint"
+
+
+class Timeouts(NamedTuple):
+    """The short wait for a connection tells dropped packets from a slow server."""
+
+    connect_s: float = 5.0
+    total_s: float = 30.0
+
+
+class _Leader(NamedTuple):
+    """The pod that holds Karpenter's Lease, and where it serves metrics."""
+
+    ref: Ref
+    address: str
+    port: int
+
+    @property
+    def source(self) -> str:
+        return f"pod {self.ref.namespace}/{self.ref.name}"
 
 
 async def read_status(api: Api, clock: Clock) -> KarpenterStatus:
@@ -102,55 +130,128 @@ async def read_prices(source: str, kubeconfig: str, context: str) -> PriceBook:
         return await read_leader_prices(api, clock)
 
 
-async def read_leader_prices(api: KubeApi, clock: Clock) -> PriceBook:
-    """Read the prices from Karpenter's leader, through the API server. Raises Failure.
+async def read_leader_prices(api: KubeApi, clock: Clock, *, may_proxy: bool = True) -> PriceBook:
+    """Read the prices from Karpenter's leader. Raises Failure.
 
     Karpenter's Service will not do, because it also leads to the standby, which has no prices.
+    Inside the cluster, this connects to the pod, since security groups often keep the API server
+    from its port. With ``may_proxy``, the API server's pod proxy is the second choice there.
     """
-    alternative = "or pass the URL of the leader's metrics"
+    leader = await _find_leader(api, clock)
+    if not _is_inside_cluster(api):
+        return await _parse(leader.source, await _fetch_through_proxy(api, leader))
     try:
-        status = await read_status(api, clock)
+        body = await _fetch_from_pod(leader)
+    except Failure:
+        if may_proxy:
+            with suppress(Failure):
+                return await _parse(leader.source, await _fetch_through_proxy(api, leader))
+        raise
+    return await _parse(leader.source, body)
+
+
+def _is_inside_cluster(api: KubeApi) -> bool:
+    """A kubeconfig in a pod may name another cluster, whose pod addresses mean nothing here."""
+    service = os.environ.get("KUBERNETES_SERVICE_HOST")
+    return bool(service) and urlsplit(api.server).hostname in {service, *_API_SERVICE_NAMES}
+
+
+async def _find_leader(api: Api, clock: Clock) -> _Leader:
+    try:
+        leases, now = (await api.list(LEASES, _LEASE_QUERY)).items, clock.now().wall
+        status = judge_leases(leases, now)
         if status.state != "alive":
-            raise _failure(LEADER, f"{status.message}: start Karpenter, {alternative}")
-        pod = await api.get(PODS.ref(status.pod, status.namespace))
-        ports = (port for c in pod["spec"]["containers"] for port in c.get("ports") or ())
-        port = next(
-            (port["containerPort"] for port in ports if port.get("name") == METRICS_PORT_NAME),
-            DEFAULT_METRICS_PORT,
-        )
-        path = f"{object_path(PODS.ref(status.pod, status.namespace))}:{port}/proxy/metrics"
-        body = await api.send(ApiRequest(method="GET", path=path), MAX_METRICS_BYTES)
+            raise _failure(LEADER, f"{status.message}: start Karpenter, {_ALTERNATIVE}")
+        # A user of any namespace can create such a Lease, and must not get to set the prices.
+        held = sorted(x.namespace for x in leases if judge_leases((x,), now).state == "alive")
+        if len(held) > 1:
+            problem = f"a Lease named {LEASE_NAME} is held in {format_names(held)}"
+            raise _failure(LEADER, f"{problem}: stop what is not Karpenter, {_ALTERNATIVE}")
+        ref = PODS.ref(status.pod, status.namespace)
+        pod = await api.get(ref)
     except (ApiError, Unreachable) as error:
-        is_forbidden = isinstance(error, ApiError) and error.code == HTTPStatus.FORBIDDEN
-        remedy = "grant list on leases and get on pods and pods/proxy" if is_forbidden else ""
-        raise _failure(
-            LEADER, f"{error}: {remedy or 'check Karpenter and its pod'}, {alternative}"
-        ) from None
-    return await _parse(f"pod {status.namespace}/{status.pod}", body)
+        remedy = "grant list on leases and get on pods" if _is_forbidden(error) else _CHECK_POD
+        raise _failure(LEADER, f"{error}: {remedy}, {_ALTERNATIVE}") from None
+    ports = (port for c in pod["spec"]["containers"] for port in c.get("ports") or ())
+    port = next(
+        (port["containerPort"] for port in ports if port.get("name") == METRICS_PORT_NAME),
+        DEFAULT_METRICS_PORT,
+    )
+    return _Leader(ref, (pod.get("status") or {}).get("podIP") or "", port)
 
 
-async def read_url_prices(url: str, max_bytes: int = MAX_METRICS_BYTES) -> PriceBook:
+async def _fetch_from_pod(leader: _Leader) -> bytes:
+    try:
+        address = ip_address(leader.address)
+    except ValueError:
+        raise _failure(leader.source, f"it has no IP address: {_CHECK_POD}") from None
+    host = f"[{address}]" if isinstance(address, IPv6Address) else str(address)
+    remedy = (
+        f"check that Karpenter listens on port {leader.port}, and that the nodes' security group "
+        "and any NetworkPolicy admit unmoor's pod to it"
+    )
+    url = f"http://{host}:{leader.port}/metrics"
+    return await _fetch(leader.source, url, MAX_METRICS_BYTES, Timeouts(), remedy)
+
+
+async def _fetch_through_proxy(api: KubeApi, leader: _Leader) -> bytes:
+    path = f"{object_path(leader.ref)}:{leader.port}/proxy/metrics"
+    try:
+        return await api.send(ApiRequest(method="GET", path=path), MAX_METRICS_BYTES)
+    except (ApiError, Unreachable) as error:
+        if _is_forbidden(error):
+            remedy = "grant get on pods/proxy"
+        elif isinstance(error.__context__, ResponseTooLargeError) or (
+            isinstance(error, ApiError) and error.code < HTTPStatus.INTERNAL_SERVER_ERROR
+        ):
+            remedy = _CHECK_POD
+        else:
+            remedy = f"let the nodes' security group admit the control plane to port {leader.port}"
+        raise _failure(leader.source, f"{error}: {remedy}, {_ALTERNATIVE}") from None
+
+
+def _is_forbidden(error: Exception) -> bool:
+    return isinstance(error, ApiError) and error.code == HTTPStatus.FORBIDDEN
+
+
+async def read_url_prices(
+    url: str, max_bytes: int = MAX_METRICS_BYTES, timeouts: Timeouts = Timeouts()
+) -> PriceBook:
     """Read the prices from a metrics endpoint, without the cluster's credentials.
 
     Raises Failure.
     """
     source = describe_url(url)
-    deadline = asyncio.get_running_loop().time() + TIMEOUT_S
+    remedy = "check the URL, and any security group or NetworkPolicy on the way"
+    return await _parse(source, await _fetch(source, url, max_bytes, timeouts, remedy))
+
+
+async def _fetch(
+    source: str, url: str, max_bytes: int, timeouts: Timeouts, if_blocked: str
+) -> bytes:
+    """``if_blocked`` is the remedy if no connection can be made."""
+    deadline = asyncio.get_running_loop().time() + timeouts.total_s
+    timeout = aiohttp.ClientTimeout(sock_connect=timeouts.connect_s)
     try:
         async with (
             asyncio.timeout_at(deadline),
-            aiohttp.ClientSession() as session,
+            aiohttp.ClientSession(timeout=timeout) as session,
             session.get(url, allow_redirects=False) as response,
         ):
-            if response.status != HTTPStatus.OK:
-                raise _failure(source, f"HTTP {response.status}: check the URL's path")
-            body = await read_body(response, max_bytes, deadline)
-    except (ResponseTooLargeError, aiohttp.ClientConnectorError) as error:
-        raise _failure(source, f"{error}: check the URL") from None
+            if response.status == HTTPStatus.OK:
+                return await read_body(response, max_bytes, deadline)
+            problem = f"HTTP {response.status}: {_CHECK_ENDPOINT}"
+    except ResponseTooLargeError as error:
+        problem = f"{error}: {_CHECK_ENDPOINT}"
+    except aiohttp.ConnectionTimeoutError:
+        problem = f"no connection within {timeouts.connect_s:g} s: {if_blocked}"
+    except aiohttp.ClientConnectorError as error:
+        problem = f"{error}: {if_blocked}"
+    except TimeoutError:
+        problem = f"no complete response within {timeouts.total_s:g} s: check Karpenter's load"
     except (aiohttp.ClientError, OSError, ValueError) as error:  # Their text may quote the URL.
-        problem = f"the request failed ({type(error).__name__})"
-        raise _failure(source, f"{problem}: check the URL") from None
-    return await _parse(source, body)
+        problem = f"the request failed ({type(error).__name__}): {_CHECK_ENDPOINT}"
+    raise _failure(source, problem)
 
 
 def parse_metrics(text: str) -> PriceBook:
@@ -173,13 +274,24 @@ def parse_metrics(text: str) -> PriceBook:
             ) from None
     prices = {key: v for key, v in values[PRICE_METRIC].items() if MIN_PRICE <= v <= MAX_PRICE}
     if not prices:
-        raise PriceError(
-            f"there are no prices in {PRICE_METRIC}, which only the leader of Karpenter on AWS "
-            "publishes: read the leader's metrics, or use --prices or --cloud"
-        )
+        raise PriceError(_explain_no_prices(text))
     flags = values[AVAILABLE_METRIC]
     available = frozenset(key for key, flag in flags.items() if flag == 1) if flags else None
     return PriceBook(name=BOOK_NAME, listed=prices, available=available)
+
+
+def _explain_no_prices(text: str) -> str:
+    if not text.strip():
+        return f"there are no prices, because the response is empty: {_CHECK_ENDPOINT}"
+    if _STANDBY_LINE.search(text):
+        return (
+            "there are no prices, because Karpenter's standby answered: read the leader's metrics "
+            f"with the value {LEADER}, and not through a Service"
+        )
+    return (
+        f"there are no prices in {PRICE_METRIC}, which only the leader of Karpenter on AWS "
+        "publishes: read the leader's metrics, or use --prices or --cloud"
+    )
 
 
 def describe_url(url: str) -> str:

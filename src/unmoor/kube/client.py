@@ -128,6 +128,10 @@ class KubeApi:
         self._session: aiohttp.ClientSession | None = None
         self.clock_skew = ClockSkewDetector()
 
+    @property
+    def server(self) -> str:
+        return self._server
+
     async def __aenter__(self) -> Self:
         return self
 

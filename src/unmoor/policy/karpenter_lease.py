@@ -12,6 +12,8 @@ from unmoor.model.cluster import Lease
 from unmoor.model.moment import rfc3339
 
 LEASE_NAME = "karpenter-leader-election"
+SIMULATED_POD = "simulated-karpenter"
+"""The name under which the simulator's model of Karpenter holds the Lease."""
 DEFAULT_DURATION_S = 15
 RESTART_GRACE_S = 60.0
 """Karpenter counts as restarting for this long after its Lease was released or has expired."""

@@ -73,6 +73,8 @@ class LeaderElector:
         self._has_written = False
         self._has_other_holder = False
         self._observed: tuple[str, float] = ("", 0.0)
+        self.get_annotations: Callable[[], dict[str, str]] = dict
+        """Returns the annotations that are written with each renewal."""
         self.is_forbidden = False
         """Whether the last attempt failed for lack of a permission."""
 
@@ -200,8 +202,11 @@ class LeaderElector:
 
     async def _write(self, lease: JSON, spec: JSON) -> None:
         self._has_written = True
+        metadata = {"resourceVersion": lease["metadata"]["resourceVersion"]}
+        if annotations := self.get_annotations():
+            metadata["annotations"] = annotations
         body = {
-            "metadata": {"resourceVersion": lease["metadata"]["resourceVersion"]},
+            "metadata": metadata,
             "spec": {**self._holder_fields(self._clock.now().wall), **spec},
         }
         await self._api.patch(self._ref, body)

@@ -91,7 +91,24 @@ async def cluster(tmp_path):
     return created
 
 
+async def add_observer_lease(cluster, spot_prices):
+    """Add the Lease that an observer has left behind."""
+    meta = {"name": names.OBSERVER_LEASE, "annotations": {names.SPOT_PRICES: spot_prices}}
+    body = {"metadata": meta, "spec": {"renewTime": "2026-01-01T00:00:00.000000Z"}}
+    await cluster.api.create(Ref("Lease", names.OBSERVER_LEASE, namespace="default"), body)
+
+
+async def test_adopt_repeats_why_an_observer_had_no_real_spot_prices(cluster):
+    await add_observer_lease(cluster, "estimated: the port is blocked")
+
+    result = await cluster.run("adopt", "web")
+
+    assert result.exit_code == 0
+    assert "has only estimated spot prices (the port is blocked)" in result.stdout
+
+
 async def test_adopt_and_release_show_the_change_and_can_be_repeated(cluster):
+    await add_observer_lease(cluster, "real")
     before = await cluster.get("web")
     commands = ("adopt", "adopt", "release", "release")
 
@@ -304,6 +321,7 @@ async def test_adopt_and_check_show_the_same_list(cluster):
     assert (adopt.exit_code, pool["result"], pool["patch"]) == (1, "refused", None)
     assert [(d["rule"], d["unsafe"]) for d in pool["differences"]] == [
         ("adopt-pod-keeps-node", True),
+        ("adopt-spot-prices-estimated", False),
         ("adopt-no-controller", False),
         ("adopt-no-karpenter-lease", False),
         ("adopt-gitops", False),

@@ -1,14 +1,19 @@
 """`unmoor run --mode beside` takes prices from AWS or Karpenter, and never manages an instance."""
 
+import asyncio
+import re
+import socket
+from subprocess import PIPE
+
 import pytest
 
-from tests.support.app.loopback_cluster import serve_cluster
+from tests.support.app.loopback_cluster import UNMOOR, serve_cluster
 from tests.support.app.run import run_controller
 from tests.support.aws.karpenter_fleet import POOL, ZONE, Fleet
 from tests.support.e2e.recording_proxy import RecordingProxy
 from unmoor.app.karpenter import PRICE_METRIC
 from unmoor.model import handover, names
-from unmoor.model.kinds import DISRUPTIONS, LEASES, NODE_CLAIMS, PODS
+from unmoor.model.kinds import EVENTS, LEASES, NODE_CLAIMS, PODS
 from unmoor.model.moment import rfc3339_micro
 from unmoor.policy.karpenter_lease import LEASE_NAME
 
@@ -49,12 +54,12 @@ async def fleet(aws, tmp_path):
         yield fleet
 
 
-async def wait_for_replacement(fleet):
-    """Return the instance types of the NodeClaim that unmoor creates."""
+async def wait_for_replacement(fleet, key=names.INSTANCE_TYPE):
+    """Return the instance types of the NodeClaim that unmoor creates, or its values of ``key``."""
     await fleet.cluster.wait_until("a replacement", lambda: len(fleet.names(NODE_CLAIMS)) > 1, 60)
     [name] = fleet.names(NODE_CLAIMS) - {"old"}
     requirements = fleet.server.get(NODE_CLAIMS.ref(name))["spec"]["requirements"]
-    return next(r["values"] for r in requirements if r["key"] == names.INSTANCE_TYPE)
+    return next(r["values"] for r in requirements if r["key"] == key)
 
 
 async def test_with_cloud_aws_it_uses_the_accounts_prices_and_only_reads(fleet, aws):
@@ -94,25 +99,53 @@ class PodProxy(RecordingProxy):
         return True
 
 
-async def test_with_the_leaders_metrics_it_waits_for_them_and_uses_no_other_prices(fleet, tmp_path):
+async def test_by_default_it_reads_the_leaders_metrics(fleet, tmp_path):
     cluster, server = fleet.cluster, fleet.server
     pod = {"schedulerName": "none", "containers": [{"name": "c", "image": "c"}]}
+    server.create(PODS.ref("leader", "karpenter"), {"metadata": {"name": "leader"}, "spec": pod})
+    server.patch(LEASE, {"spec": {"holderIdentity": "leader_2"}})
     async with PodProxy(cluster.kubeconfig) as proxy:
         kubeconfig = f"--kubeconfig={proxy.kubeconfig(tmp_path / 'proxied')}"
-        args = ("--mode=beside", "--cloud=none", "--karpenter-metrics=leader", kubeconfig)
-        async with run_controller(cluster, *args) as unmoor:
-            await cluster.wait_until(
-                "the remedy", lambda: "check Karpenter and its pod" in str(unmoor.log)
-            )
-            assert not fleet.names(DISRUPTIONS)
-
-            server.create(
-                PODS.ref("leader", "karpenter"), {"metadata": {"name": "leader"}, "spec": pod}
-            )
-            server.patch(LEASE, {"spec": {"holderIdentity": "leader_2"}})
-
+        async with run_controller(cluster, "--mode=beside", "--cloud=none", kubeconfig) as unmoor:
             assert await wait_for_replacement(fleet) == ["m5.4xlarge"]
             loaded = await unmoor.wait_for_log(cluster, "instance types loaded")
+            assert await wait_for_spot_prices(fleet) == "real"
 
     assert "Karpenter's metrics" in loaded["prices"]
     assert not fleet.aws.calls
+
+
+async def test_with_blocked_metrics_it_replaces_on_demand_and_tells_adopt(fleet, monkeypatch):
+    """The API server and Karpenter's pod both have the loopback address."""
+    cluster, server, ref = fleet.cluster, fleet.server, PODS.ref("leader", "karpenter")
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+    mixed = {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND, names.SPOT]}
+    server.patch(POOL, {"spec": {"template": {"spec": {"requirements": [mixed]}}}})
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        ports = [{"name": "http-metrics", "containerPort": closed.getsockname()[1]}]
+        pod = {"schedulerName": "none", "containers": [{"name": "c", "image": "c", "ports": ports}]}
+        server.create(ref, {"metadata": {"name": "leader"}, "spec": pod})
+        server.patch(ref, {"status": {"podIP": "127.0.0.1"}}, subresource="status")
+        server.patch(LEASE, {"spec": {"holderIdentity": "leader_2"}})
+        async with run_controller(cluster, "--mode=beside", "--cloud=none") as unmoor:
+            assert await wait_for_replacement(fleet, names.CAPACITY_TYPE) == [names.ON_DEMAND]
+            await wait_for_spot_prices(fleet)
+            _, metrics = await unmoor.get("metrics_port", "/metrics")
+            args = ["adopt", "default", "--dry-run", f"--kubeconfig={cluster.kubeconfig}"]
+            adopt = await asyncio.create_subprocess_exec(UNMOOR, *args, stdout=PIPE)
+            output = (await adopt.communicate())[0].decode()
+
+    [event] = (e for e in server.list(EVENTS).items if e["reason"] == "RealPricesUnavailable")
+    assert "security group" in event["message"]
+    assert 'unmoor_nodepool_spot_prices_estimated{provisioner="default"} 1' in metrics
+    assert re.search(r"\[adopt-spot-prices-estimated\] .* only estimated .*security group", output)
+
+
+async def wait_for_spot_prices(fleet):
+    def read():
+        lease = fleet.server.get(LEASES.ref("unmoor", "karpenter"))
+        return lease["metadata"].get("annotations", {}).get(names.SPOT_PRICES)
+
+    await fleet.cluster.wait_until("the annotation of the Lease", read)
+    return read()

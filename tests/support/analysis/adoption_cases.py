@@ -77,6 +77,11 @@ def with_unknown_type():
     return objects, facts
 
 
+def with_spot(reported, capacity_type=names.SPOT):
+    allowed = {"key": names.CAPACITY_TYPE, "operator": "In", "values": [capacity_type]}
+    return cluster(template={"requirements": [allowed]}, spot_prices=reported)
+
+
 def retired(annotations=None, **facts):
     """The pool may launch nothing more, and pool "new" has no limits."""
     new = pool(budgets=[ZERO_BUDGET] if annotations else [])
@@ -208,6 +213,8 @@ CASES = [
         cluster(karpenter_deployment(SPOT_TO_SPOT), settings("unmoor.spotToSpot", "false")),
         cluster(karpenter_deployment(SPOT_TO_SPOT), settings("unmoor.spotToSpot", "true")),
     ),
+    ("adopt-spot-prices-estimated", with_spot("estimated: blocked"), with_spot("real")),
+    ("adopt-spot-prices-estimated", with_spot(""), with_spot("", names.ON_DEMAND)),
     ("adopt-value-ignored", cluster(template={"resources": {"requests": {"cpu": "1"}}}), cluster()),
     (
         "adopt-gitops",

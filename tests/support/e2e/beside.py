@@ -9,6 +9,7 @@ from tests.support.controlplane import eventually
 from tests.support.e2e.account import Account, list_evicted_pods
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import NAMESPACE, POLL_S, Karpenter, conditions
+from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 
@@ -33,11 +34,15 @@ class Beside:
         self.account = Account.from_chart(self.plane, mode, release=mode, namespace=NAMESPACE)
         self.log_file = self.plane.directory / f"{mode}.log"
         self.process = None
+        prices = self.plane.directory / "spot-prices.json"
+        prices.write_text(json.dumps(list_spot_prices()))
+        self.price_args = (f"--prices={prices}", "--keep-rest")
+        """The kwok provider publishes no prices. Without these, spot prices are only estimates."""
 
     def start(self, *args: str) -> None:
         command = [
             *(UNMOOR, *self.account.args, f"--kubeconfig={self.account.kubeconfig}"),
-            *("--identity=unmoor", "--log-format=text", *args),
+            *("--identity=unmoor", "--log-format=text", *self.price_args, *args),
         ]
         environment = {**os.environ, "HOME": str(self.plane.directory)}
         with self.log_file.open("a") as log:
@@ -156,6 +161,19 @@ class Beside:
         lines = self.karpenter.log_file.read_text().splitlines()
         created = (json.loads(line) for line in lines if '"created nodeclaim"' in line)
         return sum(entry["NodePool"]["name"] == pool for entry in created)
+
+
+def list_spot_prices():
+    """Return the spot prices that Karpenter was given, in the format of a price file."""
+    return {
+        kind.name: {
+            o.zone: {names.SPOT: o.price_usd_per_h}
+            for o in kind.offerings
+            if o.capacity_type == names.SPOT
+        }
+        for kind in ec2_types()
+        if any(o.capacity_type == names.SPOT for o in kind.offerings)
+    }
 
 
 def get_phase(command) -> str:

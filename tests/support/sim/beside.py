@@ -66,6 +66,8 @@ class BesideCluster:
         """The new nodes of these pools register, but never initialize."""
         self.prometheus = self.status_checks = None
         """The ports that unmoor gets at its next start."""
+        self.catalog = None
+        """If set, unmoor gets its types and prices from it at its next start."""
         self.process = None
         self.crashes = []
         self.verdicts = []
@@ -83,7 +85,7 @@ class BesideCluster:
         if settings:
             self.server.create(*objects.settings("karpenter", **settings))
         env, prices = self.env, PriceSource(str(self._types_file))
-        catalog = KarpenterCatalog(env.api, env.clock, BesideOptions(prices))
+        catalog = self.catalog or KarpenterCatalog(env.api, env.clock, BesideOptions(prices))
         self.process = ControllerProcess(
             env,
             OperatorOptions(is_beside=True, is_observing=is_observing, lease=None),

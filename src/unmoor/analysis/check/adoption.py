@@ -15,6 +15,7 @@ from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.mistakes.values import list_blocking_errors
 from unmoor.engine.pods import replacement
 from unmoor.model import gitops, handover, karpenter_v1, names
+from unmoor.model.cloudprovider import price_status
 from unmoor.model.config.settings import BY_KEY
 from unmoor.model.core.meta import JSON, Key
 from unmoor.model.disruption import ReplacementSpec
@@ -26,11 +27,13 @@ from unmoor.model.karpenter.ignored_fields import describe_ignored_values
 from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.beside import handover_state, limits, permission
 from unmoor.policy.disruption.candidates import do_not_disrupt, max_wait, running_work, unsimulated
 from unmoor.policy.disruption.limits import circuit_breakers
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.worth import estimated_prices
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.karpenter_lease import KarpenterStatus
 from unmoor.policy.provisioning import offerings
@@ -39,6 +42,7 @@ from unmoor.policy.verdict import Method
 
 NO_CONTROLLER = "no unmoor controller holds a Lease named unmoor"
 START_CONTROLLER = "start `unmoor run --mode beside`, without --observe"
+MAX_PROBLEM_CHARS = 500
 SURGE_RULE = "adopt-surge-keeps-node"
 CLUSTER_RULES = ("adopt-no-controller", "adopt-no-karpenter-lease")
 """The rules whose differences are the same for every pool."""
@@ -51,7 +55,8 @@ class HandoverFacts(msgspec.Struct, frozen=True, kw_only=True):
     ``metadata`` has their metadata with ``managedFields``. ``serves_v1beta1`` is true if the
     NodePool CRD still has that version, which Karpenter 1.1 removed. ``adopting`` names the pools
     that are about to be adopted together. With ``is_manifests``, the pools come from manifests,
-    without a cluster.
+    without a cluster. ``spot_prices`` is what a controller has last written about them on its
+    Lease, or "" if none has.
     """
 
     pools: Mapping[str, NodePool] = {}
@@ -61,6 +66,7 @@ class HandoverFacts(msgspec.Struct, frozen=True, kw_only=True):
     serves_v1beta1: bool | None = None
     adopting: frozenset[str] = frozenset()
     is_manifests: bool = False
+    spot_prices: str | None = None
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -93,6 +99,7 @@ def list_differences(cluster: CheckContext, facts: HandoverFacts, name: str) -> 
         *_check_limits(cluster, facts, pool, nodes),
         *_check_deletion_costs(cluster.view, written, nodes),
         *_check_prices(cluster.view, written, nodes),
+        *_check_spot_prices(cluster.view, facts, pool),
         *_check_settings(cluster, written),
         *_check_overrides(cluster.view),
         *_check_controllers(cluster.view, facts),
@@ -370,6 +377,22 @@ def _check_prices(view: View, pool: NodePool, nodes: Iterable[Candidate]) -> Ite
     elif ref and not pool.is_aws and ref.kind != karpenter_v1.AUTO_MODE_CLASSES.kind:
         cause = f"its node class is of kind {ref.kind}, for which unmoor has no catalog of its own"
         yield make_difference("adopt-no-prices", cause, remedy)
+
+
+def _check_spot_prices(view: View, facts: HandoverFacts, pool: NodePool) -> Iterator[Difference]:
+    if facts.spot_prices is None or facts.spot_prices == price_status.REAL:
+        return
+    if not estimated_prices.may_launch_spot(view, pool):
+        return
+    if facts.spot_prices:
+        problem = truncate_text(facts.spot_prices.partition(": ")[2], MAX_PROBLEM_CHARS)
+        cause = "the controller has only estimated spot prices" + f" ({problem})" * bool(problem)
+        remedy = "let the controller read Karpenter's prices, or give it --prices or --cloud aws"
+    else:
+        cause = "no controller has reported real spot prices yet"
+        remedy = "start the controller or an observer, which reads them from Karpenter on AWS"
+    effect = "without real ones, consolidation neither launches nor replaces spot nodes"
+    yield make_difference("adopt-spot-prices-estimated", f"{cause}; {effect}", remedy)
 
 
 def _check_settings(cluster: CheckContext, pool: NodePool) -> Iterator[Difference]:

@@ -154,6 +154,10 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "adopt-claims-pending": (Severity.INFO, "a pod that loses its device may stay Pending"),
     "adopt-larger-pods": (Severity.INFO, "once the pool is adopted, its nodes may cost more"),
     "adopt-no-prices": (Severity.INFO, "once the pool is adopted, consolidation may save less"),
+    "adopt-spot-prices-estimated": (
+        Severity.INFO,
+        "once the pool is adopted, consolidation may save less than Karpenter's",
+    ),
     "adopt-no-deletion-costs": (
         Severity.INFO,
         "once the pool is adopted, a scale-down no longer prefers the nodes that go next",

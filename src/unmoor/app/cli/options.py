@@ -104,7 +104,8 @@ def karpenter_metrics_option(function: F) -> F:
         metavar="leader|URL",
         help=(
             "Use the prices in the metrics of Karpenter on AWS. leader reads them from the pod "
-            "that holds Karpenter's Lease, which needs get on pods/proxy."
+            "that holds Karpenter's Lease, which from outside the cluster needs get on pods/proxy. "
+            "It is the default of `unmoor run --mode beside` without --prices and --cloud."
         ),
     )(function)
 

@@ -61,7 +61,7 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     cls=CliCommand,
     examples=(
         "unmoor run --mode beside",
-        "unmoor run --mode beside --observe --karpenter-metrics leader",
+        "unmoor run --mode beside --observe",
         "unmoor run --mode rescue --cluster-name shop --fencing redfish --redfish-config bmc.yaml",
         "unmoor run --cluster-name shop",
         "unmoor run --cluster-name shop --cloud aws",
@@ -311,7 +311,9 @@ def _build_beside_options(kwargs: dict[str, Any], prices: str, *, keep_rest: boo
         raise click.UsageError("--karpenter-metrics cannot be combined with --prices")
     if metrics and metrics != karpenter.LEADER:
         karpenter.describe_url(metrics)
-    return BesideOptions(PriceSource(prices, keep_rest=keep_rest), prices, metrics)
+    default = "" if prices or kwargs["cloud"] != "none" else karpenter.LEADER
+    source = PriceSource(prices, keep_rest=keep_rest)
+    return BesideOptions(source, prices, metrics or default, is_chosen=bool(metrics))
 
 
 def _load_provider(cloud: str) -> CloudFactory | None:

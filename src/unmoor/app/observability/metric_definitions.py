@@ -228,6 +228,12 @@ UNMOOR_METRICS = (
         "provisioner",
         "state",
     ),
+    _gauge(
+        "nodepool_spot_prices_estimated",
+        "1 for each NodePool beside Karpenter whose spot nodes are not consolidated by "
+        "replacement, because their prices are estimated.",
+        "provisioner",
+    ),
     _gauge("nodes_unpriced", "Nodes whose price is unknown."),
     _counter(
         "deprovisioning_saving_usd_per_hour_total",

@@ -36,6 +36,7 @@ from unmoor.app.observability.state_metrics import (
     StateMetricsCollector,
     sum_node_costs,
 )
+from unmoor.lifecycle.beside import prices
 from unmoor.lifecycle.effects import Evict, MetricSample
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.state.observations import ProblemKind
@@ -156,6 +157,9 @@ class Metrics:
             labels = {"provisioner": pool, "capacity_type": capacity_type}
             self.observe("nodes_cost_usd_per_hour", labels, cost)
         self.observe("nodes_unpriced", {}, unpriced)
+        self._families["nodepool_spot_prices_estimated"].drop({})
+        for name in prices.list_affected_pools(view):
+            self.observe("nodepool_spot_prices_estimated", {"provisioner": name})
 
     def _observe_handovers(self, view: View) -> None:
         self._families["nodepool_handover"].drop({})

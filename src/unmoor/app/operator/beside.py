@@ -20,7 +20,6 @@ from unmoor.app.snapshot.conversion import karpenter_v1, node_classes
 from unmoor.app.snapshot.instance_types import ClusterCatalog, PriceSource
 from unmoor.app.snapshot.sources.cloud import RegionCatalog
 from unmoor.app.snapshot.types import Inventory
-from unmoor.kube.client import KubeApi
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import find_condition, with_annotations
@@ -38,16 +37,20 @@ log = structlog.get_logger()
 
 
 class BesideOptions(NamedTuple):
-    """The values of ``--prices``, parsed and as given, and of ``--karpenter-metrics``."""
+    """The values of ``--prices``, parsed and as given, and the source of Karpenter's prices.
+
+    ``is_chosen`` is set if ``--karpenter-metrics`` names that source, rather than the default.
+    """
 
     prices: PriceSource
     price_spec: str = ""
     metrics: str = ""
+    is_chosen: bool = False
 
     def describe(self, cloud: str) -> str:
         if self.metrics:
             return karpenter.BOOK_NAME
-        return self.price_spec or ("the bundled catalog" if cloud == "none" else cloud)
+        return self.price_spec or cloud
 
 
 async def check_crds(api: Api) -> set[str]:
@@ -78,7 +81,10 @@ def log_handover(view: View) -> None:
 
 
 class KarpenterCatalog:
-    """A cloud port that lists instance types and launches nothing. Call ``attach`` first."""
+    """A cloud port that lists instance types and launches nothing. Call ``attach`` first.
+
+    It takes all prices for real ones, as they are in a simulation. See ``LiveCatalog``.
+    """
 
     scheme = "karpenter"
 
@@ -87,7 +93,7 @@ class KarpenterCatalog:
     ) -> None:
         """``cloud`` is only asked for its instance types."""
         self._api, self._clock, self._cloud = api, clock, cloud
-        self._prices, self._metrics = options.prices, options.metrics
+        self._prices = options.prices
         self._store: Store
         self._executor: Executor
         self._types: tuple[InstanceType, ...] = ()
@@ -103,11 +109,9 @@ class KarpenterCatalog:
         store.subscribe(self._on_change)
 
     async def instance_types(self) -> tuple[InstanceType, ...]:
-        now = self._clock.now().mono
-        if now >= self._fetched_at + self._store.settings.timing.instance_types_ttl_s:
-            await self._fetch_prices()
-            self._fetched_at = now
+        await self._fetch_prices()
         catalog, notes = await self._build_catalog()
+        self._on_built(catalog)
         if catalog.types != self._types:  # Caches last as long as the same tuple is returned.
             self._types = catalog.types
         self._store.prepare_pools()
@@ -134,21 +138,20 @@ class KarpenterCatalog:
                 return built
 
     async def _fetch_prices(self) -> None:
-        """Read the sources again. If one fails, no other is used in its place."""
-        if self._cloud is not None:
-            if not (listed := await self._cloud.instance_types()):
-                raise CloudError("failed", "--cloud lists no instance types; check the region")
-            self._prices.listing = RegionCatalog(listed, ())
-        try:
-            if self._metrics == karpenter.LEADER:
-                assert isinstance(self._api, KubeApi), "only a real API server proxies to a pod"
-                self._prices.karpenter_book = await karpenter.read_leader_prices(
-                    self._api, self._clock
-                )
-            elif self._metrics:
-                self._prices.karpenter_book = await karpenter.read_url_prices(self._metrics)
-        except Failure as error:
-            raise CloudError("failed", error.message) from None
+        now = self._clock.now().mono
+        is_due = now >= self._fetched_at + self._store.settings.timing.instance_types_ttl_s
+        if is_due and self._cloud is not None:
+            self._prices.listing = await self._list_cloud()
+            self._fetched_at = now
+
+    async def _list_cloud(self) -> RegionCatalog:
+        assert self._cloud is not None
+        if not (listed := await self._cloud.instance_types()):
+            raise CloudError("failed", "--cloud lists no instance types; check the region")
+        return RegionCatalog(listed, ())
+
+    def _on_built(self, catalog: ClusterCatalog) -> None:
+        """Called just before the types are returned."""
 
     def _take_inventory(self) -> Inventory:
         inventory = Inventory()

@@ -21,8 +21,9 @@ from unmoor.app.observability.logging import LogObserver
 from unmoor.app.observability.metrics import Metrics
 from unmoor.app.observability.pod_startup import PodStartupObserver
 from unmoor.app.observability.pool_log import PoolLog, log_pools
-from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog, check_crds, log_handover
+from unmoor.app.operator.beside import BesideOptions, check_crds, log_handover
 from unmoor.app.operator.initial_settings import log_misplaced_settings, read_initial_settings
+from unmoor.app.operator.live_prices import LiveCatalog
 from unmoor.app.operator.permissions import WritePermissions, list_writes
 from unmoor.app.operator.probes import BoundPorts, ProbeHandlers, serve_probes
 from unmoor.app.operator.prometheus import PrometheusClient
@@ -174,7 +175,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         live = _LiveSettings(initial_settings, options.cluster_name)
         cloud = await _connect_cloud(stack, options, live, api, clock)
         status_checks = get_status_checks(cloud)
-        catalog = options.beside and KarpenterCatalog(api, clock, options.beside, cloud)
+        catalog = options.beside and LiveCatalog(api, clock, options.beside, cloud)
         cloud, gc_tuner = catalog or cloud, GcTuner()
         readiness = ReadinessLog(lambda: _not_ready_reason(controller) or permissions.problem)
         controller: Operator = Operator(
@@ -200,7 +201,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
             on_lease_problem=log_observer.log_lease_error,
         )
         if catalog is not None:
-            catalog.attach(controller.store, controller.ports.executor)
+            _follow_prices(stack, catalog, controller)
         live.view = log_observer.view = pool_log.view = controller.store
         log_observer.trace = controller.trace
         _attach_metrics(metrics, controller, clock)
@@ -286,6 +287,22 @@ def _build_operator_options(options: RunOptions, initial_settings: Settings) -> 
         is_rescue_only=options.is_rescue_only,
         lease_name=_lease_name(options),
     )
+
+
+def _follow_prices(stack: AsyncExitStack, catalog: LiveCatalog, controller: Operator) -> None:
+    async def follow() -> None:
+        await controller.informer.wait_synced()
+        await catalog.run()
+
+    async def stop() -> None:
+        task.cancel()
+        await asyncio.wait([task])
+
+    catalog.attach(controller.store, controller.ports.executor)
+    if controller.leader is not None:
+        controller.leader.get_annotations = catalog.get_lease_annotations
+    task = asyncio.create_task(follow())
+    stack.push_async_callback(stop)
 
 
 def _attach_metrics(metrics: Metrics, controller: Operator, clock: Clock) -> None:

@@ -25,6 +25,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside.permission import is_handed_over
+from unmoor.policy.disruption.worth import estimated_prices
 from unmoor.policy.modes import get_mode
 from unmoor.policy.observe_mode import has_observe_annotation
 from unmoor.runtime.cache.store import Store
@@ -136,6 +137,8 @@ def main() -> None:
     source = f"cluster {view.identity.cluster}" if view.identity.cluster else "the live cluster"
     cautions = (*notes, *(plan.cautions or ()))
     plan = replace(plan, cautions=cautions, warnings=(*notes, *plan.warnings))
+    if status := estimated_prices.get_status(view):
+        prices = status.source
     sys.stdout.write(render_page(replace(plan, source=source, prices=prices)))
 
 

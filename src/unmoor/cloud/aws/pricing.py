@@ -95,7 +95,11 @@ class RegionPrices(msgspec.Struct, frozen=True):
             # causes a node to be replaced.
             price = round(price * max(instance_types.load().spot_share.values()), 5)
         return Offering(
-            zone=zone, capacity_type=capacity_type, price_usd_per_h=price, is_available=is_available
+            zone=zone,
+            capacity_type=capacity_type,
+            price_usd_per_h=price,
+            is_available=is_available,
+            is_estimate=capacity_type == names.SPOT and not self.spot and bool(price),
         )
 
 

@@ -53,6 +53,7 @@ class BundledCatalog(msgspec.Struct, frozen=True):
                 price_usd_per_h=round(on_demand_usd_per_h * share, 5)
                 if capacity_type == names.SPOT and on_demand_usd_per_h
                 else on_demand_usd_per_h,
+                is_estimate=capacity_type == names.SPOT and bool(on_demand_usd_per_h),
             )
             for zone, share in self.spot_share.items()
             for capacity_type in spec.capacity_types

@@ -68,11 +68,16 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
     def full_name(self) -> str:
         return f"{self.name}, {self.spot_note}" if self.spot_note else self.name
 
-    def price_usd_per_h(self, instance_type: str, offering: Offering) -> float | None:
+    def _get_listed(self, instance_type: str, offering: Offering) -> float | None:
         for zone in _scopes(offering.zone, offering.zone_id):
             listed = self.listed.get((instance_type.lower(), zone, offering.capacity_type))
             if listed is not None:
                 return listed
+        return None
+
+    def price_usd_per_h(self, instance_type: str, offering: Offering) -> float | None:
+        if (listed := self._get_listed(instance_type, offering)) is not None:
+            return listed
         if self.fallback_factor is None or offering.price_usd_per_h is None:
             return None
         return offering.price_usd_per_h * self.fallback_factor
@@ -95,7 +100,14 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
             in self.available
         )
         price = self.price_usd_per_h(instance_type, offering)
-        return msgspec.structs.replace(offering, price_usd_per_h=price, is_available=is_available)
+        is_estimate = (
+            offering.is_estimate
+            and price is not None
+            and self._get_listed(instance_type, offering) is None
+        )
+        return msgspec.structs.replace(
+            offering, price_usd_per_h=price, is_available=is_available, is_estimate=is_estimate
+        )
 
     def unused_entries(self, types: Iterable[InstanceType]) -> tuple[str, ...]:
         """Return the sorted entries that match no offering of these types, and may be typos."""

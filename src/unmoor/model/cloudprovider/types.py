@@ -105,6 +105,8 @@ class Offering(msgspec.Struct, frozen=True, kw_only=True):
     """The account-independent name of the zone, "" when it is unknown."""
     size: int = 0
     """How many instances a capacity reservation is known to hold, or 0 for other capacity types."""
+    is_estimate: bool = False
+    """Whether the price is a guess: an assumed share of the on-demand price."""
 
     def __post_init__(self) -> None:
         _drop_invalid_price(self)
@@ -166,11 +168,21 @@ class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
 
 def price_for_labels(types: Mapping[str, InstanceType], labels: Mapping[str, str]) -> float | None:
     """Return the hourly price of the offering that these labels name, available or not."""
+    offering = _find_offering(types, labels)
+    return None if offering is None else offering.price_usd_per_h
+
+
+def has_estimated_price(types: Mapping[str, InstanceType], labels: Mapping[str, str]) -> bool:
+    offering = _find_offering(types, labels)
+    return offering is not None and offering.is_estimate
+
+
+def _find_offering(types: Mapping[str, InstanceType], labels: Mapping[str, str]) -> Offering | None:
     instance_type = types.get(labels.get(INSTANCE_TYPE, ""))
     key = (labels.get(ZONE), get_capacity_type(labels))
     for offering in instance_type.offerings if instance_type is not None else ():
         if (offering.zone, offering.capacity_type) == key:
-            return offering.price_usd_per_h
+            return offering
     return None
 
 

@@ -57,6 +57,11 @@ class QueryKind(StrEnum):
     """The word "all" -> when the uncached list of nodes began (monotonic). The View has them."""
     INSTANCE_TYPES = "instance-types"
     """Provider scheme -> tuple of InstanceType."""
+    PRICES = "prices"
+    """The key of a singleton reconciler -> PriceStatus, recorded with the instance types.
+
+    Only a controller beside Karpenter has it.
+    """
     SELECTION = "selection"
     """``SelectorTerms.subject`` -> Selection."""
     UNAVAILABLE_OFFERING = "stock-out"

@@ -25,7 +25,7 @@ from unmoor.policy.disruption.types import (
     build_proposal,
     reject_candidate,
 )
-from unmoor.policy.disruption.worth import cost
+from unmoor.policy.disruption.worth import cost, estimated_prices
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -64,6 +64,8 @@ def propose(ctx: DisruptionContext) -> Proposal:
     scan = buffer_room.keep_for_unreadable(
         ctx, CandidateScan(METHOD, tuple(map(relabel_result, results)))
     )
+    if scan.candidates:
+        ctx = estimated_prices.restrict(ctx)
     order = ctx.view.settings.consolidation_order or FEWEST_PODS
     ordered = cost.sort_candidates(scan.candidates, order, ctx.moment)
     target = Target(ctx, scan, ordered)

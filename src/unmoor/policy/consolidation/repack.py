@@ -27,7 +27,7 @@ from unmoor.policy.disruption.capacity.causes import list_stranded_pods
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.worth import cooldown, objective
+from unmoor.policy.disruption.worth import cooldown, estimated_prices, objective
 from unmoor.policy.disruption.worth.removal import (
     Removal,
     check_limits_and_balance,
@@ -181,6 +181,8 @@ def check_planned(
     if rejection := check_allowed(ctx, nodes) or pool_limits.check_min_size(
         ctx, nodes, node_claims
     ):
+        return rejection
+    if rejection := estimated_prices.check_replacement(ctx, nodes, node_claims):
         return rejection
     selector = repack_types.TypeSelector(ctx, nodes)
     for node_claim in node_claims:

@@ -13,7 +13,7 @@ from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.consolidation.verdicts import to_event_verdict
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.worth import committed_capacity
+from unmoor.policy.disruption.worth import committed_capacity, estimated_prices
 from unmoor.policy.disruption.worth.removal import Removal, get_total_price
 from unmoor.policy.verdict import Reason, Verdict
 
@@ -45,7 +45,8 @@ def validate(
     """Return why a command is no longer valid, or None if it is."""
     if ctx.simulation is None:
         return None
-    removal = evaluate(ctx, NodeSet(nodes, is_chosen=True), worth_to_beat=inf)
+    node_set = NodeSet(nodes, is_chosen=True)
+    removal = evaluate(estimated_prices.restrict(ctx), node_set, worth_to_beat=inf)
     if not isinstance(removal, Removal):
         return to_event_verdict(nodes[0], removal)
     cheaper_types = {

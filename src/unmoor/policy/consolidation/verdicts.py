@@ -22,6 +22,7 @@ from unmoor.policy.disruption.types import (
     RemovalRejection,
     reject_candidate,
 )
+from unmoor.policy.disruption.worth import estimated_prices
 from unmoor.policy.disruption.worth.removal import Removal, reject_infeasible
 from unmoor.policy.provisioning import nomination
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -56,6 +57,8 @@ def explain_kept(
         if rejection.reason in STRANDED_POD_REASONS and (stuck := _find_stuck_room(ctx, used)):
             hint = f"node {stuck} has room, but {ctx.stuck_nodes[stuck]}"
             rejection = replace(rejection, message=f"{rejection.message}; {hint}")
+        if rejection.reason in CAPACITY_REASONS and ctx.get_cached(estimated_prices.excludes_spot):
+            rejection = replace(rejection, message=f"{rejection.message}; {estimated_prices.HINT}")
         verdicts[candidate.node.uid] = to_event_verdict(candidate, rejection)
     return scan.with_verdicts(verdicts)
 

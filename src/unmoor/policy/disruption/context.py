@@ -7,6 +7,7 @@ first use. It is None until the instance types are known.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from copy import copy
 from functools import cached_property
 from typing import TypeVar, cast
 
@@ -83,6 +84,12 @@ class DisruptionContext:
         """
         self._command = command
         return self
+
+    def with_simulation(self, simulation: SchedulingSimulation) -> DisruptionContext:
+        """Return a context for the same pass that plans with another simulation."""
+        other = copy(self)
+        vars(other).update(simulation=simulation, cached={}, _with_closed={})
+        return other
 
     def get_cached(self, build: Callable[[DisruptionContext], _T]) -> _T:
         """Return the result of ``build``, which is called once in this pass."""

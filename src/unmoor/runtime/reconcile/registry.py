@@ -17,6 +17,7 @@ import msgspec
 
 from unmoor.lifecycle.beside import drain as beside_drain
 from unmoor.lifecycle.beside import pools as beside_pools
+from unmoor.lifecycle.beside import prices as beside_prices
 from unmoor.lifecycle.disruption import (
     alert_query,
     observe_mode,
@@ -315,6 +316,17 @@ def map_edited_pool(view: View, old: NodePool | None, new: NodePool | None) -> I
     del view
     is_edited = old and new and old.metadata.annotations != new.metadata.annotations
     return (SINGLETON_KEY,) if is_edited else ()
+
+
+def map_pool_to_prices(view: View, old: NodePool | None, new: NodePool | None) -> Iterable[str]:
+    has_status = view.observation(QueryKind.PRICES, SINGLETON_KEY) is not None
+    return (SINGLETON_KEY,) if has_status and _is_edited(old, new) else ()
+
+
+def _is_edited(old: NodePool | None, new: NodePool | None) -> bool:
+    if old is None or new is None:
+        return True
+    return (old.spec, old.metadata.annotations) != (new.spec, new.metadata.annotations)
 
 
 def map_waiting_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
@@ -635,6 +647,13 @@ RECONCILERS: tuple[Reconciler, ...] = (
 )
 """Every reconciler, in the order of the controllers reference page."""
 
+_PRICES = Reconciler(
+    name="prices",
+    step=beside_prices.reconcile,
+    watches=(WatchSpec("NodePool", map_pool_to_prices),),
+    triggered_by=QueryKind.PRICES,
+)
+
 BESIDE_RECONCILERS: tuple[Reconciler, ...] = (
     Reconciler(
         name="drain",
@@ -654,6 +673,7 @@ BESIDE_RECONCILERS: tuple[Reconciler, ...] = (
         watches=(WatchSpec("NodePool", map_node_pool),),
         resync_s=lambda view: view.settings.timing.resync_interval_s,
     ),
+    _PRICES,
     *(
         entry
         for entry in RECONCILERS
@@ -689,5 +709,7 @@ def select_reconcilers(identity: OperatorIdentity) -> tuple[Reconciler, ...]:
         return tuple(entry for entry in available if entry.name in _RESCUE_MODE)
     if not identity.is_observing:
         return BESIDE_RECONCILERS if identity.is_beside else RECONCILERS
+    if not identity.is_beside:
+        return OBSERVE_MODE_RECONCILERS
     beside = {entry.name for entry in BESIDE_RECONCILERS}
-    return tuple(r for r in OBSERVE_MODE_RECONCILERS if r.name in beside or not identity.is_beside)
+    return (*(r for r in OBSERVE_MODE_RECONCILERS if r.name in beside), _PRICES)

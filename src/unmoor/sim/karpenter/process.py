@@ -11,7 +11,7 @@ from unmoor.model import kinds
 from unmoor.model.config import settings as config_settings
 from unmoor.model.config.settings import DEFAULTS, Settings
 from unmoor.policy.consolidation.karpenter_rules import without_own_settings
-from unmoor.policy.karpenter_lease import LEASE_NAME
+from unmoor.policy.karpenter_lease import LEASE_NAME, SIMULATED_POD
 from unmoor.runtime.leader_election import LeaseTimes
 from unmoor.runtime.operator import WATCHED_KINDS, Operator, OperatorOptions
 from unmoor.runtime.ports import Api, Cloud
@@ -84,7 +84,7 @@ class SimKarpenter(ControllerProcess):
         settings = self._read_settings()
         self._options = replace(
             self._options,
-            identity=f"simulated-karpenter_{self._starts}",
+            identity=f"{SIMULATED_POD}_{self._starts}",
             settings=settings,
             cluster=self._options.cluster or settings.aws.cluster_name or "simulated",
         )

@@ -25,6 +25,7 @@ from unmoor.model.moment import HOUR, MINUTE, add_seconds, rfc3339
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.progress import workload_recovery
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.disruption.worth import estimated_prices
 from unmoor.policy.verdict import Reason
 
 WORKLOAD_SETTING = "unmoor.workloadMoveCooldown"
@@ -78,6 +79,7 @@ def filter_replaceable(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> li
         candidate
         for candidate in nodes
         if (ctx.view.settings.allows_spot_to_spot or not is_spot(candidate))
+        and not estimated_prices.is_estimated(ctx, candidate)
         and not any(_list_blocking(ctx, [candidate], is_deletion=False))
     ]
 

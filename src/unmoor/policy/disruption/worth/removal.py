@@ -25,7 +25,13 @@ from unmoor.policy.disruption.capacity import capacity_reservations, pool_limits
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.worth import balanced, committed_capacity, cooldown, objective
+from unmoor.policy.disruption.worth import (
+    balanced,
+    committed_capacity,
+    cooldown,
+    estimated_prices,
+    objective,
+)
 from unmoor.policy.verdict import Reason
 
 MIN_SAVINGS_SETTING = "unmoor.minSavingsRatio"
@@ -180,7 +186,11 @@ def _check_worth(ctx: DisruptionContext, removal: Removal) -> Removal | RemovalR
 
 
 def check_limits_and_balance(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
-    for check in (pool_limits.check_min_size, pool_limits.check_launch_limits):
+    for check in (
+        estimated_prices.check_replacement,
+        pool_limits.check_min_size,
+        pool_limits.check_launch_limits,
+    ):
         if violation := check(ctx, removal.nodes, removal.plan.node_claims):
             return violation
     message = balanced.check_balance(ctx, removal.nodes, removal.saving_usd_per_h)

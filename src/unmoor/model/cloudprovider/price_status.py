@@ -1,0 +1,29 @@
+"""What a controller beside Karpenter knows about its source of prices."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import msgspec
+
+REAL, ESTIMATED = "real", "estimated"
+"""The values of the annotation ``unmoor.dev/spot-prices``. A cause may follow after a colon."""
+
+
+class PriceStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """``source`` names the prices in use, and ``has_estimates`` is set if any is an estimate.
+
+    ``problem`` is why the last attempt to read real prices failed. Older ones then stay in use
+    until ``valid_until``, which is None if there are none.
+    """
+
+    source: str
+    has_estimates: bool = False
+    problem: str = ""
+    valid_until: datetime | None = None
+
+    @property
+    def annotation(self) -> str:
+        if not self.has_estimates:
+            return REAL
+        return f"{ESTIMATED}: {self.problem}" if self.problem else ESTIMATED
