@@ -19,6 +19,7 @@ from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.repack_options import read_repack_settings
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
+from unmoor.model.cloudprovider.types import has_estimated_price
 from unmoor.model.core.meta import parse_key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -34,7 +35,7 @@ from unmoor.policy.disruption.worth.bill import BillTotals, has_commitments, rea
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.modes import get_mode
 from unmoor.policy.pods import get_workload
-from unmoor.policy.provisioning import pending_pods
+from unmoor.policy.provisioning import offerings, pending_pods
 from unmoor.policy.verdict import Reason
 
 
@@ -95,9 +96,27 @@ def draft_plan(
         scale_ups=tuple(planner.scale_up.scale_ups),
         mode=get_mode(view.identity).name,
         repack=(repack and repack.describe(commands, after)) or UNSET,
+        saving_at_estimates_per_hour=_sum_estimated_savings(initial, planner.projection, commands),
         warnings=tuple(_build_warnings(initial, planner.projection, commands)),
     )
     return PlanDraft(document, initial, planner)
+
+
+def _sum_estimated_savings(
+    initial: Projection, final: Projection, commands: list[schema.PlanCommand]
+) -> float | UnsetType:
+    types, nodes = offerings.get_types_by_name(initial), initial.sorted(NODES)
+    estimated = {
+        node.name
+        for node in (*nodes, *final.launched.values())
+        if has_estimated_price(types, node.metadata.labels)
+    }
+    savings = [
+        command.saving_per_hour or 0.0
+        for command in commands
+        if not estimated.isdisjoint((*command.nodes, *(new.name for new in command.replacements)))
+    ]
+    return round(sum(savings), MONEY_DIGITS) if savings else UNSET
 
 
 def name_workloads(initial: View, command: schema.PlanCommand) -> schema.PlanCommand:

@@ -385,7 +385,8 @@ class PlanDocument(ReportStruct):
     the cluster's. digest is a checksum of the other fields, which lets unmoor apply reject an
     edited plan. karpenterEstimate is what Karpenter's own consolidation rules would reach.
     cautions repeats the warnings that change how the result must be read. mode names the rules
-    that the plan follows, beside or standalone.
+    that the plan follows, beside or standalone. savingAtEstimatesPerHour is the part of the saving
+    from commands that remove or launch a node whose spot price is estimated.
     """
 
     at: datetime
@@ -408,6 +409,7 @@ class PlanDocument(ReportStruct):
     mode: str | msgspec.UnsetType = msgspec.UNSET
     prices: str = "unknown"
     substitute_price_region: str | msgspec.UnsetType = msgspec.UNSET
+    saving_at_estimates_per_hour: float | msgspec.UnsetType = msgspec.UNSET
     is_safe: bool = True
     unsafe_cause: str = ""
     warnings: tuple[str, ...] = ()

@@ -177,8 +177,17 @@ def summarize(plan: PlanDocument, limit: int | None = None, max_fixes: int = MAX
         plan_cautions.list_cautions(plan, 1 if limit == 0 else limit),
         list_costs(plan),
         [section for section in sections if section.text or section.entries],
-        f"{managed * (plan.controller != 'unmoor')}Prices: {format_price_book(plan.prices)}.",
+        f"{managed * (plan.controller != 'unmoor')}{_describe_prices(plan)}",
     )
+
+
+def _describe_prices(plan: PlanDocument) -> str:
+    text = f"Prices: {format_price_book(plan.prices)}."
+    if not isinstance(part := plan.saving_at_estimates_per_hour, float):
+        return text
+    if isclose(part, sum(c.saving_per_hour or 0.0 for c in plan.commands), abs_tol=1e-4):
+        return f"{text} The whole result rests on that estimate."
+    return f"{text} The part that rests on that estimate {format_saving(plan, part)}."
 
 
 def format_headline(plan: PlanDocument) -> str:

@@ -155,7 +155,15 @@ def _describe_scenario(comparison: ReplayComparison, snapshot: ClusterSnapshot) 
 
 
 def _list_notes(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> list[str]:
-    return [f"prices: {format_price_book(snapshot.prices)}", *comparison.notes]
+    prices = f"prices: {format_price_book(snapshot.prices)}"
+    other, own = (r.stats.spent_at_estimates for r in (comparison.karpenter, comparison.unmoor))
+    if other or own:
+        prices += (
+            f"; {format_usd(other)} USD of Karpenter's spend and {format_usd(own)} USD of "
+            f"unmoor's rest on that estimate, and so {format_usd(abs(other - own))} USD of the "
+            "difference"
+        )
+    return [prices, *comparison.notes]
 
 
 def _format_row(measure: ComparedMeasure) -> tuple[str, ...]:

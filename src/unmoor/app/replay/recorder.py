@@ -24,9 +24,11 @@ from unmoor.app.replay.workload_meter import WorkloadMeter
 from unmoor.app.replay.world import Restored
 from unmoor.engine.node_prices import NodePrices
 from unmoor.model import kinds, names
+from unmoor.model.cloudprovider.types import has_estimated_price
 from unmoor.model.config import settings as config_settings
 from unmoor.model.config.commitments import Charge
 from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.formatting import round_usd
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import HOUR
 from unmoor.policy.disruption.worth.bill import has_commitments
@@ -56,12 +58,15 @@ class ReplayRecorder:
         self._commands: dict[str, ReplayedCommand] = {}
         self._last_command_end_s = 0
         self._crashes: dict[str, None] = {}
-        self._prices = NodePrices(env.survey.store, {t.name: t for t in env.survey.types})
+        self._types = {t.name: t for t in env.survey.types}
+        self._prices = NodePrices(env.survey.store, self._types)
+        self._estimated_costs = CostTracker()
         self._charges: dict[str, Charge] = {}
         self._bill: BillMeter | None = None
         for node in env.survey.store.sorted(kinds.NODES):
             self._on_change("Node", None, node)
         self._before = self._costs.hourly_cost()
+        self._estimated_before = self._estimated_costs.hourly_cost()
         for instance in env.ctx.store.sorted(kinds.INSTANCES):
             self._on_change("Instance", None, instance)
         view, now = env.survey.store.freeze(), env.clock.now().wall
@@ -116,6 +121,7 @@ class ReplayRecorder:
         if new is None or (kind == "Instance" and new.spec.is_terminating):
             self._charges.pop((new or old).name, None)
             self._costs.stop((new or old).name, now_s)
+            self._estimated_costs.stop((new or old).name, now_s)
         elif old is None and kind == "Instance":
             claim = self._env.ctx.store.node_claim(new.spec.node_claim)
             labels = (claim.metadata.labels if claim else {}) | {
@@ -130,6 +136,8 @@ class ReplayRecorder:
     def _start(self, name: str, now_s: float, labels: dict[str, str]) -> None:
         price = self._prices.get(labels)
         self._costs.start(name, now_s, price)
+        if has_estimated_price(self._types, labels):
+            self._estimated_costs.start(name, now_s, price)
         self._charges.setdefault(name, Charge.from_labels(labels, price))
 
     def _on_write(self, resource: kinds.Resource[Any], entry: WriteRecord) -> None:
@@ -153,6 +161,12 @@ class ReplayRecorder:
                 at_s, command.action, nodes, command.spec.reason, command.phase
             )
 
+    def _sum_estimates(self) -> dict[str, Any]:
+        costs, before = self._estimated_costs, self._estimated_before
+        spent = costs.report("", before, self._env.clock.now().mono).spent_usd
+        saving = round_usd(before.usd - costs.hourly_cost().usd)
+        return {"spent_at_estimates": spent or 0.0, "saving_at_estimates_per_hour": saving}
+
     def build_report(self, scenario: ReplayScenario, churn_events: int) -> ReplayReport:
         env, snapshot = self._env, self._env.survey
         before, after = snapshot.store, env.ctx.store
@@ -165,6 +179,7 @@ class ReplayRecorder:
             scenario=scenario,
             bill=self._bill.report(env.clock.now().wall) if self._bill else msgspec.UNSET,
             stats=ReplayStats(
+                **self._sum_estimates(),
                 nodes_before=len(before.all(kinds.NODES)),
                 nodes_after=len(after.all(kinds.NODES)),
                 price_per_hour_before=cost.usd_per_h_before,

@@ -54,7 +54,11 @@ class ReplayedCommand(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class ReplayStats(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """Totals. Money is in USD, excludes unpriced nodes, and is None if no price is known."""
+    """Totals. Money is in USD, excludes unpriced nodes, and is None if no price is known.
+
+    The figures "at estimates" are the parts of the spend and of the fall in the hourly price that
+    come from nodes with an estimated spot price.
+    """
 
     nodes_before: int
     nodes_after: int
@@ -80,6 +84,8 @@ class ReplayStats(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     ranking_writes_per_node_hour: float
     single_zone_workload_share: float | None
     single_node_workload_share: float | None
+    spent_at_estimates: float = 0.0
+    saving_at_estimates_per_hour: float = 0.0
 
 
 class ReplayReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):

@@ -37,6 +37,21 @@ def _format_spent(usd: float | None) -> str:
     return "unknown" if usd is None else f"{format_usd(usd)} USD"
 
 
+def _format_cost_details(report: ReplayReport) -> Iterator[str]:
+    stats = report.stats
+    if stats.spent_at_estimates:
+        yield (
+            f"  estimated     {_format_spent(stats.spent_at_estimates)} of the spend and "
+            f"{-stats.saving_at_estimates_per_hour + 0.0:+.4g} USD/h of the change in price (spot)"
+        )
+    if bill := report.bill:
+        yield (
+            f"  bill          {format_usd_per_h(bill.per_hour_before)} -> "
+            f"{format_usd_per_h(bill.per_hour_after)} with commitments; "
+            f"{_format_spent(bill.spent)} spent, {_format_spent(bill.unused)} of it unused"
+        )
+
+
 def format_report(report: ReplayReport, snapshot: ClusterSnapshot) -> Iterator[str]:
     for command in report.commands:
         at = timedelta(seconds=command.at_seconds)
@@ -62,12 +77,7 @@ def format_report(report: ReplayReport, snapshot: ClusterSnapshot) -> Iterator[s
     )
     yield f"  price         {before} -> {after}"
     yield f"  spent         {spent} (prices: {format_price_book(snapshot.prices)})"
-    if bill := report.bill:
-        yield (
-            f"  bill          {format_usd_per_h(bill.per_hour_before)} -> "
-            f"{format_usd_per_h(bill.per_hour_after)} with commitments; "
-            f"{_format_spent(bill.spent)} spent, {_format_spent(bill.unused)} of it unused"
-        )
+    yield from _format_cost_details(report)
     last_end = timedelta(seconds=stats.last_command_end_seconds)
     yield (
         f"  commands      {stats.commands:,}, {stats.unfinished_commands:,} unfinished"
