@@ -103,7 +103,8 @@ def report_outages(view: View, moment: Moment) -> Step[Any]:
     outages = zone_outage.find_outages(view, moment)
     verdicts = (events.outage_verdict(view, outage) for outage in outages.values())
     # The first sample removes all series, so that a zone that is back has none.
-    gauges = [MetricSample("zone_down", {}, None)]
+    all_series: dict[str, str] = {}
+    gauges = [MetricSample("zone_down", all_series, None)]
     gauges += (MetricSample("zone_down", {"zone": zone}, 1.0) for zone in outages)
     return join(report_step(*verdicts), Step(metrics=tuple(gauges)))
 

@@ -163,7 +163,9 @@ def _list_failures(
 def _list_recoveries(view: View, ready: Sequence[Node], moment: Moment) -> Iterator[datetime]:
     for node in ready:
         at = get_ready_change(node)
-        if at is not None and moment.is_recent(at, CALM_S) and _has_run(view, node, at):
+        if at is None or at == moment.wall:
+            continue  # A dump's time is its newest timestamp, so the age of that one is unknown.
+        if moment.is_recent(at, CALM_S) and _has_run(view, node, at):
             yield at
 
 
