@@ -20,6 +20,7 @@ from unmoor.runtime.ports import ObjectChange
 
 def pod(name: str, **overrides: Any) -> JSON:
     """Build a workload pod as the server sends it."""
+    changed_at = f"2026-01-0{len(name)}T00:00:00Z"
     return {
         "metadata": {
             "name": name,
@@ -38,7 +39,8 @@ def pod(name: str, **overrides: Any) -> JSON:
         "status": {
             "phase": "Running",
             "conditions": [
-                {"type": "Ready", "status": "True", "lastTransitionTime": f"2026-01-0{len(name)}"}
+                {"type": kind, "status": "True", "lastTransitionTime": changed_at}
+                for kind in ("PodScheduled", "Ready")
             ],
         },
     }
@@ -58,7 +60,8 @@ def test_equal_parts_are_shared() -> None:
     assert first.spec.tolerations is second.spec.tolerations
     assert first.spec.node_selector is second.spec.node_selector
     assert first.spec.node_name is second.spec.node_name
-    assert first.status.conditions is second.status.conditions
+    assert first.status.conditions[0] is second.status.conditions[0]
+    assert (first.ready_changed_at.day, second.ready_changed_at.day) == (1, 3)
     assert (first.name, second.name) == ("a", "bcd")
 
 

@@ -213,12 +213,12 @@ async def test_interrupted_replacement_rolls_the_wave_back():
     ("phase", "outcome", "node_types"),
     [
         (DisruptionPhase.PENDING, DisruptionPhase.CANCELLED, [OLD] * 2),
-        (DisruptionPhase.LAUNCHING, DisruptionPhase.SUCCEEDED, [NEW] * PODS),
+        (DisruptionPhase.LAUNCHING, DisruptionPhase.CANCELLED, [OLD] * 2),
         (DisruptionPhase.DELETING, DisruptionPhase.SUCCEEDED, [NEW] * PODS),
     ],
 )
 @in_virtual_time
-async def test_closed_budget_stops_a_wave_that_has_launched_nothing(phase, outcome, node_types):
+async def test_closed_budget_stops_a_wave_that_has_drained_nothing(phase, outcome, node_types):
     async with repack_cluster() as cluster:
         await cluster.wait_for_phase(phase)
         closed = {"metadata": {"annotations": {names.BUDGETS: '[{"nodes": "0"}]'}}}

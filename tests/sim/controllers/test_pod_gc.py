@@ -213,7 +213,8 @@ async def test_force_deleted_pod_gets_failed_status(text: str, added: list[Condi
 
     (pod,) = cluster.pods()
     assert (pod.status.phase, pod.status.reason, pod.status.message) == ("Failed", "", "")
-    assert set(pod.status.conditions) == {ConditionState("Ready", "True"), *added}
+    states = {ConditionState(c.type, c.status, c.reason, c.message) for c in pod.status.conditions}
+    assert states == {ConditionState("Ready", "True"), *added}
     assert pod.metadata.deletion_grace_period_seconds == 0
 
 

@@ -44,7 +44,7 @@ def with_volume(key):
     return cluster(
         pod("db", "a", volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]),
         obj("PersistentVolumeClaim", "data", bound, spec={"volumeName": "pv"}),
-        obj("PersistentVolume", "pv", spec={"nodeAffinity": affinity}),
+        obj("PersistentVolume", "pv", spec={"local": {"path": "/d"}, "nodeAffinity": affinity}),
     )
 
 

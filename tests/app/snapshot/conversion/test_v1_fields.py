@@ -96,8 +96,8 @@ def test_static_pool_launches_nothing_for_the_pods_of_another():
     large = (ON_DEMAND, requirement(names.INSTANCE_TYPE, "m5.2xlarge"))
     items = [node_pool(requirements=large), *member("a"), pod("p", "a")]
 
-    assert first_command(load_snapshot(*items, node_pool("a-dynamic"))) == "consolidation/replace a"
-    assert first_command(load_snapshot(*items, node_pool("a-static", replicas=0))) == ""
+    assert first_command(load_snapshot(*items, node_pool("z-dynamic"))) == "consolidation/replace a"
+    assert first_command(load_snapshot(*items, node_pool("z-static", replicas=0))) == ""
 
 
 def test_a_difference_from_replicas_is_reported():
