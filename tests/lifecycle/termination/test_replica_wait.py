@@ -14,7 +14,7 @@ from tests.support.policy import priced_cluster
 from unmoor.analysis.explain.eviction import build_drain_section
 from unmoor.lifecycle.effects import Acknowledge, Evict, Observe, Patch, Publish
 from unmoor.lifecycle.interruption import controller as interruption
-from unmoor.lifecycle.termination import controller, drain
+from unmoor.lifecycle.termination import controller, drain, eviction, replica_wait
 from unmoor.model import names
 from unmoor.model.cloudprovider.interruption import Interruption, InterruptionKind
 from unmoor.model.config.settings import Settings
@@ -26,6 +26,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.rescheduling.eviction_order import build_eviction_waves
 from unmoor.policy.termination import last_replica
+from unmoor.policy.termination.drain import DrainPlan
 
 EXCLUDED = {names.EXCLUDE_FROM_LOAD_BALANCERS: names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE}
 PAIR = (pod("web-1", on="a"), pod("web-2", on="b"))
@@ -94,6 +95,19 @@ def test_the_newer_of_two_commands_keeps_its_replica(first, second):
 )
 def test_only_a_ready_replica_that_stays_ends_the_wait(other, is_evicted):
     assert bool(evicted(*command(), workload("web", 2), PAIR[1], *other)) is is_evicted
+
+
+@pytest.mark.parametrize(("method", "is_evicted"), [("drift", True), ("consolidation", False)])
+def test_consolidation_keeps_a_last_replica_that_returns_to_the_node(method, is_evicted):
+    view = make_view(*command(method=method), workload("web", 2), PAIR[1])
+    memory = eviction.Memory(rounds={builders.REPLICA_SET.uid: eviction.EvictionRounds(1, 9)})
+    voluntary = replica_wait.VoluntaryDrain(view.node("b"), method, (), None, purpose=method)
+
+    plan, _ = replica_wait.keep_last_replicas(
+        view, voluntary, DrainPlan(to_evict=PAIR[1:]), memory, moment(1)
+    )
+
+    assert bool(plan.to_evict) is is_evicted
 
 
 def test_an_accepted_eviction_counts_before_the_watch_shows_it():

@@ -44,6 +44,11 @@ class VoluntaryDrain(msgspec.Struct, frozen=True):
     started: datetime | None = None
     purpose: str = ""
 
+    @property
+    def is_optional(self) -> bool:
+        """No saving justifies an outage, so such a drain is cancelled or stalls instead."""
+        return bool(self.purpose) and self.purpose not in EVENTUAL_METHODS
+
 
 def keep_last_replicas(
     view: View, drain: VoluntaryDrain, plan: DrainPlan, memory: Memory, moment: Moment
@@ -52,8 +57,6 @@ def keep_last_replicas(
     node, may_wait = drain.node, [p for p in plan.to_evict if _may_wait(view, drain, memory, p)]
     found = held_drains.find_held_pods(view, node, may_wait, drain.purpose, drain.moved, moment)
     held = {kept.pod.uid: kept for kept in found}
-    # No saving justifies an outage, so a consolidation that cannot be cancelled stalls instead.
-    is_optional = bool(drain.purpose) and drain.purpose not in EVENTUAL_METHODS
     kept_since, timed_out = dict(memory.kept_since), set(memory.wait_timed_out)
     waiting, verdicts, metrics = set[str](), list[Verdict](), list[MetricSample]()
     for pod in may_wait:
@@ -70,7 +73,7 @@ def keep_last_replicas(
         start = last_replica.get_start_time(view, pod, drain.moved)
         waited_s = moment.mono - kept_since[pod.uid]
         is_due = waited_s >= workload_health.get_timeout_s(view, SETTING, start.limit_s)
-        if not is_due or kept or is_optional:
+        if not is_due or kept or drain.is_optional:
             waiting.add(pod.uid)
             message = last_replica.describe_wait(view, pod, workload, start)
             verdict = _report(drain, pod, workload, Reason.LAST_REPLICA, message)
@@ -89,9 +92,9 @@ def keep_last_replicas(
 
 
 def _may_wait(view: View, drain: VoluntaryDrain, memory: Memory, pod: Pod) -> bool:
-    """Pods that keep returning to the node do not wait, since they must be evicted together."""
+    """Pods that keep returning must be evicted together, so only an optional drain holds them."""
     is_urgent = drain.left_s is not None and drain.left_s <= pod.grace_s + reclaim.MARGIN_S
-    return not (is_urgent or eviction.is_returning(view, memory, pod))
+    return not is_urgent and (drain.is_optional or not eviction.is_returning(view, memory, pod))
 
 
 def _report(
