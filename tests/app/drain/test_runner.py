@@ -22,6 +22,7 @@ from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.ports import Api, ApiError, DeleteOptions, Query
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.sim import fixtures, virtual_time
+from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.environment import Environment
 from unmoor.sim.node.kubelet import HOLLOW_LABEL
 
@@ -531,6 +532,23 @@ def test_dry_run_names_a_failing_job_and_a_pinned_template() -> None:
         failure, pinned = dry_run.notes
         assert "fails Job default/run" in failure
         assert "binds every replacement pod to node a" in pinned
+
+    run_scenario(scenario)
+
+
+def test_dry_run_names_a_pod_whose_owner_cannot_create_pods() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(1, available=0)
+        clock = harness.env.clock
+        assert not (await dry_run_drain(harness.api, "a", clock.now())).notes
+        change = {"metadata": {"annotations": {REFUSE_PODS: "denied"}}, "spec": {"replicas": 2}}
+        await harness.api.patch(Ref("Deployment", APP, namespace="default"), change)
+        await clock.sleep(30)
+
+        [note] = (await dry_run_drain(harness.api, "a", clock.now())).notes
+
+        assert "will not come back after its eviction" in note
+        assert "denied" in note
 
     run_scenario(scenario)
 
