@@ -354,7 +354,7 @@ def test_every_rule_is_tested_and_documented() -> None:
     elsewhere |= {"pdb-on-leader", "surge-abandoned", "surge-impossible", "surge-would-help"}
     elsewhere |= {"repair-rule-matches-all", "protection-ignored", "key-ignored", "pause-invalid"}
     elsewhere |= {"setting-invalid", "settings-ignored"}
-    elsewhere |= {"local-volume-keeps-node", "local-volume-deadline"}
+    elsewhere |= {"local-volume-keeps-node", "local-volume-deadline", "local-volume-expires"}
     elsewhere |= {
         "commitments-invalid",
         "commitment-ignored",

@@ -356,8 +356,26 @@ def test_reports_say_that_karpenter_deletes_the_node_at_its_expiry():
     assert plan(items, "--at", NOW, "--wait=4m")["commands"] == []
     assert warning in read_report(items, "explain", "node/a")
     assert warning in read_report(items, "check")
-    assert warning in read_report(items, "plan", "-v", "--wait=1m")
+    assert warning in read_report(items, "plan", "--wait=1m")
     assert "Karpenter still" not in read_report(items, "check", "--mode=standalone")
+
+
+@pytest.mark.parametrize("expire_after", ["720h", "Never"])
+def test_check_names_an_expiry_that_is_still_far_away(expire_after):
+    items = [drift_pool(), *member("a", expireAfter=expire_after), *database()]
+
+    is_named = "node/a [local-volume-expires]" in read_report(items, "check")
+
+    assert is_named is (expire_after != "Never")
+
+
+def test_explain_ignores_the_start_of_a_wait_that_lies_in_the_future():
+    future = {names.WAITING_SINCE: after(days=365)}
+    items = [drift_pool(), *drifted(annotations=future), *database(), ASKED]
+
+    report = json.loads(run(items, "explain", "node/a", "-o", "json"))
+
+    assert after(hours=1) in [gate.get("until") for gate in report["because"]]
 
 
 def validate(planned, items, *node_names):

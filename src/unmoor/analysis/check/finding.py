@@ -64,6 +64,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         "these nodes are never consolidated, and are replaced only when their wait ends",
     ),
     "local-volume-keeps-node": (Severity.WARNING, "the node is not replaced until you act"),
+    "local-volume-expires": (Severity.WARNING, "the data is lost when the node expires"),
     "local-volume-deadline": (Severity.WARNING, "the data is lost when the node's wait ends"),
     "pods-cannot-start": (
         Severity.WARNING,

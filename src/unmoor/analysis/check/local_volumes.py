@@ -1,4 +1,4 @@
-"""Reports the drifted, expired and unhealthy nodes that have a local volume."""
+"""Reports the nodes with a local volume that are due for replacement, or will expire."""
 
 from __future__ import annotations
 
@@ -19,6 +19,8 @@ _PROTECT = f"annotate the node with {names.DO_NOT_DISRUPT}=true"
 def check_due_nodes(cluster: CheckContext) -> Iterator[Finding]:
     managed = (candidate.node for group in cluster.managed.values() for candidate in group)
     nodes = [node for node in managed if local_volumes.list_on_node(cluster.view, node)]
+    for node in nodes:
+        yield from _check_expiry(cluster, node)
     verdicts = [*_list_verdicts(cluster, nodes)]
     for name, verdict in deadlines.find_kept(verdicts).items():
         fix = f"follow that remedy, or {_PROTECT}"
@@ -31,6 +33,19 @@ def check_due_nodes(cluster: CheckContext) -> Iterator[Finding]:
         fix = f"move the data, or {_PROTECT}"
         yield cluster.make_finding(
             "local-volume-deadline", f"node/{name}", verdict.message, fix, [name]
+        )
+
+
+def _check_expiry(cluster: CheckContext, node: Node) -> Iterator[Finding]:
+    used = [local for local in local_volumes.list_on_node(cluster.view, node) if local.is_in_use]
+    if used and (expiry := max_wait.describe_expiry(cluster.view, node)):
+        why = f"claim {used[0].claim_name} has a local volume{expiry}"
+        fix = (
+            "move the data before then, since no annotation prevents it, and set expireAfter: "
+            f"Never in NodePool {node.node_pool_name} for its new nodes"
+        )
+        yield cluster.make_finding(
+            "local-volume-expires", f"node/{node.name}", why, fix, [node.name]
         )
 
 

@@ -378,7 +378,7 @@ def _explain_blocked(
     if not triggered:
         answer = f"Node {node.name} stays: no disruption method applies to it now."
         return replace(report, answer=answer, because=(*method_failures, *report.because))
-    failed_gates = {gate.name for section in triggered for gate in section.failures}
+    failed_gates = {gate.name for gate in triggered[0].failures}
     blockers = join_limited(sorted(failed_gates | {gate.name for gate in report.because}))
     answer = f"Node {node.name} stays: {triggered[0].method} is blocked ({blockers})."
     is_low = any(gate.reason == Reason.LOW_SAVINGS_OR_COOLDOWN for gate in method_failures)

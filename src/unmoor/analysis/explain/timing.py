@@ -48,7 +48,7 @@ def get_start_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> date
             Reason.DRIFTED: node_claim.since(CLAIM_DRIFTED),
             Reason.EMPTY_FOR_TTL: since,
             Reason.TTL_NOT_EXPIRED: since
-            or do_not_disrupt.get_last_pod_event(node_claim, candidate.pods),
+            or do_not_disrupt.get_last_pod_change(candidate, ctx.moment),
         }
     return times.get(verdict.reason)
 
@@ -72,7 +72,8 @@ def get_end_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> dateti
         case _:
             until = verdict.evidence.get("until")
             end = datetime.fromisoformat(str(until)) if until else None
-            if max_wait.LIMITED_BY not in verdict.evidence or max_wait.get_start(node):
+            is_started = max_wait.get_valid_start(node, ctx.moment.wall)
+            if max_wait.LIMITED_BY not in verdict.evidence or is_started:
                 return end
             # The controller starts the wait in its next pass.
             deadline = max_wait.get_deadline(ctx.view, node, ctx.moment.wall)

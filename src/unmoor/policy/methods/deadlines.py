@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from unmoor.model import names
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
-from unmoor.model.moment import HOUR, Moment, rfc3339
+from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption.candidates import max_wait
@@ -22,8 +22,6 @@ from unmoor.policy.methods import waiting
 from unmoor.policy.modes import get_mode
 from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict
 
-MAX_CLOCK_SKEW_S = HOUR
-"""A start that lies further in the future is wrong, and is replaced so that the wait still ends."""
 _PROTECTIONS = frozenset({Reason.DO_NOT_DISRUPT, Reason.DO_NOT_EVICT})
 
 
@@ -47,10 +45,9 @@ def _must_announce(ctx: DisruptionContext, candidate: Candidate, verdict: Verdic
     # A terminationGracePeriod can be short, so for running work it starts only with the taint
     # that keeps new work away. The event of that taint announces the deadline.
     has_period = verdict.evidence[max_wait.LIMITED_BY] != max_wait.SETTING
-    start = max_wait.get_start(candidate.node)
     return not (
         (has_period and verdict.reason is Reason.RUNNING_WORK)
-        or (start and (start - ctx.moment.wall).total_seconds() <= MAX_CLOCK_SKEW_S)
+        or max_wait.get_valid_start(candidate.node, ctx.moment.wall)
         or observe_mode.get_observe_reason(ctx.view, verdict.method, candidate.node_pool)
     )
 

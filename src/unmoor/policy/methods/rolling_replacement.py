@@ -236,7 +236,7 @@ def _block(
             spec.method is not Method.DRIFT and bool(ctx.find_unschedulable(candidate.node.name))
         )
     if is_limited and not max_wait.is_over(view, candidate.node, ctx.moment.wall):
-        return max_wait.add_deadline(view, candidate.node, verdict)
+        return max_wait.add_deadline(view, candidate.node, verdict, ctx.moment.wall)
     return verdict
 
 

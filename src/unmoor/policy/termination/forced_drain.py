@@ -12,6 +12,7 @@ from datetime import datetime
 
 from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_claim import parse_seconds
 from unmoor.model.moment import add_seconds
 from unmoor.model.state.snapshot import View
@@ -68,9 +69,12 @@ def get_deadline(view: View, node: Node) -> DrainDeadline:
 
 
 def get_expiry_time(view: View, node: Node) -> datetime | None:
-    claim = view.node_claim_for_node(node)
-    ttl_s = None if claim is None else parse_seconds(claim.spec.expire_after)
-    return None if claim is None or ttl_s is None else add_seconds(claim.created_at, ttl_s)
+    if (claim := view.node_claim_for_node(node)) is None:
+        return None
+    # The NodeClaims of a dump leave out an expireAfter that equals their pool's.
+    pool = view.node_pool(node.node_pool_name) if claim.origin is Origin.NODE_POOL else None
+    ttl_s = lifetime.get_ttl_s(claim, pool) if pool else parse_seconds(claim.spec.expire_after)
+    return None if ttl_s is None else add_seconds(claim.created_at, ttl_s)
 
 
 def describe(view: View, node: Node) -> str:

@@ -26,6 +26,7 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, NodeClaim
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.candidates.max_wait import MAX_CLOCK_SKEW_S
 from unmoor.policy.disruption.types import Candidate, reject_candidate
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -113,14 +114,17 @@ def check_do_not_disrupt(pod: Pod, moment: Moment) -> ProtectedPod | None:
     return ProtectedPod(pod, names.DO_NOT_DISRUPT, until) if moment.wall < until else None
 
 
-def get_last_pod_event(node_claim: NodeClaim, pods: Iterable[Pod] = ()) -> datetime | None:
-    """Return the time from which ``consolidateAfter`` counts.
+def get_last_pod_event(node_claim: NodeClaim) -> datetime | None:
+    """Return the later of the claim's ``lastPodEventTime`` and its initialization."""
+    times = node_claim.since(CLAIM_INITIALIZED), node_claim.status.last_pod_event_time
+    return max(filter(None, times), default=None)
 
-    It is the latest of the claim's ``lastPodEventTime``, its initialization, and the start
-    times of ``pods``.
-    """
-    times = [node_claim.since(CLAIM_INITIALIZED), *(pod.status.start_time for pod in pods)]
-    times.append(node_claim.status.last_pod_event_time)
+
+def get_last_pod_change(candidate: Candidate, moment: Moment) -> datetime | None:
+    """Return the time from which ``consolidateAfter`` counts. A pod's start counts too."""
+    latest = moment.plus(MAX_CLOCK_SKEW_S)
+    starts = (pod.status.start_time for pod in candidate.pods)
+    times = get_last_pod_event(candidate.node_claim), *(at for at in starts if at and at <= latest)
     return max(filter(None, times), default=None)
 
 
@@ -128,7 +132,7 @@ def check_consolidate_after(candidate: Candidate, method: Method, moment: Moment
     """Return a blocking verdict until the node's ``consolidateAfter`` has elapsed."""
     after = candidate.node_pool.spec.disruption.consolidate_after
     after_s = candidate.node_pool.consolidate_after_s or 0
-    since = get_last_pod_event(candidate.node_claim, candidate.pods) if after_s else None
+    since = get_last_pod_change(candidate, moment) if after_s else None
     if since is None or moment.wall >= (until := add_seconds(since, after_s)):
         return None
     message = (

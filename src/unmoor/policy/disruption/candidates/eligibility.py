@@ -189,7 +189,9 @@ def _limit_waits(
             return (*blocked, block_candidate(candidate, method, rejection))
         return blocked
     return tuple(
-        max_wait.add_deadline(view, node, v) if v.reason in max_wait.LIMITED_REASONS else v
+        max_wait.add_deadline(view, node, v, cache.moment.wall)
+        if v.reason in max_wait.LIMITED_REASONS
+        else v
         for v in blocked
         if not (is_over and v.reason in max_wait.LIMITED_REASONS)
     )

@@ -42,12 +42,12 @@ def check(view: View, candidate: Candidate, method: Method, moment: Moment) -> I
     elif used and max_wait.is_over(view, node, moment.wall):
         if cause := _describe_missing_replica(view, node, moment):
             message = (
-                f"{_describe(used[0])}, and only one node of a workload loses its data at a time: "
-                f"{cause}{max_wait.describe_expiry(view, node)}"
+                f"{_describe(used[0])}, and only one node of a workload loses its data at a time"
+                f"{max_wait.describe_expiry(view, node)}; {cause}"
             )
             yield _block(candidate, method, used[0], message)
     elif confined:
-        yield _hold(view, candidate, method, confined)
+        yield _hold(view, candidate, method, confined, moment)
 
 
 def describe_data_loss_blocker(view: View, node: Node) -> str:
@@ -61,12 +61,17 @@ def describe_data_loss_blocker(view: View, node: Node) -> str:
     return f"{_describe(local)}, {max_wait.describe_no_deadline(view, node, local)}"
 
 
-def _hold(view: View, candidate: Candidate, method: Method, used: list[LocalVolume]) -> Verdict:
+def _hold(
+    view: View, candidate: Candidate, method: Method, used: list[LocalVolume], moment: Moment
+) -> Verdict:
     node, local = candidate.node, max(used, key=lambda local: local.is_pinned)
     if max_wait.get_limit_s(view, node) is not None:
-        message = f"{_describe(local)}; move its data before the wait ends"
-        rejection = RemovalRejection(Reason.LOCAL_VOLUME, message)
-        return max_wait.add_deadline(view, node, block_candidate(candidate, method, rejection))
+        message = (
+            f"{_describe(local)}; move its data before the wait ends, after which the nodes of a "
+            "workload go one at a time"
+        )
+        verdict = block_candidate(candidate, method, RemovalRejection(Reason.LOCAL_VOLUME, message))
+        return max_wait.add_deadline(view, node, verdict, moment.wall)
     message = f"{_describe(local)}, {max_wait.describe_no_deadline(view, node, local)}"
     ends = all(v.pods and all(pod.runs_to_completion for pod in v.pods) for v in used)
     return _block(candidate, method, local, message, {ENDS_WITH_WORK: "true"} if ends else {})

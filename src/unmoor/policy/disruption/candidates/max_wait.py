@@ -35,6 +35,8 @@ from unmoor.policy.verdict import Reason, Verdict
 
 SETTING = "unmoor.maxWait"
 DEFAULT_LIMIT_S = 72 * HOUR
+MAX_CLOCK_SKEW_S = HOUR
+"""A time that lies further in the future is wrong, and must not prolong a wait."""
 KEPT_CLAIM = "keptClaim"
 """The evidence key for the claim whose local volume keeps a node without a deadline."""
 LIMITED_BY = "limitedBy"
@@ -82,7 +84,7 @@ def describe_no_deadline(view: View, node: Node, local: LocalVolume) -> str:
     else:
         cause = "so no default deadline applies"
         remedy = f", or set terminationGracePeriod or {SETTING} to accept the loss at a deadline"
-    return f"{cause}; {describe_release(node)}{remedy}{describe_expiry(view, node)}"
+    return f"{cause}{describe_expiry(view, node)}; {describe_release(node)}{remedy}"
 
 
 def describe_release(node: Node) -> str:
@@ -90,11 +92,11 @@ def describe_release(node: Node) -> str:
 
 
 def describe_expiry(view: View, node: Node) -> str:
-    """Return a last clause if Karpenter deletes the node although unmoor keeps it, or ""."""
+    """Return a further clause if Karpenter deletes the node although unmoor keeps it, or ""."""
     expiry = forced_drain.get_expiry_time(view, node)
     if expiry is None or not get_mode(view.identity).expires_before_karpenter:
         return ""
-    return f"; Karpenter still deletes the node and its data at {rfc3339(expiry)} (expireAfter)"
+    return f", but Karpenter still deletes the node and its data at {rfc3339(expiry)} (expireAfter)"
 
 
 def get_start(node: Node) -> datetime | None:
@@ -106,6 +108,12 @@ def get_start(node: Node) -> datetime | None:
     except ValueError:
         return None
     return start if start.tzinfo else None
+
+
+def get_valid_start(node: Node, now: datetime) -> datetime | None:
+    """Return the start of the wait, or None if the controller is about to write a new one."""
+    start = get_start(node)
+    return start if start and start <= add_seconds(now, MAX_CLOCK_SKEW_S) else None
 
 
 def get_deadline(
@@ -157,7 +165,7 @@ def is_over(view: View, node: Node, now: datetime) -> bool:
     return deadline is not None and now >= deadline
 
 
-def add_deadline(view: View, node: Node, verdict: Verdict) -> Verdict:
+def add_deadline(view: View, node: Node, verdict: Verdict, now: datetime) -> Verdict:
     """Return a blocking verdict of repair, expiration or drift with the end of its wait."""
     if (limit_s := get_limit_s(view, node)) is None:
         if (local := find_kept_volume(view, node)) is None:
@@ -169,7 +177,7 @@ def add_deadline(view: View, node: Node, verdict: Verdict) -> Verdict:
     limit = "terminationGracePeriod" if has_period else SETTING
     evidence = {**verdict.evidence, LIMITED_BY: limit}
     note = f"; the wait lasts for at most {format_duration(limit_s)} ({limit})"
-    if (start := get_start(node)) and (deadline := get_deadline(view, node, start)):
+    if (start := get_valid_start(node, now)) and (deadline := get_deadline(view, node, start)):
         end = rfc3339(deadline)
         evidence["until"] = min(end, str(evidence.get("until", end)))
         note = f"; the wait ends by {end} ({limit})"

@@ -51,8 +51,8 @@ class KeptPod(NamedTuple):
             )
             return RemovalRejection(Reason.PODS_CANNOT_START, message, evidence)
         message = (
-            f"pod {name} is the last serving replica of {self.workload}; check its other pods, or "
-            "scale it down"
+            f"pod {name} is the last serving replica of {self.workload}, whose other pods are "
+            "missing, not ready or in a shifted zone; wait for them, or restore them"
         )
         return RemovalRejection(Reason.LAST_REPLICA, message, evidence)
 
