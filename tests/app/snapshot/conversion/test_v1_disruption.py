@@ -166,6 +166,14 @@ def test_a_node_that_is_not_consolidatable_receives_pods(after):
     assert first_command(snapshot) == "consolidation/delete a"
 
 
+def test_a_pod_from_the_future_does_not_prolong_consolidate_after():
+    future = merge(pod("p", "a"), {"status": {"startTime": "2030-01-01T00:00:00Z"}})
+    snapshot = load_snapshot(node_pool(disruption={"consolidateAfter": "1m"}), *member("a"), future)
+
+    assert propose(snapshot, after_s=30).command is None
+    assert propose(snapshot, after_s=90).command is not None
+
+
 @pytest.mark.parametrize(("min_values", "expected"), [(2, "consolidation/replace a"), (3, "")])
 def test_min_values_counts_only_cheaper_types(min_values, expected):
     # V137, V190
