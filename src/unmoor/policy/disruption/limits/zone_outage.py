@@ -42,6 +42,8 @@ CALM_S = 5 * MINUTE
 MAX_OUTAGE_S = 4 * HOUR
 CLOCK_SKEW_S = 30.0
 """A node's first Ready time is from its own clock, so it may seem later than its initialization."""
+FIRST_READY_S = 1 * MINUTE
+"""A node this young has become Ready for the first time, whatever the controller's clock says."""
 
 
 class Outage(NamedTuple):
@@ -165,7 +167,8 @@ def _list_recoveries(view: View, ready: Sequence[Node], moment: Moment) -> Itera
         at = get_ready_change(node)
         if at is None or at == moment.wall:
             continue  # A dump's time is its newest timestamp, so the age of that one is unknown.
-        if moment.is_recent(at, CALM_S) and _has_run(view, node, at):
+        is_first = at <= add_seconds(node.created_at, FIRST_READY_S)
+        if moment.is_recent(at, CALM_S) and not is_first and _has_run(view, node, at):
             yield at
 
 
