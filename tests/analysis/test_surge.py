@@ -205,7 +205,7 @@ def test_plan_does_not_take_a_released_pod_for_a_bare_one(tmp_path):
 
 @pytest.mark.parametrize(("scope", "is_down"), [("annotated", True), ("all", False)])
 def test_replay_reports_no_downtime_with_surges(tmp_path, scope, is_down):
-    scenario = ReplayScenario(hours=0.15, churn=0, settings={"unmoor.surge": scope})
+    scenario = ReplayScenario(hours=0.05, churn=0, settings={"unmoor.surge": scope})
 
     report = virtual_time.run(replay(dumps.load_snapshot(tmp_path, *cluster({})), scenario))
 

@@ -116,7 +116,9 @@ class InterruptionCluster(ScenarioCluster):
 
     @property
     def log(self):
-        return [json.loads(line) for line in self._log.getvalue().splitlines()]
+        """The warnings, apart from that of each interruption itself."""
+        lines = map(json.loads, self._log.getvalue().splitlines())
+        return [line for line in lines if line.get("reason") != "interrupted"]
 
     async def elapse(self, seconds):
         await self.clock.sleep(seconds)

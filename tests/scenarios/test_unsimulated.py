@@ -46,13 +46,15 @@ def test_expiration_stops_while_admission_refuses_new_pods_and_then_goes_on():
     run(main())
 
 
-def test_drift_without_a_canary_stops_at_unready_pods_until_the_command_is_deleted():
+def test_drift_without_a_canary_stops_at_crashing_pods_even_if_the_command_is_deleted():
     async def main():
         async with running_fleet(unmoor__driftCanary="false") as fleet:
             await fleet.edit("bad", **CRASHING)
             name = await _expect_one_command(fleet)
 
             await fleet.env.api.delete(kinds.DISRUPTIONS.ref(name))
-            await fleet.wait(lambda: count_ready(fleet) < REPLICAS - 2)
+            await fleet.idle(2 * TIMEOUT_S)
+
+            assert count_ready(fleet) == REPLICAS - 2
 
     run(main())

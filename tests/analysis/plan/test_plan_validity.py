@@ -59,7 +59,7 @@ def test_consolidation_limits_tolerating_pods_to_what_pdb_allows_at_once(
     everything = [{"operator": "Exists"}]
     pods = (pod(f"web-{number}", on, tolerations=everything) for number, on in enumerate(nodes))
     items = [protected_node("a"), *map(node, sorted(set(nodes))), pdb("web", allowed), *pods]
-    plan = run_plan(write_dump(tmp_path, *items))
+    plan = run_plan(write_dump(tmp_path, *items, pod("web-stays", "a")))
     assert [len(command["nodes"]) for command in plan["commands"][:1]] == first
     assert ("tolerating the cordon" in str(plan["blockers"])) == (not first)
 

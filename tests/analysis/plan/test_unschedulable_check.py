@@ -68,6 +68,12 @@ def test_affinity_peer_moves_to_node_too_small_for_both(
         assert all(fragment in rejection.message for fragment in ("web-0", "db-0", "node small"))
 
 
+NO_REPLICA_WAIT = settings_config_map(
+    CONFIG_MAP_NAME, NAMESPACE, {"unmoor.lastReplicaWait": "off"}
+)[1]
+"""Without it, a workload's last replica would keep the node before the drain is simulated."""
+
+
 def get_block_message(directory: Path, *objects: JSON) -> str:
     """Return consolidation's blocking messages for node ``old``, or ""."""
     snapshot = load_snapshot(
@@ -132,7 +138,7 @@ def test_pod_would_bind_to_not_ready_node(
 def test_returning_pod_would_provision_volume_on_drained_node(
     tmp_path: Path,
 ) -> None:
-    snapshot = load_snapshot(tmp_path, *random_dump(527))
+    snapshot = load_snapshot(tmp_path, *random_dump(527), NO_REPLICA_WAIT)
     proposal = consolidation_method.propose(DisruptionContext(snapshot.store, snapshot.moment))
     assert proposal.command is None
     assert any("new ephemeral volume" in verdict.message for verdict in proposal.verdicts)
@@ -183,7 +189,8 @@ def test_pending_pod_of_other_workload_would_take_the_zone(
     competitor = pod(waiting, "", affinity=anti_affinity, nodeSelector=zone)
     unschedulable = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
     competitor["status"] = {"phase": "Pending", "conditions": [unschedulable]}
-    message = get_block_message(tmp_path, pod("db-0", "old", nodeSelector=zone), competitor)
+    moved = pod("db-0", "old", nodeSelector=zone)
+    message = get_block_message(tmp_path, moved, competitor, NO_REPLICA_WAIT)
     assert "db-0 would stay Pending: pod default/api-0" in message if is_blocked else not message
 
 

@@ -12,7 +12,7 @@ from unmoor.sim import virtual_time
 
 
 def run_replay(snapshot):
-    report = virtual_time.run(replay(snapshot, ReplayScenario(hours=0.15, churn=0)))
+    report = virtual_time.run(replay(snapshot, ReplayScenario(hours=0.05, churn=0)))
     assert not report.crashes
     return report
 

@@ -13,6 +13,8 @@ from unmoor.model.core.meta import JSON
 
 CREATED_AT = "2025-03-01T08:00:00Z"
 READY = [{"type": "Ready", "status": "True", "lastTransitionTime": "2025-03-02T08:00:00Z"}]
+NODE_READY = [READY[0] | {"lastTransitionTime": "2025-03-02T07:50:00Z"}]
+"""Earlier than the pods, which set the dump's time, so that the zone has not just recovered."""
 CORES = {"m5.large": 2, "m5.4xlarge": 16}
 
 
@@ -29,7 +31,7 @@ def node(name: str, kind: str = "m5.large", **meta: Any) -> JSON:
         names.HOSTNAME: name,
     }
     capacity = {"cpu": str(CORES[kind]), "memory": "7Gi", "pods": "29"}
-    status = {"capacity": capacity, "allocatable": capacity, "conditions": READY}
+    status = {"capacity": capacity, "allocatable": capacity, "conditions": NODE_READY}
     spec = {"providerID": f"aws:///us-east-1a/i-{name}"}
     return make_object("Node", name, spec, status, labels=labels, **meta)
 
