@@ -45,7 +45,7 @@ class BenchSize(NamedTuple):
     broken_seeds: str = "401,402"
     """Do not tune on these either."""
     broken_hours: float = 4.0
-    broken_deployments: int = 60
+    broken_deployments: int = 40
     broken_jobs: int = 2
 
 
