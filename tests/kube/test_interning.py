@@ -20,7 +20,7 @@ from unmoor.runtime.ports import ObjectChange
 
 def pod(name: str, **overrides: Any) -> JSON:
     """Build a workload pod as the server sends it."""
-    changed_at = f"2026-01-0{len(name)}T00:00:00Z"
+    changed_at = f"2026-01-01T00:00:0{len(name)}Z"
     return {
         "metadata": {
             "name": name,
@@ -61,7 +61,7 @@ def test_equal_parts_are_shared() -> None:
     assert first.spec.node_selector is second.spec.node_selector
     assert first.spec.node_name is second.spec.node_name
     assert first.status.conditions[0] is second.status.conditions[0]
-    assert (first.ready_changed_at.day, second.ready_changed_at.day) == (1, 3)
+    assert (first.ready_changed_at.second, second.ready_changed_at.second) == (1, 3)
     assert (first.name, second.name) == ("a", "bcd")
 
 

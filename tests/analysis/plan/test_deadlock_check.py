@@ -22,6 +22,7 @@ from tests.support.model import v1_manifests
 from unmoor.analysis.apply.direct_mode import select_first_node
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
+from unmoor.app.snapshot.loader import SnapshotOptions, from_files
 from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
@@ -214,7 +215,8 @@ def last_zone_dump(pods: list[JSON], zones: str) -> list[JSON]:
 
 def test_last_node_of_a_zone_is_kept_with_the_cause(tmp_path: Path) -> None:
     objects = last_zone_dump(spread_pods({"a": 2, "b": 2, "c": 2}), "ab")
-    snapshot = load_snapshot(tmp_path, *objects)
+    # Beside Karpenter, the wait of an expired node is over.
+    snapshot = from_files([write_dump(tmp_path, *objects)], SnapshotOptions(mode="standalone"))
     planner = Planner(Projection(snapshot.store, snapshot.moment), PlanScope(methods=EXPIRATION))
     assert not list(planner)
     (evidence,) = (v.evidence for v in planner.verdicts if "would never finish" in v.message)

@@ -324,7 +324,7 @@ def test_the_nodes_of_different_workloads_go_together():
 
 
 def test_explain_and_check_give_the_remedy():
-    items = [drift_pool(), *drifted(), *database()]
+    items = [drift_pool(), *member("a", "Drifted", expireAfter="Never"), *database()]
 
     for report in (read_report(items, "explain", "node/a"), read_report(items, "check")):
         assert "claim shop/data-db-0 has a local volume" in report

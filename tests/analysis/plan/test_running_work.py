@@ -229,8 +229,8 @@ def test_the_cap_does_not_put_off_the_deadline_of_a_repair(ratio):
 
 
 def test_a_repair_without_a_deadline_names_the_pod_to_delete():
-    items = [drift_pool(), *member("a", annotations={names.REPLACE: "true"}), step("s", "a")]
-    items.append(settings(maxWait="Never"))
+    broken = member("a", annotations={names.REPLACE: "true"}, expireAfter="Never")
+    items = [drift_pool(), *broken, step("s", "a"), settings(maxWait="Never")]
 
     assert "run kubectl delete pod -n shop s" in explain(items, "node/a")
     assert "run kubectl delete pod -n shop s" in read_report(items, "check")
