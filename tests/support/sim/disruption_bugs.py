@@ -294,8 +294,14 @@ class ConsolidationWaitEnds(_ViewBug):
     reconciler_names = ("deprovisioning", "termination")
 
     def overrides(self, view: View) -> dict[str, Any]:
+        replace = msgspec.structs.replace
+
+        def as_drift(name: str) -> Any:
+            command = view.disruption(name)
+            return command and replace(command, spec=replace(command.spec, method="drift"))
+
         changes = {"checks_workload_health": False, "max_wait_s": 300.0}
-        return {"settings": msgspec.structs.replace(view.settings, **changes)}
+        return {"settings": replace(view.settings, **changes), "disruption": as_drift}
 
 
 class OutageNeverEnds(_ViewBug):
