@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import datetime
+
 from msgspec import field
 
 from unmoor.model import names
@@ -84,6 +86,12 @@ class Node(Object):
     def is_ready(self) -> bool:
         ready = find_condition(self.status.conditions, "Ready")
         return ready is not None and ready.is_true
+
+    @property
+    def ready_changed_at(self) -> datetime | None:
+        """When the node last became Ready or NotReady, or None if it has never reported."""
+        ready = find_condition(self.status.conditions, "Ready")
+        return (ready.last_transition_time or self.metadata.creation_timestamp) if ready else None
 
     @property
     def is_initialized(self) -> bool:

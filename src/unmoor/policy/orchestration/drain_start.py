@@ -109,7 +109,7 @@ def _has_begun(view: View, command: Disruption, node: Node) -> bool:
 
 
 def _needs_check(view: View, command: Disruption, node: Node) -> bool:
-    changed_at, since = zone_outage.get_ready_change(node), command.status.phase_since
+    changed_at, since = node.ready_changed_at, command.status.phase_since
     has_recovered = node.is_ready and changed_at and since and changed_at > since
     return bool(has_recovered) or not _has_begun(view, command, node)
 

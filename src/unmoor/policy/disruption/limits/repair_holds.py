@@ -18,7 +18,6 @@ from datetime import datetime
 from math import ceil
 
 from unmoor.model import names
-from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.duration import format_duration
@@ -29,6 +28,7 @@ from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.candidates import node_health
 from unmoor.policy.disruption.candidates.node_health import Fault
+from unmoor.policy.disruption.limits.node_recovery import get_recovery_time, has_started
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.verdict import Method, Reason
 
@@ -132,13 +132,13 @@ def _check_outage(
     unhealthy, recovered = [], list[datetime]()
     for node in nodes:
         if not node.is_initialized and not node.node_pool_name:
-            is_down = not node.is_ready and _has_started(view, node, moment.wall)
+            is_down = not node.is_ready and has_started(view, node, moment.wall)
         else:
             is_not_ready = node.is_initialized and not node.is_ready
             is_down = is_not_ready or _find_fault(node, pool, moment) is not None
         if is_down:
             unhealthy.append(node.name)
-        elif changed_at := _get_recovery_time(view, node, moment):
+        elif changed_at := get_recovery_time(view, node, RECOVERY_S, moment):
             recovered.append(changed_at)
     limit = ceil(len(nodes) * MAX_UNHEALTHY_PERCENT / 100)
     if len(unhealthy) + len(recovered) <= limit:
@@ -156,17 +156,3 @@ def _check_outage(
         f"{format_duration(RECOVERY_S)}, so this one may recover too; waiting until {until}"
     )
     return RemovalRejection(Reason.REPAIR_OUTAGE, message, {"until": until})
-
-
-def _get_recovery_time(view: View, node: Node, moment: Moment) -> datetime | None:
-    """Only Ready counts: a health agent gives its conditions a new time whenever it starts."""
-    ready = find_condition(node.status.conditions, "Ready")
-    at = ready.last_transition_time if ready else None
-    return at if at and moment.is_recent(at, RECOVERY_S) and _has_started(view, node, at) else None
-
-
-def _has_started(view: View, node: Node, at: datetime) -> bool:
-    """A new node's conditions change as it starts, which is neither a failure nor a recovery."""
-    created_at = node.metadata.creation_timestamp
-    timeout_s = view.settings.timing.registration_timeout_s
-    return created_at is not None and at > add_seconds(created_at, timeout_s)

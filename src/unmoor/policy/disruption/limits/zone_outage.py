@@ -23,16 +23,15 @@ from datetime import datetime
 from typing import NamedTuple
 
 from unmoor.model import names
-from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, pluralize
-from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, rfc3339
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.limits.node_recovery import get_recovery_time, has_started
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.shutdown.status import is_announced_by_kubelet
 from unmoor.policy.verdict import Reason
@@ -40,10 +39,6 @@ from unmoor.policy.verdict import Reason
 MIN_FAILED_NODES = 2
 CALM_S = 5 * MINUTE
 MAX_OUTAGE_S = 4 * HOUR
-CLOCK_SKEW_S = 30.0
-"""A node's first Ready time is from its own clock, so it may seem later than its initialization."""
-FIRST_READY_S = 1 * MINUTE
-"""A node this young has become Ready for the first time, whatever the controller's clock says."""
 
 
 class Outage(NamedTuple):
@@ -119,12 +114,6 @@ def find_replacement_zones(view: View, command: Disruption, zones: Collection[st
     return sorted(found.intersection(zones))
 
 
-def get_ready_change(node: Node) -> datetime | None:
-    """Return when the node last became Ready or NotReady, or None if it has never reported."""
-    ready = find_condition(node.status.conditions, "Ready")
-    return (ready.last_transition_time or node.metadata.creation_timestamp) if ready else None
-
-
 def _get_threshold(size: int) -> int:
     return max(size // 2 + 1, MIN_FAILED_NODES)
 
@@ -136,12 +125,13 @@ def _check_zone(view: View, zone: str, nodes: Sequence[Node], moment: Moment) ->
         # A node may register in a zone that is down, and look Ready for a short time.
         first = min(failures.values())
         launched = {n.name: n for n in ready if n.created_at > first}
-        stable = (n for n in launched.values() if not moment.is_recent(get_ready_change(n), CALM_S))
+        stable = (n for n in launched.values() if not moment.is_recent(n.ready_changed_at, CALM_S))
         worked_at = max((node.created_at for node in stable), default=first)
         failures = {name: at for name, at in failures.items() if at >= worked_at}
         ready = [n for n in ready if n.name not in launched or n.created_at <= worked_at]
     ends = [add_seconds(at, MAX_OUTAGE_S) for at in failures.values()]
-    ends += (add_seconds(at, CALM_S) for at in _list_recoveries(view, ready, moment))
+    recoveries = (get_recovery_time(view, node, CALM_S, moment) for node in ready)
+    ends += (add_seconds(at, CALM_S) for at in recoveries if at)
     size = len(ready) + len(failures)
     if len(ends) < (threshold := _get_threshold(size)):
         return None
@@ -153,23 +143,13 @@ def _list_failures(
     view: View, nodes: Sequence[Node], moment: Moment
 ) -> Iterator[tuple[str, datetime]]:
     for node in nodes:
-        at = None if node.is_ready else get_ready_change(node)
+        at = None if node.is_ready else node.ready_changed_at
         if at is None or not moment.is_recent(at, MAX_OUTAGE_S) or _is_stopped(view, node, moment):
             continue
         is_undated = not any(c.last_transition_time for c in node.status.conditions)
-        has_run = _has_run(view, node, at) or (node.is_initialized and is_undated)
+        has_run = has_started(view, node, at) or (node.is_initialized and is_undated)
         if has_run and (node.is_initialized or not node.node_pool_name):
             yield node.name, at
-
-
-def _list_recoveries(view: View, ready: Sequence[Node], moment: Moment) -> Iterator[datetime]:
-    for node in ready:
-        at = get_ready_change(node)
-        if at is None or at == moment.wall:
-            continue  # A dump's time is its newest timestamp, so the age of that one is unknown.
-        is_first = at <= add_seconds(node.created_at, FIRST_READY_S)
-        if moment.is_recent(at, CALM_S) and not is_first and _has_run(view, node, at):
-            yield at
 
 
 def _is_stopped(view: View, node: Node, moment: Moment) -> bool:
@@ -182,14 +162,3 @@ def _is_stopped(view: View, node: Node, moment: Moment) -> bool:
         or is_announced_by_kubelet(node)
         or (claim is not None and (claim.is_deleting or claim.is_rebooting(moment)))
     )
-
-
-def _has_run(view: View, node: Node, at: datetime) -> bool:
-    """Return whether the node had finished starting before its Ready condition changed."""
-    claim = view.node_claim_for_node(node)
-    if claim is not None:
-        started_at, margin_s = claim.since(CLAIM_INITIALIZED), CLOCK_SKEW_S
-    else:
-        started_at = node.metadata.creation_timestamp
-        margin_s = view.settings.timing.registration_timeout_s
-    return started_at is not None and at > add_seconds(started_at, margin_s)
