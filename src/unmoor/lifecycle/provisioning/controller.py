@@ -225,10 +225,10 @@ def build_cluster_state(
     view: View, demand: PendingPods, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
 ) -> ClusterState:
     """Build the solver's input, without the capacity that running commands have reserved."""
-    displaced = [pod.key for pod in demand.displaced]
+    leaving = [pod.key for pod in (*demand.displaced, *pending_pods.list_evicted_pods(view))]
     excluded = exclusions.find_exclusions(view, batch.backoffs, moment)
     types = offerings.mark_unavailable(types, excluded.unavailable)
-    cluster = batch.state_builder.build(view, types, rescheduling=displaced, exclusions=excluded)
+    cluster = batch.state_builder.build(view, types, rescheduling=leaving, exclusions=excluded)
     nominations = nomination.get_nominations(view, cluster, demand.pods)
     templates = tuple(pool_rules.apply_to_template(view, t) for t in cluster.templates)
     return msgspec.structs.replace(cluster, nominations=nominations, templates=templates)

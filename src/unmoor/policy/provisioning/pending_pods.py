@@ -22,7 +22,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
 from unmoor.model.formatting import join_limited
-from unmoor.model.kinds import NODE_CLAIMS, NODES, object_ref
+from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import DOES_NOT_EXIST
 from unmoor.model.state.snapshot import View
@@ -100,6 +100,22 @@ def list_displaced_pods(view: View, moment: Moment) -> tuple[Pod, ...]:
         if pods.classify_pod(pod, moment, timeouts) is pods.ORDINARY and not pod.is_unmanaged
     ]
     return tuple(sorted(displaced, key=lambda pod: pod.key))
+
+
+def list_evicted_pods(view: View) -> list[Pod]:
+    """Return the terminating pods on the nodes that a command drains before it deletes them.
+
+    Like the pods on a deleted node, they must not count for affinity. They would keep their
+    successors off the planned nodes, and a node would be launched for a wait of a few seconds.
+    """
+    return [
+        pod
+        for command in view.sorted(DISRUPTIONS)
+        for node in view.nodes_in(command.name)
+        if node.has_taint(names.TO_BE_DELETED)
+        for pod in view.pods_on(node.name)
+        if pod.is_deleting
+    ]
 
 
 def get_unmanaged_deleted_nodes(view: View) -> frozenset[str]:

@@ -28,7 +28,7 @@ from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
-from unmoor.model.kinds import NODE_POOLS, PODS
+from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.model.state.snapshot import View
 from unmoor.sim.invariants import device_counts, ground_truth, replacements
 from unmoor.sim.invariants.ground_truth import (
@@ -234,6 +234,10 @@ def build_true_state(
     pairs = ((pod, view.get(PODS, pod.name, pod.namespace)) for pod in pods)
     # A newer pod that reuses the name of a deleted one stays on its node.
     placing = [pod.key for pod, current in pairs if current is not None and current.uid == pod.uid]
+    # The evicted pods of a drained node count no more than those of a deleted node.
+    drained = (node for node in view.all(NODES).values() if node.has_taint(names.TO_BE_DELETED))
+    on_drained = (pod for node in drained if node.disruption for pod in view.pods_on(node.name))
+    placing += [pod.key for pod in on_drained if pod.is_deleting]
     lingering = frozenset(
         name_of(node)
         for node in truth.all("Node")
