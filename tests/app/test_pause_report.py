@@ -3,6 +3,7 @@
 import asyncio
 from datetime import timedelta
 
+import msgspec
 import pytest
 
 from tests.compatibility.clusters import (
@@ -13,12 +14,14 @@ from tests.compatibility.clusters import (
     open_cluster,
     start_pool,
 )
-from tests.support.lifecycle.beside import add_oversized, reach
+from tests.support.lifecycle.beside import add_oversized, reach, untaint
 from tests.support.sim.beside import POOL, in_virtual_time
+from unmoor.analysis import history
 from unmoor.app import pause_report
 from unmoor.app.pause import Pauser, PauseRequest
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import CONFIG_MAP_NAME
+from unmoor.model.disruption import Disruption
 from unmoor.model.moment import rfc3339
 from unmoor.policy.pause import Pause
 from unmoor.sim.virtual_time import run
@@ -115,3 +118,24 @@ async def test_events_give_the_reason_and_disruption_continues_after_the_end(clu
     for event in ("DeprovisioningPaused", "DeprovisioningBlocked"):
         assert f"paused by ops until {rfc3339(until)}: incident" in cluster.events(event)
     await cluster.until(lambda: "Succeeded" in cluster.phases())
+
+
+@pytest.mark.parametrize("cause", ["pause", "uncordon"])
+@in_virtual_time
+async def test_a_cancelled_drain_counts_its_moved_pods_and_a_pause_is_no_warning(cluster, cause):
+    add_oversized(cluster)
+    await reach(cluster, "Deleting")
+    await cluster.until(lambda: len(cluster.get_all(kinds.PODS)) == 2)
+
+    if cause == "pause":
+        await pause(cluster, ["default"])
+    else:
+        untaint(cluster)
+    await cluster.until(lambda: cluster.phases() == ["Cancelled"])
+
+    [command] = cluster.get_all(kinds.DISRUPTIONS)
+    entry = history.build_entry(msgspec.convert(command, Disruption))
+    assert (entry.pods_moved, entry.real_saving_per_hour) == (1, None)
+    assert history.sum_entries([entry]).pods_moved == 1
+    warnings = {v.needs_attention for v in cluster.verdicts if "is paused" in v.message}
+    assert warnings == ({False} if cause == "pause" else set())

@@ -5,7 +5,7 @@ Actual savings use the prices recorded when the command ran, not current prices.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import datetime
 
 from msgspec import UNSET, UnsetType
@@ -56,6 +56,7 @@ class HistoryEntry(ReportStruct):
 class HistoryTotals(ReportStruct):
     """Totals over the commands that succeeded. ``compared`` counts those whose predicted and actual
     savings are both known. ``real_saving_per_hour`` leaves out what scaling has since undone.
+    ``pods_moved`` also counts the pods of cancelled commands.
     """
 
     succeeded: int
@@ -79,14 +80,15 @@ def list_commands(view: View, since: datetime | None = None) -> list[Disruption]
     return [c for c in ordered if since is None or (c.status.finished_at or since) >= since]
 
 
-def sum_entries(entries: Iterable[HistoryEntry], undone_per_hour: float = 0.0) -> HistoryTotals:
+def sum_entries(entries: Sequence[HistoryEntry], undone_per_hour: float = 0.0) -> HistoryTotals:
     succeeded = [entry for entry in entries if entry.phase == DisruptionPhase.SUCCEEDED]
+    finished = [entry for entry in entries if DisruptionPhase(entry.phase).is_final]
     with_actual = [entry for entry in succeeded if entry.real_saving_per_hour is not None]
     comparable = [entry for entry in with_actual if entry.predicted_saving_per_hour is not None]
     return HistoryTotals(
         succeeded=len(succeeded),
         nodes_removed=sum(len(entry.nodes) - len(entry.left_out) for entry in succeeded),
-        pods_moved=sum(entry.pods_moved or 0 for entry in succeeded),
+        pods_moved=sum(entry.pods_moved or 0 for entry in finished),
         real_saving_per_hour=_sum_usd(
             (*(entry.real_saving_per_hour for entry in with_actual), -undone_per_hour)
         ),
@@ -177,19 +179,19 @@ def build_entry(command: Disruption) -> HistoryEntry:
 
 
 def _get_actual_result(command: Disruption) -> tuple[float | None, int | None]:
-    """Return the actual saving and the number of moved pods, or (None, None) until the nodes are
-    gone.
+    """Return the actual saving and the number of moved pods, each None until the drain has ended.
 
-    Nodes that were excluded from the command are not counted.
+    A node that the command kept saves nothing, but the pods that had already left it count.
     """
-    actual = command.status.actual
-    if actual is None or command.phase not in {
-        DisruptionPhase.WORKLOAD_RECOVERY,
-        DisruptionPhase.SUCCEEDED,
-    }:
+    if (actual := command.status.actual) is None:
+        return None, None
+    from_kept = [node.pods_moved for node in actual.nodes if node.pods_moved is not None]
+    if command.phase is DisruptionPhase.CANCELLED and from_kept:
+        return None, sum(from_kept)
+    if command.phase not in {DisruptionPhase.WORKLOAD_RECOVERY, DisruptionPhase.SUCCEEDED}:
         return None, None
     removed = [node for node in actual.nodes if node.name not in command.status.excluded]
     before = sum_usd(parse_usd(node.price_usd_per_hour) for node in removed)
     after = sum_usd(parse_usd(node.price_usd_per_hour) for node in actual.replacements)
     saving = None if before is None or after is None else round(before - after, USD_DIGITS)
-    return saving, sum(node.pods for node in removed)
+    return saving, sum(node.pods for node in removed) + sum(from_kept)

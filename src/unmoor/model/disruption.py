@@ -172,12 +172,14 @@ class PricedNode(Struct):
     """A node or NodeClaim with its price ("" if unknown) and its number of pods to evict.
 
     ``launched_at`` is set for a removed node. It shows when the pool grew, once the node is gone.
+    ``pods_moved`` is set if the node stayed after all, and counts the pods that had left by then.
     """
 
     name: str
     price_usd_per_hour: str = field(default="", name="priceUSDPerHour")
     pods: int = 0
     launched_at: datetime | None = None
+    pods_moved: int | None = None
 
 
 class BillChange(Struct):

@@ -31,6 +31,7 @@ def check_node(view: View, command: Disruption, node: Node, moment: Moment) -> V
         return surge.check_node(view, command, node, moment)
     pool = view.node_pool(node.node_pool_name)
     is_released = pool is not None and names.ADOPTED not in pool.metadata.annotations
+    is_deliberate = is_released or cause == pause.explain_pause(view, node, pool, moment)
     return Verdict(
         subject=object_ref(node),
         method=get_method(command),
@@ -38,8 +39,8 @@ def check_node(view: View, command: Disruption, node: Node, moment: Moment) -> V
         message=f"{command.name} keeps node {node.name}: {cause}",
         evidence={"disruption": command.name},
         event="DeprovisioningCancelled",
-        is_warning=not is_released,
-        is_blocking=not is_released,
+        is_warning=not is_deliberate,
+        is_blocking=not is_deliberate,
         also_publish_on=(object_ref(command),),
     )
 

@@ -77,7 +77,7 @@ from unmoor.model.formatting import parse_usd
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.progress import workload_recovery
-from unmoor.policy.disruption.worth.savings import NodePricer
+from unmoor.policy.disruption.worth.savings import NodePricer, record_kept_nodes
 from unmoor.policy.orchestration import scoring_evidence
 from unmoor.policy.verdict import Verdict
 
@@ -159,7 +159,7 @@ def _reconcile_situation(
         case Transitioning() | NoCandidatesLeft() | NodesDeleted() | CommandFinished():
             return _transition(view, command, situation, moment)
         case NodesUncordoned() | ExcludingNodes() | ValidationFailed() | Completing():
-            return _finish_or_exclude(command, situation, moment)
+            return _finish_or_exclude(view, command, situation, moment)
         case DeletingNodes():
             state = track_writes(situation, memory, moment)
             progress = stall_marking.reconcile(view, command, state, moment)
@@ -260,20 +260,22 @@ def _late_workloads(view: View, command: Disruption, moment: Moment) -> tuple[Mo
 
 
 def _finish_or_exclude(
+    view: View,
     command: Disruption,
     situation: NodesUncordoned | ExcludingNodes | ValidationFailed | Completing,
     moment: Moment,
 ) -> Step[Memory]:
     match situation:
         case NodesUncordoned(nodes):
-            return _cancel(command, nodes, moment)
+            return _cancel(view, command, nodes, moment)
         case ExcludingNodes(verdicts):
             # Record the exclusion first; the next step uncordons the nodes.
             excluded = {v.subject.name: events.verdict_exclusion(v) for v in verdicts}
             is_kept = command.has_drained and any(v.reason in kept_nodes.REASONS for v in verdicts)
             outcome = NOT_RECOVERED if is_kept else ""
+            actual = record_kept_nodes(view, command, excluded)
             patch = _patch_status(
-                command, command.phase, moment, excluded=excluded, outcome=outcome
+                command, command.phase, moment, excluded=excluded, outcome=outcome, actual=actual
             )
             return Step(
                 effects=(patch, *publish_all(verdicts[:MAX_NODE_EVENTS])), verdicts=verdicts
@@ -363,7 +365,9 @@ def _uncordon_node(node: Node, command: Disruption) -> Patch:
     return uncordon(node, was_uncordoned=was_uncordoned, cause=cause)
 
 
-def _cancel(command: Disruption, nodes: tuple[Node, ...], moment: Moment) -> Step[Memory]:
+def _cancel(
+    view: View, command: Disruption, nodes: tuple[Node, ...], moment: Moment
+) -> Step[Memory]:
     verdict = events.cancelled_verdict(command, nodes)
     patch = _patch_status(
         command,
@@ -371,6 +375,7 @@ def _cancel(command: Disruption, nodes: tuple[Node, ...], moment: Moment) -> Ste
         moment,
         message=events.describe_uncordon(nodes),
         excluded={node.name: events.uncordon_exclusion(node) for node in nodes},
+        actual=record_kept_nodes(view, command, {node.name for node in command.nodes}),
     )
     return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,))
 

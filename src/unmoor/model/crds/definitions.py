@@ -244,6 +244,7 @@ def _actual_costs_schema() -> JSON:
         priceUSDPerHour=schema.string("Hourly price at that time; absent if unknown."),
         pods=schema.integer("Number of pods to evict from it."),
         launchedAt=schema.time("When the node was created; absent for a replacement."),
+        podsMoved=schema.integer("Number of pods that had left when the node was kept after all."),
     )
     return schema.object_type(
         "The removed nodes and their replacements, recorded when deletion began.",

@@ -6,10 +6,12 @@ Amounts are in USD per hour, or None if unknown. No disruption decision uses the
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 from math import isfinite
 from operator import attrgetter
+
+from msgspec.structs import replace
 
 from unmoor.engine import node_classes
 from unmoor.engine.node_prices import NodePrices
@@ -66,6 +68,19 @@ class NodePricer:
         at_launch = node_claim.metadata.annotations.get(names.PRICE, "") if node_claim else ""
         price = self._prices.get(labels)
         return (parse_usd(at_launch) or None) if price is None else price
+
+
+def record_kept_nodes(view: View, command: Disruption, kept: Collection[str]) -> ActualCosts | None:
+    """Return the command's record with the pods that have left the nodes which it now keeps."""
+    if (actual := command.status.actual) is None:
+        return None
+
+    def count_moved(node: PricedNode) -> PricedNode:
+        remaining = sum(map(is_reschedulable, view.pods_on(node.name)))
+        return replace(node, pods_moved=max(node.pods - remaining, 0))
+
+    nodes = (count_moved(node) if node.name in kept else node for node in actual.nodes)
+    return replace(actual, nodes=tuple(nodes))
 
 
 def _record_bill(view: View, command: Disruption, at: datetime) -> BillChange | None:
