@@ -553,6 +553,22 @@ def test_dry_run_names_a_pod_whose_owner_cannot_create_pods() -> None:
     run_scenario(scenario)
 
 
+def test_dry_run_names_the_annotations_that_a_manual_drain_ignores() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(1, available=0)
+        protect = {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}}
+        [pod] = (await harness.api.list(PODS, Query())).items
+        for ref in (NODES.ref("a"), PODS.ref(pod.name, pod.namespace)):
+            await harness.api.patch(ref, protect)
+
+        dry_run = await dry_run_drain(harness.api, "a", harness.env.clock.now())
+
+        assert names.DO_NOT_DISRUPT in dry_run.pods[0].reason
+        assert [names.DO_NOT_DISRUPT in note for note in dry_run.notes] == [True]
+
+    run_scenario(scenario)
+
+
 def test_a_drain_and_its_dry_run_name_the_pod_with_a_local_volume() -> None:
     async def scenario(harness: DrainHarness) -> None:
         server, spec = harness.env.server, volume_spec(LOCAL, term("a"))

@@ -132,8 +132,8 @@ def drain(nodes: tuple[str, ...], *, dry_run: bool, **kwargs: Any) -> None:
     remaining pods are then deleted.
 
     Unlike `kubectl drain`, it needs no --force or --delete-emptydir-data: bare pods and pods with
-    emptyDir volumes are evicted too, as are pods annotated karpenter.sh/do-not-evict. Such pods are
-    listed before the first eviction.
+    emptyDir volumes are evicted too, as are pods annotated karpenter.sh/do-not-disrupt or
+    karpenter.sh/do-not-evict. Such pods are listed before the first eviction.
 
     If a drain fails or is interrupted with Ctrl-C, the node stays cordoned and later nodes are not
     started. Run the same command again to resume, or `kubectl uncordon` to make the node

@@ -16,7 +16,7 @@ from http import HTTPStatus
 import msgspec
 
 from unmoor.analysis.explain import outage
-from unmoor.app.drain import local_data, surges
+from unmoor.app.drain import drain_warnings, local_data, surges
 from unmoor.app.drain.owner_notes import describe_lost_pods, list_all
 from unmoor.app.errors import Failure
 from unmoor.model.config.parsers import ALL
@@ -31,7 +31,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.candidates import pdb_deadlock
 from unmoor.policy.rescheduling.prediction import may_deadlock
-from unmoor.policy.termination import drain, drain_warnings, surge_eligibility
+from unmoor.policy.termination import drain, surge_eligibility
 from unmoor.runtime.ports import Api, ApiError, Query, build_eviction_body
 
 MAX_CONCURRENT_EVICTIONS = 20
@@ -103,6 +103,7 @@ async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = Fa
         is_cordoned=node.is_cordoned,
         pods=(*predictions, *unreadable),
         notes=outage.get_drain_notes(node)
+        + drain_warnings.list_node_warnings(node)
         + _describe_limiting_pdbs(view, view.pods_on(name), moment)
         + _describe_topology_risk(view, name)
         + await describe_lost_pods(api, evicted, moment)
@@ -160,17 +161,20 @@ async def _dry_run_pod(api: Api, view: View, pod: Pod, moment: Moment) -> PodDry
     pdbs = drain.get_pdbs(view, pod)
     problem = await _try_eviction(api, pod)
     if problem is None:
-        return PodDryRun(pod=name, action="evicted", reason=_describe_eviction(pod, pdbs))
+        return PodDryRun(pod=name, action="evicted", reason=_describe_eviction(pod, pdbs, moment))
     is_from_pdb = len(pdbs) > 1 or problem.code == HTTPStatus.TOO_MANY_REQUESTS
     if is_from_pdb and drain.is_blocked_by_pdbs(pod, pdbs):
         reason = drain.describe_pdb_block(view, pod, pdbs)
     else:
         reason = f"rejected by the API server: {problem.message}"
-    return PodDryRun(pod=name, action="held", reason="; ".join((reason, *_describe_warnings(pod))))
+    return PodDryRun(
+        pod=name, action="held", reason="; ".join((reason, *_describe_warnings(pod, moment)))
+    )
 
 
-def _describe_warnings(pod: Pod) -> list[str]:
-    return [drain_warnings.SINGLE_POD_MESSAGES[w] for w in drain_warnings.get_warnings(pod)]
+def _describe_warnings(pod: Pod, moment: Moment) -> list[str]:
+    warnings = drain_warnings.get_warnings(pod, moment)
+    return [drain_warnings.SINGLE_POD_MESSAGES[warning] for warning in warnings]
 
 
 async def _try_eviction(api: Api, pod: Pod) -> ApiError | None:
@@ -184,11 +188,11 @@ async def _try_eviction(api: Api, pod: Pod) -> ApiError | None:
     return None
 
 
-def _describe_eviction(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
+def _describe_eviction(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...], moment: Moment) -> str:
     parts = [f"grace period {pod.grace_s} s"]
     if tier := drain.TIERS[drain.get_tier(pod)]:
         parts.append(f"after the others ({tier})")
-    parts += _describe_warnings(pod)
+    parts += _describe_warnings(pod, moment)
     parts += [f"PDB {pdb.namespace}/{pdb.name}" for pdb in pdbs]
     return ", ".join(parts)
 

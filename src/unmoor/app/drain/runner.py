@@ -21,7 +21,8 @@ from msgspec.structs import replace
 
 from unmoor.analysis.explain import outage
 from unmoor.app.api_availability import ApiAvailabilityMonitor
-from unmoor.app.drain import local_data, surges
+from unmoor.app.drain import drain_warnings, local_data, surges
+from unmoor.app.drain.drain_warnings import DrainWarning
 from unmoor.app.drain.owner_notes import describe_lost_pods
 from unmoor.app.errors import Failure
 from unmoor.app.observability.logging import Deduplicator
@@ -37,9 +38,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pods import filter_counted, filter_evictable, filter_stuck, get_stuck_timeouts
-from unmoor.policy.termination import drain_warnings
 from unmoor.policy.termination.drain import DrainDeadline
-from unmoor.policy.termination.drain_warnings import DrainWarning
 from unmoor.policy.verdict import Reason, Verdict
 from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store
@@ -285,7 +284,12 @@ class NodeDrainer:
         lost = await describe_lost_pods(
             self._ports.api, filter_evictable(on_node, moment, timeouts), moment
         )
-        for note in (*outage.get_drain_notes(self._store.node(self.node)), *lost):
+        node = self._store.node(self.node)
+        for note in (
+            *outage.get_drain_notes(node),
+            *drain_warnings.list_node_warnings(node),
+            *lost,
+        ):
             self._emit("note", note)
 
     def _report_cordon(self, record: StepRecord, *, is_cordoned: bool) -> None:

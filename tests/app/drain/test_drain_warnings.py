@@ -5,15 +5,16 @@ from __future__ import annotations
 import pytest
 
 from tests.support.builders import daemon_pod, mirror_pod, moment, pod
+from unmoor.app.drain import drain_warnings
+from unmoor.app.drain.drain_warnings import DrainWarning
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import EmptyDirSource, Volume
 from unmoor.policy.pods import StuckPodTimeouts
-from unmoor.policy.termination import drain_warnings
-from unmoor.policy.termination.drain_warnings import DrainWarning
 
 SCRATCH = Volume(empty_dir=EmptyDirSource())
 DO_NOT_EVICT = {names.DO_NOT_EVICT: "true"}
+PROTECTED = {names.DO_NOT_DISRUPT: "true"}
 TIMEOUTS = StuckPodTimeouts(60.0)
 
 
@@ -24,12 +25,16 @@ TIMEOUTS = StuckPodTimeouts(60.0)
         (pod(owners=()), (DrainWarning.BARE,)),
         (pod(volumes=(Volume(), SCRATCH)), (DrainWarning.EMPTY_DIR,)),
         (pod(annotations=DO_NOT_EVICT), (DrainWarning.DO_NOT_EVICT,)),
-        (pod(owners=(), volumes=(SCRATCH,), annotations=DO_NOT_EVICT), tuple(DrainWarning)),
+        (
+            pod(owners=(), volumes=(SCRATCH,), annotations=DO_NOT_EVICT | PROTECTED),
+            tuple(DrainWarning),
+        ),
+        (pod(annotations={names.DO_NOT_DISRUPT: "false"}), ()),
     ],
-    ids=["ordinary", "bare", "emptyDir", "do-not-evict", "all"],
+    ids=["ordinary", "bare", "emptyDir", "do-not-evict", "all", "not protected"],
 )
 def test_warnings_for_pod(subject: Pod, expected: tuple[DrainWarning, ...]) -> None:
-    assert drain_warnings.get_warnings(subject) == expected
+    assert drain_warnings.get_warnings(subject, moment()) == expected
 
 
 def test_summary_covers_evicted_pods_and_names_first_few() -> None:
