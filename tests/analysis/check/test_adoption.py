@@ -7,7 +7,8 @@ from tests.support.app.kubectl_dumps import load_snapshot
 from unmoor.analysis.check.adoption import HandoverFacts, check_handovers, list_differences
 from unmoor.analysis.check.finding import CheckContext
 from unmoor.analysis.mistakes.objects import list_mistakes
-from unmoor.model import names
+from unmoor.model import handover, names
+from unmoor.sim.apiserver.json_patch import merge
 
 
 def list_rules(objects, facts):
@@ -53,3 +54,16 @@ def test_a_node_is_named_if_its_own_type_fits_the_limits_but_no_replacement_does
     found = list_differences(context, HandoverFacts(pools=snapshot.karpenter_pools), "main")
 
     assert [d.nodes for d in found if d.rule == "adopt-limit-reached"] == named
+
+
+@pytest.mark.parametrize("is_adopted", [False, True])
+def test_only_a_pool_that_is_not_adopted_is_told_what_adopting_it_would_do(is_adopted):
+    pool, *others = with_outgrown_node("12")[0]
+    pool = merge(pool, handover.adopt_patch(pool)) if is_adopted else pool
+    snapshot = load_snapshot(pool, *others)
+    context = CheckContext(snapshot.store, snapshot.moment, lambda _: None)
+
+    [finding] = check_handovers(context, HandoverFacts(pools=snapshot.karpenter_pools))
+
+    assert "drifted nodes may never be replaced" in finding.cost
+    assert ("adopt" in finding.cost) is not is_adopted

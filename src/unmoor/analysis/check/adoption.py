@@ -10,7 +10,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
-from unmoor.analysis.check.finding import UNSAFE_RULES, CheckContext, Finding, Severity
+from unmoor.analysis.check.finding import (
+    UNSAFE_RULES,
+    CheckContext,
+    Finding,
+    Severity,
+    get_adopted_impact,
+)
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.mistakes.values import list_blocking_errors
 from unmoor.engine.pods import replacement
@@ -135,7 +141,10 @@ def check_handovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Fin
                 continue
             is_skipped = found.rule == "adopt-pool-unserved" and permission.is_handed_over(pool)
             rule = "handover-unserved" if is_skipped else found.rule
-            finding = cluster.make_finding(rule, subject, found.cause, found.remedy, found.nodes)
+            impact = get_adopted_impact(rule) if permission.is_handed_over(pool) else ""
+            finding = cluster.make_finding(
+                rule, subject, found.cause, found.remedy, found.nodes, impact=impact
+            )
             yield _escalate(finding, is_frozen=any(found.cause in hold for hold in holds))
 
 
@@ -176,7 +185,9 @@ def _check_provider(facts: HandoverFacts, pool: NodePool) -> Iterator[Difference
         yield make_difference(
             "adopt-auto-mode",
             "it is not known whether EKS Auto Mode admits NodeClaims that a user creates",
-            "adopt a test pool first, and check that a drifted node of it is replaced",
+            "check that a drifted node of the pool is replaced"
+            if permission.is_handed_over(pool)
+            else "adopt a test pool first, and check that a drifted node of it is replaced",
         )
 
 

@@ -207,6 +207,11 @@ _OVERRIDDEN_RULES = frozenset(
 _AWAITED_RULES = frozenset({"eviction-fails-job", "eviction-loses-work"})
 
 
+def get_adopted_impact(rule: str) -> str:
+    """Return the impact of a rule of ``adopt`` on a pool that is adopted already."""
+    return UNSAFE_RULES.get(rule, RULES[rule][1]).removeprefix("once the pool is adopted, ")
+
+
 class Finding(ReportStruct):
     """One problem. ``nodes_cost_per_hour`` is the price of ``nodes`` in USD, not a saving."""
 

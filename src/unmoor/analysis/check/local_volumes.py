@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.engine.pods import local_volumes
 from unmoor.model import names
+from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.policy.disruption.candidates import eligibility, max_wait
 from unmoor.policy.methods import deadlines, registry
@@ -27,13 +28,32 @@ def check_due_nodes(cluster: CheckContext) -> Iterator[Finding]:
         yield cluster.make_finding(
             "local-volume-keeps-node", f"node/{name}", verdict.message, fix, [name]
         )
-    timed = (v for v in verdicts if max_wait.LIMITED_BY in v.evidence)
-    by_node = {v.subject.name: v for v in timed if v.reason is Reason.LOCAL_VOLUME}
-    for name, verdict in by_node.items():
+    for name, verdict in _find_deadlines(verdicts).items():
         fix = f"move the data, or {_PROTECT}"
         yield cluster.make_finding(
             "local-volume-deadline", f"node/{name}", verdict.message, fix, [name]
         )
+
+
+def find_limited_pods(cluster: CheckContext, nodes: Sequence[Node]) -> dict[Key, bool]:
+    """Return the pods whose local volume keeps their node only until a deadline.
+
+    The value says whether that wait has begun, so that ``local-volume-deadline`` reports it.
+    """
+    view = cluster.view
+    limited = [
+        node
+        for node in nodes
+        if local_volumes.list_on_node(view, node) and max_wait.get_limit_s(view, node) is not None
+    ]
+    due = _find_deadlines(_list_verdicts(cluster, limited))
+    volumes = ((n.name, local) for n in limited for local in local_volumes.list_on_node(view, n))
+    return {pod.key: name in due for name, local in volumes for pod in local.pods}
+
+
+def _find_deadlines(verdicts: Iterable[Verdict]) -> dict[str, Verdict]:
+    timed = (v for v in verdicts if max_wait.LIMITED_BY in v.evidence)
+    return {v.subject.name: v for v in timed if v.reason is Reason.LOCAL_VOLUME}
 
 
 def _check_expiry(cluster: CheckContext, node: Node) -> Iterator[Finding]:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.analysis.check.local_volumes import find_limited_pods
 from unmoor.analysis.explain import remedies
 from unmoor.engine.pods import replacement
 from unmoor.engine.pods.pod_info import required_anti_affinity
@@ -41,6 +42,10 @@ MAX_DIAGNOSED_PODS = 200_000
 """Limits the total pods scanned to explain immovable workloads. Each explanation scans every
 pod.
 """
+_LOST_AT_DEADLINE = (
+    "their nodes are not consolidated, and once one drifts or expires, its local data is lost at "
+    "the deadline that you have set"
+)
 
 
 def check_bare_pods(cluster: CheckContext) -> Iterator[Finding]:
@@ -190,6 +195,8 @@ def check_immovable_pods(cluster: CheckContext) -> Iterator[Finding]:
         plan = static_replacement.simulate_removal(cluster.ctx, candidate)
         unschedulable = set(plan.unschedulable)  # A lookup in the plan would diagnose the pod.
         stuck += [pod for pod in candidate.pods if pod.key in unschedulable]
+    limited = find_limited_pods(cluster, [candidate.node for candidate in nodes])
+    stuck = [pod for pod in stuck if not limited.get(pod.key)]
     for index, (name, pods) in enumerate(cluster.group_by_workload(stuck).items()):
         cluster.progress(f"explaining {name}")
         message = f"{pluralize(len(pods), 'pod')} would fit on no other node, existing or new"
@@ -201,7 +208,9 @@ def check_immovable_pods(cluster: CheckContext) -> Iterator[Finding]:
             message += f"; closest: {join_limited(map(str, closest), '; ')}"
             if remedy := remedies.describe_fix(cluster.view, [closest]):
                 fix = f"to fit it {remedy}; {fix}"
-        yield cluster.make_finding("pod-immovable", name, message, fix, (p.node_name for p in pods))
+        impact = _LOST_AT_DEADLINE if all(pod.key in limited for pod in pods) else ""
+        held = (pod.node_name for pod in pods)
+        yield cluster.make_finding("pod-immovable", name, message, fix, held, impact=impact)
 
 
 def check_deadlocks(cluster: CheckContext) -> Iterator[Finding]:
