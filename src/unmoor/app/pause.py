@@ -205,7 +205,7 @@ class Pauser:
         body = {"metadata": {"name": ref.name, "namespace": ref.namespace}, "data": data}
         await self.api.create(ref, body, dry_run=self.request.dry_run)
         self.warnings.append(
-            f"{_describe(ref)} did not exist, so the pause creates it: a controller with another "
+            f"{_describe(ref)} is missing, so the pause creates it: a controller with another "
             "--settings-name does not read it"
         )
 

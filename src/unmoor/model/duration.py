@@ -38,6 +38,8 @@ _LENIENT_PART = re.compile(
 )
 _MAYBE_MONTHS = re.compile(r"[+-]?[0-9.]+\s*M\s*($|[0-9.]+\s*[dDwW])")
 MONTH_HINT = "use m for minutes, or 30d for a month, since M could mean either"
+TOO_LONG_HINT = "it is longer than 292 years"
+_MAX_DAYS_WITH_HOURS = 100
 _LARGE_UNITS = (("h", 3600 * 10**9), ("m", 60 * 10**9))
 
 
@@ -89,7 +91,7 @@ def _parse_ns(text: str, pattern: re.Pattern[str] = _PART) -> int:
         total += digits * _UNIT_WORDS[unit.lower()] // 10 ** len(fraction)
         position = match.end()
     if total > MAX_DURATION_NS:
-        raise DurationError(text, "it is longer than 292 years")
+        raise DurationError(text, TOO_LONG_HINT)
     return sign * total
 
 
@@ -113,6 +115,16 @@ def format_duration(seconds: float) -> str:
 def format_hours(hours: float) -> str:
     """Format hours to the minute: 1h30m."""
     return format_duration(round(hours * 60) * 60)
+
+
+def format_rounded(seconds: float) -> str:
+    """Format seconds for a reader, with at most two units: 45s, 1h30m, 87d14h, 400d."""
+    if not seconds // 60:
+        return format_duration(round(seconds))
+    days, hours = divmod(round(seconds / 3600), 24)
+    if days <= 1:
+        return format_hours(seconds / 3600)
+    return f"{days:,}d" + f"{hours}h" * (hours > 0 and days < _MAX_DAYS_WITH_HOURS)
 
 
 def format_go(seconds: float) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import UTC, datetime, time, timedelta
+from datetime import UTC, datetime, time, timedelta, tzinfo
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -28,6 +28,9 @@ INVALID_TIME_REMEDY = "use a time such as 2026-12-01T18:00:00Z"
 _KEYS = ("by", "until", "reason")
 RESUME_ALL = f"run `unmoor resume --all`, or remove the setting {SETTING}"
 _TIME_OF_DAY = re.compile(r"\d\d?:\d\d")
+_UNREAD_END = re.compile(r"\b(untill?|till?|for|end)\s*=|until\W+[0-9]{4}-", re.IGNORECASE)
+_NO_END = "until=, "
+"""This prefix states that a pause has no end, although its reason reads as if it gave one."""
 
 
 class Pause(msgspec.Struct, frozen=True):
@@ -44,8 +47,10 @@ class Pause(msgspec.Struct, frozen=True):
     def format(self) -> str:
         """Return the value of the annotation or setting. The reason must come last."""
         parts = (self.by, rfc3339(self.until) if self.until else "", self.reason)
-        fields = (f"{key}={part}" for key, part in zip(_KEYS, parts, strict=True) if part)
-        return ", ".join(fields) or names.TRUE
+        fields = dict(zip(_KEYS, parts, strict=True))
+        text = ", ".join(f"{key}={part}" for key, part in fields.items() if part)
+        is_ambiguous = self.until is None and has_unread_end(text)
+        return f"{_NO_END}{text}" if is_ambiguous else text or names.TRUE
 
     def __str__(self) -> str:
         text = "paused"
@@ -76,6 +81,11 @@ def parse_pause(text: str) -> Pause | None:
     return Pause(fields.get("by", ""), reason, until, parse_error)
 
 
+def has_unread_end(text: str) -> bool:
+    """Return whether the value of a pause without an end looks as if it were meant to have one."""
+    return not text.startswith(_NO_END) and bool(_UNREAD_END.search(text))
+
+
 def make_pause(by: str, reason: str, until: datetime | None) -> Pause:
     """Return a pause whose texts are single printable lines that cannot set another field."""
     by, reason = (escape_unprintable(" ".join(t.split())) for t in (by.replace(",", " "), reason))
@@ -90,6 +100,9 @@ def parse_end(text: str, now: datetime) -> datetime:
     try:
         end = _parse_local_time(text, now) or add_seconds(now, duration.parse_lenient(text))
     except duration.DurationError as error:
+        if error.hint == duration.TOO_LONG_HINT:
+            remedy = "leave the option out to pause until you run `unmoor resume`"
+            raise ValueError(f"{shown} is too far away: {remedy}") from None
         hint = "use a value such as 2h, 18:00, '18:00 Europe/Berlin' or 2026-12-01T18:00:00Z"
         hint = error.hint if error.hint == duration.MONTH_HINT else hint
         raise ValueError(f"{shown} is neither a duration nor a time: {hint}") from None
@@ -99,10 +112,22 @@ def parse_end(text: str, now: datetime) -> datetime:
 
 
 def _parse_local_time(text: str, now: datetime) -> datetime | None:
-    """Parse a time that the name of a time zone may follow."""
+    """Parse a time that the name of a time zone may follow. Raises ValueError for a wrong name."""
     rest, _, word = text.rpartition(" ")
-    is_zone = bool(rest) and spelling.is_time_zone(name := spelling.normalize_time_zone(word))
-    zone, text = (ZoneInfo(name), rest.strip().upper()) if is_zone else (UTC, text.upper())
+    if (at := _parse_in_zone(text, UTC, now)) or not _parse_in_zone(rest, UTC, now):
+        return at
+    if spelling.is_time_zone(name := spelling.normalize_time_zone(word)):
+        return _parse_in_zone(rest, ZoneInfo(name), now)
+    if not word[0].isalpha() or word.lower() in {"am", "pm"}:
+        return None
+    raise ValueError(
+        f"{truncate_text(word)!r} is an unknown time zone: use an IANA name such as Europe/Berlin, "
+        "or an offset as in 18:00+02:00"
+    )
+
+
+def _parse_in_zone(text: str, zone: tzinfo, now: datetime) -> datetime | None:
+    text = text.strip().upper()
     with suppress(ValueError):
         if not _TIME_OF_DAY.match(text):
             at = datetime.fromisoformat(text)

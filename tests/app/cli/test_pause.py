@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from tests.support.app import loopback_cluster
 from tests.support.model.v1_manifests import hashed_node_pool
+from unmoor.analysis.mistakes.values import check_pause
 from unmoor.app.cli import main
 from unmoor.model import handover, kinds, names
 from unmoor.model.config import settings
@@ -87,6 +88,16 @@ async def test_a_pause_can_be_previewed_repeated_and_ended(cluster, target):
     assert cluster.server.get(SETTINGS)["data"] == {"unmoor.evictionCost": "0.01"}
 
 
+async def test_a_dry_run_says_what_would_happen(cluster):
+    paused = await run(cluster, "pause", "--all", *WHY, "--for", "2101h20m", "--dry-run")
+    await run(cluster, "pause", "--all", *WHY)
+    resumed = await run(cluster, "resume", "--all", "--dry-run")
+
+    assert "the cluster would be paused by ops" in paused.stdout
+    assert "The pause would end in 87d13h." in paused.stdout
+    assert "the cluster would be removed\n  It is now paused by ops" in resumed.stdout
+
+
 async def test_a_longer_pause_is_shortened_only_with_force(cluster):
     await run(cluster, "pause", "--all", *WHY)
     shorter = ("pause", "--all", "--reason", "deploy", "--for", "2 hours")
@@ -128,7 +139,8 @@ async def test_resume_lists_what_still_holds_disruption(cluster):
     pool = await run(cluster, "resume", "default")
     everything = await run(cluster, "resume", "--all")
 
-    assert "nodepool/default: paused by ops: incident; run `unmoor resume --all`" in pool.stdout
+    assert "nodepool/default has no pause of its own" in pool.stdout
+    assert "the cluster is paused by ops: incident; run `unmoor resume --all`" in pool.stdout
     assert "batch" not in pool.stdout
     assert "incident; run" not in everything.stdout
     for hold in (
@@ -263,8 +275,8 @@ async def test_reads_that_fail_or_hang_do_not_prevent_the_change(cluster):
                 "0001-01-01T00:00+05:00": "not in the future",
                 "": "neither a duration nor a time",
                 "25:00": "neither a duration nor a time",
-                "18:00 Mars/Base": "neither a duration nor a time",
-                "9999w" * 9: "neither a duration nor a time",
+                "18:00 Mars/Base": "unknown time zone",
+                "9999w" * 9: "too far away",
             }.items()
         ),
     ],
@@ -296,3 +308,26 @@ def test_the_end_is_a_duration_or_a_time(text, end):
     now = datetime.fromisoformat("2026-10-24T12:00:00.5Z")
 
     assert pause.parse_end(text, now) == datetime.fromisoformat(end)
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("18:00 Europe/Berln", "'Europe/Berln' is an unknown time zone"),
+        ("2026-12-01 18:00 CEST", "'CEST' is an unknown time zone"),
+        ("6:00 pm", "neither a duration nor a time"),
+        ("2026-12-01 25:00", "neither a duration nor a time"),
+        ("999999d", "too far away"),
+    ],
+)
+def test_a_wrong_end_names_the_wrong_part(text, message):
+    with pytest.raises(ValueError, match=message):
+        pause.parse_end(text, datetime.fromisoformat("2026-10-24T12:00:00Z"))
+
+
+@pytest.mark.parametrize("by", ["", "ops"])
+def test_a_reason_that_reads_like_an_end_is_no_mistake(by):
+    wanted = pause.make_pause(by, "see the ticket, until=2027-01-01", None)
+
+    assert pause.parse_pause(wanted.format()) == wanted
+    assert list(check_pause("nodepool/default", names.PAUSED, wanted.format())) == []

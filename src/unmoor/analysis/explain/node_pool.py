@@ -155,13 +155,15 @@ def _disruption_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCh
         GateCheck("annotation", GateResult.INFO, str(error))
         for error in annotation_errors.validate_annotations(pool)
     )
-    pauses = {
-        pause.describe_resume(pool): pause.get_annotated_pause(pool, ctx.moment),
-        pause.RESUME_ALL: pause.get_cluster_pause(ctx.view, ctx.moment),
-    }
+    pauses = (
+        ("", pause.get_annotated_pause(pool, ctx.moment), pause.describe_resume(pool)),
+        ("the cluster is ", pause.get_cluster_pause(ctx.view, ctx.moment), pause.RESUME_ALL),
+    )
     yield from [
-        GateCheck("pause", GateResult.REFUSE, str(p), str(Reason.PAUSED), remedy, until=p.until)
-        for remedy, p in pauses.items()
+        GateCheck(
+            "pause", GateResult.REFUSE, f"{lead}{p}", str(Reason.PAUSED), remedy, until=p.until
+        )
+        for lead, p, remedy in pauses
         if p is not None
     ] or [GateCheck("pause", GateResult.PASS, "it is not paused")]
     observed = (

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 from unmoor.analysis.mistakes.types import Mistake
@@ -30,7 +29,6 @@ _SWITCHES = (
     names.DO_NOT_REPAIR,
 )
 _NEGATIONS = frozenset({"no", "off", "0", "none", "null", "disabled"})
-_UNREAD_END = re.compile(r"\b(untill?|till?|for|end)\s*=|until\W+[0-9]{4}-", re.IGNORECASE)
 
 
 def list_blocking_errors(pool: NodePool) -> list[FieldError]:
@@ -63,7 +61,7 @@ def check_pause(subject: str, field: str, text: str) -> Iterator[Mistake]:
         yield Mistake("pause-invalid", subject, cause, pause.INVALID_TIME_REMEDY)
     elif spelling.fold(text) in _NEGATIONS:
         yield Mistake("pause-invalid", subject, cause, 'remove it, or use "false"')
-    elif _UNREAD_END.search(text):
+    elif pause.has_unread_end(text):
         remedy = "write it in this order: by=ops, until=2026-12-01T18:00:00Z, reason=migration"
         yield Mistake("pause-invalid", subject, cause, remedy)
 

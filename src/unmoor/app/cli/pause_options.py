@@ -103,14 +103,15 @@ async def _change_and_report(pauser: Pauser, report: dict[str, Any], *, is_text:
     async for change in pauser.change():
         report["changes"].append(change)
         if is_text:
-            lines = _format_change(change, pauser.clock.now().wall)
-            terminal.echo_lines([lines[0] + " (dry run)" * request.dry_run, *lines[1:]])
+            now = pauser.clock.now().wall
+            terminal.echo_lines(_format_change(change, now, is_dry_run=request.dry_run))
     if request.pause:
         commands = report["commands"] = await pause_report.report_pause(pauser, running)
         found = [
             f"disruption/{c.name} ({c.method}, {c.phase}): {c.message}" for c in commands or ()
         ]
-        lines = _format_list("Running commands:", found, "No command was running.")
+        title = "Running commands, if you pause now:" if request.dry_run else "Running commands:"
+        lines = _format_list(title, found, "No command was running.")
         lines = [_NOT_STOPPED] if commands is None else [*lines, _NOT_STOPPED]
     else:
         with status_line() as progress:
@@ -118,6 +119,8 @@ async def _change_and_report(pauser: Pauser, report: dict[str, Any], *, is_text:
         found = [f"{format_names(hold.objects)}: {hold.message}" for hold in holds or ()]
         lines = _format_list("Still held:", found, "No other hold on a whole pool was found.")
         lines = [] if holds is None else lines
+    if request.dry_run:
+        lines.append("This was a dry run, so nothing was changed.")
     if is_text and lines:
         terminal.echo_lines(lines)
 
@@ -126,22 +129,27 @@ def _format_list(title: str, items: list[str], empty: str) -> list[str]:
     return [title, *(f"  {item}" for item in items)] if items else [empty]
 
 
-def _format_change(change: PauseChange, now: datetime) -> list[str]:
+def _format_change(change: PauseChange, now: datetime, *, is_dry_run: bool) -> list[str]:
+    """A pool is never called resumed, since the cluster's pause may still hold it."""
     from unmoor.app.pause import CLUSTER  # noqa: PLC0415
-    from unmoor.model.duration import format_duration  # noqa: PLC0415
+    from unmoor.model.duration import format_rounded  # noqa: PLC0415
 
     subject = "the cluster" if change.target == CLUSTER else change.target
     is_unchanged = change.result == "unchanged"
+    is_pending = is_dry_run and not is_unchanged
+    be, last, end = (
+        ("would be", "would last", "would end") if is_pending else ("is", "lasts", "ends")
+    )
     if change.pause is None:
-        lines = [f"{subject} is {'not paused' if is_unchanged else 'resumed'}"]
+        removed = f"the pause of {subject} {be} removed"
+        lines = [f"{subject} has no pause of its own" if is_unchanged else removed]
     else:
-        lines = [f"{subject} is {'already ' * is_unchanged}{change.pause}"]
+        lines = [f"{subject} {be} {'already ' * is_unchanged}{change.pause}"]
         if change.pause.until is None:
-            lines.append("  The pause lasts until you run unmoor resume.")
+            lines.append(f"  The pause {last} until you run unmoor resume.")
         else:
-            left_s = round((change.pause.until - now).total_seconds())
-            rounded_s = round(left_s / 60) * 60 or left_s
-            lines.append(f"  The pause ends in {format_duration(rounded_s)}.")
+            left_s = max((change.pause.until - now).total_seconds(), 0)
+            lines.append(f"  The pause {end} in {format_rounded(left_s)}.")
     if change.previous and not is_unchanged:
-        lines.append(f"  It was {change.previous}")
+        lines.append(f"  It {'is now' if is_dry_run else 'was'} {change.previous}")
     return lines
