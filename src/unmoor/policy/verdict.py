@@ -158,6 +158,8 @@ class Reason(StrEnum):
     DO_NOT_CONSOLIDATE = "do-not-consolidate"
     UNDERUTILIZED = "underutilized"
     """The node can be consolidated. The message says what that requires and saves."""
+    DESTINATION_STUCK = "destination-stuck"
+    """In a plan: the node's pods would fit only with the room of a node that cannot start pods."""
     PODS_UNSCHEDULABLE = "no-place"
     """A pod would not fit elsewhere, or is predicted to stay Pending. The message gives the pod and
     the cause.

@@ -112,6 +112,33 @@ def test_the_plan_says_that_the_data_is_lost_and_that_the_workload_goes_down():
     assert "No workload loses" not in report
 
 
+def test_lost_data_is_in_the_headline_and_a_workload_with_other_replicas_is_not_down():
+    items = [drift_pool(), *drifted("abc"), *database("abc"), ASKED]
+
+    report = read_report(items, "plan", "--at", NOW, "--wait=3h")
+
+    assert "but it destroys the data of 1 local volume. It leaves 1 pod Pending, so" in report
+    assert "No workload loses its last ready pod." in report
+    assert "The other replicas of StatefulSet shop/db keep running." in report
+
+
+@pytest.mark.parametrize(
+    ("items", "impacts"),
+    [
+        (drifted(), ["nodes with these pods cannot be removed"]),
+        ([*drifted(), ASKED], []),
+        ([*member("a"), ASKED], ["its local data is lost at the deadline"]),
+    ],
+    ids=["no deadline", "due", "not due"],
+)
+def test_check_does_not_say_that_a_node_with_a_deadline_cannot_be_removed(items, impacts):
+    report = json.loads(run([drift_pool(), *items, *database()], "check", "-o", "json"))
+
+    found = [json.dumps(f) for f in report["findings"] if f["rule"] == "pod-immovable"]
+
+    assert all(impact in finding for impact, finding in zip(impacts, found, strict=True))
+
+
 def test_a_manual_deletion_shows_the_loss_too():
     (command,) = commands([drift_pool(), *member("a"), *database(source=CSI)], "--delete=node/a")
 

@@ -80,6 +80,8 @@ def test_a_node_that_cannot_start_pods_is_no_destination():
 
     assert removed(items) == [["a"]]
     assert removed([*items, *stuck]) == []
+    report = read_report([*items, *stuck], "plan", "--at", NOW)
+    assert "because a node with room cannot start pods. That is node a (node spare has" in report
     assert "node spare has room, but the new pods of 3" in explain([*items, *stuck], "node/a")
     assert [f["object"] for f in find([*items, *stuck], "node-cannot-start-pods")] == ["node/spare"]
 

@@ -111,6 +111,7 @@ PER_METHOD = (
         "every pod can be rescheduled",
         (
             Reason.PODS_UNSCHEDULABLE,
+            Reason.DESTINATION_STUCK,
             Reason.TYPES_UNKNOWN,
             Reason.NODE_POOL_CONSTRAINT,
             Reason.CAPACITY_BUFFER,

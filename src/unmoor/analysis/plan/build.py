@@ -11,7 +11,7 @@ from typing import NamedTuple
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from unmoor.analysis.plan import blockers, schema
+from unmoor.analysis.plan import blockers, lost_capacity, schema
 from unmoor.analysis.plan.commands import MONEY_DIGITS, round_hourly, to_monthly
 from unmoor.analysis.plan.lower_bound import compute_lower_bound
 from unmoor.analysis.plan.planner import Planner, PlanScope
@@ -193,7 +193,8 @@ def _build_nodes(
         new.name: index for index, command in enumerate(commands) for new in command.replacements
     }
     skip_reasons: dict[str, list[schema.PlanSkipReason]] = {}
-    for verdict in planner.verdicts:
+    ctx = DisruptionContext(planner.projection, planner.projection.moment)
+    for verdict in lost_capacity.name_faults(ctx, planner.verdicts):
         constraints = str(verdict.evidence.get("constraints", ""))
         skip = schema.PlanSkipReason(
             str(verdict.method), str(verdict.reason), verdict.cause or verdict.message, constraints

@@ -310,13 +310,21 @@ def _list_risks(
     by_owner = Counter(pod.metadata.controller for _, pod in evictions)
     yield from lost_data.find_risks(view, command)
     yield from lost_work.find_broken_gangs(view, [pod for _, pod in evictions])
+    ready_replicas = lost_data.count_ready_replicas(view, command)
     for node, pod in evictions:
         for kind, message in _find_risks(
             view, command, node, pod, by_owner[pod.metadata.controller]
         ):
             is_outage = kind is RiskKind.SINGLE_REPLICA and command.method is not Method.TERMINATION
             can_surge = is_outage and not surge_eligibility.find_refusal(view, pod)
-            yield PlanRisk(kind, "/".join(pod.key), message, can_surge=can_surge or UNSET)
+            ready = ready_replicas.get(pod.key) if kind is RiskKind.UNSCHEDULABLE else None
+            yield PlanRisk(
+                kind,
+                "/".join(pod.key),
+                message,
+                can_surge=can_surge or UNSET,
+                ready_replicas=ready or UNSET,
+            )
 
 
 def _find_outage(

@@ -6,7 +6,7 @@ the pod stays Pending until its claim is deleted, so the plan does not move it.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
@@ -56,7 +56,7 @@ def without_stranded_pods(view: View, command: Command) -> Command:
 
 def find_risks(view: Projection, command: Command) -> Iterator[PlanRisk]:
     lost = list_lost(view, [ref.name for ref in command.nodes])
-    stranded = {pod.key: pod for _, local in lost for pod in local.pods if not pod.is_unmanaged}
+    stranded = _find_stranded(lost)
     for node, local in lost:
         message = f"the data of claim {local.claim_name} is lost with node {node.name}"
         if local.pods and local.pods[0].key in stranded:
@@ -70,6 +70,16 @@ def find_risks(view: Projection, command: Command) -> Iterator[PlanRisk]:
         if pod.is_ready and _count_remaining(view, pod, stranded) == 0:
             message = "its workload has no other ready pod, and is down until you delete the claim"
             yield PlanRisk(RiskKind.STAYS_DOWN, "/".join(pod.key), message)
+
+
+def count_ready_replicas(view: Projection, command: Command) -> dict[Key, int | None]:
+    """Return, for each pod that loses its data, how many replicas of its workload still serve."""
+    stranded = _find_stranded(list_lost(view, [ref.name for ref in command.nodes]))
+    return {key: _count_remaining(view, pod, stranded) for key, pod in stranded.items()}
+
+
+def _find_stranded(lost: Iterable[tuple[Node, LocalVolume]]) -> dict[Key, Pod]:
+    return {pod.key: pod for _, local in lost for pod in local.pods if not pod.is_unmanaged}
 
 
 def _count_remaining(view: Projection, pod: Pod, stranded: Collection[Key]) -> int | None:

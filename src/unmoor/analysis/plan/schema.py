@@ -118,7 +118,8 @@ class RiskKind(StrEnum):
 class PlanRisk(ReportStruct):
     """One risk for one pod. workload is the kind and name of the pod's top-level owner.
 
-    canSurge is set if a surge would remove the risk.
+    canSurge is set if a surge would remove the risk. readyReplicas is set if the pod stays Pending
+    for its lost local volume, while that many replicas keep its workload up.
     """
 
     kind: RiskKind
@@ -126,6 +127,7 @@ class PlanRisk(ReportStruct):
     message: str
     workload: str = ""
     can_surge: bool | msgspec.UnsetType = msgspec.UNSET
+    ready_replicas: int | msgspec.UnsetType = msgspec.UNSET
 
 
 OUTAGE_KINDS = frozenset(
@@ -148,7 +150,8 @@ def list_workloads(
     risks: Iterable[PlanRisk], kinds: Container[str] = OUTAGE_KINDS
 ) -> tuple[str, ...]:
     """Return the workloads that have a risk of these kinds, by default those that go down."""
-    return tuple(sorted({r.workload or f"Pod {r.pod}" for r in risks if r.kind in kinds}))
+    found = (risk for risk in risks if risk.kind in kinds and not risk.ready_replicas)
+    return tuple(sorted({risk.workload or f"Pod {risk.pod}" for risk in found}))
 
 
 class PlanCommand(ReportStruct):

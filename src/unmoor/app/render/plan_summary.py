@@ -116,6 +116,7 @@ BLOCKING_REASONS = {
     Reason.NODE_POOL_CONSTRAINT,
     Reason.CAPACITY_BUFFER,
     Reason.PODS_UNSCHEDULABLE,
+    Reason.DESTINATION_STUCK,
 }
 """Reasons for which a budget, an annotation or a pod blocks an otherwise eligible node."""
 
@@ -213,7 +214,13 @@ def _describe_saving(plan: PlanDocument) -> str:
     text = f"This plan {format_saving(plan, saving, before)}"
     if savings and (unpriced := len(plan.commands) - len(savings)):
         text += f", not counting {pluralize(unpriced, 'command')} without a price"
-    return f"{text}."
+    risks = [risk for command in plan.commands for risk in command.risks]
+    if not (lost := [risk.pod for risk in risks if risk.kind == RiskKind.DATA_LOST]):
+        return f"{text}."
+    text += f", but it destroys the data of {pluralize(len(lost), 'local volume')}."
+    if pending := {r.pod for r in risks if r.kind == RiskKind.UNSCHEDULABLE}.intersection(lost):
+        text += f" It leaves {pluralize(len(pending), 'pod')} Pending, so the cost may rise again."
+    return text
 
 
 def _format_consolidation_saving(plan: PlanDocument, total: float | None = None) -> str:
@@ -452,7 +459,11 @@ def _describe_lost_data(risks: Sequence[PlanRisk], limit: int | None) -> list[En
     if not (names := list_workloads(risks, {RiskKind.DATA_LOST})):
         return []
     owners = pluralize(len(names), "workload") if limit == 0 else join_names(names, limit)
-    return [Entry(f"The data on local volumes of {owners} is lost.")]
+    entries = [Entry(f"The data on local volumes of {owners} is lost.")]
+    if up := sorted({r.workload for r in risks if r.ready_replicas} - {*list_workloads(risks)}):
+        owners = pluralize(len(up), "workload") if limit == 0 else join_names(up, limit)
+        entries.append(Entry(f"The other replicas of {owners} keep running."))
+    return entries
 
 
 def _build_fixes(plan: PlanDocument, max_fixes: int) -> Section:

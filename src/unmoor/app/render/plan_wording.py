@@ -108,6 +108,7 @@ REASON_PHRASES: dict[str, str] = {
     Reason.ROLLOUT_WAITING: "a rollout is waiting",
     Reason.ROLLOUT_HALTED: "a rollout has halted",
     Reason.PODS_UNSCHEDULABLE: "a pod would fit nowhere else",
+    Reason.DESTINATION_STUCK: "a node with room cannot start pods",
     Reason.TOO_MANY_REPLACEMENTS: "the pods would need several new nodes",
     Reason.NOT_CHEAPER: "no replacement is cheaper",
     Reason.PRICE_UNKNOWN: "the price is unknown",

@@ -189,6 +189,16 @@ def test_an_overdue_node_stays_if_its_pod_needs_the_zone():
     )
 
 
+@pytest.mark.parametrize(("cpu", "reason"), [("1", "zone-outage"), ("9000", "no-place")])
+def test_a_plan_blames_the_outage_only_if_the_pod_would_fit_without_it(cpu, reason):
+    pool = node_pool(requirements=[requirement(names.ZONE, DOWN)])
+    items = [pool, *OUTAGE, *elsewhere("old", "Drifted"), pod("web", "old", cpu=cpu)]
+
+    [stays] = (node["stays"] for node in plan(items)["nodes"] if node["name"] == "old")
+
+    assert [stay["reason"] for stay in stays if stay["method"] == "drift"] == [reason]
+
+
 def test_check_does_not_blame_a_pool_or_a_pod_for_the_outage():
     pool = node_pool(requirements=[requirement(names.ZONE, DOWN)])
 

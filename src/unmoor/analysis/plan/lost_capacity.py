@@ -1,0 +1,50 @@
+"""Names the fault that takes away the room for a node's pods, as the cause in a plan.
+
+The simulation leaves out the zones that are down and the nodes that cannot start pods. A method
+then only finds that the pods fit nowhere, or that a new node for them is too expensive. A second
+simulation with that capacity shows whether the fault is the cause.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
+
+from unmoor.policy import workload_health
+from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.limits import zone_outage
+from unmoor.policy.disruption.types import RemovalRejection
+from unmoor.policy.verdict import Reason, Verdict
+
+
+def name_faults(ctx: DisruptionContext, verdicts: Iterable[Verdict]) -> Iterator[Verdict]:
+    """Yield the verdicts, with the fault in place of each reason that only follows from one."""
+    healthy = ctx.without_outages()
+    healthy.stuck_nodes = {}
+    for verdict in verdicts:
+        is_suspect = verdict.reason in STRANDED_POD_REASONS and (ctx.outages or ctx.stuck_nodes)
+        if is_suspect and (fault := _find_fault(ctx, healthy, verdict.subject.name)):
+            yield replace(verdict, reason=fault.reason, cause=fault.message)
+        else:
+            yield verdict
+
+
+def _find_fault(
+    ctx: DisruptionContext, healthy: DisruptionContext, name: str
+) -> RemovalRejection | None:
+    if ctx.simulation is None:
+        return None
+    actual = ctx.simulation.simulate_removal([name])
+    possible = healthy.required_simulation.simulate_removal([name])
+    gains_room = possible.is_feasible and not actual.is_feasible
+    if not (gains_room or (possible.fits_existing_nodes and not actual.fits_existing_nodes)):
+        return None
+    if stuck := sorted(ctx.stuck_nodes.keys() & possible.placements.values()):
+        message = (
+            f"node {stuck[0]} has room, but {ctx.stuck_nodes[stuck[0]]}; "
+            f"{workload_health.STUCK_NODE_REMEDY}"
+        )
+        return RemovalRejection(Reason.DESTINATION_STUCK, message)
+    return zone_outage.explain_hold(ctx.outages)
