@@ -18,6 +18,7 @@ from tests.compatibility.clusters import (
 )
 from tests.compatibility.outputs import COMPARE, add_output, invoke, read_redfish_systems
 from tests.compatibility.record import RELEASES, find_breaks, new_section
+from tests.support.scenarios import objects
 from unmoor.analysis.apply.next_action import ApplyMode
 from unmoor.app.apply import plan_file
 from unmoor.app.apply.cluster import TargetCluster
@@ -81,7 +82,7 @@ def list_drifted(items):
     return {name for name, c in claims.items() if has_condition(c, "Drifted", "MachineDrifted")}
 
 
-def upgrade(path, directory, stored, duration_s=OBSERVED_S, *, stays_ready=False):
+def upgrade(path, directory, stored, duration_s=OBSERVED_S, *, stays_ready=False, **settings):
     """Run today's controller. Return the final objects, the phases seen and what ever drifted.
 
     With ``stays_ready``, a pod must be ready after every write.
@@ -109,6 +110,10 @@ def upgrade(path, directory, stored, duration_s=OBSERVED_S, *, stays_ready=False
                 assert set(find_lost_paths(item, restored)) <= {".metadata.resourceVersion"}
             cluster.server.observers.append(functools.partial(observe, cluster.server))
             observe(cluster.server, KINDS["Disruption"], None)
+            if settings:
+                ref, config = objects.settings("karpenter", **settings)
+                is_stored = by_name(stored["items"], ref.kind)
+                (cluster.server.patch if is_stored else cluster.server.create)(ref, config)
             await cluster.start()
             await cluster.run_for(duration_s)
             assert not (stays_ready and outages)
@@ -312,12 +317,12 @@ def list_taint_keys(items):
 
 
 @each_cluster("*-ranked.json.gz")
-def test_ranked_nodes_stay_and_the_first_and_last_keep_their_rank(path, tmp_path):
+def test_with_the_ranking_on_the_first_and_last_node_keep_their_rank(path, tmp_path):
     stored = read_cluster(path)
     before = list_taint_keys(stored["items"])
     first, _, last = sorted(before, key=lambda name: len(before[name]))
 
-    after, phases, drifted = upgrade(path, tmp_path, stored, 300)
+    after, phases, drifted = upgrade(path, tmp_path, stored, 300, unmoor__softTaints="true")
 
     now = list_taint_keys(after)
     assert (now.keys(), phases, drifted) == (before.keys(), {}, set())
@@ -326,13 +331,15 @@ def test_ranked_nodes_stay_and_the_first_and_last_keep_their_rank(path, tmp_path
 
 
 @each_cluster("*-ranked.json.gz")
-def test_a_pool_that_opts_out_loses_the_soft_taints_of_the_release(path, tmp_path):
+@pytest.mark.parametrize("annotations", [{}, {names.SOFT_TAINTS: "false"}], ids=["default", "off"])
+def test_without_the_ranking_an_upgrade_removes_its_taints(path, annotations, tmp_path):
     stored = read_cluster(path)
     [pool] = by_name(stored["items"], "NodePool").values()
-    pool["metadata"].setdefault("annotations", {})[names.SOFT_TAINTS] = "false"
+    pool["metadata"].setdefault("annotations", {}).update(annotations)
 
-    after, _, _ = upgrade(path, tmp_path, stored, 120)
+    after, phases, drifted = upgrade(path, tmp_path, stored, 120)
 
+    assert (phases, drifted) == ({}, set())
     assert list_taint_keys(after) == {name: set() for name in by_name(stored["items"], "Node")}
 
 

@@ -151,14 +151,14 @@ async def test_repair_avoids_a_zone_that_is_down_but_does_not_wait_for_it(cluste
 
 
 async def take_dead_nodes(cluster, down_s):
-    """Let one command take two dead nodes under a budget of one. Their zones are not down."""
+    """Let one wave take two dead nodes under a budget of one. Their zones are not down."""
     await build(cluster, ["a0", "b0", "c0", "c1"])
     before = get_pods(cluster)
     stop(cluster, ["a0", "b0"], down_s)
     await cluster.run_for(400)
     allow_consolidation(cluster)
     cluster.launches = False
-    await cluster.start(timing__karpenterLaunchTimeout="5m")
+    await cluster.start(timing__karpenterLaunchTimeout="5m", unmoor__softTaints="true")
     await cluster.until(lambda: cluster.phases() == ["Launching"])
     assert cluster.tainted() == ["a0", "b0"]
     return before
@@ -235,7 +235,7 @@ async def test_soft_taints_are_lifted_during_an_outage(cluster):
     disruption = {"consolidationPolicy": "WhenEmpty", "consolidateAfter": "2h"}
     cluster.server.patch(POOL, {"spec": {"disruption": disruption}})
     cluster.server.patch(NODES.ref("spare"), {"metadata": {"labels": {names.ZONE: "zone-c"}}})
-    await cluster.start()
+    await cluster.start(unmoor__softTaints="true")
     await cluster.until(lambda: "spare" in cluster.ranks())
 
     stop(cluster, ["a0", "a1"], 120)

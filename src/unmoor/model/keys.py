@@ -54,7 +54,11 @@ USER_KEYS = (
         names.PAUSED, POOL + NODE, "`true` or `by=..., until=..., reason=...` pauses disruption."
     ),
     KeySpec(names.RESUME_ROLLOUT, POOL, "The Disruption of this name no longer halts the rollout."),
-    KeySpec(names.SOFT_TAINTS, POOL, "`false` keeps the two ranking taints off the pool's nodes."),
+    KeySpec(
+        names.SOFT_TAINTS,
+        POOL,
+        "`true` ranks the pool's nodes, `auto` taints only leaving ones, and `false` none.",
+    ),
     KeySpec(names.REPLACE, NODE, "`true` has the node replaced."),
     KeySpec(names.DRAIN_DEADLINE, NODE, "The drain is forced at this time or after this duration."),
     _safeguard(

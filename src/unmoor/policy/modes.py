@@ -7,6 +7,7 @@ launch, mark and delete nodes, are in ``lifecycle/disruption/drivers.py``.
 from __future__ import annotations
 
 from unmoor.model import names
+from unmoor.model.config.parsers import AUTO
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
 from unmoor.model.core.taint import Taint
@@ -183,5 +184,17 @@ def uses_soft_taints(view: View, pool: NodePool | None = None) -> bool:
     if get_mode(view.identity).provisioner_avoids_soft_taints and view.all(CAPACITY_BUFFERS):
         return False
     pools = [pool] if pool else view.all(NODE_POOLS).values()
-    values = (p.metadata.annotations.get(names.SOFT_TAINTS, "").strip().lower() for p in pools)
-    return view.settings.soft_taints and any(value in {"", names.TRUE} for value in values)
+    return any(_get_soft_taint_choice(view, p) is not False for p in pools)
+
+
+def is_ranked(view: View, pool: NodePool) -> bool:
+    """Return whether the pool's soft taints also rank its nodes by price and by coming waves."""
+    return _get_soft_taint_choice(view, pool) is True and uses_soft_taints(view, pool)
+
+
+def _get_soft_taint_choice(view: View, pool: NodePool) -> bool | None:
+    """A pool's annotation overrides the setting, unless that turns all soft taints off."""
+    value = pool.metadata.annotations.get(names.SOFT_TAINTS, "").strip().lower()
+    if not value or view.settings.soft_taints is False:
+        return view.settings.soft_taints
+    return None if value == AUTO else value == names.TRUE

@@ -17,7 +17,7 @@ async def start_ranked(cluster, **claim):
     await cluster.run_for(5)
     cluster.add_node("large", "large")
     cluster.add_node("small", "small")
-    await cluster.start()
+    await cluster.start(unmoor__softTaints="true")
     await cluster.run_for(50)
     assert cluster.ranks() == {}
     await cluster.until(lambda: cluster.ranks() == {"large": 2, "small": 2})

@@ -17,7 +17,7 @@ from tests.support.lifecycle.disruption_controller import (
 )
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import CONDITIONS, DISRUPTION, TERMINATION
-from unmoor.lifecycle.effects import Create, Delete, Patch, RecordRanks
+from unmoor.lifecycle.effects import Create, Delete, Patch
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase, ExclusionReason, NodeExclusion
@@ -55,7 +55,7 @@ def test_disruption_is_created_before_any_other_write() -> None:
     env = empty_nodes_env("a")
     step = env.step(DISRUPTION, "all")
 
-    assert [type(effect) for effect in step.effects] == [RecordRanks, Create]
+    assert [type(effect) for effect in step.effects] == [Create]
 
 
 def test_eligible_metric_is_emitted_only_between_commands() -> None:

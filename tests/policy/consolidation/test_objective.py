@@ -26,6 +26,7 @@ from unmoor.model.kinds import to_core
 from unmoor.policy.verdict import Reason
 
 POOL = replace(to_core(consolidating_pool()), origin=Origin.NODE_POOL)
+RANKED = Settings(soft_taints=True)
 WEB = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="uid-ReplicaSet-web")
 MOVE = replace_fields(
     disruption("earlier", phase=DisruptionPhase.SUCCEEDED, finished_at=at(0)),
@@ -80,7 +81,10 @@ def test_a_moved_pod_needs_a_larger_saving_while_workloads_scale(other_created_s
 @pytest.mark.parametrize(
     ("pod_node", "limit", "waits"), [("a", None, True), ("c", None, False), ("a", 2, False)]
 )
-def test_without_soft_taints_a_wave_waits_for_the_pods_of_the_previous_one(pod_node, limit, waits):
+@pytest.mark.parametrize("soft_taints", [None, False])
+def test_without_the_ranking_a_wave_waits_for_the_pods_of_the_previous_one(
+    soft_taints, pod_node, limit, waits
+):
     proposal = consolidate(
         with_disruption(POOL, budgets=(Budget(nodes="100%"),)),
         disruption("first", method="consolidation", phase=DisruptionPhase.DELETING),
@@ -88,7 +92,7 @@ def test_without_soft_taints_a_wave_waits_for_the_pods_of_the_previous_one(pod_n
         node("b", MEDIUM),
         node("c", MEDIUM),
         (pod("web-1", "b"), pod("api-1", pod_node), pod("db-1", "c")),
-        settings=Settings(soft_taints=False, max_concurrent_commands=limit),
+        settings=Settings(soft_taints=soft_taints, max_concurrent_commands=limit),
     )
 
     assert (proposal.command is None) == waits
@@ -132,7 +136,7 @@ def test_a_wave_fits_the_budget_and_moves_pods_only_to_nodes_that_stay():
     nodes = [node(name, SMALL) for name in "abcdefgh"]
     pods = [pod(f"{name}-1", name, "300m") for name in "abcdefgh"]
 
-    command = consolidate(limited, *nodes, *pods).command
+    command = consolidate(limited, *nodes, *pods, settings=RANKED).command
 
     assert len(command.nodes) == 2
     assert len(command.next_nodes) >= 3
@@ -154,7 +158,8 @@ def next_nodes_beside(change, *, is_recent=False, node_annotations=None):
     nodes += [node(n, SMALL, node_pool="other", annotations=node_annotations or {}) for n in "stuv"]
     pods = [pod(f"{name}-1", name, "300m") for name in "abcdefghstuv"]
 
-    return set(consolidate(limited, change(other), *nodes, *pods).command.next_nodes) & set("stuv")
+    proposal = consolidate(limited, change(other), *nodes, *pods, settings=RANKED)
+    return set(proposal.command.next_nodes) & set("stuv")
 
 
 @pytest.mark.parametrize(
@@ -163,6 +168,7 @@ def next_nodes_beside(change, *, is_recent=False, node_annotations=None):
         (annotate({names.OBSERVE: "true"}), False),
         (annotate({names.OBSERVE: "true"}), True),
         (annotate({names.PAUSED: "true"}), True),
+        (annotate({names.SOFT_TAINTS: "auto"}), False),
         (annotate({names.MAINTENANCE_WINDOWS: '[{"start": "03:17", "end": "03:18"}]'}), False),
         (lambda pool: with_disruption(pool, budgets=(Budget(nodes="0"),)), False),
     ],

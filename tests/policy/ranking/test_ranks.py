@@ -1,6 +1,7 @@
-"""Which rank a node gets, and how the workloads' preferences improve it."""
+"""Which nodes get soft taints by default, and which rank a node of a ranked pool gets."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support import builders
 from tests.support.policy.priced_cluster import (
@@ -11,20 +12,17 @@ from tests.support.policy.priced_cluster import (
     node,
     pod,
 )
-from tests.support.policy.rolling_replacement import due_node
+from tests.support.policy.rolling_replacement import EXPIRING_POOL, due_node
 from unmoor.analysis.check.adoption import HandoverFacts
 from unmoor.analysis.check.runner import run_checks
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
-from unmoor.model.core.taint import LESS_PREFERRED, SOFT_TAINT, Taint
+from unmoor.model.core.taint import LESS_PREFERRED, SOFT_TAINT, WAITING, Taint
 from unmoor.policy.ranking.ranks import add_waves, rank_nodes
 from unmoor.policy.verdict import Method
 
-WEB = {"labelSelector": {"matchLabels": {"app": "web"}}}
-SOFT_SPREAD = {**WEB, "topologyKey": names.ZONE, "whenUnsatisfiable": "ScheduleAnyway"}
-NEAR_D = {"labelSelector": {"matchLabels": {"app": "d"}}, "topologyKey": names.ZONE}
-ON_DEMAND = {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND]}
+RANKED = Settings(soft_taints=True)
 
 
 def used_node(name, zone=1, kind=names.ON_DEMAND, cpu="1500m", of=SMALL, **fields):
@@ -33,13 +31,73 @@ def used_node(name, zone=1, kind=names.ON_DEMAND, cpu="1500m", of=SMALL, **field
     return (*node(name, of, kind=kind, labels=labels, **fields), own)
 
 
-def rank(*objects, previous=None, commands=(), **context):
-    return rank_nodes(make_context(*objects, **context), commands, previous)
+def rank(*objects, previous=None, commands=(), settings=RANKED, **context):
+    return rank_nodes(make_context(*objects, settings=settings, **context), commands, previous)
 
 
-def prefer(kind, **term):
-    terms = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, **term}]}
-    return {"affinity": {kind: terms}}
+def annotated_pool(value, name="default"):
+    annotations = {names.SOFT_TAINTS: value} if value else {}
+    return builders.replace_fields(consolidating_pool(name), metadata__annotations=annotations)
+
+
+def old_node(method=Method.DRIFT):
+    return tuple(due_node("old", method))
+
+
+@pytest.mark.parametrize(
+    ("setting", "annotation", "expected"),
+    [
+        (None, "", {"old": 2}),
+        (None, "true", {"a": 1, "empty": 2, "old": 2}),
+        (None, "false", {}),
+        (True, "", {"a": 1, "empty": 2, "old": 2}),
+        (True, "auto", {"old": 2}),
+        (True, "false", {}),
+        (False, "true", {}),
+    ],
+)
+def test_only_leaving_nodes_are_tainted_unless_the_ranking_is_chosen(setting, annotation, expected):
+    nodes = (used_node("a"), node("empty", LARGE), used_node("spot", kind=names.SPOT, of=LARGE))
+
+    ranking = rank(
+        annotated_pool(annotation), *nodes, old_node(), settings=Settings(soft_taints=setting)
+    )
+
+    assert ranking.ranks == expected
+
+
+@pytest.mark.parametrize("method", [Method.DRIFT, Method.EXPIRATION])
+@pytest.mark.parametrize(
+    ("second", "is_tainted"),
+    [
+        ({}, True),
+        ({"zone": 1}, False),
+        ({"cpu": "2"}, False),
+        ({"is_cordoned": True}, False),
+        ({"taints": (WAITING,)}, False),
+        ({"taints": (Taint(key=names.WAITING, effect="PreferNoSchedule"),)}, False),
+        ({"taints": (Taint(key="weave.works/kured", effect="PreferNoSchedule"),)}, False),
+    ],
+)
+def test_a_leaving_node_is_tainted_only_while_two_zones_have_room(method, second, is_tainted):
+    first, full = used_node("a", cpu="100m"), used_node("c", zone=2, cpu="2")
+    other = used_node("b", **{"zone": 2, "cpu": "100m"} | second)
+    small = [pod(f"small-{index}", "a", "100m") for index in range(3)]
+
+    ranking = rank(EXPIRING_POOL, first, other, full, *small, old_node(method), settings=Settings())
+
+    assert ranking.ranks == ({"old": 2} if is_tainted else {})
+
+
+def test_by_default_neither_a_wave_nor_an_earlier_ranking_keeps_a_node_tainted():
+    wave = builders.disruption(nodes=("a",), method="consolidation")
+    wave = builders.replace_fields(wave, spec__next_nodes=("b",))
+    last = used_node("c", taints=(LESS_PREFERRED, SOFT_TAINT))
+    ctx = make_context(last, *(used_node(name, cpu="100m") for name in "abde"))
+
+    ranking = rank_nodes(ctx, [wave], None)
+
+    assert ranking.ranks == add_waves(ctx.view, ranking, [wave], ctx.moment).ranks == {}
 
 
 def test_spot_comes_first_and_nodes_that_should_go_come_last():
@@ -48,8 +106,10 @@ def test_spot_comes_first_and_nodes_that_should_go_come_last():
 
     assert rank(*nodes).ranks == {"empty": 2, "old": 2}
     assert rank(*nodes, spot).ranks == {"a": 1, "empty": 2, "old": 2}
-    assert rank(*nodes, spot, settings=Settings(observe=("consolidation",))).ranks == {"old": 2}
-    assert rank(*nodes, spot, settings=Settings(apply_only=True)).ranks == {}
+    assert rank(*nodes, spot, settings=replace(RANKED, observe=("consolidation",))).ranks == {
+        "old": 2
+    }
+    assert rank(*nodes, spot, settings=replace(RANKED, apply_only=True)).ranks == {}
 
 
 @pytest.mark.parametrize(
@@ -62,8 +122,7 @@ def test_spot_comes_first_and_nodes_that_should_go_come_last():
     ],
 )
 def test_pods_are_not_sent_to_a_pool_that_is_not_ranked(pool, taints, expected):
-    opt_out = {names.SOFT_TAINTS: "false"}
-    other = builders.replace_fields(consolidating_pool("other"), metadata__annotations=opt_out)
+    other = annotated_pool("auto", "other")
     unranked, claim = node("b", SMALL, node_pool=pool, taints=taints)
     claim = builders.replace_fields(claim, spec__taints=taints)
     nodes = (used_node("a"), used_node("spot", kind=names.SPOT), node("empty", SMALL))
@@ -88,7 +147,8 @@ def test_the_next_nodes_of_a_wave_come_last_at_once():
     wave = builders.replace_fields(wave, spec__next_nodes=("b",))
 
     assert rank(*map(used_node, "abc"), commands=[wave]).ranks == {"b": 2}
-    assert add_waves(make_context().view, rank(), [wave], builders.moment()).ranks == {"b": 2}
+    view = make_context(used_node("b"), settings=RANKED).view
+    assert add_waves(view, rank(), [wave], builders.moment()).ranks == {"b": 2}
 
 
 def test_a_longer_ttl_keeps_the_taints_after_a_command_and_delays_no_ranking():
@@ -96,7 +156,9 @@ def test_a_longer_ttl_keeps_the_taints_after_a_command_and_delays_no_ranking():
     wave = builders.replace_fields(wave, spec__next_nodes=("b",))
     nodes = [used_node(name, kind=names.SPOT, cpu="2") for name in "abc"]
     usual = rank(*nodes, commands=[wave])
-    longer = rank(*nodes, commands=[wave], settings=Settings(timing=Timing(soft_taint_ttl_s=1800)))
+    longer = rank(
+        *nodes, commands=[wave], settings=replace(RANKED, timing=Timing(soft_taint_ttl_s=1800))
+    )
 
     later = [rank(*nodes, previous=first, after_s=1800).ranks for first in (usual, longer)]
 
@@ -116,23 +178,17 @@ def test_after_a_restart_a_node_stays_last_for_a_while_unless_it_is_protected():
 
 
 @pytest.mark.parametrize(
-    ("second_spot", "spec", "tainted"),
-    [
-        ({"zone": 2}, {}, "cd"),
-        ({"zone": 1}, {}, "c"),
-        ({"zone": 2, "cpu": "2"}, {}, "cd"),
-        ({"zone": 2}, {"nodeSelector": {names.ZONE: "test-zone-1"}}, "d"),
-        ({"zone": 2}, {"topologySpreadConstraints": [SOFT_SPREAD]}, "c"),
-        ({"zone": 2}, prefer("podAntiAffinity", podAffinityTerm=NEAR_D | WEB), "c"),
-        ({"zone": 2}, prefer("podAffinity", podAffinityTerm=NEAR_D), "c"),
-        ({"zone": 2}, prefer("nodeAffinity", preference={"matchExpressions": [ON_DEMAND]}), ""),
-    ],
+    ("second_spot", "tainted"),
+    [({"zone": 2}, "cd"), ({"zone": 1}, "c"), ({"zone": 2, "cpu": "2"}, "cd")],
 )
-def test_replicas_keep_their_spread_and_affinities(second_spot, spec, tainted):
+def test_the_first_rank_has_two_zones_for_replicas(second_spot, tainted):
     spot = (used_node("a", kind=names.SPOT), used_node("b", kind=names.SPOT, **second_spot))
-    replicas = (pod(f"web-{on}", on, "100m", spec=spec) for on in "ac")
+    replicas = (pod(f"web-{on}", on, "100m") for on in "ac")
 
-    assert "".join(rank(*spot, used_node("c"), used_node("d", zone=3), *replicas).ranks) == tainted
+    assert (
+        "".join(rank(*spot, used_node("c"), used_node("d", zone=3, of=LARGE), *replicas).ranks)
+        == tainted
+    )
 
 
 @pytest.mark.parametrize("has_controller", [True, False])

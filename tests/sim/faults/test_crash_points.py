@@ -89,7 +89,9 @@ def is_emptied(harness: CrashHarness) -> bool:
 async def soft_taint(harness: CrashHarness) -> None:
     """Two empty nodes get soft taints while they wait, and are then deleted one at a time."""
     red = kinds.PROVISIONERS.ref("red")
-    await harness.create_nodes(machine("m1"), machine("m2"), unmoor__maxDisruptedNodes="1")
+    await harness.create_nodes(
+        machine("m1"), machine("m2"), unmoor__maxDisruptedNodes="1", unmoor__softTaints="true"
+    )
     await harness.env.api.patch(red, _spec(ttlSecondsAfterEmpty=10 * EXPIRATION_S))
     await harness.until(lambda: all("MachineEmpty" in str(obj) for obj in harness.all("Machine")))
     harness.arm()

@@ -68,6 +68,10 @@ def test_soft_taint_must_be_gone_from_a_pool_that_is_not_ranked(value: str) -> N
             if name == invariant
         ]
 
+    needless = "node a still has soft taints, although it is not leaving"
+    assert messages() == [needless] * (value == "true")
+    ranked = {"metadata": {"annotations": {names.SOFT_TAINTS: "true"}}}
+    harness.server.patch(PROVISIONERS.ref("default"), ranked)
     assert messages() == []
     opt_out = {"metadata": {"annotations": {names.SOFT_TAINTS: "false"}}}
     harness.server.patch(PROVISIONERS.ref("default"), opt_out)

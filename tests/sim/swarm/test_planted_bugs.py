@@ -30,6 +30,8 @@ from unmoor.sim.swarm.runner import SeedResult
 
 MAX_SEED = 200
 HOURS = 1.0
+RANKED = {"unmoor.softTaints": "true"}
+"""The known seeds were found with the ranking, which lets more commands run at once."""
 BUGS: list[tuple[type[Interceptor], str]] = [
     (planted_bugs.NoUidPrecondition, "nothing-that-is-not-ours"),
     (planted_bugs.DeleteInsteadOfEvict, "a-pod-leaves-by-eviction"),
@@ -155,6 +157,7 @@ def test_a_bug_planted_in_the_engine_is_found(
 
 def _plant(bug: Interceptor) -> Interceptor:
     bug.allows_bad_days = type(bug) in BAD_DAY_BUGS
+    bug.settings = RANKED
     return bug
 
 
@@ -162,7 +165,7 @@ def _failure_without_bug(
     failure: SeedResult, hours: float, bug: type[Interceptor] = Interceptor
 ) -> str:
     """Return the seed's failure summary without the bug, or "" if it passes."""
-    no_bug = Interceptor()
+    no_bug = _plant(Interceptor())
     no_bug.allows_bad_days = bug in BAD_DAY_BUGS
     hours = min(failure.violated_at_s / 3600.0, hours)
     result = planted_bugs.run_swarm_seed(failure.seed, hours, no_bug)

@@ -26,7 +26,7 @@ def check_leftovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Fin
         elif facts.has_controller is False:
             cause = NO_CONTROLLER
         elif pool is None or not uses_soft_taints(view, pool):
-            cause = "the ranking is off there"
+            cause = "soft taints are off there"
         else:
             continue
         message = f"unmoor's soft taints are still on {pluralize(len(nodes), 'node')}, but {cause}"

@@ -27,7 +27,7 @@ from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
-from unmoor.model.core.taint import is_soft_taint
+from unmoor.model.core.taint import Rank, is_soft_taint
 from unmoor.model.formatting import format_cost, join_limited, pluralize
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, rfc3339
@@ -468,4 +468,5 @@ def _describe_soft_taints(node: Node) -> dict[str, str]:
     if not node.rank:
         return {}
     keys = join_limited(t.key for t in node.spec.taints if is_soft_taint(t))
-    return {"soft taints": f"{keys}: new pods try cheaper or longer-lived nodes first"}
+    better = "nodes that will stay" if node.rank is Rank.GOING_SOON else "cheaper nodes"
+    return {"soft taints": f"{keys}: new pods try {better} first"}

@@ -81,7 +81,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     if view.identity.is_observing:
         return Step(memory=memory)
     state, metrics = _track_placements(view, memory or Memory(), concurrency.list_running(view))
-    recorded, pools = get_recorded_ranks(view), ranks.list_ranked_pools(view)
+    recorded, pools = get_recorded_ranks(view), ranks.list_tainted_pools(view)
     nodes = [n for n in view.sorted(NODES) if n.name in recorded or n.uid in state.nodes or n.rank]
     state, events = _update_histories(view, state, nodes, moment)
     ranked = [node for node in nodes if node.name in recorded or node.rank]
@@ -91,11 +91,11 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     histories, patches = dict(state.nodes), list[Patch]()
     wake_at = moment.after(POLL_S) if ranked else None
     for node in sorted(ranked, key=lambda node: lifted.get(node.name, inf)):
-        is_ranked = node.node_pool_name in pools and ranks.may_taint(view, node, moment)
+        may_taint = node.node_pool_name in pools and ranks.may_taint(view, node, moment)
         # A write to the node of a command is of no use, and could conflict with the command's.
-        if node.is_deleting or (is_ranked and node.disruption):
+        if node.is_deleting or (may_taint and node.disruption):
             continue
-        wanted = recorded.get(node.name) if is_ranked and node.name not in lifted else None
+        wanted = recorded.get(node.name) if may_taint and node.name not in lifted else None
         history = histories[node.uid]
         rank = _limit_writes(history, wanted or Rank.PREFERRED, moment)
         if rank is None or (patch := _build_patch(node, rank)) is None:
@@ -149,7 +149,7 @@ def _update_histories(
             times, until = history.changed_at, history.cooldown_until
             if rank is history.sent:
                 times = (*times, moment.mono)[-MAX_WRITES_PER_HOUR:]
-            elif rank < history.rank and pool in ranks.list_ranked_pools(view):
+            elif rank < history.rank and pool in ranks.list_tainted_pools(view):
                 until = moment.after(cooldown_s)
                 events.append(_report_removal(node, cooldown_s))
             history = WriteHistory(rank, changed_at=times, cooldown_until=until)

@@ -396,11 +396,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "how long a canary node and its pods must stay ready before drift uses the whole budget",
     ] = 3 * MINUTE
     soft_taints: Annotated[
-        bool,
+        bool | None,
         "unmoor.softTaints",
-        parsers.parse_bool,
-        "rank nodes with soft taints, so that new pods prefer cheap nodes that will stay",
-    ] = True
+        parsers.or_auto(parsers.parse_bool),
+        "auto: soft taints keep new pods off the nodes that are due for replacement; true: they "
+        "also rank the nodes by price and by coming waves, which overrides the pods' preferences; "
+        "false: no soft taints",
+    ] = None
     expiration_lead_time_s: Annotated[
         float | None,
         "unmoor.expirationLeadTime",

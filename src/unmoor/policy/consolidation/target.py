@@ -8,7 +8,7 @@ from functools import cached_property
 from unmoor.model.core.meta import parse_key
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import PDBS
+from unmoor.model.kinds import NODE_POOLS, PDBS
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.consolidation.estimate import rank_nodes
@@ -17,7 +17,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.limits import budgets
 from unmoor.policy.disruption.types import Candidate, CandidateScan
 from unmoor.policy.disruption.worth import objective
-from unmoor.policy.modes import get_mode, uses_soft_taints
+from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_pending_moves
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -64,25 +64,28 @@ class Target:
 
     @cached_property
     def leaving(self) -> list[Candidate]:
-        """The surplus nodes that waves should remove. Only soft taints keep pods away from them."""
-        if not uses_soft_taints(self._ctx.view):
+        """The surplus nodes that waves should remove. Only the ranking keeps pods off them."""
+        view = self._ctx.view
+        if not any(is_ranked(view, pool) for pool in view.all(NODE_POOLS).values()):
             return []
         pools = {candidate.node_pool.name: candidate.node_pool for candidate in self.surplus}
         active = {name for name, pool in pools.items() if _has_waves(self._ctx, pool)}
-        active = {name for name in active if uses_soft_taints(self._ctx.view, pools[name])}
+        active = {name for name in active if is_ranked(view, pools[name])}
         return [candidate for candidate in self.surplus if candidate.node_pool.name in active]
 
     @cached_property
     def running_wave(self) -> Disruption | None:
         """A running wave whose budget and room other commands would take.
 
-        Without soft taints, kube-scheduler may put its pods on any node, so the free room is not
+        Without the ranking, kube-scheduler may put its pods on any node, so the free room is not
         known until they have moved. A command that counted on that room would be cancelled.
         """
         view, running = self._ctx.view, (c for c in self._ctx.other_commands if not c.stall)
         # Beside Karpenter, the taints may be lifted at any time.
         is_steered = not get_mode(view.identity).provisioner_avoids_soft_taints
-        if (is_steered and uses_soft_taints(view)) or view.settings.max_concurrent_commands:
+        pools = (pool for pool in view.all(NODE_POOLS).values() if uses_soft_taints(view, pool))
+        is_steered = is_steered and {is_ranked(view, pool) for pool in pools} == {True}
+        if is_steered or view.settings.max_concurrent_commands:
             return next((c for c in running if c.spec.next_nodes and self.leaving), None)
         waves = (c for c in running if c.spec.method == Method.CONSOLIDATION)
         return next((c for c in waves if find_pending_moves(view, [c]).pods), None)

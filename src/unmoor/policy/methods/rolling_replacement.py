@@ -7,8 +7,8 @@ concurrent commands and has a budget, further nodes join the command, as many as
 The nodes of a static pool are replaced one for one, even if they are empty.
 
 Where possible, pods are not planned onto nodes that the same method will replace later, since they
-would have to move again. A PreferNoSchedule (soft) taint steers kube-scheduler the same way.
-Turning off ``unmoor.softTaints`` disables both.
+would have to move again. A PreferNoSchedule (soft) taint steers kube-scheduler the same way, while
+the pool has enough other nodes with room. Turning off ``unmoor.softTaints`` disables both.
 """
 
 from __future__ import annotations
@@ -41,6 +41,7 @@ from unmoor.policy.disruption.capacity import (
     pool_limits,
 )
 from unmoor.policy.disruption.capacity.availability import Availability
+from unmoor.policy.disruption.capacity.open_nodes import find_crowded_pools
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.limits import budget_accounting, concurrency, rollout
 from unmoor.policy.disruption.limits.backoff import check_backoff
@@ -56,7 +57,7 @@ from unmoor.policy.disruption.types import (
 from unmoor.policy.disruption.worth import committed_capacity
 from unmoor.policy.disruption.worth.removal import Removal, reject_infeasible, reject_unschedulable
 from unmoor.policy.methods import gangs, static_replacement
-from unmoor.policy.modes import get_mode, uses_soft_taints
+from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import forced_drain
@@ -102,10 +103,18 @@ def find_due_nodes(ctx: DisruptionContext, spec: RollingMethod) -> list[Node]:
     return nodes
 
 
-def _find_avoided_nodes(ctx: DisruptionContext, spec: RollingMethod) -> set[str]:
+def _find_avoided_nodes(ctx: DisruptionContext, spec: RollingMethod) -> dict[str, Rank]:
+    """Return the due nodes that plans avoid, each with the rank that it is expected to have."""
     view = ctx.view
     due = find_due_nodes(ctx, spec) if uses_soft_taints(view) else ()
-    return {n.name for n in due if uses_soft_taints(view, view.node_pool(n.node_pool_name))}
+    pools = {
+        node.name: pool
+        for node in due
+        if (pool := view.node_pool(node.node_pool_name)) and uses_soft_taints(view, pool)
+    }
+    unranked = (pool.name for pool in pools.values() if not is_ranked(view, pool))
+    crowded = find_crowded_pools(ctx, unranked, pools)
+    return {n: Rank.PREFERRED if p.name in crowded else Rank.GOING_SOON for n, p in pools.items()}
 
 
 def rank_outcomes(
@@ -118,8 +127,8 @@ def rank_outcomes(
     If kube-scheduler would leave a pod Pending in an outcome, or its drain would deadlock, a
     variant with extra NodeClaims is yielded before it. So is one that keeps replicas apart.
     """
-    due = _find_avoided_nodes(ctx, spec)
-    alternatives, ranks = [default], dict.fromkeys(due, Rank.GOING_SOON)
+    ranks = _find_avoided_nodes(ctx, spec)
+    alternatives, due = [default], set(ranks)
     if ctx.simulation is not None and not due.isdisjoint(default.placements.values()):
         alternatives.insert(0, ctx.simulation.with_cordoned(due).simulate_removal(nodes))
     for outcome in (outcome for outcome in alternatives if outcome.is_feasible):
@@ -364,7 +373,7 @@ def _plan_batch(
 
     A gang is not split for that. Return None if only one node is left.
     """
-    due = _find_avoided_nodes(ctx, spec) if len(batch) > 1 else set()
+    due = set(_find_avoided_nodes(ctx, spec) if len(batch) > 1 else ())
     is_gang = len(batch) > 1 and bool(gangs.list_linked_nodes(ctx, batch[0]))
     while len(batch) > 1:
         nodes = [candidate.node.name for candidate in batch]

@@ -1,1 +1,1 @@
-"""The ranking of nodes for kube-scheduler, which soft (PreferNoSchedule) taints express."""
+"""Soft (PreferNoSchedule) taints on leaving nodes, and the optional ranking of all nodes."""

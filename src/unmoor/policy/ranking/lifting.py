@@ -19,9 +19,9 @@ from unmoor.model.karpenter.node_claim import NodeClaim, parse_seconds
 from unmoor.model.kinds import NODE_CLAIMS, NODES
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.capacity.node_fit import NodeFit
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.modes import get_mode
-from unmoor.policy.ranking.fit import NodeFit
 
 EXPIRY_LEAD_S = 1 * MINUTE
 """An expiry is known in advance, so its taints are lifted this much earlier."""

@@ -1,8 +1,11 @@
-"""Ranks the nodes, so that kube-scheduler puts new pods where they can stay at the lowest price.
+"""Decides which nodes kube-scheduler should avoid.
 
-Nodes that a method will remove come last. For consolidation, those are the empty nodes and the
-surplus of the search's target. Among the others, spot and prepaid nodes come before on-demand ones.
-``preferences`` then improves ranks where workloads would otherwise lose their spread or affinity.
+By default, those are the nodes that are due for drift, expiration or repair, provided that their
+pool has enough other nodes with room. The nodes of a running command already have a hard taint.
+
+In a ranked pool, the empty nodes, the surplus of the search's target and the next nodes of a wave
+come last too. Among the others, spot and prepaid nodes come before on-demand ones. The ranking does
+not look at what pods prefer, and so overrides it.
 """
 
 from __future__ import annotations
@@ -24,22 +27,24 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership, pause
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.disruption.candidates import do_not_disrupt, eligibility
+from unmoor.policy.disruption.capacity.open_nodes import (
+    OpenNodes,
+    find_crowded_pools,
+    get_open_nodes,
+)
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.limits import budgets, circuit_breakers, rollout
 from unmoor.policy.disruption.types import Candidate, CandidateScan
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import MethodSpec
 from unmoor.policy.methods.rolling_replacement import TRANSIENT_BLOCKERS
-from unmoor.policy.modes import get_mode, uses_soft_taints
+from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.orchestration.placement_accuracy import resolve_node_name
-from unmoor.policy.ranking import preferences
 from unmoor.policy.verdict import Reason
 
 INTERVAL_S = 1 * MINUTE
 MIN_HOLD_S = 4 * MINUTE
 """The estimate varies, so a surplus node stays last for this long, plus ``timing.softTaintTTL``."""
-IMPROVED_S = 20 * MINUTE
-"""A rank that was improved for a workload stays for this long, since free room comes and goes."""
 NEW_NODE_S = 1 * MINUTE
 """A node is left alone for this long after it is initialized, so that its pods are bound first."""
 INTERVAL_PER_NODE_S = 0.12
@@ -50,8 +55,7 @@ class Ranking(msgspec.Struct, frozen=True):
     """The nodes that are not preferred, by name. Times are monotonic.
 
     ``held_until`` has the nodes that should go to save money, and ``wave_until`` those that a wave
-    has named as the next ones. ``surplus`` is that of the last estimate, and ``improved`` has the
-    ranks that workloads needed, each with its end.
+    has named as the next ones. ``surplus`` is that of the last estimate.
     """
 
     ranks: Mapping[str, Rank]
@@ -60,7 +64,6 @@ class Ranking(msgspec.Struct, frozen=True):
     held_until: Mapping[str, float] = {}
     rollout_until: float = -inf
     surplus: frozenset[str] = frozenset()
-    improved: Mapping[str, tuple[Rank, float]] = {}
 
 
 def read_ranks(view: View) -> dict[str, Rank]:
@@ -68,7 +71,8 @@ def read_ranks(view: View) -> dict[str, Rank]:
     return {node.name: rank for node in view.all(NODES).values() if (rank := node.rank)}
 
 
-def list_ranked_pools(view: View) -> set[str]:
+def list_tainted_pools(view: View) -> set[str]:
+    """Return the pools whose nodes may have soft taints."""
     mode = get_mode(view.identity)
     return {
         pool.name
@@ -78,8 +82,13 @@ def list_ranked_pools(view: View) -> set[str]:
     }
 
 
+def list_ranked_pools(view: View) -> set[str]:
+    ranked = (pool.name for pool in view.all(NODE_POOLS).values() if is_ranked(view, pool))
+    return list_tainted_pools(view).intersection(ranked)
+
+
 def may_taint(view: View, node: Node, moment: Moment) -> bool:
-    """Return whether a node of a ranked pool may have soft taints."""
+    """Return whether a node of one of those pools may have soft taints."""
     pool, claim = view.node_pool(node.node_pool_name), view.node_claim_for_node(node)
     if not (pool and claim and node.is_initialized and ownership.is_managed_node(view, node)):
         return False
@@ -105,7 +114,10 @@ def add_waves(
     view: View, ranking: Ranking, commands: Sequence[Disruption], moment: Moment
 ) -> Ranking:
     """Rank the next nodes of these commands last, which is much cheaper than a new ranking."""
-    if not (added := [name for command in commands for name in command.spec.next_nodes]):
+    named = [name for command in commands for name in command.spec.next_nodes]
+    pools = list_ranked_pools(view) if named else set()
+    added = [n.name for n in map(view.node, named) if n and n.node_pool_name in pools]
+    if not added:
         return ranking
     return msgspec.structs.replace(
         ranking,
@@ -120,7 +132,8 @@ def rank_nodes(
     """Rank the nodes while ``commands`` run. Without ``previous``, the taints take its place."""
     view, moment = ctx.view, ctx.moment
     expires_at = moment.after(max(INTERVAL_S, INTERVAL_PER_NODE_S * len(view.all(NODES))))
-    pools, hold_until = list_ranked_pools(view), _get_hold_end(view, moment)
+    pools, ranked = list_tainted_pools(view), list_ranked_pools(view)
+    hold_until = _get_hold_end(view, moment)
     if not pools or ctx.outages or (circuit_breakers.check_apply_only_mode(view) and not commands):
         return Ranking({}, expires_at)
     if previous is None:
@@ -130,7 +143,9 @@ def rank_nodes(
     due, surplus = set[str](), set[str]()
     for spec in methods_registry.METHODS:
         # While pods move, the estimate would take the half-filled replacements for surplus.
-        found = _find_leaving(ctx, spec, pools, with_target=not commands)
+        found = _find_leaving(
+            ctx, spec, pools if spec.is_rolling else ranked, with_target=not commands
+        )
         (due if spec.is_rolling else surplus).update(found)
     nodes = {
         name: candidate
@@ -146,38 +161,59 @@ def rank_nodes(
     held |= dict.fromkeys(sorted(confirmed.intersection(nodes) - destinations), hold_until)
     named = add_waves(view, previous, commands, moment).wave_until
     waves = {name: until for name, until in named.items() if moment.mono < until}
-    leaving = due.union(n for n in (*held, *waves) if n in nodes and not _is_protected(nodes[n]))
-    leaving |= ctx.stuck_nodes.keys()  # kube-scheduler would still send moved pods there.
-    staying = [candidate for name, candidate in nodes.items() if name not in leaving]
-    ranks = dict.fromkeys(_find_expensive(ctx, staying, pools), Rank.LESS_PREFERRED)
-    ranks |= {name: Rank.GOING_SOON for name in nodes if name in leaving}
-    rollout_until = hold_until if any(map(_is_rolling, commands)) else previous.rollout_until
-    # A pod gains nothing from a node that a rollout or the next wave is about to drain.
-    ignored = due if moment.mono < rollout_until else set()
-    ignored = ignored.union(waves, (node.name for command in commands for node in command.nodes))
-    improved = _improve_ranks(ctx, ranks, previous, ignored.union(ctx.stuck_nodes))
-    ranks |= {name: rank for name, (rank, _) in improved.items()}
-    tainted = {name: rank for name, rank in ranks.items() if rank}
-    estimated = previous.surplus if commands else frozenset(surplus)
-    return Ranking(tainted, expires_at, waves, held, rollout_until, estimated, improved)
-
-
-def _improve_ranks(
-    ctx: DisruptionContext, ranks: Mapping[str, Rank], previous: Ranking, ignored: set[str]
-) -> dict[str, tuple[Rank, float]]:
-    """Return the better ranks that workloads need now or needed recently, each with its end."""
-    kept = {
-        name: (rank, until)
-        for name, (rank, until) in previous.improved.items()
-        if ctx.moment.mono < until and rank < ranks.get(name, 0) and name not in ignored
-    }
-    start = {**ranks, **{name: rank for name, (rank, _) in kept.items()}}
-    # A new node is about to get its own rank, so no other node is improved to match it.
-    new = (
-        n for n, c in ctx.candidate_cache.candidates.items() if _is_new(c.node_claim, ctx.moment)
+    in_ranked = {name: c for name, c in nodes.items() if c.node_pool.name in ranked}
+    leaving = due.union(
+        n for n in (*held, *waves) if n in in_ranked and not _is_protected(nodes[n])
     )
-    needed = preferences.improve_ranks(ctx, start, previous.ranks, ignored.union(new))
-    return kept | {name: (rank, ctx.moment.after(IMPROVED_S)) for name, rank in needed.items()}
+    leaving |= ctx.stuck_nodes.keys()  # kube-scheduler would still send moved pods there.
+    staying = [candidate for name, candidate in in_ranked.items() if name not in leaving]
+    ranks = dict.fromkeys(_find_expensive(ctx, staying, ranked), Rank.LESS_PREFERRED)
+    ranks |= {name: Rank.GOING_SOON for name in nodes if name in leaving}
+    lifted = set(_find_lifted(ctx, {name: nodes[name] for name in ranks}, ranks, ranked))
+    tainted = {name: rank for name, rank in ranks.items() if name not in lifted}
+    rollout_until = hold_until if any(map(_is_rolling, commands)) else previous.rollout_until
+    estimated = previous.surplus if commands else frozenset(surplus)
+    return Ranking(tainted, expires_at, waves, held, rollout_until, estimated)
+
+
+def _find_lifted(
+    ctx: DisruptionContext,
+    nodes: Mapping[str, Candidate],
+    ranks: Mapping[str, Rank],
+    ranked: set[str],
+) -> Iterator[str]:
+    """Yield the ``nodes`` that must stay untainted despite their ``ranks``."""
+    pools = {candidate.node_pool.name for candidate in nodes.values()}
+    crowded = find_crowded_pools(ctx, pools - ranked, ranks)
+    is_beside = get_mode(ctx.view.identity).provisioner_avoids_soft_taints
+    for name, candidate in nodes.items():
+        # Karpenter would not count these pods, and might launch a node in the wrong domain.
+        spreads = (c for pod in candidate.pods for c in pod.spec.topology_spread_constraints)
+        is_counted = is_beside and any(c.node_taints_policy == "Honor" for c in spreads)
+        if (is_counted or candidate.node_pool.name in crowded) and name not in ctx.stuck_nodes:
+            yield name
+    for name in sorted(pools & ranked):
+        yield from _widen_first_rank(get_open_nodes(ctx, name), ranks)
+
+
+def _widen_first_rank(pool: OpenNodes, ranks: Mapping[str, Rank]) -> Iterator[str]:
+    """Yield the nodes of the second rank that replicas need for two nodes and two zones.
+
+    Full nodes of the first rank count. Cheap nodes are nearly always full, so expensive ones
+    would otherwise always be open.
+    """
+    owners = [(pod.metadata.controller or pod).uid for pod in pool.pods]
+    if len(set(owners)) == len(owners):
+        return
+    first = [node for node in pool.usable if node.name not in ranks]
+    second = (node for node in pool.usable if ranks.get(node.name) is Rank.LESS_PREFERRED)
+    # The nodes that are untainted now come first, which saves writes.
+    for node in sorted(second, key=lambda node: node.rank):
+        if not (missing := pool.count_missing(first)):
+            return
+        if pool.count_missing([*first, node]) < missing and pool.has_room(node):
+            first.append(node)
+            yield node.name
 
 
 def _is_rolling(command: Disruption) -> bool:

@@ -36,6 +36,7 @@ from unmoor.sim.invariants.ground_truth import (
 )
 from unmoor.sim.invariants.methods import is_cost_driven
 from unmoor.sim.invariants.running_work import RunningWorkInvariant
+from unmoor.sim.invariants.soft_taints import SoftTaintInvariant
 from unmoor.sim.invariants.surge_undo import SurgeUndoInvariant
 from unmoor.sim.invariants.tally import Check
 from unmoor.sim.invariants.windows import WindowInvariant
@@ -360,4 +361,5 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         surge.SurgeInvariant(history),
         SurgeUndoInvariant(history),
         DeviceInvariant(history),
+        SoftTaintInvariant(history),
     )

@@ -15,7 +15,7 @@ from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.taint import tolerates_all
 from unmoor.model.karpenter.node_pool import node_requirements
-from unmoor.sim.invariants import command_history, device_counts, replacements, surge
+from unmoor.sim.invariants import command_history, device_counts, replacements, soft_taints, surge
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
     COMMAND_MARKS,
@@ -197,23 +197,22 @@ def _no_marks_are_left(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """No soft taint stays on an unmanaged node, or in a pool that is released or opted out."""
+    """No soft taint stays on an unmanaged node, in a pool that is released or opted out, or
+    against the rule for pools without the ranking.
+    """
     for node in truth.all("Node"):
-        pool = truth.node_pool_for(node)
-        has_opted_out = pool and get_annotations(pool).get(names.SOFT_TAINTS) == names.FALSE
-        if not is_deleting(node) and (has_opted_out or not truth.may_disrupt(node)):
-            for taint in _list_soft_taints(node):
-                yield f"node {name_of(node)} still has the {taint['key']} taint", _ref(node)
-
-
-def _list_soft_taints(node: JSON) -> list[JSON]:
-    keys, taints = (names.LESS_PREFERRED, names.SOFT_TAINT), node["spec"].get("taints") or ()
-    return [taint for taint in taints if taint["key"] in keys and taint.get("value") == names.TRUE]
+        if is_deleting(node) or not (taints := soft_taints.list_soft_taints(node)):
+            continue
+        choice, message = soft_taints.get_choice(truth, node), f"node {name_of(node)} still has"
+        if choice == names.FALSE or not truth.may_disrupt(node):
+            yield from ((f"{message} the {taint['key']} taint", _ref(node)) for taint in taints)
+        elif choice != names.TRUE and (cause := soft_taints.explain_needless(truth, node)):
+            yield f"{message} soft taints, although {cause}", _ref(node)
 
 
 def _ranking_leaves_no_pod_pending(truth: GroundTruth) -> Iterator[LivenessGap]:
     """The taints of the ranking filter no pod, and keep no node from being launched for one."""
-    taints = [(node, taint) for node in truth.all("Node") for taint in _list_soft_taints(node)]
+    taints = [(n, taint) for n in truth.all("Node") for taint in soft_taints.list_soft_taints(n)]
     for node, taint in taints:
         if taint["effect"] != "PreferNoSchedule":
             yield f"node {name_of(node)} has {taint['key']}:{taint['effect']}", _ref(node)
@@ -224,9 +223,7 @@ def _ranking_leaves_no_pod_pending(truth: GroundTruth) -> Iterator[LivenessGap]:
 def _only_due_nodes_wait(truth: GroundTruth) -> Iterator[LivenessGap]:
     """A node keeps the taint of a waiting node only while it is due for replacement."""
     for node in truth.all("Node"):
-        claims = truth.node_claims_for(node["spec"].get("providerID", ""))
-        is_due = any(has_condition(c, kind) for c in claims for kind in ("Drifted", "Expired"))
-        is_due = is_due or is_unhealthy_or_requested(truth, node)
+        is_due = soft_taints.is_due(truth, node)
         if not is_due and any(t["key"] == names.WAITING for t in node["spec"].get("taints") or ()):
             yield f"node {name_of(node)} still has the {names.WAITING} taint", _ref(node)
 

@@ -81,7 +81,7 @@ def is_eventual(command: JSON) -> bool:
 # Emptiness.
 
 
-def _parse_seconds(text: str) -> int | None:
+def parse_seconds(text: str) -> int | None:
     """Parse a duration in the forms that the scenarios and the defaults of v1 use."""
     return None if text == "Never" else int(text[:-1]) * {"s": 1, "h": 3600}[text[-1]]
 
@@ -91,7 +91,7 @@ def _get_empty_ttl_s(pool: JSON) -> int | None:
         return cast("int | None", pool["spec"].get("ttlSecondsAfterEmpty"))
     disruption = pool["spec"]["disruption"]
     is_when_empty = disruption["consolidationPolicy"] == "WhenEmpty"
-    return _parse_seconds(disruption["consolidateAfter"]) if is_when_empty else None
+    return parse_seconds(disruption["consolidateAfter"]) if is_when_empty else None
 
 
 def _has_ttl(node_pool: JSON) -> bool:
@@ -145,7 +145,7 @@ def _expiration_overdue(truth: GroundTruth, node: JSON, node_pool: JSON) -> str:
     ttl_s = node_pool["spec"].get("ttlSecondsUntilExpired")
     if node_pool["kind"] == "NodePool":  # Each NodeClaim has its own lifetime.
         claim = truth.node_claims_for(node["spec"]["providerID"])[0]
-        ttl_s = _parse_seconds(claim["spec"]["expireAfter"])
+        ttl_s = parse_seconds(claim["spec"]["expireAfter"])
     if ttl_s is None or any(_occupies_node(truth, pod) for pod in truth.pods_on(name_of(node))):
         return ""
     age_s = (truth.now() - created_at(node)).total_seconds()

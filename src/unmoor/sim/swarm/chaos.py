@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from itertools import count
 from random import Random
@@ -92,6 +92,8 @@ class Interceptor:
 
     allows_bad_days = True
     """Without them, a seed that is known to find a rare bug does not depend on their draws."""
+    settings: Mapping[str, str] = {}
+    """These replace the drawn settings, for the same reason."""
 
     def wrap_api(self, api: Api) -> Api:
         """Wrap a process's API port, outside its fault injector."""

@@ -128,7 +128,8 @@ class SwarmRun:
     ) -> None:
         """Faults and user actions last for ``seconds``; nothing happens before ``run``."""
         self._surges = surges.draw_request(scenario.seed) if self._may_stall else surges.NONE
-        scenario = replace(scenario, settings=scenario.settings | self._surges.settings)
+        settings = {**scenario.settings, **self._surges.settings, **interceptor.settings}
+        scenario = replace(scenario, settings=settings)
         self._scenario = scenario
         self._seconds = seconds
         boot_s = scenario.provisioning.boot_s

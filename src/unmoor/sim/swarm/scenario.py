@@ -43,10 +43,10 @@ def oversized_types(seed: int, choices: Sequence[str]) -> tuple[str, ...]:
 
 
 def with_disruption_settings(seed: int, node_pools: Sequence[Manifest]) -> Iterator[Manifest]:
-    """Add limits, consolidation, budgets, expiration, windows and repair rules to the NodePools."""
+    """Add limits, consolidation, budgets, expiration, windows, repair rules and the ranking."""
     consolidated = _with_consolidation(seed, _with_limits(seed, node_pools))
     limited = _with_windows(seed, _with_expiration(seed, _with_budgets(seed, consolidated)))
-    yield from _with_repair(seed, limited)
+    yield from _with_ranking(seed, _with_repair(seed, limited))
 
 
 def _with_limits(seed: int, node_pools: Sequence[Manifest]) -> Iterator[Manifest]:
@@ -142,6 +142,26 @@ def _with_repair(seed: int, node_pools: Iterable[Manifest]) -> Iterator[Manifest
             budgets.append({"nodes": limit, "reasons": ["Unhealthy"]})
             annotations[names.BUDGETS] = json.dumps(budgets)
         yield ref, {**body, "metadata": {**body["metadata"], "annotations": annotations}}
+
+
+def draw_soft_taints(seed: int) -> str:
+    """Return the setting's value, "" for the default, or "pool" for a ranking per pool."""
+    return Random(f"swarm/soft taints/{seed}").choice(("", "", names.FALSE, names.TRUE, "pool"))
+
+
+def _with_ranking(seed: int, node_pools: Iterable[Manifest]) -> Iterator[Manifest]:
+    """Where pools ask for the ranking, every other one does."""
+    for index, (ref, body) in enumerate(node_pools):
+        if draw_soft_taints(seed) == "pool" and index % 2 == 0:
+            annotations = body["metadata"].get("annotations", {}) | {names.SOFT_TAINTS: names.TRUE}
+            yield ref, {**body, "metadata": {**body["metadata"], "annotations": annotations}}
+        else:
+            yield ref, body
+
+
+def _draw_soft_taint_setting(seed: int) -> dict[str, str]:
+    value = draw_soft_taints(seed)
+    return {"unmoor.softTaints": value} if value in {names.TRUE, names.FALSE} else {}
 
 
 def _clock(minutes: int) -> str:
@@ -395,6 +415,7 @@ def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
         | draw_cooldown_setting(seed)
         | _draw_concurrency_setting(seed)
         | _draw_repack_settings(seed)
+        | _draw_soft_taint_setting(seed)
         | _draw_commitments(seed, types),
         faults=(*faults, *(CONSISTENCY_FAULTS if consistency else ())),
         api=ApiFaults(**api),

@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from unmoor.model import names
+from unmoor.model.config.parsers import AUTO
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.key_mistakes import find_ignored_keys, list_pool_locations
 from unmoor.model.validation import FieldError, truncate_text
@@ -48,8 +49,8 @@ def _find_problems(annotations: Mapping[str, str]) -> Iterator[tuple[str, str, s
         remedy = f"use {names.TRUE}, or {names.FALSE} to allow disruption"
         yield names.OBSERVE, value, f"it is treated as {names.TRUE}", remedy
     value = annotations.get(names.SOFT_TAINTS, "")
-    if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
-        yield names.SOFT_TAINTS, value, "it is treated as false", "use true or false"
+    if value.strip().lower() not in {"", names.TRUE, names.FALSE, AUTO}:
+        yield names.SOFT_TAINTS, value, "it is treated as false", "use true, false or auto"
     value = annotations.get(names.PAUSED, "")
     if (parsed := pause.parse_pause(value)) is not None and parsed.parse_error:
         yield names.PAUSED, value, parsed.parse_error, pause.INVALID_TIME_REMEDY

@@ -1,0 +1,184 @@
+"""Invariant: without the ranking, only leaving nodes get soft taints, and others stay open.
+
+It reads raw objects and shares no code with the policy that it checks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import inf
+
+from unmoor.model import names, quantity
+from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.ground_truth import (
+    GroundTruth,
+    created_at,
+    get_annotations,
+    get_status,
+    get_zone,
+    has_condition,
+    is_deleting,
+    is_workload,
+    kind_of,
+    list_marks,
+    name_of,
+    pool_name,
+    uid_of,
+)
+from unmoor.sim.invariants.methods import parse_seconds
+from unmoor.sim.invariants.repair import is_unhealthy_or_requested
+from unmoor.sim.invariants.tally import Check
+
+SETTING = "unmoor.softTaints"
+DECISION_AGE_S = 180.0
+"""A write may rest on a decision of this age, on top of the staleness of the cache."""
+
+
+def list_soft_taints(node: JSON) -> list[JSON]:
+    keys, taints = (names.LESS_PREFERRED, names.SOFT_TAINT), node["spec"].get("taints") or ()
+    return [taint for taint in taints if taint["key"] in keys and taint.get("value") == names.TRUE]
+
+
+def get_choice(truth: GroundTruth, node: JSON) -> str:
+    """Return "true", "false" or "auto" for the node's pool."""
+    config = truth.get("ConfigMap", CONFIG_MAP_NAME, NAMESPACE) or {}
+    cluster = str((config.get("data") or {}).get(SETTING, "auto"))
+    pool = truth.node_pool_for(node) or {"metadata": {}}
+    own = get_annotations(pool).get(names.SOFT_TAINTS, cluster)
+    return cluster if cluster == names.FALSE else own
+
+
+def is_due(truth: GroundTruth, node: JSON) -> bool:
+    claims = truth.node_claims_for(node["spec"].get("providerID", ""))
+    has_reason = any(has_condition(c, kind) for c in claims for kind in ("Drifted", "Expired"))
+    return has_reason or is_unhealthy_or_requested(truth, node)
+
+
+def _is_leaving(truth: GroundTruth, node: JSON, skew_s: float = 0.0) -> bool:
+    """Beside Karpenter, no condition marks an expiry. It is due in the last quarter of the
+    lifetime, or earlier if the pool has maintenance windows.
+    """
+    claims = truth.node_claims_for(node["spec"].get("providerID", "")) if truth.is_beside else []
+    pool = truth.node_pool_for(node) or {"metadata": {}}
+    share = 0.0 if names.MAINTENANCE_WINDOWS in get_annotations(pool) else 0.75
+    return is_due(truth, node) or any(
+        (truth.now() - created_at(claim)).total_seconds() + skew_s + 1 >= share * ttl_s
+        for claim in claims
+        if (ttl_s := parse_seconds(claim["spec"]["expireAfter"])) is not None
+    )
+
+
+def explain_needless(truth: GroundTruth, node: JSON) -> str:
+    """Say why a node of a pool without the ranking must lose its soft taints, or return ""."""
+    if names.DISRUPTION in get_annotations(node) or _may_be_stuck(truth, node):
+        return ""
+    if not _is_leaving(truth, node):
+        return "it is not leaving"
+    pool = _list_pool(truth, node)
+    pods = (pod for other in pool for pod in truth.pods_on(name_of(other)) if is_workload(pod))
+    smallest = min(map(_get_cpu, pods), default=0)
+    untainted = (other for other in pool if _is_usable(other) and not list_soft_taints(other))
+    with_room = [other for other in untainted if _get_free_cpu(truth, other) >= smallest]
+    return _describe_lack(with_room, [other for other in pool if _is_usable(other)])
+
+
+def _list_pool(truth: GroundTruth, node: JSON) -> list[JSON]:
+    in_pool = (other for other in truth.all("Node") if pool_name(other) == pool_name(node))
+    return [other for other in in_pool if truth.is_managed_node(other)]
+
+
+def _may_be_stuck(truth: GroundTruth, node: JSON) -> bool:
+    """A node on which the pods of several workloads do not start is tainted in any case."""
+    return sum(get_status(p).get("phase") == "Pending" for p in truth.pods_on(name_of(node))) > 1
+
+
+def _is_usable(node: JSON) -> bool:
+    is_closed = node["spec"].get("unschedulable") or is_deleting(node) or list_marks(node)
+    return has_condition(node, "Ready") and not is_closed
+
+
+def _get_cpu(pod: JSON) -> int:
+    requests = ((c.get("resources") or {}).get("requests") or {} for c in pod["spec"]["containers"])
+    return sum(quantity.parse(request.get("cpu", "0")) for request in requests)
+
+
+def _get_free_cpu(truth: GroundTruth, node: JSON) -> int:
+    used = sum(_get_cpu(pod) for pod in truth.pods_on(name_of(node)) if is_workload(pod))
+    return quantity.parse(get_status(node)["allocatable"]["cpu"]) - used
+
+
+def _describe_lack(open_nodes: list[JSON], pool: list[JSON]) -> str:
+    if len(open_nodes) <= 1:
+        return "fewer than two nodes of its pool are open to new pods"
+    if len(set(map(get_zone, open_nodes))) == 1 < len(set(map(get_zone, pool))):
+        return "its pool is open to new pods in only one of its zones"
+    return ""
+
+
+class SoftTaintInvariant:
+    """Checks each write that taints a node. Free room is only checked once the cluster rests."""
+
+    name = "only-leaving-nodes-are-tainted"
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._history, self._truth = history, history.truth
+        self._leaving_at: dict[str, float] = {}
+        """By node name: the last write at which it was due."""
+        self._stuck_at: dict[str, float] = {}
+        self._closed: dict[str, tuple[JSON, float]] = {}
+        """By UID: a node as it last took pods, and when it stopped."""
+        self._opened_at: dict[str, float] = {}
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        del writer
+        truth, node = self._truth, entry.obj
+        if node.get("kind") != "Node" or not list_soft_taints(node):
+            return
+        if list_soft_taints(entry.old or node) or get_choice(truth, node) == names.TRUE:
+            return
+        yield Check.APPLIES
+        since_s = truth.time_s() - self._history.tolerances.staleness_s - DECISION_AGE_S
+        if _may_be_stuck(truth, node) or self._stuck_at.get(name_of(node), -inf) >= since_s:
+            return
+        was_leaving = self._leaving_at.get(name_of(node), -inf) >= since_s
+        if not (was_leaving or _is_leaving(truth, node, self._history.tolerances.skew_s)):
+            yield "the node is not due for drift, expiration or repair"
+        usable = [n for n in _list_pool(truth, node) if _is_usable(n)]
+        closed = (n for n, at_s in self._closed.values() if at_s >= since_s)
+        others = {uid_of(n): n for n in (*closed, *usable) if pool_name(n) == pool_name(node)}
+        peers = (n for uid, n in others.items() if uid != uid_of(node))
+        open_nodes = [n for n in peers if not (list_soft_taints(n) and _is_leaving(truth, n))]
+        known = [n for n in usable if self._opened_at.get(uid_of(n), inf) < since_s]
+        if lack := _describe_lack(open_nodes, known):
+            yield f"the node is tainted although {lack}"
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        """Note the state before a write, which a process may still see afterwards."""
+        del writer
+        truth, old, now_s = self._truth, entry.old, self._truth.time_s()
+        if old is None:
+            return
+        if kind_of(old) == "Pod" and get_status(old).get("phase") == "Pending":
+            name = old["spec"].get("nodeName", "")
+            pending = (p for p in truth.pods_on(name) if get_status(p).get("phase") == "Pending")
+            if name and any(uid_of(pod) != uid_of(old) for pod in pending):
+                self._stuck_at[name] = now_s
+        elif kind_of(old) == "NodeClaim":
+            if has_condition(old, "Drifted") or has_condition(old, "Expired"):
+                self._leaving_at[get_status(old).get("nodeName", "")] = now_s
+        elif kind_of(old) == "Node":
+            self._record_node(old, entry)
+
+    def _record_node(self, old: JSON, entry: WriteRecord) -> None:
+        truth, now_s = self._truth, self._truth.time_s()
+        if is_unhealthy_or_requested(truth, old):
+            self._leaving_at[name_of(old)] = now_s
+        if not _is_usable(old):
+            self._opened_at.pop(uid_of(old), None)
+        elif entry.type == "DELETED" or not _is_usable(entry.obj):
+            self._closed[uid_of(old)] = old, now_s
+        if _is_usable(entry.obj):
+            self._opened_at.setdefault(uid_of(old), now_s)
