@@ -402,6 +402,17 @@ def test_release_replaces_plain_manifests_and_leaves_nodes_and_crds_behind(plane
     plane.get("crd/machines.karpenter.sh")
 
 
+def test_a_pause_before_the_installation_is_kept_by_it(plane):
+    options = (f"--kubeconfig={plane.kubeconfig}", "--namespace=karpenter")
+    subprocess.run([UNMOOR, "pause", "--all", "--reason=trial", *options], check=True)
+
+    check("helm", "install", "unmoor", CHART, values_option("beside"), "--skip-crds", *options)
+    installed = plane.get(f"configmap/{settings.CONFIG_MAP_NAME}", "--namespace=karpenter")
+    check("helm", "uninstall", "unmoor", *options)
+
+    assert "trial" in installed["data"]["unmoor.paused"]
+
+
 @pytest.mark.parametrize("mode", MODES)
 def test_the_guides_alert_values_mount_the_token_and_allow_the_record(mode):
     manifests = render(mode, ALERT_VALUES | {"prices": PRICES})

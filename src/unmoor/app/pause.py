@@ -30,6 +30,8 @@ T = TypeVar("T")
 
 CLUSTER = "cluster"
 _CHART_LABEL = "app.kubernetes.io/name"
+_HELM_RELEASE = "unmoor"
+"""The name under which the guides install the chart, which has the settings ConfigMap too."""
 READ_TIMEOUT_S = 20.0
 EARLY_READ_TIMEOUT_S = 3.0
 """The limit for a read that comes before the write, and so delays the pause."""
@@ -202,7 +204,8 @@ class Pauser:
 
     async def _create_settings(self, data: JSON) -> None:
         ref = self.request.settings
-        body = {"metadata": {"name": ref.name, "namespace": ref.namespace}, "data": data}
+        for_helm = gitops.build_helm_metadata(_HELM_RELEASE, ref.namespace)
+        body = {"metadata": {"name": ref.name, "namespace": ref.namespace} | for_helm, "data": data}
         await self.api.create(ref, body, dry_run=self.request.dry_run)
         self.warnings.append(
             f"{_describe(ref)} is missing, so the pause creates it: a controller with another "

@@ -5,6 +5,8 @@ from __future__ import annotations
 from unmoor.model.core.meta import JSON
 
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
+_HELM_RELEASE = "meta.helm.sh/release-name"
+_HELM_LABELS = {"app.kubernetes.io/managed-by": "Helm"}
 _SIGNS = {
     "Argo CD": (
         "argocd.argoproj.io/tracking-id",
@@ -20,7 +22,7 @@ _SIGNS = {
     ),
     "Config Sync": ("configmanagement.gke.io/managed",),
     "Terraform": ("Terraform",),
-    "Helm": ("meta.helm.sh/release-name", "helm"),
+    "Helm": (_HELM_RELEASE, "helm"),
 }
 """The labels, annotations and field managers of each tool. Helm is last, as the others run it."""
 
@@ -28,8 +30,16 @@ _SIGNS = {
 def find_tool(metadata: JSON) -> str:
     """Return the name of the tool that manages the object, or ""."""
     found = {*(metadata.get("labels") or ()), *(metadata.get("annotations") or ())}
+    if metadata.get("labels") == _HELM_LABELS:
+        found.discard(_HELM_RELEASE)  # No release has imported it yet, and added its own labels.
     found |= {entry.get("manager") for entry in metadata.get("managedFields") or ()}
     return next((tool for tool, signs in _SIGNS.items() if found.intersection(signs)), "")
+
+
+def build_helm_metadata(release: str, namespace: str) -> JSON:
+    """Return the metadata without which ``helm install`` refuses to import an existing object."""
+    annotations = {_HELM_RELEASE: release, "meta.helm.sh/release-namespace": namespace}
+    return {"labels": dict(_HELM_LABELS), "annotations": annotations}
 
 
 def is_annotation_applied(metadata: JSON, key: str) -> bool:

@@ -211,6 +211,20 @@ async def test_missing_settings_are_created_unless_the_chart_has_others(cluster)
     assert get_value(cluster, "--all") == VALUE
 
 
+async def test_helm_can_import_the_settings_that_a_pause_creates(cluster):
+    cluster.server.delete(SETTINGS)
+
+    await run(cluster, "pause", "--all", *WHY)
+
+    metadata = cluster.server.get(SETTINGS)["metadata"]
+    assert metadata["labels"] == {"app.kubernetes.io/managed-by": "Helm"}
+    assert metadata["annotations"] == {
+        "meta.helm.sh/release-name": "unmoor",
+        "meta.helm.sh/release-namespace": "karpenter",
+    }
+    assert "Helm manages" not in (await run(cluster, "resume", "--all")).stderr
+
+
 async def test_settings_that_helm_manages_are_changed_with_a_warning(cluster):
     cluster.server.patch(
         SETTINGS, {"metadata": {"annotations": {"meta.helm.sh/release-name": "u"}}}
