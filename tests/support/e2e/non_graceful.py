@@ -119,11 +119,12 @@ def summarize_objects(view: View) -> JSON:
     """Return the compared fields of each pod, node and VolumeAttachment."""
     summary: JSON = {}
     for pod in view.sorted(kinds.PODS):
+        target = find_condition(pod.status.conditions, "DisruptionTarget")
         summary[f"pod/{pod.name}"] = {
             "node": pod.node_name,
             "status": (pod.status.phase, pod.status.reason, pod.status.message),
             "grace": pod.metadata.deletion_grace_period_seconds,
-            "target": find_condition(pod.status.conditions, "DisruptionTarget"),
+            "target": target and (target.status, target.reason, target.message),
         }
     for node in view.sorted(kinds.NODES):
         status = node.status
