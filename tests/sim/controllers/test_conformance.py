@@ -16,6 +16,7 @@ import pytest
 
 from tests.support import controlplane
 from tests.support.sim.cluster import TYPES_BY_NAME, workload
+from tests.support.sim.storage import FOREVER_S
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
 from unmoor.lifecycle.effects import Patch
@@ -300,7 +301,8 @@ async def node_without_heartbeat_is_unreachable(harness: Harness) -> None:
         return {pod.node_name[-1:]: pod.is_ready for pod in pods.items}
 
     await harness.until("ready", ready, {"a": True, "b": True})
-    harness.kubelets.crash(name, for_s=GRACE_S * 2)
+    # It stays down until all is observed: a zone gets at most one NoExecute taint in ten seconds.
+    harness.kubelets.crash(name, for_s=FOREVER_S)
     unreachable = [
         f"node.kubernetes.io/unreachable:{effect}" for effect in ("NoExecute", "NoSchedule")
     ]
@@ -313,6 +315,7 @@ async def node_without_heartbeat_is_unreachable(harness: Harness) -> None:
     }
     assert conditions["Ready"] == ("Unknown", "NodeStatusUnknown")
 
+    harness.kubelets.crash(name, for_s=0)
     await harness.until("taints", lambda: taints(harness, name), [])
     await harness.until("ready", ready, {"a": True, "b": True})
 
