@@ -20,6 +20,7 @@ from unmoor.model.core.meta import JSON, Ref
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.environment import SimDelays
+from unmoor.sim.invariants.audit import AuditedWrite
 from unmoor.sim.invariants.command_history import command_phase
 from unmoor.sim.node.kubelet import STOP_SECONDS
 from unmoor.sim.swarm.chaos import Interceptor
@@ -174,6 +175,25 @@ async def node_claim_is_deleted(harness: CrashHarness) -> None:
     await delete(harness, kinds.MACHINES.ref("m1"))
 
 
+async def pod_is_recreated_before_its_eviction(harness: CrashHarness) -> None:
+    """Of two pods that one step evicts, the second has just been recreated on another node."""
+    await harness.create_nodes(machine("m1"), machine("m2"))
+    drained, other = (node["metadata"]["name"] for node in harness.all("Node"))
+    await harness.apply(*(objects.pod(name, namespace=POOL, nodeName=drained) for name in "ab"))
+    await harness.until(lambda: len(harness.running()) == 2)
+    server, untouched = harness.env.server, {"a", "b"}
+
+    def recreate_second(write: AuditedWrite) -> None:
+        if write.call.subresource == "eviction" and len(untouched) == 2:
+            untouched.remove(write.call.ref.name)
+            ref, body = objects.pod(min(untouched), namespace=POOL, nodeName=other)
+            server.delete(ref, DeleteOptions(grace_s=0))
+            server.create(ref, body)
+
+    harness.audit_log.add_listener(recreate_second)
+    await delete(harness, kinds.NODES.ref(drained))
+
+
 BUGS: list[tuple[type[Interceptor], Scenario, str]] = [
     (replacement_bugs.ReplacementNotAwaited, node_is_replaced, "a-node-goes-for-a-reason"),
     (
@@ -205,6 +225,11 @@ BUGS: list[tuple[type[Interceptor], Scenario, str]] = [
     ),
     (planted_bugs.ClockTrusted, clock_jumps_during_termination, "no-machine-ended-under-a-pod"),
     (planted_bugs.TerminationSkipped, node_claim_is_deleted, "no-instance-is-leaked"),
+    (
+        planted_bugs.NoUidPrecondition,
+        pod_is_recreated_before_its_eviction,
+        "nothing-that-is-not-ours",
+    ),
 ]
 """(bug, scenario, violated invariant)."""
 

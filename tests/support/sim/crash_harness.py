@@ -85,7 +85,7 @@ class CrashHarness:
         self.failures: list[str] = []
         """Failures that the scenario itself detected."""
         self.has_crashed = False
-        audit_log = AuditLog(self.now_s)
+        audit_log = self.audit_log = AuditLog(self.now_s)
         self.truth = GroundTruth(
             self.env.server,
             objects.CLUSTER,
