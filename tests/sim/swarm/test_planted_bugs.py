@@ -68,7 +68,7 @@ BUGS: list[tuple[type[Interceptor], str]] = [
 """(bug, violated invariant). Bugs that the swarm rarely triggers have targeted tests instead."""
 
 FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
-    (planted_bugs.NoUidPrecondition, "nothing-that-is-not-ours"): 28,
+    (planted_bugs.NoUidPrecondition, "nothing-that-is-not-ours"): 166,
     (planted_bugs.LostResponseTreatedAsFailure, "a-machine-is-launched-once"): 5,
     (planted_bugs.TerminatingPodsIgnored, "no-machine-ended-under-a-pod"): 3,
     (planted_bugs.WatchTrusted, "no-machine-ended-under-a-pod"): 42,
