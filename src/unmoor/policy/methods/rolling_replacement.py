@@ -311,7 +311,7 @@ def list_static_outcomes(
     ctx: DisruptionContext, spec: RollingMethod, candidate: Candidate
 ) -> Iterator[SchedulingResult]:
     """Yield the outcomes of replacing a node of a static pool, best first."""
-    due = _find_avoided_nodes(ctx, spec) - {candidate.node.name}
+    due = _find_avoided_nodes(ctx, spec).keys() - {candidate.node.name}
     return static_replacement.simulate(ctx, candidate, due)
 
 

@@ -96,7 +96,9 @@ def _may_be_stuck(truth: GroundTruth, node: JSON) -> bool:
 
 
 def _is_usable(node: JSON) -> bool:
-    is_closed = node["spec"].get("unschedulable") or is_deleting(node) or list_marks(node)
+    """The annotation of a wait only records its start, so the node still takes pods."""
+    marks = set(list_marks(node)) - {names.WAITING_SINCE}
+    is_closed = node["spec"].get("unschedulable") or is_deleting(node) or marks
     return has_condition(node, "Ready") and not is_closed
 
 

@@ -14,6 +14,7 @@ from unmoor.model.core import taint
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import NODES
+from unmoor.policy import ownership
 from unmoor.policy.disruption.capacity.node_fit import NodeFit
 from unmoor.policy.disruption.context import DisruptionContext
 
@@ -68,7 +69,7 @@ def _new_cache(_: DisruptionContext) -> dict[str, OpenNodes]:
 def _group_by_pool(ctx: DisruptionContext) -> dict[str, list[Node]]:
     by_pool = defaultdict[str, list[Node]](list)
     for node in ctx.view.sorted(NODES):
-        if not node.is_deleting:
+        if not node.is_deleting and ownership.is_managed_node(ctx.view, node):
             by_pool[node.node_pool_name].append(node)
     return by_pool
 
