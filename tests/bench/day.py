@@ -56,15 +56,18 @@ MEASURES = {
 ERRORS = {"crashes": "crashes", "unpricedNodes": "nodes without a price", "lostPods": "lost pods"}
 
 
-def measure(trace: str, name: str, seed: int, hours: float, deployments: int) -> dict[str, Any]:
+def measure(
+    trace: str, name: str, seed: int, hours: float, deployments: int, soft_taints: str = "auto"
+) -> dict[str, Any]:
     """Run the half of ``sim replay --compare`` that has the controller ``name``."""
+    settings = {"unmoor.softTaints": soft_taints}
     scenario = ReplayScenario(
         trace=trace.removesuffix(PACKING),
         mode=MODES[name],
         seed=seed,
         hours=hours,
         deployments=deployments,
-        settings={scoring.SETTING: MOST_ALLOCATED} if trace.endswith(PACKING) else {},
+        settings=settings | ({scoring.SETTING: MOST_ALLOCATED} if trace.endswith(PACKING) else {}),
     )
     inventory = loader.SnapshotOptions(keeps_raw=True).inventory(lambda _: None)
     virtual_time.run(trace_cluster.provision(scenario.generate_trace(), seed, inventory))
@@ -98,7 +101,7 @@ def list_halves(traces: list[str]) -> list[tuple[str, str]]:
 def run(size: BenchSize, directory: Path = DIRECTORY) -> dict[str, Any]:
     """Measure the selected traces, and return them with the saved results of the others."""
     sizes = {"seed": size.day_seed, "hours": size.day_hours, "deployments": size.day_deployments}
-    args = [str(value) for value in sizes.values()]
+    args = [*map(str, sizes.values()), size.soft_taints]
     directory /= "-".join((results.get_revision("HEAD:src"), *args))
     files = {trace: {name: directory / f"{trace}-{name}.json" for name in MODES} for trace in RUNS}
     selected = size.day_traces.split(",")
@@ -143,5 +146,5 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
 BENCHMARK = Benchmark(NAME, run, read)
 
 if __name__ == "__main__":
-    _, trace, name, seed, hours, deployments = sys.argv
-    print(json.dumps(measure(trace, name, int(seed), float(hours), int(deployments))))
+    _, trace, name, seed, hours, deployments, soft_taints = sys.argv
+    print(json.dumps(measure(trace, name, int(seed), float(hours), int(deployments), soft_taints)))

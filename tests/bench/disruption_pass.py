@@ -17,6 +17,7 @@ from collections.abc import Collection
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from tests.bench.instruments import LoopLatency, Stopwatch, memory_mb, print_measured
 from tests.bench.projected_cluster import ProjectedCluster
@@ -102,6 +103,7 @@ def measure(nodes: int, pods: int) -> dict[str, Any]:
 
 def _measure_ranking(cluster: ProjectedCluster, names: list[str]) -> dict[str, Any]:
     """Measure a ranking as a running controller repeats it: after another, and after a change."""
+    cluster.store.settings = replace(cluster.store.settings, soft_taints=True)
     previous = rank_nodes(cluster.new_context(), (), None)
     change_pods(cluster.store, names, 3)
     cluster.moment = Moment(cluster.moment.wall, previous.expires_at)

@@ -47,6 +47,8 @@ class BenchSize(NamedTuple):
     broken_hours: float = 4.0
     broken_deployments: int = 40
     broken_jobs: int = 2
+    soft_taints: str = "auto"
+    """``unmoor.softTaints`` in the comparisons with Karpenter. "true" turns the ranking on."""
 
 
 class Figure(NamedTuple):

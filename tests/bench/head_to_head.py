@@ -41,6 +41,7 @@ from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
 from unmoor.model import kinds, names
+from unmoor.model.config.parsers import AUTO
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import Resource
 from unmoor.runtime.cache.informer import Informer
@@ -122,7 +123,7 @@ def run_cluster(
 
 @contextmanager
 def run_copies(
-    database: Path, types: Sequence[str] = TYPES
+    database: Path, soft_taints: str, types: Sequence[str] = TYPES
 ) -> Iterator[tuple[dict[str, Karpenter], Beside]]:
     """Run two copies of a cluster, with unmoor beside Karpenter in one. Logs go next to them."""
     with ExitStack() as stack:
@@ -137,6 +138,8 @@ def run_copies(
             karpenter.start()
         beside = Beside(clusters[BESIDE])
         beside.cli("adopt", f"nodepool/{POOL}")
+        if soft_taints != AUTO:
+            beside.configure({"unmoor.softTaints": soft_taints}, is_fast=False)
         beside.start()
         stack.callback(beside.kill)
         time.sleep(SETTLE_S)
@@ -310,7 +313,7 @@ def run(size: BenchSize) -> dict[str, Any]:
     shutil.rmtree(DIRECTORY, ignore_errors=True)
     database = DIRECTORY / "database"
     prepare_database(size.real_nodes, database)
-    with run_copies(database) as (clusters, beside):
+    with run_copies(database, size.soft_taints) as (clusters, beside):
         recorders = {name: Recorder(k, {ALONE: k.process.pid}) for name, k in clusters.items()}
         recorders[BESIDE].pids[BESIDE] = beside.process.pid
         asyncio.run(consolidate(recorders, size.real_minutes))

@@ -61,6 +61,27 @@ def replace_block(file: Path, content: str) -> str:
     return f"{before}{BEGIN}\n\n{content}\n\n{END}{rest.partition(END)[2]}"
 
 
+def describe_settings(published: dict[str, Any], docs: str = "") -> str:
+    """Say which comparisons had the ranking. Results without this size predate the choice."""
+    names = (day.NAME, broken.NAME, trace_head_to_head.NAME, "head-to-head")
+    runs = {n: published[n]["size"].get("soft_taints", "true") for n in names if n in published}
+    values = set(runs.values())
+    link = f"[ranking]({docs}details/ranking.md#the-optional-ranking)"
+    if values == {"true"}:
+        return (
+            f"**These figures were measured with the optional {link} on** "
+            '(`unmoor.softTaints: "true"`), and otherwise with default settings.\n'
+            "The ranking is off by default, and the saving is smaller without it."
+        )
+    if values == {"auto"}:
+        return f"All settings had their defaults, so the optional {link} was off."
+    listed = ", ".join(f"`{value}` in `{name}`" for name, value in runs.items())
+    return (
+        f"`unmoor.softTaints` was {listed}. Only `true` turns the optional {link} on. "
+        "All other settings had their defaults."
+    )
+
+
 def render_pages(published: dict[str, Any]) -> dict[str, str]:
     """Return the text of each file that has measured figures."""
     if missing := " ".join(name for name in REQUIRED if name not in published):
@@ -86,6 +107,7 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
             if figure.counts_errors and figure.value
         ),
         losses=tables.render_losses((*days, real, *static)),
+        settings=describe_settings(published),
         day=figures[day.NAME],
         day_tables="\n\n".join(comparison.render() for comparison in days),
         broken=tables.render_broken(figures[broken.NAME], describe_time([published[broken.NAME]]))
@@ -100,7 +122,13 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
     )
     shown = [real, *(comparison for comparison in days if day.PACKING not in comparison.prefix)]
     blocks = {
-        "README.md": f"{tables.render_headline(shown)}\n\n{tables.render_losses(shown)}",
+        "README.md": "\n\n".join(
+            (
+                tables.render_headline(shown),
+                describe_settings(published, "docs/"),
+                tables.render_losses(shown),
+            )
+        ),
         "docs/install.md": tables.render_sizing(figures["sizing"]),
     }
     pages = {name: replace_block(ROOT / name, content) for name, content in blocks.items()}

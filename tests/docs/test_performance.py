@@ -106,6 +106,15 @@ def test_docs_say_where_karpenter_wins(saved: dict, name: str) -> None:
     assert loss in page.render_results(saved)[name]
 
 
+@pytest.mark.parametrize("name", [page.PAGE, "README.md"])
+@pytest.mark.parametrize(("value", "text"), [("true", "on** ("), ("auto", "was off.")])
+def test_docs_say_whether_the_ranking_was_on(saved: dict, name: str, value: str, text: str) -> None:
+    for record in saved.values():
+        record["size"] = record["size"] | {"soft_taints": value}
+
+    assert f"#the-optional-ranking) {text}" in page.render_results(saved)[name]
+
+
 def test_page_reports_errors(saved: dict) -> None:
     assert "had errors" not in page.render_results(saved)[page.PAGE]
     saved[trace_head_to_head.NAME]["raw"]["failed"] = ["seed 3 timed out"]

@@ -63,13 +63,13 @@ class Beside:
         self.kill()
         self.start(*args)
 
-    def configure(self, settings=None) -> None:
-        """Replace the settings with the fast ones and these."""
+    def configure(self, settings=None, *, is_fast=True) -> None:
+        """Replace the settings with these, and by default also the fast ones."""
         config_map = {
             "apiVersion": "v1",
             "kind": "ConfigMap",
             "metadata": {"name": CONFIG_MAP_NAME, "namespace": NAMESPACE},
-            "data": FAST_SETTINGS | (settings or {}),
+            "data": (FAST_SETTINGS if is_fast else {}) | (settings or {}),
         }
         file = self.plane.directory / "settings.json"
         file.write_text(json.dumps(config_map))

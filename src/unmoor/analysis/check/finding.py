@@ -134,6 +134,10 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "repair-condition-missing": (Severity.INFO, "the rule may never repair a node"),
     "rollout-halted": (Severity.ERROR, "none of its nodes with pods is replaced or consolidated"),
     "expiry-too-short": (Severity.ERROR, "nodes are replaced continuously, starving other methods"),
+    "ranking-overrides": (
+        Severity.WARNING,
+        "new pods go to the nodes of the best rank, even if they prefer others",
+    ),
     "soft-taints-left": (
         Severity.WARNING,
         "new pods avoid these nodes, and Karpenter overlooks their free room",

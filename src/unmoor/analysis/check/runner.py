@@ -14,6 +14,7 @@ from unmoor.analysis.check import (
     node_pools,
     pdbs,
     pod_starts,
+    ranking,
     repairs,
     shutdowns,
     soft_taints,
@@ -28,6 +29,7 @@ from unmoor.model.state.snapshot import View
 
 _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     pdbs.check_pdbs,
+    ranking.check_overrides,
     workloads.check_bare_pods,
     workloads.check_jobs,
     workloads.check_run_once_pods,

@@ -106,6 +106,10 @@ def with_rank(taints: Iterable[Taint], rank: Rank) -> tuple[Taint, ...]:
     return merge((t for t in taints if not is_soft_taint(t)), (LESS_PREFERRED, SOFT_TAINT)[:rank])
 
 
+def select_hard(taints: Iterable[Taint]) -> frozenset[Taint]:
+    return frozenset(t for t in taints if t.effect in HARD_EFFECTS)
+
+
 def is_drain_signal(taint: Taint) -> bool:
     return taint.identity == DRAIN_SIGNAL.identity and taint.value == DRAIN_SIGNAL.value
 

@@ -10,7 +10,7 @@ not look at what pods prefer, and so overrides it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 
 import msgspec
@@ -286,7 +286,7 @@ def _find_expensive(
     # The taint would send pods to the pools that are not ranked, whatever their price, and keep
     # Karpenter from consolidating those pools onto the tainted nodes.
     unranked = set(_list_unranked_taints(ctx.view, pools))
-    cheap = {taints for taints in cheap if _select_hard(taints) not in unranked}
+    cheap = {taints for taints in cheap if taint.select_hard(taints) not in unranked}
     yield from (name for name, taints in others if taints in cheap)
 
 
@@ -294,8 +294,4 @@ def _list_unranked_taints(view: View, ranked: set[str]) -> Iterator[frozenset[ta
     """Yield the permanent hard taints of each node whose pool is not ranked."""
     for node in view.all(NODES).values():
         if node.node_pool_name not in ranked and view.node_pool(node.node_pool_name):
-            yield _select_hard((view.node_claim_for_node(node) or node).spec.taints)
-
-
-def _select_hard(taints: Iterable[taint.Taint]) -> frozenset[taint.Taint]:
-    return frozenset(t for t in taints if t.effect in taint.HARD_EFFECTS)
+            yield taint.select_hard((view.node_claim_for_node(node) or node).spec.taints)
