@@ -255,6 +255,11 @@ spec:
                           description: Number of pods to evict from it.
                           format: int64
                           type: integer
+                        podsMoved:
+                          description: Number of pods that had left when the node
+                            was kept after all.
+                          format: int64
+                          type: integer
                         priceUSDPerHour:
                           description: Hourly price at that time; absent if unknown.
                           type: string
@@ -276,6 +281,11 @@ spec:
                           type: string
                         pods:
                           description: Number of pods to evict from it.
+                          format: int64
+                          type: integer
+                        podsMoved:
+                          description: Number of pods that had left when the node
+                            was kept after all.
                           format: int64
                           type: integer
                         priceUSDPerHour:
