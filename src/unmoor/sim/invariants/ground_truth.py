@@ -172,6 +172,7 @@ class GroundTruth(msgspec.Struct, eq=False):
     """Names of managed nodes that were deleted, directly or through their NodeClaim. Names are
     never reused.
     """
+    _removed_pods: dict[str, list[tuple[JSON, float]]] = {}
     _devices_by_node: dict[str, int] = {}
     _typed: dict[tuple[str, str, str], tuple[JSON, Any]] = {}
 
@@ -283,6 +284,12 @@ class GroundTruth(msgspec.Struct, eq=False):
         active = [c for c in self.all("Disruption") if is_active(c)]
         return [*active, *(c for c, at in self.user_deleted_commands.values() if at >= cutoff)]
 
+    def pods_since(self, node: str, window_s: float) -> list[JSON]:
+        """Return the node's pods, and those that were removed from it within ``window_s``."""
+        cutoff = self.time_s() - window_s
+        removed = (pod for pod, at in self._removed_pods.get(node, ()) if at >= cutoff)
+        return [*self.pods_on(node), *removed]
+
     def _needs_capacity(self, pod: JSON) -> bool:
         if not is_workload(pod) or is_deleting(pod):
             return False
@@ -353,6 +360,7 @@ class GroundTruth(msgspec.Struct, eq=False):
             assert entry.old is not None
             self.last_seen[uid_of(pod)] = entry.old
         if entry.type == "DELETED":
+            self._removed_pods.setdefault(node, []).append((pod, self.time_s()))
             return
         if pod["spec"].get("nodeName") and uid_of(pod) not in self.bound_at:
             self.bound_at[uid_of(pod)] = self.time_s()

@@ -149,10 +149,12 @@ def _check_drained_first(
     for node, command in history.deletions_by_command(entry):
         yield Check.APPLIES
         pods = checker.truth.pods_on(name_of(node))
-        if not any(
-            repair.may_delete_pod(history, node, pod)
-            or (history.is_forced(node, command) and is_deadline_near(history, node, pod))
-            for pod in pods
+        # The pod that needed the deletion may have stopped while the request was on its way.
+        known = checker.truth.pods_since(name_of(node), checker.tolerances.staleness_s)
+        is_due = any(is_deadline_near(history, node, pod) for pod in known)
+        if not (
+            (is_due and history.is_forced(node, command))
+            or any(repair.may_delete_pod(history, node, pod) for pod in pods)
         ):
             left = (pod for pod in pods if not checker.may_terminate_under(node, pod))
             yield from (f"pod {name_of(pod)} is still on its node" for pod in left)

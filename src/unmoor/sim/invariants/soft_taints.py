@@ -92,7 +92,8 @@ def _list_pool(truth: GroundTruth, node: JSON) -> list[JSON]:
 
 def _may_be_stuck(truth: GroundTruth, node: JSON) -> bool:
     """A node on which the pods of several workloads do not start is tainted in any case."""
-    return sum(get_status(p).get("phase") == "Pending" for p in truth.pods_on(name_of(node))) > 1
+    phases = [get_status(pod).get("phase") for pod in truth.pods_on(name_of(node))]
+    return phases.count("Pending") > 1
 
 
 def _is_usable(node: JSON) -> bool:
