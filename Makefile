@@ -180,6 +180,10 @@ e2e-karpenter-1.14: $(STAMP) chart-tools ## Run a short part of those tests agai
 	  'tests/e2e/karpenter/test_beside_surge.py::test_surge[pdb_keeps_the_pod_when_karpenter_drains]' \
 	  tests/e2e/karpenter/test_beside.py::test_it_deletes_and_replaces_nodes_until_the_pool_is_released
 
+.PHONY: random-clusters
+random-clusters: $(STAMP) controlplane chart-tools ## Compare unmoor and the model with real Karpenter on random clusters (SEEDS=1-6)
+	@$(PY) -m tests.support.e2e.random_clusters --seeds $(SEEDS)
+
 # For users other than root, the next two targets build nothing and say why they are skipped.
 IS_ROOT := $(filter 0,$(shell id -u))
 

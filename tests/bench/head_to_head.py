@@ -33,20 +33,15 @@ from tests.support.e2e.karpenter import (
     TYPES,
     Karpenter,
     deployment,
-    instance_types,
     node_pool,
     requirement,
 )
+from tests.support.e2e.watching import watch
 from unmoor.cloud.catalog.instance_types import ec2_types
-from unmoor.kube.client import KubeApi
-from unmoor.kube.config import loader as config_loader
 from unmoor.model import kinds, names
 from unmoor.model.config.parsers import AUTO
 from unmoor.model.core.pod import Pod
-from unmoor.model.kinds import Resource
-from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store
-from unmoor.runtime.clock import SystemClock
 
 DIRECTORY = ROOT / ".benchmarks" / "head-to-head"
 POOL = "default"
@@ -107,10 +102,7 @@ def run_cluster(
     limits = dict.fromkeys(("kube-controller-manager", "kube-scheduler"), CLIENT_LIMITS)
     with ControlPlane(directory=directory, extra_args=limits, node_monitor=LONG_GRACE) as plane:
         karpenter = Karpenter(plane)
-        if database is None:
-            karpenter.install(types)
-        else:
-            karpenter.types_file.write_text(json.dumps(instance_types(types)))
+        karpenter.install(types)
         command = [UNMOOR, "sim", "nodes", f"--kubeconfig={plane.kubeconfig}", f"--speed={speed}"]
         kubelets = plane.spawn(command, directory / "kubelets.log")
         try:
@@ -157,18 +149,6 @@ def save_database(karpenter: Karpenter, database: Path) -> None:
     karpenter.stop()
     karpenter.plane.stop_component("etcd")
     shutil.copytree(karpenter.plane.directory / "etcd", database)
-
-
-async def watch(
-    stack: AsyncExitStack, plane: ControlPlane, store: Store, watched: Sequence[Resource[Any]]
-) -> KubeApi:
-    """Keep these kinds in the store. Return the client once they have been listed."""
-    access = config_loader.load(path=str(plane.kubeconfig))
-    api = await stack.enter_async_context(KubeApi(access, clock=SystemClock(), random=Random(1)))
-    informer = Informer(api, store, SystemClock(), jitter=Random(0).random)
-    stack.callback(asyncio.create_task(informer.run(watched)).cancel)
-    await informer.wait_synced()
-    return api
 
 
 def list_provisioned_claims(karpenter: Karpenter) -> list[str]:

@@ -26,6 +26,7 @@ from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure, run_client
 from tests.bench.head_to_head import ALONE, BESIDE, RUNS
 from tests.bench.projected_cluster import get_node_price
 from tests.support.e2e.karpenter import NO_LEADER_ELECTION, NODE_CLASS, Karpenter
+from tests.support.e2e.watching import watch
 from unmoor.app.demo.cost_report import CostTracker
 from unmoor.app.replay.workload_meter import WorkloadMeter
 from unmoor.cloud.catalog.instance_types import ec2_types
@@ -145,7 +146,7 @@ async def play(
     stores = {name: Store() for name in clusters}
     async with AsyncExitStack() as stack:
         apis = [
-            await head_to_head.watch(stack, karpenter.plane, stores[name], WATCHED)
+            await watch(stack, karpenter.plane, stores[name], WATCHED)
             for name, karpenter in clusters.items()
         ]
         recorders = {name: Recorder(clusters[name], stores[name]) for name in clusters}

@@ -8,13 +8,14 @@ are open on every interface while it runs. Everything else is on loopback.
 """
 
 import json
+import shutil
 import signal
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 
 from tests.support import ports
-from tests.support.controlplane import BUILD, ControlPlane, binaries_or_skip, eventually
+from tests.support.controlplane import BUILD, GO_GC_ENV, ControlPlane, binaries_or_skip, eventually
 from tests.support.e2e.account import audited_plane
 from tests.support.e2e.deployment import UNMOOR
 from unmoor.cloud.catalog.instance_types import ec2_types
@@ -134,6 +135,8 @@ class Karpenter:
     def install(self, type_names=TYPES) -> None:
         """Install Karpenter's CRDs, the node class, and those of unmoor's CRDs that are its own."""
         self.types_file.write_text(json.dumps(instance_types(type_names)))
+        if self.plane.get("crds")["items"]:  # The database is a copy.
+            return
         self.plane.kubectl("create", f"--filename={self.directory / 'crds'}")
         self.plane.create(*(c for c in all_crds() if c["spec"]["group"].endswith("unmoor.dev")))
         self.plane.kubectl("wait", "crds", "--all", "--for=condition=Established")
@@ -152,7 +155,7 @@ class Karpenter:
             *self.args,
         ]
         self.process = self.plane.spawn(
-            command, self.log_file, KUBECONFIG=str(self.plane.kubeconfig)
+            command, self.log_file, KUBECONFIG=str(self.plane.kubeconfig), **GO_GC_ENV
         )
 
         def leads() -> bool:
@@ -256,11 +259,16 @@ def _build_plane(directory, *, has_node_lifecycle: bool) -> ControlPlane:
 
 @contextmanager
 def karpenter_cluster(
-    directory, *, args=(), type_names=TYPES, speed=10, has_node_lifecycle=False
+    directory, *, args=(), type_names=TYPES, speed=10, has_node_lifecycle=False, database=None
 ) -> Iterator[Karpenter]:
-    """Run a control plane, hollow kubelets and Karpenter. ``args`` are flags for Karpenter."""
+    """Run a control plane, hollow kubelets and Karpenter.
+
+    ``args`` are flags for Karpenter, and ``database`` is the data of an earlier cluster's etcd.
+    """
     plane = _build_plane(directory, has_node_lifecycle=has_node_lifecycle)
     karpenter = Karpenter(plane, args)
+    if database:
+        shutil.copytree(database, directory / "etcd")
     with plane:
         karpenter.install(type_names)
         command = [UNMOOR, "sim", "nodes", f"--kubeconfig={plane.kubeconfig}", f"--speed={speed}"]

@@ -1,0 +1,57 @@
+"""Compares unmoor and the model with real Karpenter on random clusters.
+
+python -m tests.support.e2e.random_clusters --seeds 1-20
+
+Each seed's dump and results stay in a directory of its own, beside the logs of the batches.
+"""
+
+import argparse
+import shutil
+import sys
+from collections import Counter
+from concurrent.futures import ProcessPoolExecutor, as_completed
+from pathlib import Path
+
+from tests.support.e2e.random_clusters.batch import describe, run_batch, split_into_batches
+
+
+def parse_seeds(text: str) -> range:
+    first, _, last = text.partition("-")
+    if not (seeds := range(int(first), int(last or first) + 1)):
+        raise ValueError(text)
+    return seeds
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--seeds", type=parse_seeds, required=True, help="a seed, or FIRST-LAST")
+    parser.add_argument("--jobs", type=int, default=3, help="batches at a time, of 2 GB each")
+    parser.add_argument("--directory", type=Path, default=Path(".benchmarks/random-clusters"))
+    args = parser.parse_args()
+    directory, batches = args.directory.resolve(), split_into_batches(args.seeds)
+    for seeds in batches:
+        shutil.rmtree(directory / f"batch-{seeds[0]}", ignore_errors=True)
+    print(f"{len(args.seeds)} clusters in {len(batches)} batches; files are in {directory}")
+    totals, failed = Counter(), set()
+    with ProcessPoolExecutor(args.jobs) as pool:
+        jobs = {pool.submit(run_batch, seeds, directory): seeds for seeds in batches}
+        for done, job in enumerate(as_completed(jobs), 1):
+            if error := job.exception():
+                print(f"seeds {jobs[job]} did not finish: {error!r}")
+                failed.update(jobs[job])
+            for seed, differences in ({} if error else job.result()).items():
+                for found in differences:
+                    print(describe(seed, found, directory))
+                    totals[found.kind, found.named_by or "no cause was named"] += 1
+                    failed.update([] if found.named_by else [seed])
+            print(f"{done} of {len(batches)} batches are done", flush=True)
+    for (kind, cause), number in sorted(totals.items()):
+        print(f"{number:4} {kind}: {cause}")
+    print(f"{len(failed)} of {len(args.seeds)} clusters failed")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,96 @@
+"""Runs cases that share their control planes, and keeps the files of each in a directory."""
+
+import asyncio
+import json
+import re
+from math import ceil
+from pathlib import Path
+
+import msgspec
+
+from tests.support.e2e.beside import Beside, list_spot_prices
+from tests.support.e2e.random_clusters import comparison, real_runs
+from tests.support.e2e.random_clusters.comparison import Difference, Runs
+from tests.support.e2e.random_clusters.generator import CLOSED, Case, draw_case
+
+DUMP, PRICES = "dump.json", "prices.json"
+MAX_BATCH_CASES = 12
+
+
+def split_into_batches(seeds) -> list[list[int]]:
+    """Group the seeds by Karpenter's feature gates, which apply to a whole control plane."""
+    batches = []
+    for spot_to_spot in (False, True):
+        group = [seed for seed in seeds if draw_case(seed).spot_to_spot is spot_to_spot]
+        count = ceil(len(group) / MAX_BATCH_CASES)
+        batches += [group[index::count] for index in range(count)]
+    return batches
+
+
+def run_batch(seeds, directory: Path) -> dict[int, list[Difference]]:
+    """Return the differences by seed. The seeds must agree in ``spot_to_spot``."""
+    cases = [draw_case(seed) for seed in seeds]
+    run_alone(cases, directory)
+    run_beside(cases, directory)
+    return {case.seed: compare(case, directory / str(case.seed)) for case in cases}
+
+
+def run_alone(cases, directory: Path) -> None:
+    """Provision the cases, save their dumps and the database, and run Karpenter on them."""
+    logs = directory / f"batch-{cases[0].seed}"
+    with real_runs.run_cluster(logs / "karpenter", cases) as karpenter:
+        _save(directory, "start", asyncio.run(real_runs.provision(karpenter, cases)))
+        dump = json.loads(real_runs.dump(karpenter))
+        _save(directory, "dump", {case.seed: select_case(dump, case) for case in cases})
+        _save(directory, "prices", {case.seed: list_spot_prices() for case in cases})
+        real_runs.copy_database(karpenter, logs / "database")
+        _save(directory, "karpenter", asyncio.run(real_runs.run_karpenter(karpenter, cases)))
+
+
+def run_beside(cases, directory: Path) -> None:
+    """Adopt the pools in a copy of the database, and run unmoor on them."""
+    logs = directory / f"batch-{cases[0].seed}"
+    with real_runs.run_cluster(logs / "unmoor", cases, logs / "database") as karpenter:
+        beside = Beside(karpenter)
+        beside.configure({"unmoor.requireKarpenterLease": "false"})
+        rules = real_runs.adopt(beside)
+        named = {case.seed: [r for pool in case.pools for r in rules[pool]] for case in cases}
+        _save(directory, "adopt", named)
+        beside.start("--no-leader-election")
+        try:
+            _save(directory, "unmoor", asyncio.run(real_runs.run_unmoor(beside, cases)))
+        finally:
+            beside.kill()
+    assert "Traceback" not in beside.log_file.read_text(), beside.log_tail()
+
+
+def _save(directory: Path, name: str, by_seed) -> None:
+    for seed, value in by_seed.items():
+        (directory / str(seed)).mkdir(exist_ok=True)
+        (directory / str(seed) / f"{name}.json").write_bytes(msgspec.json.encode(value))
+
+
+def select_case(dump, case: Case):
+    """Return the dump without the objects of other cases, and with open budgets."""
+    items = []
+    for item in dump["items"]:
+        owners = set(re.findall(r"case-\d+", json.dumps(item)))
+        if owners <= {case.name} and item["metadata"].get("namespace") != "kube-node-lease":
+            items.append(item)
+    for pool in (item for item in items if item["kind"] == "NodePool"):
+        pool["spec"]["disruption"]["budgets"].remove(CLOSED)
+    return dump | {"items": items}
+
+
+def compare(case: Case, directory: Path) -> list[Difference]:
+    files = {name: directory / f"{name}.json" for name in Runs.__struct_fields__}
+    runs = msgspec.convert({name: json.loads(f.read_text()) for name, f in files.items()}, Runs)
+    return [
+        *comparison.compare_unmoor(directory / DUMP, directory / PRICES, runs),
+        *comparison.compare_model(case, directory / DUMP, runs.karpenter),
+    ]
+
+
+def describe(seed: int, found: Difference, directory: Path) -> str:
+    verdict = f"named by {found.named_by}" if found.named_by else "FAILED"
+    return f"seed {seed}: {found.kind}: {found.detail} ({verdict}); {directory / str(seed) / DUMP}"

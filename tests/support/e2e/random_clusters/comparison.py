@@ -1,0 +1,98 @@
+"""Compares the model and unmoor with real Karpenter on one case."""
+
+import asyncio
+import json
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+from tests.support.e2e.deployment import UNMOOR
+from tests.support.e2e.random_clusters.generator import Case
+from tests.support.e2e.random_clusters.outcome import CaseWatcher, Outcome
+from unmoor.analysis.plan.schema import PlanDocument
+from unmoor.app.render.plan_comparison import compare_with_karpenter
+from unmoor.app.replay.world import Restored
+from unmoor.app.snapshot.loader import SnapshotOptions, from_files
+from unmoor.sim import virtual_time
+
+MAX_PRICE_RATIO = 1.03
+MODEL_TOLERANCE = 0.1
+MODEL_SEEDS = (1, 2, 3)
+"""kube-scheduler and the cloud break ties at random, so one of these runs has to match."""
+MODEL_S = 1200.0
+ADOPT_CAUSES = {"adopt-limit-reached", "adopt-larger-pods", "adopt-pod-keeps-node"}
+"""The differences of ``unmoor adopt`` that can keep a node or raise the price."""
+
+
+class Runs(msgspec.Struct, frozen=True):
+    """The results of one case on real control planes, and the rules that ``adopt`` reported."""
+
+    start: Outcome
+    karpenter: Outcome
+    unmoor: Outcome
+    adopt: list[str]
+
+
+class Difference(msgspec.Struct, frozen=True):
+    """A difference from Karpenter. It is a failure unless its cause was named beforehand."""
+
+    kind: str
+    detail: str
+    named_by: str = ""
+
+
+async def run_model(case: Case, dump: Path, seed: int) -> Outcome:
+    snapshot = from_files([dump], SnapshotOptions(keeps_raw=True))
+    async with Restored(snapshot, seed=seed, mode="karpenter") as env:
+        watcher, karpenter = CaseWatcher(env.ctx.store, case), env.karpenter()
+        await karpenter.start()
+        await asyncio.sleep(MODEL_S)
+        karpenter.raise_if_crashed()
+        await karpenter.stop()
+        return watcher.get_outcome()
+
+
+def compare_model(case: Case, dump: Path, real: Outcome) -> list[Difference]:
+    attempts = []
+    for seed in MODEL_SEEDS:
+        model = virtual_time.run(run_model(case, dump, seed))
+        attempts.append(list(_list_model_differences(model, real)))
+        if not attempts[-1]:
+            break
+    return min(attempts, key=len)
+
+
+def _list_model_differences(model: Outcome, real: Outcome) -> Iterator[Difference]:
+    if {*model.launched_pools} != {*real.launched_pools}:
+        detail = f"launched into {model.launched_pools}, and Karpenter into {real.launched_pools}"
+        yield Difference("model-pools", detail)
+    if abs(model.usd_per_h / real.usd_per_h - 1) > MODEL_TOLERANCE:
+        yield Difference("model-price", _describe_prices(model, real))
+
+
+def _describe_prices(own: Outcome, real: Outcome) -> str:
+    return f"ends at {own.usd_per_h:.3f} USD/h, and Karpenter at {real.usd_per_h:.3f}"
+
+
+def compare_unmoor(dump: Path, prices: Path, runs: Runs) -> Iterator[Difference]:
+    own, real = runs.unmoor, runs.karpenter
+    adopt = ", ".join(sorted(ADOPT_CAUSES.intersection(runs.adopt)))
+    if not own.is_settled and real.is_settled:
+        yield Difference("unsettled", "it keeps removing nodes, or a drain does not end")
+    if own.pending_pods > max(real.pending_pods, runs.start.pending_pods):
+        yield Difference("pending", f"it leaves {own.pending_pods} pods pending")
+    if kept := sorted({*runs.start.drifted} & {*own.nodes} - {*real.nodes}):
+        yield Difference("drift", f"it keeps the drifted NodeClaims {', '.join(kept)}", adopt)
+    if own.usd_per_h > MAX_PRICE_RATIO * real.usd_per_h:
+        yield Difference("price", _describe_prices(own, real), adopt or _ask_plan(dump, prices))
+
+
+def _ask_plan(dump: Path, prices: Path) -> str:
+    """Return the protections with which the plan explains a higher price than Karpenter's."""
+    command = [UNMOOR, "plan", f"--from={dump}", f"--prices={prices}", "--keep-rest", "-o", "json"]
+    output = subprocess.run(command, capture_output=True, check=True).stdout
+    text = compare_with_karpenter(msgspec.convert(json.loads(output), PlanDocument))
+    _, found, causes = text.partition("unmoor keeps ")
+    return f"plan: {causes.partition('. ')[0]}" if found else ""

@@ -1,0 +1,230 @@
+"""Runs a batch of cases under real Karpenter, and on a copy under unmoor beside real Karpenter."""
+
+import asyncio
+import json
+import re
+import shutil
+import subprocess
+from collections import Counter, deque
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from itertools import count
+from pathlib import Path
+
+import aiohttp
+
+from tests.support.e2e.beside import Beside
+from tests.support.e2e.deployment import UNMOOR
+from tests.support.e2e.karpenter import NO_LEADER_ELECTION, Karpenter, karpenter_cluster
+from tests.support.e2e.random_clusters.generator import CLOSED, Case, build_shared_objects
+from tests.support.e2e.random_clusters.outcome import CaseWatcher, Outcome
+from tests.support.e2e.watching import watch
+from unmoor.model import kinds
+from unmoor.runtime.cache.store import Store
+from unmoor.runtime.clock import SystemClock
+
+WATCHED = (kinds.NODES, kinds.NODE_CLAIMS, kinds.NODE_POOLS, kinds.PODS, kinds.DISRUPTIONS)
+POLL_S = 3.0
+QUIET_S = 22.0
+"""Karpenter leaves a node alone for 20 s after it has planned a pod onto it."""
+STUCK_S = 120.0
+"""A case in which nothing has changed for this long counts as quiet, whatever is unfinished."""
+MAX_REMOVED_NODES = 25
+"""A controller that removes more nodes of one case is going round in circles."""
+_PASS_METRIC = re.compile(
+    r"^karpenter_voluntary_disruption_(decision_evaluation_duration_seconds_count|decisions_total)"
+    r'\{[^}]*consolidation_type="single"[^}]*\} (\d+)',
+    re.MULTILINE,
+)
+
+
+class RealCase(CaseWatcher):
+    """A case on a real control plane, whose budgets can be opened and closed."""
+
+    def __init__(self, store, api, case: Case) -> None:
+        super().__init__(store, case)
+        self.case, self._api, self._clock = case, api, SystemClock()
+        self._removed_nodes = 0
+        self.note_change()
+
+    def note_change(self) -> None:
+        self._changed_at = self._clock.now().mono
+
+    def _on_change(self, kind, old, new) -> None:
+        super()._on_change(kind, old, new)
+        if self.owns(new or old) and _get_state(kind, old) != _get_state(kind, new):
+            self.note_change()
+            self._removed_nodes += kind == kinds.NODES.kind and new is None
+
+    @property
+    def is_looping(self) -> bool:
+        return self._removed_nodes > MAX_REMOVED_NODES
+
+    @property
+    def is_quiet(self) -> bool:
+        is_busy = any(c.is_deleting or not c.is_initialized for c in self.list(kinds.NODE_CLAIMS))
+        is_busy |= any(pod.is_deleting or not pod.is_ready for pod in self.list(kinds.PODS))
+        return self._clock.now().mono - self._changed_at > (STUCK_S if is_busy else QUIET_S)
+
+    async def set_open(self, *, is_open: bool) -> None:
+        for name in self.case.pools:
+            ref = kinds.NODE_POOLS.ref(name)
+            budgets = (await self._api.get(ref))["spec"]["disruption"]["budgets"]
+            own = [budget for budget in budgets if budget != CLOSED]
+            patch = {"budgets": own if is_open else [CLOSED, *own]}
+            await self._api.patch(ref, {"spec": {"disruption": patch}})
+
+    def finish(self) -> Outcome:
+        is_draining = any(claim.is_deleting for claim in self.list(kinds.NODE_CLAIMS))
+        return self.get_outcome(is_settled=not (self.is_looping or is_draining))
+
+
+def _get_state(kind, obj):
+    """Return what must not change in a case that is at rest."""
+    if obj is None:
+        return None
+    if kind == kinds.NODES.kind:
+        return obj.is_deleting, obj.spec.taints
+    if kind == kinds.PODS.kind:
+        return obj.is_deleting, obj.is_ready
+    return obj.is_deleting
+
+
+@asynccontextmanager
+async def _watch_cases(karpenter: Karpenter, cases):
+    async with AsyncExitStack() as stack:
+        store = Store()
+        api = await watch(stack, karpenter.plane, store, WATCHED)
+        yield store, api, [RealCase(store, api, case) for case in cases]
+
+
+async def _until(karpenter: Karpenter, is_done) -> None:
+    while not is_done():
+        assert karpenter.process.poll() is None, f"Karpenter exited; see {karpenter.log_file}"
+        await asyncio.sleep(POLL_S)
+
+
+@contextmanager
+def run_cluster(directory: Path, cases, database: Path | None = None):
+    """The cases of a batch have the same feature gates. A busy machine would lose the Lease."""
+    directory.mkdir(parents=True)
+    args = (NO_LEADER_ELECTION, "--disable-cluster-state-observability")
+    args += (f"--feature-gates={_get_gates(cases)}",)
+    with karpenter_cluster(directory, args=args, database=database) as karpenter:
+        yield karpenter
+
+
+def _get_gates(cases) -> str:
+    return f"NodeOverlay=true,SpotToSpotConsolidation={str(cases[0].spot_to_spot).lower()}"
+
+
+async def provision(karpenter: Karpenter, cases) -> dict[int, Outcome]:
+    """Create the cases, let Karpenter provision them, and apply their changes."""
+    plane = karpenter.plane
+    plane.create(*build_shared_objects(_get_gates(cases)))
+    before = [obj for case in cases for obj in case.before]
+    workloads = [obj for obj in before if "replicas" in obj.get("spec", ())]
+    _apply(karpenter, [obj for obj in before if obj not in workloads])
+    karpenter.wait("nodepools", "--all", "--for=condition=Ready")
+    for manifests in (workloads, [obj for case in cases for obj in case.after]):
+        _apply(karpenter, manifests)
+        async with _watch_cases(karpenter, cases) as (_, _, watched):
+            await _until(karpenter, lambda: all(case.is_quiet for case in watched))
+    return {case.case.seed: case.finish() for case in watched}
+
+
+def _apply(karpenter: Karpenter, manifests) -> None:
+    body = json.dumps({"apiVersion": "v1", "kind": "List", "items": manifests})
+    args = ("apply", "--server-side", "--force-conflicts", "--validate=false", "--filename=-")
+    karpenter.plane.kubectl(*args, input=body, timeout_s=600)
+
+
+def dump(karpenter: Karpenter) -> bytes:
+    command = [UNMOOR, "dump", f"--kubeconfig={karpenter.plane.kubeconfig}"]
+    return subprocess.run(command, capture_output=True, check=True).stdout
+
+
+def copy_database(karpenter: Karpenter, database: Path) -> None:
+    karpenter.plane.stop_component("etcd")
+    shutil.copytree(karpenter.plane.directory / "etcd", database)
+    karpenter.plane.start_component("etcd")
+
+
+async def run_karpenter(karpenter: Karpenter, cases) -> dict[int, Outcome]:
+    """Open the budgets of one case at a time, until a pass over it at rest finds nothing.
+
+    Karpenter merges only nodes that are next to each other in its order of all candidates, so it
+    would miss merges if several cases were open. The cases are switched in the ten seconds that
+    it sleeps after an empty pass.
+    """
+    outcomes = {}
+    async with _watch_cases(karpenter, cases) as (_, _, watched):
+        queue, is_sleeping = deque(watched), False
+        while queue:
+            case = next((case for case in queue if case.is_quiet), None)
+            if case is None or not is_sleeping:
+                await _wait_for_empty_pass(karpenter, lambda: False)
+                is_sleeping = True
+                continue
+            queue.remove(case)
+            if not case.is_looping:
+                await case.set_open(is_open=True)
+                is_sleeping = await _wait_for_empty_pass(karpenter, lambda: case.is_looping)  # noqa: B023
+                await case.set_open(is_open=False)
+            if case.is_quiet:
+                outcomes[case.case.seed] = case.finish()
+            else:
+                queue.append(case)
+    return outcomes
+
+
+async def _wait_for_empty_pass(karpenter: Karpenter, gives_up) -> bool:
+    """Single-node consolidation is the last method, so a pass is empty if that finds nothing."""
+
+    async def count_empty_passes() -> int:
+        async with session.get(f"http://127.0.0.1:{karpenter.metrics_port}/metrics") as response:
+            totals = Counter()
+            for metric, value in _PASS_METRIC.findall(await response.text()):
+                totals[metric == "decisions_total"] += int(value)
+        return totals[False] - totals[True]
+
+    headers = {"Accept-Encoding": "identity"}  # Compression would cost more than the pass.
+    async with aiohttp.ClientSession(headers=headers) as session, asyncio.timeout(1800):
+        first = await count_empty_passes()
+        while not gives_up():
+            await asyncio.sleep(POLL_S)
+            if await count_empty_passes() > first:
+                return True
+    return False
+
+
+def adopt(beside: Beside) -> dict[str, list[str]]:
+    """Adopt every pool, and return the rules of the differences that this names for each."""
+    pools = json.loads(beside.cli("adopt", "--all", "--force", "-o", "json"))["nodepools"]
+    return {pool["name"]: [found["rule"] for found in pool["differences"]] for pool in pools}
+
+
+async def run_unmoor(beside: Beside, cases) -> dict[int, Outcome]:
+    """Open the budgets of all cases, and wait until unmoor has nothing left to do.
+
+    unmoor waits for hours before it moves a pod again for a small saving. It knows of the first
+    move from the finished Disruptions, so deleting those stands for that time.
+    """
+    karpenter = beside.karpenter
+    async with _watch_cases(karpenter, cases) as (store, api, watched):
+
+        def is_at_rest() -> bool:
+            assert beside.process.poll() is None, beside.log_tail()
+            return all(case.is_quiet or case.is_looping for case in watched)
+
+        for case in watched:
+            await case.set_open(is_open=True)
+        for attempt in count():
+            for case in watched:
+                case.note_change()
+            await _until(karpenter, is_at_rest)
+            finished = [c for c in store.sorted(kinds.DISRUPTIONS) if c.is_finished]
+            if attempt == 2 or not finished:
+                break
+            for command in finished:
+                await api.delete(kinds.object_ref(command))
+        return {case.case.seed: case.finish() for case in watched}
