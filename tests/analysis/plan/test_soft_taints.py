@@ -33,6 +33,7 @@ def cluster():
         PROTECTED | {"sim.unmoor.dev/run-seconds": "240"},
         "100m",
         restartPolicy="Never",
+        nodeSelector={names.NODE_POOL: "batch"},
     )
     spot = {names.CAPACITY_TYPE: names.SPOT}
     any_type = {
@@ -69,4 +70,4 @@ def test_the_last_resort_goes_when_its_own_work_ends():
 
     stats = virtual_time.run(replay(load_snapshot(*cluster()), scenario)).stats
 
-    assert stats.price_per_hour_after == pytest.approx(0.768)
+    assert (stats.price_per_hour_after, stats.launched_nodes) == (pytest.approx(0.768), 0)

@@ -2,7 +2,8 @@
 
 A dump can lack owners and templates, and no operators run. A deleted pod is therefore replaced by a
 copy of itself, whatever its controller, with the changes that a known template implies. It is not
-replaced once that controller is gone. Restored pods and running nodes are never modified.
+replaced once that controller is gone, or if it has finished its work. Restored pods and running
+nodes are never modified.
 
 It does not simulate rollouts, Job completion, volume attachment and owner status, except for the
 condition of a ReplicaSet whose pods are refused.
@@ -52,6 +53,11 @@ def workload_uid(pod: Pod) -> str:
 def _keeps_name(pod: Pod) -> bool:
     owner = pod.metadata.controller
     return owner is not None and owner.kind == kinds.STATEFUL_SETS.kind
+
+
+def _has_finished(pod: Pod) -> bool:
+    """An evicted pod can end as Succeeded too, but its work is not done."""
+    return pod.status.phase == "Succeeded" and pod.runs_to_completion and not pod.is_deleting
 
 
 class PodReplacer(SimController):
@@ -105,7 +111,10 @@ class PodReplacer(SimController):
             self.enqueue((new.uid, "restored"))
         if old is None or old.key not in self._bodies or old.uid in self._handled:
             return
-        if new is None or new.is_released or (new.is_deleting and not _keeps_name(old)):
+        if new is not None and _has_finished(new):
+            self._handled.add(old.uid)
+            self.replicas[workload_uid(old)] -= 1
+        elif new is None or new.is_released or (new.is_deleting and not _keeps_name(old)):
             self._handled.add(old.uid)
             self._to_replace[old.uid] = old
             self.enqueue((old.uid,))
