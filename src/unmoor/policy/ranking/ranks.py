@@ -185,11 +185,11 @@ def _find_lifted(
     """Yield the ``nodes`` that must stay untainted despite their ``ranks``."""
     pools = {candidate.node_pool.name for candidate in nodes.values()}
     crowded = find_crowded_pools(ctx, pools - ranked, ranks)
-    is_beside = get_mode(ctx.view.identity).provisioner_avoids_soft_taints
+    are_taints_hard = get_mode(ctx.view.identity).provisioner_avoids_soft_taints
     for name, candidate in nodes.items():
         # Karpenter would not count these pods, and might launch a node in the wrong domain.
         spreads = (c for pod in candidate.pods for c in pod.spec.topology_spread_constraints)
-        is_counted = is_beside and any(c.node_taints_policy == "Honor" for c in spreads)
+        is_counted = are_taints_hard and any(c.node_taints_policy == "Honor" for c in spreads)
         if (is_counted or candidate.node_pool.name in crowded) and name not in ctx.stuck_nodes:
             yield name
     for name in sorted(pools & ranked):
