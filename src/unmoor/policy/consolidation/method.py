@@ -79,8 +79,9 @@ def propose(ctx: DisruptionContext) -> Proposal:
     found = search_if_changed(ctx, allowed, target)
     if isinstance(found, Removal):
         return _propose_removal(ctx, scan, split_replacements(ctx, found))
-    if wave := target.running_wave:
-        message = f"it waits for the running disruption {wave.name}, whose pods may move to it"
+    if target.awaited:
+        wave, cause = target.awaited
+        message = f"it waits for the running disruption {wave.name}, {cause}"
         reason = Reason.COMMAND_RUNNING
         waiting = {
             c.node.uid: reject_candidate(c, METHOD, reason, message, disruption=wave.name)

@@ -15,6 +15,7 @@ from unmoor.policy.consolidation.estimate import rank_nodes
 from unmoor.policy.disruption.candidates import do_not_disrupt
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.limits import budgets
+from unmoor.policy.disruption.progress import workload_recovery
 from unmoor.policy.disruption.types import Candidate, CandidateScan
 from unmoor.policy.disruption.worth import objective
 from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
@@ -90,10 +91,23 @@ class Target:
         waves = (c for c in running if c.spec.method == Method.CONSOLIDATION)
         return next((c for c in waves if find_pending_moves(view, [c]).pods), None)
 
+    @cached_property
+    def awaited(self) -> tuple[Disruption, str] | None:
+        """A running command that further consolidation waits for, and a clause that says why."""
+        if self.running_wave:
+            return self.running_wave, "whose pods may move to it"
+        view = self._ctx.view
+        for command in self._ctx.other_commands:
+            if command.spec.method == Method.CONSOLIDATION and (
+                down := workload_recovery.find_down_while_running(view, command)
+            ):
+                return command, f"after which {down}"
+        return None
+
     def is_waiting(self, candidate: Candidate) -> bool:
         """Return whether only a further wave may remove the node for now."""
         has_waves = candidate.pods and objective.applies_to(self._ctx.view, candidate.node_pool)
-        return bool(has_waves and self.running_wave)
+        return bool(has_waves and self.awaited)
 
 
 def find_soon_deleted(ctx: DisruptionContext, name: str) -> Candidate | None:

@@ -122,6 +122,21 @@ def find_unrecovered(
     return tuple(unrecovered)
 
 
+def find_down_while_running(view: View, command: Disruption) -> UnrecoveredWorkload | None:
+    """Return a moved workload without a ready pod, whose new pod runs but is not ready.
+
+    A refused pod or a missing image shows within seconds, but only a timeout tells a pod that
+    never becomes ready from a slow one.
+    """
+    for workload in find_unrecovered(view, command.moved):
+        unready = view.unready_pods_owned_by(workload.owner.uid)
+        if not workload.ready and any(
+            pod.status.phase == "Running" and not pod.is_deleting for pod in unready
+        ):
+            return workload
+    return None
+
+
 def get_timeout_s(view: View, moved: Iterable[MovedOwner], key: str = RECOVERY_TIMEOUT) -> float:
     """Return a timeout that is long enough for the slowest of these owners."""
     start_s = max((owner.start_seconds for owner in moved), default=0)
