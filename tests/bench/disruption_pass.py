@@ -28,8 +28,8 @@ from unmoor.model.moment import Moment
 from unmoor.policy.consolidation.method import propose, should_disrupt
 from unmoor.policy.consolidation.settled import MAX_SETTLED_S
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
-from unmoor.policy.disruption.checks import eligibility
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.ranking.ranks import rank_nodes
 from unmoor.policy.verdict import Method

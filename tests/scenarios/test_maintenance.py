@@ -16,7 +16,7 @@ from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
-from unmoor.policy.disruption.limits.rollout import Stage
+from unmoor.policy.disruption.health.rollout import Stage
 from unmoor.runtime.ports import Unreachable
 from unmoor.sim.virtual_time import run
 

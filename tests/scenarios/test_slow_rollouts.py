@@ -5,7 +5,7 @@ import pytest
 from tests.support.scenarios.fleet import POOL, REPLICAS, TIMEOUT_S, running_fleet
 from unmoor.model import kinds
 from unmoor.model.disruption import DisruptionPhase, HealthResult
-from unmoor.policy.disruption.limits.rollout import Stage
+from unmoor.policy.disruption.health.rollout import Stage
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
 from unmoor.sim.virtual_time import run
 

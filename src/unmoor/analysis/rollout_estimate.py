@@ -22,19 +22,19 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import HOUR, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.candidates import max_wait
-from unmoor.policy.disruption.checks import eligibility
-from unmoor.policy.disruption.checks.budget_accounting import get_budget_counts
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import (
+from unmoor.policy.disruption.health import rollout
+from unmoor.policy.disruption.schedules import (
     budgets,
-    concurrency,
     domains,
+    max_wait,
     pace,
     pod_windows,
-    rollout,
     windows,
 )
+from unmoor.policy.disruption.selection import eligibility
+from unmoor.policy.disruption.selection.budget_accounting import get_budget_counts
 from unmoor.policy.disruption.types import MAX_BATCH_NODES, Candidate, CandidateResult
 from unmoor.policy.methods import drift
 from unmoor.policy.methods.rolling_replacement import TRANSIENT_BLOCKERS

@@ -20,7 +20,7 @@ from unmoor.model.duration import format_rounded
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy.beside import permission
-from unmoor.policy.disruption.limits import rollout
+from unmoor.policy.disruption.health import rollout
 from unmoor.policy.karpenter_lease import judge_leases
 from unmoor.reports.render import rollout_text
 from unmoor.runtime.leader_election import LEASE_NAME

@@ -53,7 +53,7 @@ from unmoor.model.disruption import (
 )
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.moment import rfc3339
-from unmoor.policy.disruption.limits import budgets
+from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.methods.registry import METHODS
 
 

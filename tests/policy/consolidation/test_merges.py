@@ -18,8 +18,8 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
 from unmoor.policy.consolidation.merges import MAX_PAIRED_NODES, try_merges
 from unmoor.policy.consolidation.method import should_disrupt
-from unmoor.policy.disruption.checks.eligibility import scan_pass
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection.eligibility import scan_pass
 from unmoor.policy.disruption.worth.removal import try_removal
 from unmoor.policy.verdict import Method, Reason
 

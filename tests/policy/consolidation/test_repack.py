@@ -29,7 +29,7 @@ from unmoor.model.kinds import KINDS
 from unmoor.policy.consolidation import method
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.consolidation.search import Search
-from unmoor.policy.disruption.checks import eligibility
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.worth import objective
 from unmoor.policy.orchestration.validation import validate_command
 from unmoor.policy.rescheduling.eviction_order import order_workloads

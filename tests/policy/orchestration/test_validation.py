@@ -9,7 +9,7 @@ from tests.support.policy.priced_cluster import MEDIUM, make_context, node, pod
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase, MovedOwner, ReplacementSpec
 from unmoor.policy.consolidation import method as consolidation
-from unmoor.policy.disruption.checks import eligibility
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.orchestration.validation import find_nodes_to_exclude, validate_command
 

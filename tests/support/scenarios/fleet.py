@@ -12,8 +12,8 @@ from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
 from unmoor.model.disruption import Disruption
-from unmoor.policy.disruption.limits import rollout
-from unmoor.policy.disruption.limits.rollout import Stage
+from unmoor.policy.disruption.health import rollout
+from unmoor.policy.disruption.health.rollout import Stage
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim.apiserver import ServerFeatures
 from unmoor.sim.environment import ControllerProcess, Environment

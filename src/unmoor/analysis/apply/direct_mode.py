@@ -22,11 +22,11 @@ from unmoor.model.disruption import MovedOwner
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.candidates import do_not_disrupt
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import pace
-from unmoor.policy.disruption.progress import workload_recovery
+from unmoor.policy.disruption.health import workload_recovery
+from unmoor.policy.disruption.schedules import pace
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 

@@ -27,9 +27,9 @@ from unmoor.model.kinds import NODE_CLAIMS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import permission
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import concurrency
-from unmoor.policy.disruption.progress import workload_recovery
+from unmoor.policy.disruption.health import workload_recovery
 
 TRANSIENT_TIMEOUT_S = 90.0
 """How long PDBs, conditions and nominations may take to catch up after a node is removed."""

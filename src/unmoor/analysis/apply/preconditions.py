@@ -32,13 +32,13 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
-from unmoor.policy.disruption.candidates import do_not_disrupt, local_data, unready_pods
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, diagnose
-from unmoor.policy.disruption.checks import backoff
-from unmoor.policy.disruption.checks.eligibility import OVERRIDES
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import circuit_breakers
+from unmoor.policy.disruption.holds import circuit_breakers, local_data
+from unmoor.policy.disruption.selection import backoff
+from unmoor.policy.disruption.selection.eligibility import OVERRIDES
 from unmoor.policy.disruption.types import Candidate, CandidateResult, Command, RemovalRejection
+from unmoor.policy.disruption.workloads import do_not_disrupt, unready_pods
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.methods import rolling_replacement, static_replacement
 from unmoor.policy.methods.registry import (

@@ -36,9 +36,10 @@ from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.beside import handover_state, limits, permission
-from unmoor.policy.disruption.candidates import do_not_disrupt, max_wait, running_work, unsimulated
-from unmoor.policy.disruption.limits import circuit_breakers
+from unmoor.policy.disruption.holds import circuit_breakers
+from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.workloads import do_not_disrupt, running_work, unsimulated
 from unmoor.policy.disruption.worth import estimated_prices
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.karpenter_lease import KarpenterStatus

@@ -15,8 +15,8 @@ from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.disruption.candidates import running_work
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.workloads import running_work
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.termination.forced_drain import get_grace_period_s
 

@@ -10,8 +10,8 @@ from unmoor.engine.pods import local_volumes
 from unmoor.model import names
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
-from unmoor.policy.disruption.candidates import max_wait
-from unmoor.policy.disruption.checks import eligibility
+from unmoor.policy.disruption.schedules import max_wait
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.methods import deadlines, registry
 from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict
 

@@ -22,16 +22,8 @@ from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import lifetime, pause
-from unmoor.policy.disruption.candidates import expiry
-from unmoor.policy.disruption.limits import (
-    alerts,
-    budgets,
-    domains,
-    pace,
-    pod_windows,
-    rollout,
-    windows,
-)
+from unmoor.policy.disruption.health import alerts, rollout
+from unmoor.policy.disruption.schedules import budgets, domains, expiry, pace, pod_windows, windows
 from unmoor.policy.disruption.types import Candidate
 
 

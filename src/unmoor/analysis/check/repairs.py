@@ -10,7 +10,7 @@ from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.kept_nodes import NOT_BLOCKERS
 from unmoor.model.kinds import NODE_POOLS
-from unmoor.policy.disruption import node_health
+from unmoor.policy.disruption.health import node_health
 from unmoor.policy.methods import repair
 from unmoor.policy.verdict import Reason
 

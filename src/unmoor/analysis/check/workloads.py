@@ -23,7 +23,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.kinds import DAEMON_SETS, NODES, PODS
-from unmoor.policy.disruption.candidates import (
+from unmoor.policy.disruption.workloads import (
     do_not_disrupt,
     job_failure,
     running_work,

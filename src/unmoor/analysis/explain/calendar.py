@@ -12,9 +12,9 @@ from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.limits import budgets, pod_windows, windows
-from unmoor.policy.disruption.limits.pod_windows import Source
-from unmoor.policy.disruption.limits.windows import Window
+from unmoor.policy.disruption.schedules import budgets, pod_windows, windows
+from unmoor.policy.disruption.schedules.pod_windows import Source
+from unmoor.policy.disruption.schedules.windows import Window
 
 MAX_LISTED_OVERLAPS = 3
 

@@ -16,8 +16,8 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods, workload_health
-from unmoor.policy.disruption.candidates import held_drains
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.rescheduling import eviction_order
 from unmoor.policy.termination import drain, forced_drain, last_replica, surge, surge_eligibility
 from unmoor.policy.verdict import Reason

@@ -21,7 +21,7 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.candidates.candidate_cache import CandidateCache
+from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.capacity.simulation import diagnose
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.drift.static import get_missing_annotations

@@ -26,10 +26,11 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption.candidates import drain_timing
-from unmoor.policy.disruption.checks import budget_accounting
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets, circuit_breakers, concurrency, pace, windows
+from unmoor.policy.disruption.holds import circuit_breakers
+from unmoor.policy.disruption.schedules import budgets, drain_timing, pace, windows
+from unmoor.policy.disruption.selection import budget_accounting
 from unmoor.policy.disruption.worth.removal import MIN_SAVINGS_SETTING
 from unmoor.policy.termination import drain, pdb_advice, surge_eligibility
 from unmoor.policy.verdict import Reason, Verdict

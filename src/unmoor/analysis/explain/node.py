@@ -34,11 +34,10 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.bill import read_bill
-from unmoor.policy.disruption.candidates import max_wait
-from unmoor.policy.disruption.checks import budget_accounting, causes, eligibility
+from unmoor.policy.disruption.concurrency import CommandLocks
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import domains, pace, pod_windows, windows
-from unmoor.policy.disruption.limits.concurrency import CommandLocks
+from unmoor.policy.disruption.schedules import domains, max_wait, pace, pod_windows, windows
+from unmoor.policy.disruption.selection import budget_accounting, causes, eligibility
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,

@@ -28,16 +28,10 @@ from unmoor.model.kinds import NODES
 from unmoor.model.moment import MAX_TIME, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pause
-from unmoor.policy.disruption.checks import eligibility
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import (
-    annotation_errors,
-    budgets,
-    domains,
-    pace,
-    windows,
-    zone_outage,
-)
+from unmoor.policy.disruption.health import zone_outage
+from unmoor.policy.disruption.schedules import annotation_errors, budgets, domains, pace, windows
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Reason

@@ -26,15 +26,15 @@ from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.disruption.candidates import (
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection import causes, eligibility
+from unmoor.policy.disruption.types import block_candidate
+from unmoor.policy.disruption.workloads import (
     do_not_disrupt,
     job_failure,
     running_work,
     waiting_taint,
 )
-from unmoor.policy.disruption.checks import causes, eligibility
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import block_candidate
 from unmoor.policy.methods import static_replacement
 from unmoor.policy.provisioning import offerings, pending_pods
 from unmoor.policy.termination import forced_drain

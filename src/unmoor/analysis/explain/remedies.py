@@ -23,8 +23,8 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
-from unmoor.policy.disruption.checks import causes
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection import causes
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import cooldown, objective, removal
 from unmoor.policy.workload_health import STUCK_NODE_REMEDY

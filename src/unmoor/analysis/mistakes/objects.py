@@ -18,7 +18,7 @@ from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.key_mistakes import IgnoredKey, KeyLocation, list_locations
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.limits import pod_windows
+from unmoor.policy.disruption.schedules import pod_windows
 from unmoor.policy.pods import get_workload
 
 MAX_DESCRIBED = 10

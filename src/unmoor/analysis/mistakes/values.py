@@ -12,8 +12,8 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.validation import FieldError, truncate_text
 from unmoor.policy import pause
-from unmoor.policy.disruption.candidates import do_not_disrupt, running_work
-from unmoor.policy.disruption.limits import annotation_errors, budgets, pace, windows
+from unmoor.policy.disruption.schedules import annotation_errors, budgets, pace, windows
+from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
 from unmoor.policy.disruption.worth import cost
 from unmoor.policy.methods import repair
 from unmoor.policy.termination import drain, surge_eligibility

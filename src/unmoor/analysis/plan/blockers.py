@@ -37,17 +37,16 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy import observe_mode, pause, pods
 from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
 from unmoor.policy.disruption.bill import read_bill
-from unmoor.policy.disruption.candidates import (
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.schedules import budgets, drain_timing, pace, pod_windows, windows
+from unmoor.policy.disruption.selection import budget_accounting
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.workloads import (
     do_not_disrupt,
-    drain_timing,
     pdb_deadlock,
     running_work,
     unsimulated,
 )
-from unmoor.policy.disruption.checks import budget_accounting
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets, pace, pod_windows, windows
-from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import cooldown, objective, removal
 from unmoor.policy.disruption.worth.pool_limits import ALL_LIMITS
 from unmoor.policy.disruption.worth.savings import sum_usd

@@ -31,8 +31,8 @@ from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.bill import BillTotals, has_commitments, read_bill
-from unmoor.policy.disruption.candidates import max_wait
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.modes import get_mode
 from unmoor.policy.pods import get_workload

@@ -27,17 +27,17 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.policy import pods, workload_health
 from unmoor.policy.disruption.bill import Bill, read_bill
-from unmoor.policy.disruption.candidates import (
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.health import rollout
+from unmoor.policy.disruption.selection import budget_accounting
+from unmoor.policy.disruption.types import Candidate, Command
+from unmoor.policy.disruption.workloads import (
     job_failure,
     pdb_deadlock,
     pod_progress,
     running_work,
     unsimulated,
 )
-from unmoor.policy.disruption.checks import budget_accounting
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import rollout
-from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.disruption.worth.cost import get_disruption_cost
 from unmoor.policy.disruption.worth.savings import compute_saving_usd_per_h, sum_usd
 from unmoor.policy.methods.registry import select_methods

@@ -10,8 +10,8 @@ from typing import NamedTuple
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanRisk, RiskKind
 from unmoor.model.duration import format_duration
-from unmoor.policy.disruption.candidates import do_not_disrupt, pdb_deadlock, unready_pods
 from unmoor.policy.disruption.types import Candidate, Command
+from unmoor.policy.disruption.workloads import do_not_disrupt, pdb_deadlock, unready_pods
 from unmoor.policy.termination import drain, forced_drain
 from unmoor.policy.verdict import Method
 

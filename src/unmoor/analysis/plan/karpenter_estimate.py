@@ -17,8 +17,8 @@ from unmoor.analysis.plan.schema import PlanCommand, RiskKind
 from unmoor.model import kinds, names
 from unmoor.model.karpenter import unknown_values
 from unmoor.policy.consolidation import karpenter_rules as rules
-from unmoor.policy.disruption.checks import budget_accounting, eligibility
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection import budget_accounting, eligibility
 from unmoor.policy.disruption.types import Candidate, Proposal, build_proposal
 from unmoor.policy.disruption.worth.removal import Removal, try_removal
 from unmoor.policy.methods import registry

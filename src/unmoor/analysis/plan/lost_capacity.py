@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from unmoor.policy import workload_health
 from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import zone_outage
+from unmoor.policy.disruption.health import zone_outage
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.verdict import Reason, Verdict
 

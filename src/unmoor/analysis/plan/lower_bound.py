@@ -29,8 +29,8 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.policy.consolidation.method import METHOD, should_disrupt
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
-from unmoor.policy.disruption.checks import eligibility
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.verdict import Reason
 

@@ -25,10 +25,10 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment, rfc3339
-from unmoor.policy.disruption import node_health
-from unmoor.policy.disruption.checks import budget_accounting, eligibility
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import circuit_breakers
+from unmoor.policy.disruption.health import node_health
+from unmoor.policy.disruption.holds import circuit_breakers
+from unmoor.policy.disruption.selection import budget_accounting, eligibility
 from unmoor.policy.disruption.types import Command, Proposal
 from unmoor.policy.methods import deadlines, timers, waiting
 from unmoor.policy.methods import registry as methods_registry

@@ -52,11 +52,11 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.state.expected_devices import get_pool_devices
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
-from unmoor.policy.disruption.candidates import job_failure
-from unmoor.policy.disruption.candidates.serving_pods import ServingPods
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.limits import alerts, rollout
+from unmoor.policy.disruption.health import alerts, rollout
 from unmoor.policy.disruption.types import Command
+from unmoor.policy.disruption.workloads import job_failure
+from unmoor.policy.disruption.workloads.serving_pods import ServingPods
 from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
 from unmoor.policy.modes import get_mode
 from unmoor.policy.ownership import is_managed_node_claim

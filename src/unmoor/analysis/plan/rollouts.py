@@ -12,7 +12,7 @@ from unmoor.analysis.rollout_estimate import estimate_drift
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import domains, pace, windows
+from unmoor.policy.disruption.schedules import domains, pace, windows
 from unmoor.policy.verdict import Method, Reason
 
 _STUCK = frozenset({Reason.PODS_UNSCHEDULABLE, Reason.NODE_POOL_CONSTRAINT})

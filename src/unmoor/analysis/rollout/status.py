@@ -32,8 +32,9 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.limits import domains, rollout
-from unmoor.policy.disruption.limits.rollout_health import Undecided
+from unmoor.policy.disruption.health import rollout
+from unmoor.policy.disruption.health.rollout_health import Undecided
+from unmoor.policy.disruption.schedules import domains
 from unmoor.policy.verdict import Method, Reason
 
 UNMOOR, KARPENTER = "unmoor", "karpenter"

@@ -29,7 +29,7 @@ from unmoor.model.kinds import NODES, PDBS, PODS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.disruption.candidates import pdb_deadlock
+from unmoor.policy.disruption.workloads import pdb_deadlock
 from unmoor.policy.rescheduling.prediction import may_deadlock
 from unmoor.policy.termination import drain, surge_eligibility
 from unmoor.runtime.ports import Api, ApiError, Query, build_eviction_body

@@ -24,7 +24,7 @@ from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.candidates import unready_pods
+from unmoor.policy.disruption.workloads import unready_pods
 from unmoor.policy.termination import forced_drain
 
 

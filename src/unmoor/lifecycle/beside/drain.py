@@ -24,7 +24,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
 from unmoor.policy.beside import permission
-from unmoor.policy.disruption.candidates import unready_pods
+from unmoor.policy.disruption.workloads import unready_pods
 from unmoor.policy.orchestration import drain_start
 from unmoor.policy.termination.last_replica import get_draining_command
 from unmoor.policy.verdict import Method

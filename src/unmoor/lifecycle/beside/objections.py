@@ -16,9 +16,9 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pause, pods
 from unmoor.policy.beside import permission
-from unmoor.policy.disruption.candidates import do_not_disrupt
-from unmoor.policy.disruption.limits import zonal_shift
+from unmoor.policy.disruption.holds import zonal_shift
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.methods.registry import get_method
 from unmoor.policy.termination import forced_drain, surge
 from unmoor.policy.verdict import Reason, Verdict

@@ -9,7 +9,7 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import handover_state, permission
-from unmoor.policy.disruption.limits.annotation_errors import validate_annotations
+from unmoor.policy.disruption.schedules.annotation_errors import validate_annotations
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 SETTLE_S = 15.0

@@ -22,8 +22,10 @@ from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation import long_rollouts
-from unmoor.policy.disruption.limits import domains, pace, pool_breaker, repair_holds, rollout
-from unmoor.policy.disruption.progress.workload_recovery import LostReplicas, get_timeout_s
+from unmoor.policy.disruption.health import pool_breaker, rollout
+from unmoor.policy.disruption.health.workload_recovery import LostReplicas, get_timeout_s
+from unmoor.policy.disruption.holds import repair_holds
+from unmoor.policy.disruption.schedules import domains, pace
 from unmoor.policy.disruption.worth.cooldown import get_workload_cooldown_s
 from unmoor.policy.verdict import Method, Reason, Verdict
 

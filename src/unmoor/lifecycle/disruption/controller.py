@@ -31,8 +31,9 @@ from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pause
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.limits import concurrency, pool_breaker, zone_outage
+from unmoor.policy.disruption.health import pool_breaker, zone_outage
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.ranking.ranks import Ranking
 from unmoor.policy.verdict import Method, Reason, Verdict

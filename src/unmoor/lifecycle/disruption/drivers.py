@@ -35,7 +35,7 @@ from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import modes, pause
 from unmoor.policy.beside import limits
-from unmoor.policy.disruption.candidates import do_not_disrupt, held_drains
+from unmoor.policy.disruption.workloads import do_not_disrupt, held_drains
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.termination import surge
 from unmoor.policy.verdict import Verdict

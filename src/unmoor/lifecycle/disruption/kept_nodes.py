@@ -1,6 +1,6 @@
 """Cancels the drain of a node whose pods have been held for too long, or have missed their window.
 
-``policy.disruption.candidates.held_drains`` decides which pods those are. The timers are in memory,
+``policy.disruption.workloads.held_drains`` decides which pods those are. The timers are in memory,
 so a restart can lengthen a wait but never cuts it short.
 """
 
@@ -15,9 +15,10 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
-from unmoor.policy.disruption.candidates import drain_timing, held_drains
-from unmoor.policy.disruption.candidates.serving_pods import KeptPod
-from unmoor.policy.disruption.progress import stall
+from unmoor.policy.disruption.health import stall
+from unmoor.policy.disruption.schedules import drain_timing
+from unmoor.policy.disruption.workloads import held_drains
+from unmoor.policy.disruption.workloads.serving_pods import KeptPod
 from unmoor.policy.methods.registry import get_method
 from unmoor.policy.termination import last_replica
 from unmoor.policy.verdict import Reason, Verdict

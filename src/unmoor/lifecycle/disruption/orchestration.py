@@ -76,7 +76,7 @@ from unmoor.model.disruption import (
 from unmoor.model.formatting import parse_usd
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.progress import workload_recovery
+from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.worth.savings import NodePricer, record_kept_nodes
 from unmoor.policy.orchestration import scoring_evidence
 from unmoor.policy.verdict import Verdict

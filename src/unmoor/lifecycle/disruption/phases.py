@@ -41,11 +41,11 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import concurrency
-from unmoor.policy.disruption.progress import failed_workloads, stall, workload_recovery
-from unmoor.policy.disruption.progress.workload_recovery import UnrecoveredWorkload
+from unmoor.policy.disruption.health import failed_workloads, stall, workload_recovery
+from unmoor.policy.disruption.health.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.disruption.types import Candidate, CandidateResult
 from unmoor.policy.methods.registry import (
     check_still_removable,

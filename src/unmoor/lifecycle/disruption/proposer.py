@@ -21,7 +21,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import circuit_breakers
+from unmoor.policy.disruption.holds import circuit_breakers
 from unmoor.policy.disruption.types import Proposal
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import waiting

@@ -34,8 +34,9 @@ from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption.limits import concurrency, domains, rollout
-from unmoor.policy.disruption.progress import workload_recovery
+from unmoor.policy.disruption import concurrency
+from unmoor.policy.disruption.health import rollout, workload_recovery
+from unmoor.policy.disruption.schedules import domains
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Command
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX

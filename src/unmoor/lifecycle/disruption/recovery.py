@@ -16,8 +16,8 @@ from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
-from unmoor.policy.disruption.progress import failed_workloads, workload_recovery
-from unmoor.policy.disruption.progress.failed_workloads import FailedWorkload
+from unmoor.policy.disruption.health import failed_workloads, workload_recovery
+from unmoor.policy.disruption.health.failed_workloads import FailedWorkload
 from unmoor.policy.methods.registry import get_method
 from unmoor.policy.verdict import Method, Reason, Verdict
 

@@ -29,7 +29,7 @@ from unmoor.model.kinds import NODE_CLAIMS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
-from unmoor.policy.disruption.limits import concurrency
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.modes import get_mode
 from unmoor.policy.provisioning import nomination
 from unmoor.policy.verdict import Method, Reason, Verdict

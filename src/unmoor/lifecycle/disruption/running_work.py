@@ -20,10 +20,11 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import rfc3339
 from unmoor.policy import observe_mode, pods
-from unmoor.policy.disruption.candidates import drain_timing, max_wait, running_work
-from unmoor.policy.disruption.checks import eligibility
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.schedules import drain_timing, max_wait
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import Proposal
+from unmoor.policy.disruption.workloads import running_work
 from unmoor.policy.methods import deadlines, registry, waiting
 from unmoor.policy.methods.waiting import WaitingNode
 from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict

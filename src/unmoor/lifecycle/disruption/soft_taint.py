@@ -28,7 +28,8 @@ from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption.limits import concurrency, zone_outage
+from unmoor.policy.disruption import concurrency
+from unmoor.policy.disruption.health import zone_outage
 from unmoor.policy.orchestration import placement_accuracy
 from unmoor.policy.orchestration.placement_accuracy import ExpectedPlacements
 from unmoor.policy.ranking import lifting, ranks

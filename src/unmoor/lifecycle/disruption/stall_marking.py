@@ -16,7 +16,7 @@ from unmoor.model.config.settings import STALL_TIMEOUT
 from unmoor.model.disruption import Disruption, Stall
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.progress import stall, workload_recovery
+from unmoor.policy.disruption.health import stall, workload_recovery
 
 
 def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -> Step[Memory]:

@@ -19,7 +19,7 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership
-from unmoor.policy.disruption import node_health
+from unmoor.policy.disruption.health import node_health
 from unmoor.policy.modes import get_mode
 from unmoor.policy.verdict import Method
 

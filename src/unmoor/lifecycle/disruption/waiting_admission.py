@@ -27,7 +27,7 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership
-from unmoor.policy.disruption.candidates import waiting_taint
+from unmoor.policy.disruption.workloads import waiting_taint
 
 ADMISSION_TIMEOUT_S = 60.0
 """How long a missing pod is awaited. It is short, since other pods can land on the node too."""

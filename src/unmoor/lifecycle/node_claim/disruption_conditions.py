@@ -42,7 +42,7 @@ from unmoor.model.moment import Moment, add_seconds, earliest, rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pods
-from unmoor.policy.disruption.candidates import expiry
+from unmoor.policy.disruption.schedules import expiry
 from unmoor.policy.drift.detection import detect_drift, is_selection_pending, needs_instance_lookup
 from unmoor.policy.drift.static import (
     find_inherited_drift,

@@ -23,7 +23,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.candidates import do_not_disrupt
+from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.methods.static_replacement import build_empty_node_claim
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings, pool_rules

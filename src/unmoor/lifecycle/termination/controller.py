@@ -38,7 +38,7 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.candidates import do_not_disrupt, held_drains
+from unmoor.policy.disruption.workloads import do_not_disrupt, held_drains
 from unmoor.policy.managed_by import is_managed_scheme
 from unmoor.policy.node_heartbeat import find_liveness_evidence
 from unmoor.policy.ownership import explain_unmanaged_node, is_managed_node, is_managed_node_claim

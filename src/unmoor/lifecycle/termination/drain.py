@@ -32,9 +32,10 @@ from unmoor.model.formatting import MAX_LISTED_NAMES
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import node_health
-from unmoor.policy.disruption.candidates import drain_timing, running_work, unready_pods
-from unmoor.policy.disruption.candidates.do_not_disrupt import (
+from unmoor.policy.disruption.health import node_health
+from unmoor.policy.disruption.schedules import drain_timing
+from unmoor.policy.disruption.workloads import running_work, unready_pods
+from unmoor.policy.disruption.workloads.do_not_disrupt import (
     check_do_not_disrupt,
     get_pod_protection,
 )

@@ -23,7 +23,7 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
-from unmoor.policy.disruption.candidates import held_drains
+from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.termination import last_replica, reclaim
 from unmoor.policy.termination.drain import DrainPlan
 from unmoor.policy.termination.last_replica import SETTING

@@ -25,7 +25,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.candidates.do_not_disrupt import get_pod_protection
+from unmoor.policy.disruption.workloads.do_not_disrupt import get_pod_protection
 from unmoor.policy.orchestration import surge_undo
 from unmoor.policy.termination import (
     drain,

@@ -13,7 +13,8 @@ from unmoor.model.core.meta import Condition
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, CLAIM_EXPIRED, NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.candidates import do_not_disrupt, expiry
+from unmoor.policy.disruption.schedules import expiry
+from unmoor.policy.disruption.workloads import do_not_disrupt
 
 
 def with_derived_conditions(

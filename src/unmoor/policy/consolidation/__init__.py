@@ -11,7 +11,7 @@ evictions cost. It is a *repack* if it has replacements of chosen types, which m
 1. ``reconcile`` in ``lifecycle/disruption/proposer.py`` starts a pass, unless a circuit breaker is
    open. ``propose`` in ``policy/methods/registry.py`` asks each method in turn for a command.
 2. ``propose`` in ``policy/consolidation/method.py`` collects the candidates: the nodes that no
-   protection (``policy/disruption/checks/eligibility.py``) or budget keeps. If a drift rollout is
+   protection (``policy/disruption/holds/``) or budget keeps. If a drift rollout is
    about to resume, it takes only empty ones (``policy/consolidation/rollout_wait.py``). Then
    ``_find_removal`` runs these stages in order.
 

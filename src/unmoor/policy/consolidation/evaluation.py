@@ -17,12 +17,12 @@ from unmoor.model.formatting import format_names
 from unmoor.policy.consolidation import repack
 from unmoor.policy.consolidation.fit import simulate_fit
 from unmoor.policy.consolidation.target import find_soon_deleted
-from unmoor.policy.disruption.candidates import pdb_deadlock
-from unmoor.policy.disruption.checks import availability
-from unmoor.policy.disruption.checks.backoff import check_backoff
-from unmoor.policy.disruption.checks.causes import list_stranded_pods
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection import availability
+from unmoor.policy.disruption.selection.backoff import check_backoff
+from unmoor.policy.disruption.selection.causes import list_stranded_pods
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.disruption.workloads import pdb_deadlock
 from unmoor.policy.disruption.worth import buffer_room
 from unmoor.policy.disruption.worth.objective import MIN_WORTH_USD, Objective, applies_to
 from unmoor.policy.disruption.worth.removal import (

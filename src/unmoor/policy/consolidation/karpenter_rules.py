@@ -17,7 +17,7 @@ from unmoor.model.config.settings import DEFAULTS, EVICT, Settings
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy.consolidation.node_sets import filter_within_budgets, select_empty
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets
+from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import cost
 from unmoor.policy.disruption.worth.removal import Removal, get_total_price, try_removal

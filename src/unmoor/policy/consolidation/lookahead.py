@@ -18,8 +18,8 @@ from unmoor.policy.consolidation.evaluation import check_drain, evaluate, get_wo
 from unmoor.policy.consolidation.karpenter_rules import sort_candidates
 from unmoor.policy.consolidation.node_sets import has_fixed_order, list_alternatives
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
-from unmoor.policy.disruption.checks.availability import get_worth_factor
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection.availability import get_worth_factor
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth.objective import RECENT_MOVE_FACTOR, Objective
 from unmoor.policy.disruption.worth.removal import Removal, evaluate_outcome

@@ -27,10 +27,9 @@ from unmoor.policy.consolidation.verdicts import (
     relabel_result,
     to_event_verdict,
 )
-from unmoor.policy.disruption.candidates import do_not_disrupt
-from unmoor.policy.disruption.checks import budget_accounting, eligibility
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets
+from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.disruption.selection import budget_accounting, eligibility
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateScan,
@@ -40,6 +39,7 @@ from unmoor.policy.disruption.types import (
     build_proposal,
     reject_candidate,
 )
+from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.disruption.worth import buffer_room, cost, estimated_prices
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.verdict import Method, Reason, Verdict

@@ -23,11 +23,11 @@ from unmoor.policy.consolidation import repack
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import NodeSet
 from unmoor.policy.consolidation.target import Target
-from unmoor.policy.disruption.candidates import pdb_deadlock
-from unmoor.policy.disruption.checks import budget_accounting
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets
+from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.disruption.selection import budget_accounting
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate, CandidateScan
+from unmoor.policy.disruption.workloads import pdb_deadlock
 from unmoor.policy.disruption.worth import buffer_room, cooldown, objective
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.verdict import Method

@@ -24,9 +24,9 @@ from unmoor.model.kinds import PODS
 from unmoor.policy.consolidation import repack_types
 from unmoor.policy.consolidation.fit import EVICTION_ORDERS, Fit, simulate_fit
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
-from unmoor.policy.disruption.checks.availability import Availability
-from unmoor.policy.disruption.checks.causes import list_stranded_pods
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection.availability import Availability
+from unmoor.policy.disruption.selection.causes import list_stranded_pods
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.worth import (
     buffer_room,

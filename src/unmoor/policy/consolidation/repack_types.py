@@ -23,8 +23,8 @@ from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.requirement import IN, Requirement, Requirements
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
-from unmoor.policy.disruption.checks.availability import MAX_ZONE_MARKUP, Availability
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection.availability import MAX_ZONE_MARKUP, Availability
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import cooldown, pool_limits
 from unmoor.policy.disruption.worth.removal import MIN_SPOT_TO_SPOT_TYPES, get_worst_launch_price

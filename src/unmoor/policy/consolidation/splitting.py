@@ -9,8 +9,8 @@ from unmoor.model.names import ZONE
 from unmoor.model.requirement import Requirements
 from unmoor.policy.consolidation import repack, repack_types
 from unmoor.policy.consolidation.evaluation import check_drain, get_worth
-from unmoor.policy.disruption.checks.availability import MAX_MARKUP, Availability
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection.availability import MAX_MARKUP, Availability
 from unmoor.policy.disruption.worth.removal import Removal, check_limits_and_balance
 
 

@@ -13,8 +13,8 @@ from unmoor.model.resources import Resources
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.consolidation.search import DEFERRED
-from unmoor.policy.disruption.checks import causes
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection import causes
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,

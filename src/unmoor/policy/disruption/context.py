@@ -26,23 +26,18 @@ from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.bill import Bill, predict_bill
-from unmoor.policy.disruption.candidates import max_wait
-from unmoor.policy.disruption.candidates.candidate_cache import CandidateCache
-from unmoor.policy.disruption.candidates.drain_timing import DrainTiming
+from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.capacity import unschedulable_pods
 from unmoor.policy.disruption.capacity.simulation import (
     SchedulingSimulation,
     SimulationCache,
     diagnose,
 )
-from unmoor.policy.disruption.limits import (
-    concurrency,
-    pool_backoff,
-    pool_breaker,
-    rollout,
-    zone_outage,
-)
+from unmoor.policy.disruption.health import pool_backoff, pool_breaker, rollout, zone_outage
+from unmoor.policy.disruption.schedules import max_wait
+from unmoor.policy.disruption.schedules.drain_timing import DrainTiming
 from unmoor.policy.disruption.work import WorkBudget
 from unmoor.policy.provisioning import offerings, pending_pods, reservations
 from unmoor.policy.provisioning.buffers import Buffers, read_buffers

@@ -14,8 +14,8 @@ from unmoor.model.core.node import Node
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption.candidates import max_wait
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate, CandidateResult
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import waiting

@@ -10,10 +10,10 @@ from collections.abc import Sequence
 
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import MINUTE
-from unmoor.policy.disruption.checks.eligibility import is_lasting_pdb_block
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import domains
-from unmoor.policy.disruption.limits.domains import Domain
+from unmoor.policy.disruption.schedules import domains
+from unmoor.policy.disruption.schedules.domains import Domain
+from unmoor.policy.disruption.selection.eligibility import is_lasting_pdb_block
 from unmoor.policy.disruption.types import Candidate, CandidateScan, reject_candidate
 from unmoor.policy.verdict import Method, Reason, Verdict
 

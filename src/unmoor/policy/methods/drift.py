@@ -23,10 +23,11 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy.disruption.candidates.candidate_cache import CandidateCache
-from unmoor.policy.disruption.checks import eligibility
+from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets, rollout
+from unmoor.policy.disruption.health import rollout
+from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateScan,

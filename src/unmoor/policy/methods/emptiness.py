@@ -10,9 +10,9 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.moment import Moment, add_seconds
-from unmoor.policy.disruption.checks import budget_accounting, eligibility
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets
+from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.disruption.selection import budget_accounting, eligibility
 from unmoor.policy.disruption.types import (
     Candidate,
     Proposal,

@@ -11,10 +11,10 @@ from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.model.moment import Moment
 from unmoor.policy import lifetime
-from unmoor.policy.disruption.candidates.expiry import EXPIRES_SOON
-from unmoor.policy.disruption.checks import eligibility
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets
+from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.disruption.schedules.expiry import EXPIRES_SOON
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import Candidate, Proposal, accept_candidate, reject_candidate
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.rolling_replacement import RollingMethod

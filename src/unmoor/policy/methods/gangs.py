@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from unmoor.model.formatting import format_names
-from unmoor.policy.disruption.candidates import max_wait, pdb_deadlock, running_work
-from unmoor.policy.disruption.checks import budget_accounting, eligibility
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.schedules import max_wait
+from unmoor.policy.disruption.selection import budget_accounting, eligibility
 from unmoor.policy.disruption.types import (
     MAX_BATCH_NODES,
     Candidate,
     CandidateScan,
     RemovalRejection,
 )
+from unmoor.policy.disruption.workloads import pdb_deadlock, running_work
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Reason
 

@@ -24,14 +24,15 @@ from unmoor.policy import observe_mode, ownership
 from unmoor.policy.consolidation import long_rollouts
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation import validation as consolidation_validation
-from unmoor.policy.disruption.candidates import local_data
-from unmoor.policy.disruption.candidates.candidate_cache import CandidateCache
-from unmoor.policy.disruption.candidates.drain_timing import DrainTiming
-from unmoor.policy.disruption.checks import budget_accounting, eligibility
-from unmoor.policy.disruption.checks.availability import Availability
-from unmoor.policy.disruption.checks.eligibility import ShouldDisrupt
+from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets, rollout, zonal_shift
+from unmoor.policy.disruption.health import rollout
+from unmoor.policy.disruption.holds import local_data, zonal_shift
+from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.disruption.schedules.drain_timing import DrainTiming
+from unmoor.policy.disruption.selection import budget_accounting, eligibility
+from unmoor.policy.disruption.selection.availability import Availability
+from unmoor.policy.disruption.selection.eligibility import ShouldDisrupt
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,

@@ -13,11 +13,11 @@ from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption import node_health
-from unmoor.policy.disruption.candidates import unready_pods
-from unmoor.policy.disruption.checks import eligibility
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets, repair_holds
+from unmoor.policy.disruption.health import node_health
+from unmoor.policy.disruption.holds import repair_holds
+from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,
@@ -29,6 +29,7 @@ from unmoor.policy.disruption.types import (
     build_proposal,
     reject_candidate,
 )
+from unmoor.policy.disruption.workloads import unready_pods
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.verdict import Method, Reason, Verdict

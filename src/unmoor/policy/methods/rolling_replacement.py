@@ -27,14 +27,16 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption.candidates import local_data, max_wait, pdb_deadlock, unsimulated
-from unmoor.policy.disruption.candidates.drain_timing import find_in_other_domains
-from unmoor.policy.disruption.checks import budget_accounting, causes, eligibility
-from unmoor.policy.disruption.checks.availability import Availability
-from unmoor.policy.disruption.checks.backoff import check_backoff
-from unmoor.policy.disruption.checks.open_nodes import find_pools_without_room
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import concurrency, rollout
+from unmoor.policy.disruption.health import rollout
+from unmoor.policy.disruption.holds import local_data
+from unmoor.policy.disruption.schedules import max_wait
+from unmoor.policy.disruption.schedules.drain_timing import find_in_other_domains
+from unmoor.policy.disruption.selection import budget_accounting, causes, eligibility
+from unmoor.policy.disruption.selection.availability import Availability
+from unmoor.policy.disruption.selection.backoff import check_backoff
+from unmoor.policy.disruption.selection.open_nodes import find_pools_without_room
 from unmoor.policy.disruption.types import (
     MAX_BATCH_NODES,
     Candidate,
@@ -44,6 +46,7 @@ from unmoor.policy.disruption.types import (
     block_candidate,
     build_proposal,
 )
+from unmoor.policy.disruption.workloads import pdb_deadlock, unsimulated
 from unmoor.policy.disruption.worth import (
     buffer_room,
     capacity_reservations,

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.model.kinds import PODS
 from unmoor.policy.consolidation.repack_types import get_label_keys, list_substitutes
-from unmoor.policy.disruption.checks.availability import MAX_MARKUP, Availability
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection.availability import MAX_MARKUP, Availability
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import estimated_prices
 from unmoor.policy.rescheduling.eviction_order import order_workloads

@@ -30,17 +30,13 @@ from unmoor.model.moment import HOUR, Moment, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption.candidates import (
-    do_not_disrupt,
-    drain_timing,
-    local_data,
-    max_wait,
-    running_work,
-)
-from unmoor.policy.disruption.checks import eligibility
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets, rollout
+from unmoor.policy.disruption.health import rollout
+from unmoor.policy.disruption.holds import local_data
+from unmoor.policy.disruption.schedules import budgets, drain_timing, max_wait
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import Candidate, CandidateResult, CandidateScan
+from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
 from unmoor.policy.methods import gangs, rolling_replacement
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import MethodSpec

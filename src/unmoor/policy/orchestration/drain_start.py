@@ -16,10 +16,9 @@ from unmoor.model.kinds import NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
-from unmoor.policy.disruption.checks import budget_accounting
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import zone_outage
-from unmoor.policy.disruption.progress import stall
+from unmoor.policy.disruption.health import stall, zone_outage
+from unmoor.policy.disruption.selection import budget_accounting
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.termination import surge

@@ -16,7 +16,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.candidates.do_not_disrupt import get_pod_protection
+from unmoor.policy.disruption.workloads.do_not_disrupt import get_pod_protection
 from unmoor.policy.termination import drain, surge
 
 LOWEST_DELETION_COST = str(-(2**31))

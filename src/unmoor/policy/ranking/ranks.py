@@ -26,16 +26,18 @@ from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership, pause
 from unmoor.policy.consolidation.target import Target
-from unmoor.policy.disruption.candidates import do_not_disrupt
-from unmoor.policy.disruption.checks import eligibility
-from unmoor.policy.disruption.checks.open_nodes import (
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.health import rollout
+from unmoor.policy.disruption.holds import circuit_breakers
+from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.disruption.selection import eligibility
+from unmoor.policy.disruption.selection.open_nodes import (
     OpenNodes,
     find_pools_without_room,
     get_open_nodes,
 )
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets, circuit_breakers, rollout
 from unmoor.policy.disruption.types import Candidate, CandidateScan
+from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import MethodSpec
 from unmoor.policy.methods.rolling_replacement import TRANSIENT_BLOCKERS

@@ -14,13 +14,14 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import node_health
-from unmoor.policy.disruption.candidates import pod_groups, unready_pods
-from unmoor.policy.disruption.candidates.pdb_deadlock import PdbLookup
+from unmoor.policy.disruption import pod_groups
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.health import node_health
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.work import FILTER_COST, MAX_STEP_SHARE, PREDICTION_BUDGET, SCORE_COST
+from unmoor.policy.disruption.workloads import unready_pods
+from unmoor.policy.disruption.workloads.pdb_deadlock import PdbLookup
 from unmoor.policy.disruption.worth import buffer_room
 from unmoor.policy.provisioning.buffers import list_buffer_names
 from unmoor.policy.rescheduling import (

@@ -43,9 +43,8 @@ from unmoor.model.label_aliases import find_aliases
 from unmoor.model.moment import rfc3339
 from unmoor.model.validation import ONE_INTEGER
 from unmoor.policy import pause
-from unmoor.policy.disruption import node_health
-from unmoor.policy.disruption.candidates import expiry
-from unmoor.policy.disruption.limits import alerts, domains
+from unmoor.policy.disruption.health import alerts, node_health
+from unmoor.policy.disruption.schedules import domains, expiry
 from unmoor.policy.shutdown import agent_annotation, out_of_service_taint, status
 from unmoor.policy.shutdown.out_of_service_taint import TAINT
 from unmoor.policy.shutdown.volumes import from_unique_name

@@ -33,7 +33,7 @@ from unmoor.model.formatting import (
     format_price_book,
     pluralize,
 )
-from unmoor.policy.disruption.node_health import DELETED_BY_KARPENTER
+from unmoor.policy.disruption.health.node_health import DELETED_BY_KARPENTER
 from unmoor.policy.disruption.worth.savings import sum_usd
 from unmoor.policy.verdict import Method, Reason
 from unmoor.reports.render import plan_cautions, plan_comparison

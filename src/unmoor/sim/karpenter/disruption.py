@@ -25,7 +25,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.limits import budgets
+from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.sim.karpenter import idle
 from unmoor.sim.karpenter.methods import METHODS, KarpenterPass, validate

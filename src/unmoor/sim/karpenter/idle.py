@@ -14,7 +14,7 @@ from unmoor.lifecycle.provisioning.exclusions import find_exclusions
 from unmoor.model import kinds
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.limits import budgets
+from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.methods import timers
 
 

@@ -14,15 +14,15 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation import karpenter_rules as rules
 from unmoor.policy.consolidation.node_sets import filter_within_budgets
-from unmoor.policy.disruption.candidates.do_not_disrupt import (
+from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, SimulationCache
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.disruption.selection import budget_accounting
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.workloads.do_not_disrupt import (
     check_do_not_disrupt,
     get_node_protection,
 )
-from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, SimulationCache
-from unmoor.policy.disruption.checks import budget_accounting
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.limits import budgets
-from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.methods.karpenter_replacement import find_outdated
 from unmoor.policy.provisioning import nomination, offerings

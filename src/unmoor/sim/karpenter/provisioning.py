@@ -12,8 +12,8 @@ from unmoor.lifecycle.step import Step
 from unmoor.model import kinds
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.candidates.do_not_disrupt import check_do_not_disrupt
 from unmoor.policy.disruption.capacity.simulation import is_active_workload
+from unmoor.policy.disruption.workloads.do_not_disrupt import check_do_not_disrupt
 from unmoor.policy.provisioning.pending_pods import PendingPods, get_pending_pods
 
 SYNC_RETRY_S = 1.0

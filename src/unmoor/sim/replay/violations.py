@@ -20,7 +20,7 @@ from unmoor.model.core.pod_spec import Affinity, PodAffinityTerm
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.candidates import do_not_disrupt
+from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.termination import drain, surge
 from unmoor.policy.workload_health import get_workload
 from unmoor.runtime.middleware import ApiCall

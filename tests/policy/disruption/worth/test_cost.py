@@ -12,7 +12,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import FEWEST_PODS, LEAST_COST
 from unmoor.model.core.pod import Pod
 from unmoor.policy.consolidation.method import should_disrupt
-from unmoor.policy.disruption.checks import eligibility
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth.cost import (
     get_eviction_cost,

@@ -35,12 +35,12 @@ from unmoor.model.names import ZONAL_SHIFT
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.policy import modes
-from unmoor.policy.disruption import node_health
-from unmoor.policy.disruption.candidates import unsimulated
-from unmoor.policy.disruption.candidates.candidate_cache import CandidateCache
+from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.capacity import buffer_placement, pending_claims
 from unmoor.policy.disruption.capacity.buffer_placement import BufferDemand
+from unmoor.policy.disruption.health import node_health
 from unmoor.policy.disruption.work import WorkBudget
+from unmoor.policy.disruption.workloads import unsimulated
 from unmoor.policy.provisioning import nomination, pool_rules
 from unmoor.policy.provisioning.buffers import is_virtual
 from unmoor.policy.provisioning.pending_pods import PendingPods

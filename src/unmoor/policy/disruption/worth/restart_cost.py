@@ -9,9 +9,9 @@ from __future__ import annotations
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import HOUR
-from unmoor.policy.disruption.candidates import pod_progress, running_work
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.workloads import pod_progress, running_work
 
 
 def list_costs(ctx: DisruptionContext, candidate: Candidate) -> list[tuple[float, Pod]]:

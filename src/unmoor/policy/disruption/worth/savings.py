@@ -21,9 +21,9 @@ from unmoor.model.disruption import ActualCosts, BillChange, Disruption, PricedN
 from unmoor.model.formatting import format_usd, parse_usd
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.bill import Bill, list_charges, predict_bill
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
-from unmoor.policy.disruption.limits import concurrency
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.disruption.worth.removal import get_replacement_price
 from unmoor.policy.provisioning import offerings

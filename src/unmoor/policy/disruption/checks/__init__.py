@@ -1,1 +1,0 @@
-"""The checks that nodes and commands must pass, which combine the rules of the other folders."""

@@ -1,0 +1,300 @@
+"""Derives the stage of a pool's rollout from its Disruptions.
+
+A rollout replaces a pool's drifted nodes with nodes of its current template. While a pool has
+drifted nodes, every command that moves pods from it or launches into it records the template's
+revision, whatever its method. The latest commands with the current revision decide the stage, so
+any change of the template starts again with a canary.
+
+The cause of a halt may lie outside the template, as in a network outage. So a new canary also
+starts after a delay that doubles with each failure, provided that the moved pods are ready again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterable, Iterator
+from datetime import datetime
+from enum import StrEnum
+from itertools import takewhile
+from typing import NamedTuple
+
+from unmoor.model import names
+from unmoor.model.disruption import Disruption, Health, HealthResult
+from unmoor.model.karpenter.discovery import get_selectors
+from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
+from unmoor.model.moment import MIN_TIME, Moment, add_seconds, exponential_delay_s, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.health.rollout_health import (
+    Undecided,
+    find_late_success,
+    has_unready_pods,
+    judge,
+    judge_canary,
+)
+from unmoor.policy.disruption.health.workload_recovery import get_timeout_s
+from unmoor.policy.disruption.types import Candidate, Command, RemovalRejection
+from unmoor.policy.drift.static import get_node_class
+from unmoor.policy.modes import get_mode
+from unmoor.policy.verdict import Method, Reason
+
+REVISION_CHARS = 16
+KEPT_FAILURES = 5
+"""Pruning keeps this many failures of a template, enough to reach the longest default delay."""
+
+
+class Stage(StrEnum):
+    """How many of a pool's nodes with pods may be replaced."""
+
+    CANARY = "canary"
+    """One, since no command has shown yet that the template works."""
+    WAITING = "waiting"
+    """None, until a command can be judged."""
+    WAVE = "wave"
+    """As many as the budget allows."""
+    HALTED = "halted"
+    """None, until the template changes, a user resumes the rollout or a retry is due."""
+
+
+class Halt(NamedTuple):
+    """The failed command that halts a rollout, and how to go on."""
+
+    command: str
+    health: Health
+    cause: str
+    remedy: str
+
+    @property
+    def rejection(self) -> RemovalRejection:
+        message = f"{self.cause}; {self.remedy}"
+        return RemovalRejection(Reason.ROLLOUT_HALTED, message, {"disruption": self.command})
+
+
+class Rollout(NamedTuple):
+    """A pool's stage. ``rejection`` is set in the stages in which no pod may be moved."""
+
+    stage: Stage
+    rejection: RemovalRejection | None = None
+
+
+def has_canary(view: View, pool: NodePool) -> bool:
+    is_enabled = view.settings.drift_canary
+    return pool.origin.defaults.has_canary if is_enabled is None else is_enabled
+
+
+def _is_rolling_out(view: View, pool: NodePool) -> bool:
+    claims = view.node_claims_launched_by(pool.name)
+    return has_canary(view, pool) and any(c.has(CLAIM_DRIFTED) for c in claims)
+
+
+def get_revision(view: View, pool: NodePool) -> str:
+    """Return a digest of all that can drift the pool's nodes.
+
+    Karpenter's own hashes are included, since they cover fields that unmoor does not read.
+    """
+    written = pool.as_written  # Beside Karpenter, the other template changes with the nodes.
+    requirements = written.spec.template.spec.requirements
+    annotations = pool.metadata.annotations
+    parts = [node_pool_hash(written), annotations.get(names.KARPENTER_POOL_HASH, "")]
+    parts += sorted(f"{r.key} {r.operator} {sorted(r.values)}" for r in requirements)
+    if (node_class := get_node_class(view, pool)) is not None:
+        status = node_class.status
+        parts += (node_class_hash(node_class), get_selectors(node_class).subject)
+        parts.append(node_class.metadata.annotations.get(names.KARPENTER_CLASS_HASH, ""))
+        parts += sorted(image.id for image in status.amis or ())
+        parts += sorted(subnet.id for subnet in status.subnets or ())
+        parts += sorted(group.id for group in status.security_groups or ())
+    return hashlib.sha256("\n".join(parts).encode()).hexdigest()[:REVISION_CHARS]
+
+
+def get_revisions(view: View, command: Command) -> dict[str, str]:
+    """Return the revisions that a new command records, by pool."""
+    nodes = (view.node(node.name) for node in command.nodes if command.plan.placements)
+    involved = {node.node_pool_name for node in nodes if node}
+    involved |= {node_claim.node_pool for node_claim in command.replacements}
+    pools = filter(None, map(view.node_pool, sorted(involved)))
+    return {pool.name: get_revision(view, pool) for pool in pools if _is_rolling_out(view, pool)}
+
+
+def list_history(view: View, pool: NodePool) -> list[Disruption]:
+    """Return the commands of all of the pool's rollouts, newest first."""
+    commands = view.sorted(DISRUPTIONS) if has_canary(view, pool) else ()
+    recorded = (c for c in commands if pool.name in c.spec.revisions and not c.is_observed)
+    return sorted(recorded, key=lambda command: command.sort_key, reverse=True)
+
+
+def _list_current(view: View, pool: NodePool) -> list[Disruption]:
+    """Return the commands since the template changed or a user resumed, newest first."""
+    if not (history := list_history(view, pool)):
+        return []
+    revision = get_revision(view, pool)
+    resumed = pool.metadata.annotations.get(names.RESUME_ROLLOUT)
+    return [
+        *takewhile(lambda c: c.spec.revisions[pool.name] == revision and c.name != resumed, history)
+    ]
+
+
+def _list_failures(commands: Iterable[Disruption], pool: NodePool) -> list[Disruption]:
+    results = ((command, command.status.health.get(pool.name)) for command in commands)
+    return [command for command, health in results if health and health.is_failure]
+
+
+def _get_retry_time(view: View, failures: list[Disruption], share: float = 1.0) -> datetime | None:
+    """Return when this ``share`` of the delay ends, or None while a failed command still drains."""
+    timing, times = view.settings.timing, []
+    delay_s = share * exponential_delay_s(
+        timing.failed_offering_ttl_s, len(failures) - 1, timing.max_failed_offering_ttl_s
+    )
+    for command in failures:
+        if (ended_at := command.ended_at) is None:
+            return None
+        # A command that has moved pods can be judged a failure this long after its end.
+        judged_s = view.settings.drift_bake_time_s + get_timeout_s(view, command.moved)
+        times.append(add_seconds(ended_at, delay_s + (judged_s if command.has_drained else 0.0)))
+    return max(times, default=None)
+
+
+def _list_since_halt(view: View, current: list[Disruption], pool: NodePool) -> list[Disruption]:
+    """Return the commands that started after the last halt, or all if there was none.
+
+    A command counts if it started after the middle of the delay, which allows for clock skew
+    between the API server and unmoor.
+    """
+    if not (failures := _list_failures(current, pool)):
+        return current
+    middle = _get_retry_time(view, failures, share=0.5)
+    return [c for c in current if middle and middle < (c.metadata.creation_timestamp or MIN_TIME)]
+
+
+def find_halt(view: View, pool: NodePool, moment: Moment) -> Halt | None:
+    current = _list_current(view, pool)
+    if not (failures := _list_failures(current, pool)):
+        return None
+    retry_at = _get_retry_time(view, failures)
+    # Once a retry drains, pods that are starting on new nodes count for that command instead.
+    if any(command.has_drained for command in _list_since_halt(view, current, pool)):
+        return None
+    is_due = retry_at is not None and retry_at <= moment.wall
+    if is_due and not any(has_unready_pods(view, command, pool.name) for command in failures):
+        return None
+    failed = failures[0]
+    health = failed.status.health[pool.name]
+    cause = f"the rollout of {pool.display_name} is halted after {failed.name}: {health.message}"
+    when = rfc3339(retry_at.replace(microsecond=0)) if retry_at else "its drain has ended"
+    remedy = (
+        f"fix the template, or wait: a new canary starts after {when}, once all moved pods are "
+        f"ready; to try again now, run unmoor rollout resume {pool.display_ref}, or kubectl "
+        f"annotate --overwrite {pool.display_ref} {names.RESUME_ROLLOUT}={current[0].name}"
+    )
+    return Halt(failed.name, health, cause, remedy)
+
+
+def passes_halt(method: Method, candidate: Candidate) -> bool:
+    """Return whether the node is repaired during a halt, because it has the new template already.
+
+    Its replacement is no worse, and the halt may be waiting for the unready pods on this very node.
+    """
+    return method is Method.REPAIR and not candidate.node_claim.has(CLAIM_DRIFTED)
+
+
+def get_rollout(view: View, pool: NodePool, moment: Moment) -> Rollout | None:
+    """Return the pool's rollout, or None if it has none or does not use canaries."""
+    if halt := find_halt(view, pool, moment):
+        return Rollout(Stage.HALTED, halt.rejection)
+    if not _is_rolling_out(view, pool):
+        return None
+    if rejection := _check_recent_edit(view, pool, moment):
+        return Rollout(Stage.WAITING, rejection)
+    commands = _list_since_halt(view, _list_current(view, pool), pool)
+    judge_command = _select_judge(commands, pool)
+    results = {c.name: judge_command(view, c, pool.name, moment) for c in commands}
+    is_proven = any(map(_is_healthy, results.values()))
+    for name, result in results.items():
+        if isinstance(result, Undecided):
+            is_blocking, until = result.is_overdue or not is_proven, result.until
+        else:
+            is_blocking, until = result.is_failure, None  # The failure is about to be recorded.
+        if is_blocking:
+            subject = "its last wave" if is_proven else "its canary"
+            message = f"the rollout of {pool.display_name} waits for {subject}: {result.message}"
+            evidence = {"disruption": name} | ({"until": rfc3339(until)} if until else {})
+            rejection = RemovalRejection(Reason.ROLLOUT_WAITING, message, evidence)
+            return Rollout(Stage.WAITING, rejection)
+    return Rollout(Stage.WAVE if is_proven else Stage.CANARY)
+
+
+def _check_recent_edit(view: View, pool: NodePool, moment: Moment) -> RemovalRejection | None:
+    """Give Karpenter time to hash an edited template, and to mark the nodes of the previous one.
+
+    The hash changes the revision again, so an earlier canary would never be judged.
+    """
+    read_at = get_mode(view.identity).get_template_read_at(view, pool)
+    if read_at is None or (left_s := read_at - moment.mono) <= 0:
+        return None
+    message = f"the rollout of {pool.display_name} waits for Karpenter to read its template"
+    evidence = {"until": rfc3339(add_seconds(moment.wall, left_s))}
+    return RemovalRejection(Reason.ROLLOUT_WAITING, message, evidence)
+
+
+def _is_healthy(result: Health | Undecided | None) -> bool:
+    return isinstance(result, Health) and result.result is HealthResult.HEALTHY
+
+
+def _select_judge(
+    since_halt: Iterable[Disruption], pool: NodePool
+) -> Callable[[View, Disruption, str, Moment], Health | Undecided]:
+    """Every command is a canary until one has been recorded as healthy."""
+    is_proven = any(_is_healthy(command.status.health.get(pool.name)) for command in since_halt)
+    return judge if is_proven else judge_canary
+
+
+def judge_open_commands(
+    view: View, moment: Moment
+) -> Iterator[tuple[Disruption, str, Health | Undecided]]:
+    """Yield the commands whose result for a pool is open or has changed, with pool and result."""
+    for pool in view.sorted(NODE_POOLS):
+        current = _list_current(view, pool)
+        judge_command = _select_judge(_list_since_halt(view, current, pool), pool)
+        for command in current:
+            if pool.name not in command.status.health:
+                yield command, pool.name, judge_command(view, command, pool.name, moment)
+            elif health := find_late_success(view, command, pool.name, moment):
+                yield command, pool.name, health
+
+
+def _find_bad_start(history: list[Disruption], pool: NodePool) -> Disruption | None:
+    """Return the first command of the latest revision that failed."""
+    if not (failures := _list_failures(history, pool)):
+        return None
+    failed = failures[0]
+    revision, older = failed.spec.revisions[pool.name], history[history.index(failed) :]
+    return [*takewhile(lambda c: c.spec.revisions[pool.name] == revision, older)][-1]
+
+
+def get_bad_template_time(view: View, pool: NodePool) -> datetime | None:
+    """Return when the latest failed rollout began. Newer drifted nodes have its template."""
+    first = _find_bad_start(list_history(view, pool), pool)
+    return first.metadata.creation_timestamp if first else None
+
+
+def find_needed_history(view: View) -> Iterator[str]:
+    """Name the few commands that the stages depend on, so that they are not pruned."""
+    for pool in view.sorted(NODE_POOLS):
+        history, current = list_history(view, pool), _list_current(view, pool)
+        healthy = (c for c in current if _is_healthy(c.status.health.get(pool.name)))
+        failures = _list_failures(current, pool)
+        needed = (
+            *(command for command in current if pool.name not in command.status.health),
+            *history[:1],
+            *history[len(current) :][:1],  # It separates the current commands from older ones.
+            next(healthy, None),
+            next((c for c in _list_since_halt(view, current, pool) if c.has_drained), None)
+            if failures
+            else None,
+            *failures[:KEPT_FAILURES],
+            *_list_failures(history, pool)[:1],
+            _find_bad_start(history, pool),
+        )
+        yield from (command.name for command in needed if command)

@@ -1,0 +1,166 @@
+"""Decides which zones are down.
+
+A zone is down if more than half of its nodes, and at least two, have failed or have just recovered.
+Consolidation then waits in the whole cluster, because the pods of that zone need the spare room in
+the others, and its nodes are expected back. No command relies on a node in the zone.
+
+| node | counts as |
+|---|---|
+| NotReady | failed, for at most ``MAX_OUTAGE_S``: dead nodes must not hold the cluster for ever |
+| Ready again for less than ``CALM_S`` | recovered: nodes return one by one, and may fail again |
+| NotReady because it is starting, leaving or shut down on purpose | nothing |
+| launched after a failure, and Ready for ``CALM_S`` | proof that its zone was not the cause |
+
+A zonal shift is not an outage by itself. Its nodes still run, and it may be a drill that lasts for
+days; see ``zonal_shift``.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.kinds import NODES
+from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, rfc3339
+from unmoor.model.requirement import RequirementError, Requirements
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.health.node_recovery import get_recovery_time, has_started
+from unmoor.policy.disruption.types import RemovalRejection
+from unmoor.policy.shutdown.status import is_announced_by_kubelet
+from unmoor.policy.verdict import Reason
+
+MIN_FAILED_NODES = 2
+CALM_S = 5 * MINUTE
+MAX_OUTAGE_S = 4 * HOUR
+
+
+class Outage(NamedTuple):
+    """A zone that is down. ``failed`` names its NotReady nodes, the first of which failed at
+    ``since``. If no node changes, the zone counts as down ``until`` that time.
+    """
+
+    zone: str
+    size: int
+    failed: tuple[str, ...]
+    since: datetime | None
+    until: datetime
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether the zone counts as down only because of nodes that are Ready again."""
+        return len(self.failed) < _get_threshold(self.size)
+
+    @property
+    def cause(self) -> str:
+        if self.is_recovering:
+            return f"zone {self.zone} was down less than {format_duration(CALM_S)} ago"
+        return (
+            f"zone {self.zone} is down, with {len(self.failed)} of its "
+            f"{pluralize(self.size, 'node')} NotReady ({format_names(self.failed)})"
+        )
+
+    @property
+    def remedy(self) -> str:
+        if self.is_recovering:
+            return f"wait until {rfc3339(self.until)}"
+        return (
+            "wait for those nodes, or use kubectl delete node if they are lost; they count as "
+            f"an outage until {rfc3339(self.until)} at the latest"
+        )
+
+
+def get_zone(node: Node) -> str:
+    return node.metadata.labels.get(names.ZONE, "")
+
+
+def find_outages(view: View, moment: Moment) -> dict[str, Outage]:
+    """Return the zones that are down, in the order of their names."""
+    zones = defaultdict[str, list[Node]](list)
+    for node in view.all(NODES).values():
+        zones[get_zone(node)].append(node)
+    found = (_check_zone(view, zone, zones[zone], moment) for zone in sorted(zones) if zone)
+    return {outage.zone: outage for outage in found if outage}
+
+
+def explain_hold(outages: Mapping[str, Outage]) -> RemovalRejection | None:
+    """Return why nothing is consolidated, naming the zone that is expected back last."""
+    if not outages:
+        return None
+    last = max(outages.values(), key=lambda outage: outage.until)
+    evidence = {"zone": last.zone, "until": rfc3339(last.until)}
+    return RemovalRejection(Reason.ZONE_OUTAGE, f"{last.cause}; {last.remedy}", evidence)
+
+
+def find_replacement_zones(view: View, command: Disruption, zones: Collection[str]) -> list[str]:
+    """Return those of the ``zones`` in which a replacement was launched, or still could be."""
+    found = set[str]()
+    if zones:
+        for replacement in command.replacements:
+            claim = view.node_claim(replacement.name)
+            if claim is not None and claim.provider_id and names.ZONE in claim.metadata.labels:
+                found.add(claim.metadata.labels[names.ZONE])
+                continue
+            try:
+                allowed = Requirements.from_api(replacement.requirements).get(names.ZONE)
+            except RequirementError:
+                continue  # The launch reports it.
+            found.update(filter(allowed.allows, zones))
+    return sorted(found.intersection(zones))
+
+
+def _get_threshold(size: int) -> int:
+    """Return how many failed nodes make an outage: a majority, and at least the minimum."""
+    return max(size // 2 + 1, MIN_FAILED_NODES)
+
+
+def _check_zone(view: View, zone: str, nodes: Sequence[Node], moment: Moment) -> Outage | None:
+    failures = dict(_list_failures(view, nodes, moment))
+    ready = [node for node in nodes if node.is_ready]
+    if failures:
+        # A node may register in a zone that is down, and look Ready for a short time.
+        first = min(failures.values())
+        launched = {n.name: n for n in ready if n.created_at > first}
+        stable = (n for n in launched.values() if not moment.is_recent(n.ready_changed_at, CALM_S))
+        worked_at = max((node.created_at for node in stable), default=first)
+        failures = {name: at for name, at in failures.items() if at >= worked_at}
+        ready = [n for n in ready if n.name not in launched or n.created_at <= worked_at]
+    ends = [add_seconds(at, MAX_OUTAGE_S) for at in failures.values()]
+    recoveries = (get_recovery_time(view, node, CALM_S, moment) for node in ready)
+    ends += (add_seconds(at, CALM_S) for at in recoveries if at)
+    size = len(ready) + len(failures)
+    if len(ends) < (threshold := _get_threshold(size)):
+        return None
+    since = min(failures.values(), default=None)
+    return Outage(zone, size, tuple(sorted(failures)), since, sorted(ends)[-threshold])
+
+
+def _list_failures(
+    view: View, nodes: Sequence[Node], moment: Moment
+) -> Iterator[tuple[str, datetime]]:
+    for node in nodes:
+        at = None if node.is_ready else node.ready_changed_at
+        if at is None or not moment.is_recent(at, MAX_OUTAGE_S) or _is_stopped(view, node, moment):
+            continue
+        is_undated = not any(c.last_transition_time for c in node.status.conditions)
+        has_run = has_started(view, node, at) or (node.is_initialized and is_undated)
+        if has_run and (node.is_initialized or not node.node_pool_name):
+            yield node.name, at
+
+
+def _is_stopped(view: View, node: Node, moment: Moment) -> bool:
+    """Return whether the node is being removed, shut down or rebooted on purpose."""
+    claim = view.node_claim_for_node(node)
+    return (
+        node.is_deleting
+        or node.has_taint(names.TO_BE_DELETED)
+        or node.has_shutdown_taint
+        or is_announced_by_kubelet(node)
+        or (claim is not None and (claim.is_deleting or claim.is_rebooting(moment)))
+    )

@@ -1,0 +1,1 @@
+"""The rules that hold a node which a method would remove."""

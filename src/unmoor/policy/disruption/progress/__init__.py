@@ -1,1 +1,0 @@
-"""How a running command and the workloads that it moved are doing."""

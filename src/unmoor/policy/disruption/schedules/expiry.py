@@ -1,0 +1,99 @@
+"""Decides when a node is due for replacement by expiration, which is never after ``expireAfter``.
+
+Jitter brings the time forward by an amount that follows from the NodeClaim's UID, except on the
+nodes of a gang. Beside Karpenter, which deletes a node at ``expireAfter`` whatever its budgets and
+windows, the node is due a lead time earlier, or at the start of the last maintenance window before
+that, in which the windows of its pods are open too.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from datetime import datetime
+from typing import NamedTuple
+
+from unmoor.model.duration import format_duration
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.moment import add_seconds
+from unmoor.model.state.snapshot import View
+from unmoor.policy import lifetime
+from unmoor.policy.disruption import pod_groups
+from unmoor.policy.disruption.schedules import budgets, pod_windows, windows
+from unmoor.policy.modes import get_mode
+
+EXPIRES_SOON = "ExpiresSoon"
+"""The reason of an Expired condition that is set before ``expireAfter``."""
+JITTER_SLOTS = 256
+
+
+class Expiry(NamedTuple):
+    """When a node's lifetime of ``ttl_s`` ends, and when it is due for replacement.
+
+    ``latest_due_at`` is when it would be due without jitter and maintenance windows.
+    """
+
+    due_at: datetime
+    latest_due_at: datetime
+    expires_at: datetime
+    ttl_s: int
+
+    @property
+    def is_early(self) -> bool:
+        return self.due_at < self.expires_at
+
+
+def get_expiry(view: View, claim: NodeClaim, pool: NodePool) -> Expiry | None:
+    """Return the NodeClaim's expiry, or None if it never expires."""
+    ttl_s = lifetime.get_ttl_s(claim, pool)
+    if ttl_s is None or (created_at := lifetime.get_creation_time(view, claim)) is None:
+        return None
+    expires_at = add_seconds(created_at, ttl_s)
+    lead_s = lifetime.get_lead_s(view, ttl_s)
+    if lead_s is None:
+        return Expiry(expires_at, expires_at, expires_at, ttl_s)
+    due_at = latest = add_seconds(expires_at, -lead_s)
+    if (jitter := view.settings.expiration_jitter) and not _hosts_gang(view, claim):
+        due_at = add_seconds(due_at, -int(ttl_s * jitter * get_slot(claim.uid) / JITTER_SLOTS))
+    if _expires_before_karpenter(view):
+        earliest = add_seconds(due_at, lead_s - ttl_s * lifetime.MAX_LEAD_FRACTION)
+        due_at = (
+            pod_windows.find_last_overlap(view, pool, claim, earliest, due_at)
+            or windows.find_last_open_time(pool, budgets.EXPIRED, earliest, due_at)
+            or due_at
+        )
+    return Expiry(due_at, latest, expires_at, ttl_s)
+
+
+def _hosts_gang(view: View, claim: NodeClaim) -> bool:
+    """A gang restarts whenever one of its nodes is removed, so jitter must not separate them."""
+    nodes = view.nodes_by_provider_id(claim.provider_id)
+    pods = (pod for node in nodes for pod in view.pods_on(node.name))
+    live = (p for p in pods if not (p.is_daemon_or_static or p.is_terminal or p.is_deleting))
+    return any(pod_groups.get_gang(view, pod) for pod in live)
+
+
+def get_slot(uid: str) -> int:
+    """Return the position, below ``JITTER_SLOTS``, of a NodeClaim within the jitter."""
+    return hashlib.sha256(uid.encode()).digest()[0]
+
+
+def describe_early(view: View, pool: NodePool, expiry: Expiry) -> str:
+    """Return the message of an early Expired condition. It completes "the node is".
+
+    It gives the earliest time for any node of the pool, since a command takes only nodes that have
+    the same message.
+    """
+    early_s = (expiry.expires_at - expiry.latest_due_at).total_seconds()
+    has_windows = view.has_pod_windows or windows.select_windows(pool, budgets.EXPIRED)
+    if _expires_before_karpenter(view) and has_windows:
+        early_s = expiry.ttl_s * lifetime.MAX_LEAD_FRACTION
+    early = format_duration(early_s + int(expiry.ttl_s * view.settings.expiration_jitter))
+    message = f"within {early} of {pool.terms.expiry} ({format_duration(expiry.ttl_s)})"
+    if _expires_before_karpenter(view):
+        return f"{message}, when Karpenter deletes it"
+    return f"{message}, which unmoor.expirationJitter brings forward"
+
+
+def _expires_before_karpenter(view: View) -> bool:
+    return get_mode(view.identity).expires_before_karpenter

@@ -1,0 +1,208 @@
+"""Decides which serving pods keep their node because no ready pod would replace them.
+
+A pod stays if the cluster shows that its successor would fail, or if it is the last serving replica
+of its workload and no other one is on its way. Consolidation is optional, so it never passes such a
+pod. For repair, expiration and drift, ``max_wait`` ends the wait.
+
+The same rules apply before a command and during its drain.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from typing import NamedTuple
+
+from unmoor.model.config.settings import LAST_REPLICA_WAIT
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import Disruption, MovedOwner
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.moment import HOUR, Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import workload_health
+from unmoor.policy.disruption import pod_constraints
+from unmoor.policy.disruption.health import workload_recovery
+from unmoor.policy.disruption.types import RemovalRejection
+from unmoor.policy.termination import last_replica, surge_eligibility
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
+from unmoor.policy.workload_health import Workload
+
+MEMORY_S = 4 * HOUR
+"""For this long, a finished command is read for what it has shown about its workloads."""
+
+
+class KeptPod(NamedTuple):
+    """A serving pod that must stay. Without ``failure``, it is the last serving replica."""
+
+    pod: Pod
+    workload: Workload
+    failure: str = ""
+
+    @property
+    def rejection(self) -> RemovalRejection:
+        name = "/".join(self.pod.key)
+        evidence = {"pod": name, "owner": str(self.workload)}
+        if self.failure:
+            message = (
+                f"pod {name} would not come back after an eviction: {self.failure}; fix "
+                f"{self.workload}, or scale it down"
+            )
+            return RemovalRejection(Reason.PODS_CANNOT_START, message, evidence)
+        message = (
+            f"pod {name} is the last serving replica of {self.workload}, whose other pods are "
+            "missing, not ready or in a shifted zone; wait for them, or restore them"
+        )
+        return RemovalRejection(Reason.LAST_REPLICA, message, evidence)
+
+
+class ServingPods:
+    """Finds the kept pods of one view. The replicas of an owner share their results."""
+
+    def __init__(self, view: View, moment: Moment) -> None:
+        self._view, self._moment = view, moment
+        self._is_complete: dict[str, bool] = {}
+        self._failures: dict[tuple[str, str], str] = {}
+        self._serving: dict[Workload, int] = {}
+
+    def find_kept(self, node: Node, node_pods: Iterable[Pod], method: str) -> Iterator[KeptPod]:
+        """Yield the pods that keep the node from being chosen by a method."""
+        view = self._view
+        for pod, workload in self._list_at_risk(node, node_pods, method):
+            if failure := self.get_failure(pod) or self._find_moved_unready(pod):
+                yield KeptPod(pod, workload, failure)
+            elif self._is_last(pod, workload, self._list_lost(workload)) and not (
+                method in EVENTUAL_METHODS
+                and (self._expects_replica(workload) or may_take_last(view, pod, workload, method))
+            ):
+                yield KeptPod(pod, workload)
+
+    def find_held(
+        self, node: Node, node_pods: Iterable[Pod], method: str, moved: Iterable[MovedOwner]
+    ) -> Iterator[KeptPod]:
+        """Yield the pods that a drain does not evict, however long it has waited."""
+        for pod, workload in self._list_at_risk(node, node_pods, method):
+            if failure := self.get_failure(pod):
+                yield KeptPod(pod, workload, failure)
+            elif self._is_last(pod, workload, moved) and not may_take_last(
+                self._view, pod, workload, method
+            ):
+                yield KeptPod(pod, workload)
+
+    def get_failure(self, pod: Pod) -> str:
+        """Return ``workload_health.find_start_failure``, which is quick for a healthy owner."""
+        if (owner := pod.metadata.controller) is None or self._has_all_replicas(pod):
+            return ""
+        # The successor of a StatefulSet's pod also depends on its ordinal.
+        key = (owner.uid, pod.name if owner.kind == "StatefulSet" else "")
+        if key not in self._failures:
+            self._failures[key] = workload_health.find_start_failure(self._view, pod, self._moment)
+        return self._failures[key]
+
+    @cached_property
+    def _recent_moves(self) -> dict[str, list[tuple[Disruption, MovedOwner]]]:
+        """The commands that have recently finished moving pods, by the UID of each owner."""
+        moves = defaultdict[str, list[tuple[Disruption, MovedOwner]]](list)
+        for command in self._view.sorted(DISRUPTIONS):
+            if command.has_drained and self._moment.is_recent(command.status.finished_at, MEMORY_S):
+                for owner in command.moved:
+                    moves[owner.uid].append((command, owner))
+        return moves
+
+    def _find_moved_unready(self, pod: Pod) -> str:
+        """Name a sibling that was unready before a command moved it, and only looks new."""
+        view, uid = self._view, (pod.metadata.controller or pod).uid
+        for command, moved in self._recent_moves.get(uid, ()):
+            if moved.ready != workload_health.count_ready(view, uid):
+                continue
+            for sibling in view.unready_pods_owned_by(uid):
+                is_moved = workload_recovery.may_have_moved(command, sibling)
+                if is_moved and workload_health.is_starting(view, sibling, self._moment):
+                    name = "/".join(sibling.key)
+                    return f"pod {name} replaces an unready pod, and is not ready either"
+        return ""
+
+    def _list_lost(self, workload: Workload) -> list[MovedOwner]:
+        """Return the earlier ready counts of a custom owner that has not replaced evicted pods.
+
+        Its replica count is unknown, so a refusal looks like a scale-in to a single replica.
+        """
+        if workload.replicas is not None:
+            return []
+        newest = max(pod.created_at for pod in workload.list_pods(self._view))
+        moves = (m for uid in workload.controller_uids for m in self._recent_moves.get(uid, ()))
+        return [moved for command, moved in moves if newest < command.created_at]
+
+    def _has_all_replicas(self, pod: Pod) -> bool:
+        if (owner := pod.metadata.controller) is None:
+            return True
+        if (is_complete := self._is_complete.get(owner.uid)) is None:
+            is_complete = workload_health.is_complete(self._view, pod)
+            self._is_complete[owner.uid] = is_complete
+        return is_complete
+
+    def _list_at_risk(
+        self, node: Node, node_pods: Iterable[Pod], method: str
+    ) -> Iterator[tuple[Pod, Workload]]:
+        """Yield the serving pods whose owners lack a serving replica."""
+        view = self._view
+        if not view.settings.checks_workload_health:
+            return
+        for pod in node_pods:
+            if self._has_all_replicas(pod) or not workload_health.is_serving(view, pod):
+                continue
+            workload = last_replica.get_protected_workload(view, pod)
+            if workload and not _is_cured_by_removal(view, node, workload, method):
+                yield pod, workload
+
+    def _is_last(self, pod: Pod, workload: Workload, moved: Iterable[MovedOwner]) -> bool:
+        view = self._view
+        if view.settings.last_replica_wait_s is None or pod.runs_to_completion:
+            return False
+        if workload not in self._serving:
+            self._serving[workload] = workload.count_serving(view)
+        if self._serving[workload] > 1 or not workload.has_several_replicas(view, moved):
+            return False
+        return not surge_eligibility.will_surge(view, pod)
+
+    def _expects_replica(self, workload: Workload) -> bool:
+        """Return whether another pod is starting, or is about to be created in place of one."""
+        view, moment = self._view, self._moment
+        return any(
+            (pod.gone_by is not None and pod.gone_by > moment.wall)
+            or workload_health.is_starting(view, pod, moment)
+            for uid in workload.controller_uids
+            for pod in view.pods_owned_by(uid)
+        )
+
+
+def may_take_last(view: View, pod: Pod, workload: Workload, method: str) -> bool:
+    """Return whether the method evicts a last replica once ``unmoor.lastReplicaWait`` has passed.
+
+    Expiration and drift do so if the user has set that limit, or if a topology constraint may keep
+    another replica Pending until this one is gone.
+    """
+    if method not in EVENTUAL_METHODS:
+        return False
+    if method == Method.REPAIR or view.settings.is_set(LAST_REPLICA_WAIT):
+        return True
+    is_pending = any(not other.node_name for other in workload.list_pods(view))
+    return is_pending and bool(pod_constraints.list_selectors(view, pod))
+
+
+def _is_cured_by_removal(view: View, node: Node, workload: Workload, method: str) -> bool:
+    """Return whether the node is the likely reason why a pod of the workload is not ready.
+
+    That is so for a node that is being repaired, and for one that has halted a rollout.
+    """
+    if method not in EVENTUAL_METHODS:
+        return False
+    unready = (p for uid in workload.controller_uids for p in view.unready_pods_owned_by(uid))
+    if not any(pod.node_name == node.name and not pod.is_deleting for pod in unready):
+        return False
+    if method == Method.REPAIR:
+        return True
+    claim = view.node_claim_for_node(node)
+    failed = (command for command in view.all(DISRUPTIONS).values() if command.has_failed_health)
+    return claim is not None and any(r.name == claim.name for c in failed for r in c.replacements)

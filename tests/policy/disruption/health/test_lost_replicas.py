@@ -1,0 +1,200 @@
+"""Tests which nodes stay for a workload that did not recover, or for another scheduler."""
+
+import pytest
+
+from tests.support import builders
+from tests.support.builders import (
+    IDENTITY,
+    at,
+    disruption,
+    moment,
+    node,
+    node_claim,
+    node_pool,
+    pod,
+)
+from tests.support.lifecycle.workload_recovery import web
+from unmoor.analysis.explain.pod import explain_pod
+from unmoor.model import names
+from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import ObjectMeta, OwnerReference
+from unmoor.model.core.workload import Job, JobSpec, JobStatus
+from unmoor.model.disruption import (
+    ActualCosts,
+    DisruptionPhase,
+    Health,
+    HealthResult,
+    MovedOwner,
+    ReplacementSpec,
+    Stall,
+    StallReason,
+)
+from unmoor.model.kinds import KIND_BY_TYPE, KINDS
+from unmoor.model.moment import rfc3339
+from unmoor.policy.disruption.candidate_cache import CandidateCache
+from unmoor.policy.disruption.health.workload_recovery import LostReplicas
+from unmoor.policy.disruption.selection import eligibility
+from unmoor.policy.disruption.types import Candidate, accept_candidate
+from unmoor.policy.verdict import Method, Reason
+from unmoor.runtime.cache.store import Store
+
+FAILED = {"default": Health(HealthResult.POD_NOT_READY)}
+
+
+def command(phase="Succeeded", ready=3, after_s=0, replacement="m-z", **status):
+    moved = MovedOwner("ReplicaSet", "shop", "web", web(3).uid, ready)
+    stored = disruption(
+        f"drift-{after_s}",
+        nodes=("gone",),
+        phase=DisruptionPhase(phase),
+        created_at=at(after_s),
+        moved=(moved,),
+        **status,
+    )
+    return builders.replace_fields(stored, spec__replacements=(ReplacementSpec(replacement),))
+
+
+GAVE_UP = command(message="stopped waiting")
+
+
+def build_store(*objects):
+    store = Store(identity=IDENTITY)
+    for obj in (node_pool(), node(), node_claim(), *objects):
+        store.put(KINDS[KIND_BY_TYPE[type(obj)]], obj)
+    return store
+
+
+def list_blockers(cache):
+    def accept(candidate, _moment):
+        return accept_candidate(candidate, Method.DRIFT, Reason.DRIFTED, "it has drifted")
+
+    [result] = eligibility.scan_nodes(cache.view, Method.DRIFT, accept, moment(), cache).results
+    return [verdict.reason for verdict in result.verdicts if verdict.is_blocking]
+
+
+@pytest.mark.parametrize(
+    ("commands", "stays"),
+    [
+        ([GAVE_UP], True),
+        ([command()], False),
+        ([GAVE_UP, command(after_s=1)], False),
+        ([GAVE_UP, command(after_s=1, ready=2)], True),
+        ([command(message="stopped waiting", finished_at=at(2)), command(after_s=1)], True),
+        ([command("Cancelled", message="invalid")], False),
+        ([command("Cancelled", actual=ActualCosts())], True),
+        ([command("Deleting", stalled=Stall(StallReason.PDB))], True),
+        ([command("Settling", health=FAILED)], True),
+        ([command("Settling", health=FAILED, replacement=node_claim().name)], False),
+        ([GAVE_UP, command("Settling", 2, 1, node_claim().name, health=FAILED)], False),
+    ],
+)
+def test_node_stays_if_no_command_has_seen_the_workload_recover(commands, stays):
+    view = build_store(web(3), pod("web-1"), pod("web-2", on="b"), *commands).freeze()
+
+    # A NodePool also waits for the running pod of a Job, which is a rule of its own.
+    blockers = set(list_blockers(CandidateCache(view, moment()))) - {Reason.RUNNING_WORK}
+    assert blockers == ({Reason.REPLICAS_LOST} if stays else set())
+
+
+@pytest.mark.parametrize(
+    ("objects", "is_needed"),
+    [
+        ((web(1), pod("web-1")), False),
+        ((pod("web-1"),), False),
+        ((web(3), pod("web-1", is_ready=False)), False),
+        ((web(3), pod("web-1", is_ready=False), pod("web-2", on="b")), True),
+    ],
+)
+def test_node_goes_if_no_replica_is_missing_or_its_own_are_not_ready(objects, is_needed):
+    view = build_store(GAVE_UP, *objects).freeze()
+
+    assert list_blockers(CandidateCache(view, moment())) == []
+    assert LostReplicas(view).list_needed_history() == [GAVE_UP.name] * is_needed
+
+
+def job(succeeded, **spec):
+    metadata = ObjectMeta(name="etl", namespace="shop", uid="uid-etl", resource_version="1")
+    return Job(metadata=metadata, spec=JobSpec(**spec), status=JobStatus(succeeded=succeeded))
+
+
+@pytest.mark.parametrize(
+    ("kind", "owners", "other_phase", "stays"),
+    [
+        ("Job", [job(9, parallelism=3, completions=10)], "Succeeded", False),
+        ("Job", [job(8, parallelism=3, completions=10)], "Succeeded", True),
+        ("Job", [job(1, parallelism=1, completions=10)], "Succeeded", False),
+        ("Job", [job(1, parallelism=3)], "Succeeded", False),
+        ("Job", [job(0, parallelism=3)], "Failed", True),
+        ("Workflow", [], "Succeeded", False),
+        ("Workflow", [], "Pending", True),
+        ("Pod", [pod("etl", on="b", uid="uid-etl", owners=())], "Succeeded", False),
+    ],
+)
+def test_finished_pods_of_a_batch_workload_are_not_missing(kind, owners, other_phase, stays):
+    moved = MovedOwner(kind, "shop", "etl", "uid-etl", 3)
+    owned_by = (OwnerReference(kind=kind, name="etl", uid="uid-etl", controller=True),)
+    view = build_store(
+        builders.replace_fields(GAVE_UP, status__moved=(moved,)),
+        pod("etl-1", owners=owned_by),
+        pod("etl-2", on="b", owners=owned_by, phase=other_phase, is_ready=False),
+        *owners,
+    ).freeze()
+
+    # A NodePool also waits for the running pod of a Job, which is a rule of its own.
+    blockers = set(list_blockers(CandidateCache(view, moment()))) - {Reason.RUNNING_WORK}
+    assert blockers == ({Reason.REPLICAS_LOST} if stays else set())
+
+
+def scheduled_by_volcano(**options):
+    return builders.replace_fields(pod("web-1", **options), spec__scheduler_name="volcano")
+
+
+@pytest.mark.parametrize(("hours", "stays"), [(71, True), (72, False)])
+def test_a_due_node_stays_for_the_workload_until_its_wait_ends(hours, stays):
+    waiting = node(annotations={names.WAITING_SINCE: rfc3339(at(-hours * 3600))})
+    waiting = builders.replace_fields(waiting, metadata__resource_version="2")
+    view = build_store(web(3), pod("web-1"), pod("web-2", on="b"), GAVE_UP, waiting).freeze()
+
+    # A NodePool also waits for the running pod of a Job, which is a rule of its own.
+    blockers = set(list_blockers(CandidateCache(view, moment()))) - {Reason.RUNNING_WORK}
+    assert blockers == ({Reason.REPLICAS_LOST} if stays else set())
+
+
+def test_accepting_a_scheduler_releases_the_node_in_the_next_pass():
+    store = build_store(scheduled_by_volcano())
+    first = CandidateCache(store.freeze(), moment())
+    assert list_blockers(first) == [Reason.OTHER_SCHEDULER]
+
+    store.configure(Settings(equivalent_schedulers=("volcano",)))
+    assert list_blockers(CandidateCache(store.freeze(), moment(), first)) == []
+
+
+@pytest.mark.parametrize(
+    "options", [{"owners": ()}, {"owners": (builders.DAEMON_SET,)}, {"phase": "Succeeded"}]
+)
+def test_scheduler_of_a_pod_that_does_not_move_is_ignored(options):
+    view = build_store(scheduled_by_volcano(**options)).freeze()
+
+    assert list_blockers(CandidateCache(view, moment())) == []
+
+
+def test_explanation_of_the_pod_names_both_causes():
+    view = build_store(web(3), scheduled_by_volcano(), GAVE_UP).freeze()
+    explanation = explain_pod(view, moment(), scheduled_by_volcano())
+
+    reasons = {gate.reason for gate in explanation.because}
+    assert {Reason.OTHER_SCHEDULER, Reason.REPLICAS_LOST} <= reasons
+
+
+@pytest.mark.parametrize(
+    ("method", "on", "stays"),
+    [(Method.REPAIR, "a", False), (Method.REPAIR, "b", True), (Method.DRIFT, "a", True)],
+)
+def test_repair_goes_on_if_the_missing_replica_is_on_its_node(method, on, stays):
+    unready = builders.replace_fields(pod("web-3", on=on), status__conditions=())
+    view = build_store(web(3), pod("web-1"), pod("web-2", on="b"), unready, GAVE_UP).freeze()
+    candidate = Candidate(node(), node_claim(), node_pool(), view.pods_on("a"))
+
+    found = eligibility.check_workloads(CandidateCache(view, moment()), candidate, method)
+
+    assert len(list(found)) == stays
