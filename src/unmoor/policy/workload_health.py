@@ -34,6 +34,10 @@ IMAGE_PULL_S = 1 * MINUTE
 """A probe counts from the start of its container, so this is added to the time that it allows."""
 MIN_FAILING_S = 5 * MINUTE
 """A pod that reports no error has failed to start only once it has been unready for this long."""
+MIN_ERROR_S = 1 * MINUTE
+"""An error holds a workload's other pods at once, but is reported only once it has lasted this
+long. The kubelet fails the image pulls that exceed its rate limit, and retries them within seconds.
+"""
 MIN_STUCK_WORKLOADS = 2
 """If the new pods of this many workloads are stuck on one node, the node is the likely cause."""
 TEMPLATE_ERRORS = frozenset(
@@ -288,6 +292,18 @@ def describe_failure(pod: Pod, limit_s: float, moment: Moment) -> str:
     if get_unready_s(pod, moment) >= limit_s:
         return f"pod {name} has not become ready within {format_duration(limit_s)}"
     return ""
+
+
+def has_new_error(pod: Pod, moment: Moment) -> bool:
+    """Return whether the pod reports an error that one of the kubelet's first retries may end.
+
+    An error has no timestamp, but it cannot be older than the end of the last init container.
+    """
+    if not get_start_error(pod):
+        return False
+    states = (status.state.terminated for status in pod.status.init_container_statuses)
+    ends = (state.finished_at for state in states if state and not state.exit_code)
+    return any(moment.is_recent(at, MIN_ERROR_S) for at in (_get_started_at(pod), *ends))
 
 
 def is_starting(view: View, pod: Pod, moment: Moment) -> bool:

@@ -118,14 +118,31 @@ async def test_consolidation_stops_once_evicted_pods_do_not_come_back(cluster, f
     await cluster.start()
 
     await cluster.until(lambda: count_ready(cluster) < 8)
-    await cluster.until(
-        lambda: cluster.events("WorkloadNotRecovered"), 330 if fault == "unready" else 20
-    )
+    warning_s = {"refused": 20, "image": 80, "unready": 330}[fault]
+    await cluster.until(lambda: cluster.events("WorkloadNotRecovered"), warning_s)
     assert await watch_fewest(cluster, 13 * MINUTE) == 6
 
     assert ("Succeeded", "NotRecovered") in list_outcomes(cluster)
     assert read_gauge(cluster, "deprovisioning_braked", brake="workloads-not-recovered") == 1
     assert "2 workloads have not recovered" in cluster.events("DeprovisioningHeld")
+
+
+@in_virtual_time
+async def test_a_pull_that_succeeds_on_its_retry_raises_no_alarm(cluster):
+    await add_single_replicas(cluster, budget="1")
+    deployments = [DEPLOYMENTS.ref(name, "default") for name in cluster.get_names(DEPLOYMENTS)]
+    for ref in deployments:
+        annotate(cluster, ref, {STUCK: "ErrImagePull"})
+    await cluster.start()
+    await cluster.until(lambda: count_ready(cluster) < 8)
+
+    assert await watch_fewest(cluster, 40) == 6
+    for ref in deployments:
+        annotate(cluster, ref, {STUCK: None})
+    await cluster.until(lambda: ("Succeeded", None) in list_outcomes(cluster))
+
+    assert not cluster.events("WorkloadNotRecovered")
+    assert "have not recovered" not in cluster.events("DeprovisioningHeld")
 
 
 @in_virtual_time

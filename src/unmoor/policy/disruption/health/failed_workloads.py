@@ -99,7 +99,8 @@ def _describe_failure(
         return ""
     start = workload_health.get_start_time(view, new[0], owner.start_seconds)
     limit_s = max(start.limit_s, min_s)
-    failures = (workload_health.describe_failure(pod, limit_s, moment) for pod in new)
+    settled = (pod for pod in new if not workload_health.has_new_error(pod, moment))
+    failures = (workload_health.describe_failure(pod, limit_s, moment) for pod in settled)
     return next(filter(None, failures), "")
 
 

@@ -126,15 +126,17 @@ def find_unrecovered(
 
 
 def find_workload_awaiting_readiness(view: View, command: Disruption) -> UnrecoveredWorkload | None:
-    """Return a moved workload without a ready pod, whose new pod runs but is not ready.
+    """Return a moved workload without a ready pod, whose new pod is unready or has an error.
 
-    A refused pod or a missing image shows within seconds, but only a timeout tells a pod that
-    never becomes ready from a slow one.
+    A refused pod shows within seconds, but only time tells a pod that never becomes ready from a
+    slow one, or a missing image from a throttled pull.
     """
     for workload in find_unrecovered(view, command.moved):
         unready = view.unready_pods_owned_by(workload.owner.uid)
         if not workload.ready and any(
-            pod.status.phase == "Running" and not pod.is_deleting for pod in unready
+            pod.status.phase == "Running" or workload_health.get_start_error(pod)
+            for pod in unready
+            if not pod.is_deleting
         ):
             return workload
     return None
