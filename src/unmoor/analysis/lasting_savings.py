@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import parse_usd
-from unmoor.model.kinds import DISRUPTIONS, NODES
+from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.worth.savings import NodePricer
 
@@ -42,7 +42,7 @@ def list_scale_up_nodes(view: View) -> list[ScaleUpNode]:
     ]
     replacements = {new.name for command in commands for new in command.spec.replacements}
     pricer, by_uid = NodePricer(view), {}
-    for node in view.sorted(NODES):
+    for node in view.present_nodes():
         claim, created_at = view.node_claim_for_node(node), node.metadata.creation_timestamp
         if claim is not None and claim.name not in replacements:
             by_uid[node.uid] = ScaleUpNode(node.node_pool_name, created_at, pricer.get_price(node))

@@ -114,7 +114,9 @@ def report_inconsistencies(inventory: Inventory) -> None:
             inventory.report(node, f"status.allocatable: {problem}; no pod is moved to it")
     problems: dict[int, str] = {}  # Replicas share one tuple of containers.
     for pod in inventory.objects["Pod"].values():
-        if nodes and pod.node_name and ("", pod.node_name) not in nodes and not pod.is_terminal:
+        is_orphaned = nodes and pod.node_name and ("", pod.node_name) not in nodes
+        # A removed node's own pods remain for about a minute, until Kubernetes collects them.
+        if is_orphaned and not (pod.is_terminal or pod.is_daemon_or_static):
             inventory.report(pod, f"its node {pod.node_name} is not in the input")
         if pod.status.phase == "Running" and not pod.node_name:
             inventory.report(pod, "it is Running, but has no spec.nodeName", is_safe=False)

@@ -15,7 +15,7 @@ from unmoor.model.state.snapshot import View
 
 def describe(view: View, types: Sequence[InstanceType]) -> Iterator[str]:
     yield from _describe_overlays(view, types)
-    if reserved := sum(names.is_reserved(n.metadata.labels) for n in view.sorted(kinds.NODES)):
+    if reserved := sum(names.is_reserved(n.metadata.labels) for n in view.present_nodes()):
         yield (
             f"totals exclude {pluralize(reserved, 'reserved node')}: a capacity reservation is "
             "billed whether or not it is used"

@@ -166,7 +166,7 @@ def _find_blocking_operation(view: View, nodes: Sequence[Node], mode: ApplyMode)
         # In direct mode no controller removes the finalizer, so do not wait for a drained Node to
         # disappear.
         is_busy = mode is ApplyMode.CONTROLLER or direct_mode.has_workload(view.pods_on(node.name))
-        if node.is_deleting and is_busy:
+        if node.is_deleting and is_busy and not view.is_gone(node):
             return f"node {node.name} is still terminating"
     return ""
 

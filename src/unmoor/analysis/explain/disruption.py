@@ -42,6 +42,7 @@ def explain_disruption(view: View, moment: Moment, command: Disruption) -> Expla
             eviction.build_drain_section(ctx, node)
             for node, uid in present
             if node is not None and node.uid == uid and _is_draining(command, node)
+            if not view.is_gone(node)
         ),
     )
     pods = "unknown" if entry.pods_moved is None else entry.pods_moved

@@ -24,7 +24,6 @@ from unmoor.model.formatting import format_cost, format_names, join_limited, plu
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.karpenter.unknown_values import describe_holds
-from unmoor.model.kinds import NODES
 from unmoor.model.moment import MAX_TIME, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pause
@@ -39,7 +38,7 @@ from unmoor.policy.verdict import Reason
 
 def explain_node_pool(view: View, moment: Moment, node_pool: NodePool) -> Explanation:
     """Explain a NodePool. The outcome is ``active``, or ``restricted`` if any check fails."""
-    nodes = [node for node in view.sorted(NODES) if node.node_pool_name == node_pool.name]
+    nodes = [node for node in view.present_nodes() if node.node_pool_name == node_pool.name]
     ctx = FocusedContext(view, moment, nodes)
     # An outage restricts only replacements, and not the launches for pending pods.
     launch_gates = _launch_gates(ctx.without_outages() if ctx.outages else ctx, node_pool)
@@ -91,12 +90,12 @@ def list_holds(view: View, moment: Moment, pool: NodePool) -> tuple[GateCheck, .
     checks = (*gates.build_cluster_section(ctx).gates, *_disruption_gates(ctx, pool))
     failed = (check for check in checks if check.result is GateResult.REFUSE)
     # A budget in percent allows nothing in an empty pool, but holds no node either.
-    has_nodes = any(node.node_pool_name == pool.name for node in view.all(NODES).values())
+    has_nodes = any(node.node_pool_name == pool.name for node in view.present_nodes())
     return tuple(check for check in failed if has_nodes or not check.name.startswith("budget"))
 
 
 def _describe_rollout(ctx: DisruptionContext, pool: NodePool) -> dict[str, str]:
-    claims = ctx.view.node_claims_launched_by(pool.name)
+    claims = ctx.view.present_node_claims(pool.name)
     if not any(claim.has(CLAIM_DRIFTED) for claim in claims):
         return {}
     # Other pools count too if they share its topology key.

@@ -132,7 +132,7 @@ def rank_blockers(
     projection = planner.projection
     blocked, edits = _collect_causes(projection, planner.verdicts)
     unblocked = _find_unblocked_nodes(blocked)
-    prices = {node.name: projection.get_price(node) for node in projection.sorted(kinds.NODES)}
+    prices = {node.name: projection.get_price(node) for node in projection.present_nodes()}
     upper = {cause: sum_usd(prices[name] for name in nodes) for cause, nodes in unblocked.items()}
     if bill := read_bill(projection, projection.moment.wall):
         for cause in (cause for cause in unblocked if upper[cause]):
@@ -297,7 +297,7 @@ def _get_replanned_saving(
 def _get_total_price(projection: Projection) -> float:
     if bill := read_bill(projection, projection.moment.wall):
         return bill.get_totals().usd_per_h
-    return sum(projection.get_price(node) or 0.0 for node in projection.sorted(kinds.NODES))
+    return sum(projection.get_price(node) or 0.0 for node in projection.present_nodes())
 
 
 def _collect_causes(
@@ -313,7 +313,7 @@ def _collect_causes(
     timeouts = pods.get_stuck_timeouts(projection)
     pools = projection.sorted(kinds.NODE_POOLS)
     budget_remedies = {pool.name: _describe_budget_remedy(projection, pool) for pool in pools}
-    for node in projection.sorted(kinds.NODES):
+    for node in projection.present_nodes():
         node_claim = projection.node_claim_for_node(node)
         node_pool = projection.node_pool(node.node_pool_name)
         if node_claim is None or node_pool is None or node.name not in by_node:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from math import ceil
 from statistics import mean
@@ -26,7 +26,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, pluralize
-from unmoor.model.kinds import NODES, PODS
+from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
@@ -107,17 +107,26 @@ def draft_plan(
 def _sum_estimated_savings(
     initial: Projection, final: Projection, commands: list[schema.PlanCommand]
 ) -> float | UnsetType:
-    types, nodes = offerings.get_types_by_name(initial), initial.sorted(NODES)
-    estimated = {
-        node.name
-        for node in (*nodes, *final.launched.values())
-        if has_estimated_price(types, node.metadata.labels)
-    }
-    savings = [
-        command.saving_per_hour or 0.0
-        for command in commands
-        if not estimated.isdisjoint((*command.nodes, *(new.name for new in command.replacements)))
-    ]
+    """Sum the part of each command's saving that is due to nodes with estimated prices."""
+    types = offerings.get_types_by_name(initial)
+    nodes = (*initial.present_nodes(), *final.launched.values())
+    prices = {node.name: initial.get_price(node) or 0.0 for node in nodes}
+    estimated = {node.name for node in nodes if has_estimated_price(types, node.metadata.labels)}
+
+    def sum_estimated(node_names: Sequence[str]) -> float:
+        return sum(prices[name] for name in node_names if name in estimated)
+
+    def get_share(node_names: Sequence[str]) -> float:
+        total = sum(prices.get(name, 0.0) for name in node_names)
+        return sum_estimated(node_names) / total if total else 0.0
+
+    savings = []
+    for command in commands:
+        launched, saving = [new.name for new in command.replacements], command.saving_per_hour
+        if share := max(get_share(command.nodes), get_share(launched)):
+            # Only a deletion's saving can be told apart by node.
+            is_exact = saving is not None and not launched
+            savings.append(sum_estimated(command.nodes) if is_exact else share * (saving or 0.0))
     return round(sum(savings), MONEY_DIGITS) if savings else UNSET
 
 
@@ -134,7 +143,7 @@ def name_workloads(initial: View, command: schema.PlanCommand) -> schema.PlanCom
 
 
 def build_totals(projection: Projection) -> schema.PlanTotals:
-    prices = [projection.get_price(node) for node in projection.sorted(NODES)]
+    prices = [projection.get_price(node) for node in projection.present_nodes()]
     if bill := read_bill(projection, projection.moment.wall):
         totals = bill.get_totals()
         hourly, monthly = round_hourly(totals.usd_per_h), to_monthly(totals.usd_per_h)
@@ -215,7 +224,7 @@ def _build_nodes(
     pending = {"/".join(pod.key): pod for pod in initial.pods_without_node()}
     for binding in (binding for scale_up in scale_ups for binding in scale_up.bound):
         nominated.setdefault(binding.to, []).append(pending[binding.pod])
-    for node in (*initial.sorted(NODES), *planner.projection.launched.values()):
+    for node in (*initial.present_nodes(), *planner.projection.launched.values()):
         node_pods = (*initial.pods_on(node.name), *nominated.get(node.name, ()))
         is_evaluated = node.name in skip_reasons or node.name in removed
         yield replace(
@@ -265,7 +274,7 @@ def _build_node(
 def _build_warnings(
     initial: Projection, final: Projection, commands: list[schema.PlanCommand]
 ) -> Iterator[str]:
-    if deleting := tuple(node.name for node in final.sorted(NODES) if node.is_deleting):
+    if deleting := tuple(node.name for node in final.present_nodes() if node.is_deleting):
         yield (
             "these nodes are still being deleted when the plan ends, so they count in the totals "
             f"before and after: {format_names(deleting)}; unmoor explain node/{deleting[0]} shows "

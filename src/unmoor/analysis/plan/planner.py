@@ -179,7 +179,7 @@ class Planner:
     def _run_pass(self) -> tuple[DisruptionContext, Proposal]:
         """Search for a command, and again if that has deferred nodes or started their waits."""
         self.passes += 1
-        untried = {node.name for node in self.projection.all(NODES).values()}
+        untried = {node.name for node in self.projection.present_nodes()}
         while True:
             ctx = self._start_pass()
             proposal = self._propose(ctx)

@@ -30,14 +30,14 @@ def get_waits_s(view: Projection) -> dict[str, float]:
 
     That is infinite if the drain is stuck.
     """
-    nodes = [node for node in view.sorted(kinds.NODES) if _is_being_removed(view, node)]
+    nodes = [node for node in view.present_nodes() if _is_being_removed(view, node)]
     recovered = _predict_pdbs(view, [node.name for node in nodes])
     return {node.name: _get_wait_s(view, node, recovered) for node in nodes}
 
 
 def list_failing_status_checks(view: Projection) -> list[Node]:
     """Return the nodes that Karpenter is about to delete, because they fail a status check."""
-    nodes = (n for n in view.sorted(kinds.NODES) if is_left_to_karpenter(view, n, view.read_at))
+    nodes = (n for n in view.present_nodes() if is_left_to_karpenter(view, n, view.read_at))
     return [n for n in nodes if is_managed_node(view, n) and not _is_being_removed(view, n)]
 
 

@@ -12,7 +12,6 @@ from unmoor.analysis.rollout.schema import RolloutHold
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import NODES
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets, drain_timing, pace
 from unmoor.policy.disruption.selection import budget_accounting, eligibility
@@ -115,7 +114,7 @@ def _classify_hold(
 
 def _is_busy(ctx: DisruptionContext) -> bool:
     return bool(ctx.other_commands) or any(
-        node.disruption or node.is_deleting for node in ctx.view.all(NODES).values()
+        node.disruption or node.is_deleting for node in ctx.view.present_nodes()
     )
 
 

@@ -29,7 +29,7 @@ from unmoor.model.disruption import Disruption, Health
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import rollout
@@ -107,7 +107,7 @@ def _estimate_end(
     """Return when the last command should have passed its bake time, and what decides that."""
     key = domains.get_key(pool)
     linked = {p.name for p in view.sorted(NODE_POOLS) if key and domains.get_key(p) == key}
-    nodes = (n for n in view.sorted(NODES) if n.node_pool_name in {pool.name, *linked})
+    nodes = (n for n in view.present_nodes() if n.node_pool_name in {pool.name, *linked})
     ctx = FocusedContext(view, moment, nodes)
     if (found := estimate_drift(ctx).get(pool.name)) is None:
         judged = rollout.judge_open_commands(view, moment)
@@ -143,7 +143,7 @@ def _find_unproven(view: View, moment: Moment, pool: NodePool) -> Iterator[str]:
 def _list_nodes(
     view: View, moment: Moment, pool: NodePool, *, is_own: bool
 ) -> tuple[RolloutNode, ...]:
-    claims = sorted(view.node_claims_launched_by(pool.name), key=lambda claim: claim.name)
+    claims = sorted(view.present_node_claims(pool.name), key=lambda claim: claim.name)
     pairs = [(c, next(iter(view.nodes_by_provider_id(c.provider_id)), None)) for c in claims]
     due = [node for claim, node in pairs if node and _is_due(claim, node)]
     held: dict[str, list[holds.NodeHold]] = {}

@@ -20,7 +20,7 @@ from unmoor.engine.pods.requests import pod_limits, pod_usage
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.kinds import NODES, PODS
+from unmoor.model.kinds import PODS
 from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Quantities, Resources
 from unmoor.model.state.snapshot import View
@@ -76,7 +76,7 @@ def sum_node_costs(view: View) -> tuple[dict[tuple[str, str], float], int]:
     """Return USD per hour by pool and capacity type, and the number of nodes without a price."""
     costs: dict[tuple[str, str], float] = {}
     pricer, unpriced = NodePricer(view), 0
-    for node in view.sorted(NODES):
+    for node in view.present_nodes():
         if (price := pricer.get_price(node)) is None:
             unpriced += 1
         else:
@@ -88,7 +88,7 @@ def sum_node_costs(view: View) -> tuple[dict[tuple[str, str], float], int]:
 def _node_samples(view: View, limit: int) -> Iterator[tuple[str, _LabelValues, float]]:
     overflow: dict[tuple[str, str], float] = {}
     pods = view.pods_by_node()
-    for index, node in enumerate(view.sorted(NODES)):
+    for index, node in enumerate(view.present_nodes()):
         labels = _node_labels(node) if index < limit else {}
         for metric, amounts in _node_resources(node, pods.get(node.name, ())).items():
             for resource, amount in amounts.items():

@@ -155,7 +155,7 @@ class DeletingNodes(msgspec.Struct, frozen=True):
 
 
 class NodesDeleted(msgspec.Struct, frozen=True):
-    """All nodes are gone."""
+    """All nodes are gone, or their instances are terminating."""
 
 
 class AwaitingRecovery(msgspec.Struct, frozen=True):
@@ -464,8 +464,7 @@ def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Mom
         # Deleting a node cannot be undone, so only the nodes that remain are released.
         return ExcludingNodes(events.partial_cancel_verdicts(command, remaining, uncordoned))
     verdicts = [check_still_removable(view, command, node) for node in remaining]
-    blocked = tuple(verdict for verdict in verdicts if verdict is not None)
-    if blocked := blocked or drain_start.check_budgets(view, command, remaining, moment):
+    if blocked := tuple(verdict for verdict in verdicts if verdict is not None):
         return ExcludingNodes(blocked)
     is_cancellable = partial(driver.drains_before_deleting, view, command, moment=moment)
     undeleted = tuple(
@@ -476,6 +475,9 @@ def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Mom
         return ExcludingNodes(
             tuple(events.replacement_lost_verdict(command, node, cause) for node in undeleted)
         )
+    # Budgets come second, because a lost replacement consumes them and would hide the true cause.
+    if over_budget := drain_start.check_budgets(view, command, remaining, moment):
+        return ExcludingNodes(over_budget)
     return _exclude_unwritable(view, command, memory, DeletingNodes(remaining, nodes), moment)
 
 

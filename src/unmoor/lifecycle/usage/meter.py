@@ -72,6 +72,8 @@ class Meter(msgspec.Struct, frozen=True, kw_only=True):
     members: Mapping[str, Member] = {}
     requests: Mapping[str, Load] = {}
     """The load of the pods by node name. Such a node need not exist."""
+    gone: frozenset[str] = frozenset()
+    """The nodes whose instances are terminating, and so are no longer billed."""
     nodes: TableSnapshot[Key, Node] | None = None
     pods: TableSnapshot[Key, Pod] | None = None
 
@@ -87,6 +89,10 @@ def update(meter: Meter, view: View, *, reprices: bool) -> Meter:
         for old, new in _list_changes(meter.nodes, nodes)
         if (node := new or old) and is_node_changed(old, new)
     }
+    ids = (claim.provider_id for claim in view.gone_node_claims())
+    gone = frozenset(node.name for id_ in ids for node in view.nodes_by_provider_id(id_))
+    # A Node that outlasts its NodeClaim is not billed again, since nothing about it has changed.
+    changed |= gone - meter.gone
     if changed or reprices:
         touched |= _update_members(members, view, changed | members.keys() if reprices else changed)
     pools = dict(meter.pools)
@@ -98,7 +104,7 @@ def update(meter: Meter, view: View, *, reprices: bool) -> Meter:
             load = after.load.plus(requests.get(name, NO_LOAD))
             pools[after.pool] = pools.get(after.pool, NO_LOAD).plus(load)
     used = {name: load for name, load in pools.items() if load.nodes}
-    return Meter(pools=used, members=members, requests=requests, nodes=nodes, pods=pods)
+    return Meter(pools=used, members=members, requests=requests, gone=gone, nodes=nodes, pods=pods)
 
 
 def is_node_changed(old: Node | None, new: Node | None) -> bool:
@@ -121,7 +127,7 @@ def _update_members(members: dict[str, Member], view: View, node_names: set[str]
     pricer, touched = NodePricer(view), set()
     for name in sorted(node_names):
         node, before = view.node(name), members.pop(name, None)
-        if node is not None and node.node_pool_name:
+        if node is not None and node.node_pool_name and not view.is_gone(node):
             price = pricer.get_price(node)
             load = Load(round((price or 0.0) * NANO), nodes=1, unpriced_nodes=int(price is None))
             # A listing of the instance types that fails does not make a known price unknown.

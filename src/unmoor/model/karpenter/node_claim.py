@@ -34,6 +34,7 @@ That time changes only when the condition's status does.
 """
 CLAIM_EXPIRED = "Expired"
 CLAIM_CONSOLIDATABLE = "Consolidatable"
+CLAIM_INSTANCE_TERMINATING = "InstanceTerminating"
 
 LIFECYCLE_CONDITIONS = (CLAIM_LAUNCHED, CLAIM_REGISTERED, CLAIM_INITIALIZED)
 """In the order in which they become true."""
@@ -150,6 +151,16 @@ class NodeClaim(Object):
     def is_initialized(self) -> bool:
         """Its node is ready, with all resources and without startup taints."""
         return self.has(CLAIM_INITIALIZED)
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether the cloud has accepted the termination of its instance.
+
+        The claim and its Node can exist for minutes after that, but nothing is billed or served any
+        more. So they count in no budget, command, rollout, plan or cost. This does not prove that
+        the machine is off: rules about fencing, volumes and reserved capacity must not rely on it.
+        """
+        return self.is_deleting and self.has(CLAIM_INSTANCE_TERMINATING)
 
     @property
     def is_empty(self) -> bool:

@@ -153,6 +153,10 @@ def _index_unlaunched(node_claim: NodeClaim) -> tuple[str, ...]:
     return () if node_claim.provider_ids or node_claim.is_deleting else ("",)
 
 
+def _index_gone(node_claim: NodeClaim) -> tuple[str, ...]:
+    return ("", *_non_empty(node_claim.provider_id)) if node_claim.is_gone else ()
+
+
 def _index_pdb_label(pdb: PodDisruptionBudget) -> list[tuple[str, str, str]]:
     """Index a PDB by one label that all its pods have, or else by its namespace only."""
     selector = pdb.spec.selector
@@ -217,6 +221,7 @@ INDEXES: tuple[Index, ...] = (
     Index("node_claims_by_instance", "NodeClaim", lambda node_claim: node_claim.provider_ids),
     Index("node_claims_by_instance_id", "NodeClaim", _index_instance_ids),
     Index("node_claims_without_instance", "NodeClaim", _index_unlaunched),
+    Index("gone_node_claims", "NodeClaim", _index_gone),
     Index("node_claims_by_node_pool", "NodeClaim", lambda m: _non_empty(m.node_pool_name)),
     Index("pdbs_by_namespace", "PodDisruptionBudget", lambda pdb: [pdb.namespace]),
     Index("pdbs_by_label", "PodDisruptionBudget", _index_pdb_label),
@@ -447,6 +452,23 @@ class View:
 
     def node_claims_launched_by(self, node_pool: str) -> tuple[NodeClaim, ...]:
         return self._lookup("node_claims_by_node_pool", "NodeClaim", node_pool)
+
+    def is_gone(self, node: Node) -> bool:
+        """Whether the node's instance is terminating. ``NodeClaim.is_gone`` has the rule."""
+        provider_id = node.spec.provider_id
+        return bool(provider_id) and provider_id in self._indexes["gone_node_claims"]
+
+    def gone_node_claims(self) -> tuple[NodeClaim, ...]:
+        return self._lookup("gone_node_claims", "NodeClaim", "")
+
+    def present_nodes(self) -> list[Node]:
+        """The nodes that are not gone, sorted by name."""
+        nodes = self.sorted(NODES)
+        return [n for n in nodes if not self.is_gone(n)] if self.gone_node_claims() else nodes
+
+    def present_node_claims(self, node_pool: str) -> list[NodeClaim]:
+        """The pool's NodeClaims that are not gone."""
+        return [claim for claim in self.node_claims_launched_by(node_pool) if not claim.is_gone]
 
     def pdbs_in(self, namespace: str) -> tuple[PodDisruptionBudget, ...]:
         return self._lookup("pdbs_by_namespace", "PodDisruptionBudget", namespace)

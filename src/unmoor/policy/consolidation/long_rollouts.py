@@ -73,7 +73,7 @@ def _find_last_rollout_commands(view: View, moment: Moment) -> dict[str, Disrupt
 
 
 def _is_long(view: View, pool: str, moment: Moment) -> bool:
-    times = (claim.since(CLAIM_DRIFTED) for claim in view.node_claims_launched_by(pool))
+    times = (claim.since(CLAIM_DRIFTED) for claim in view.present_node_claims(pool))
     return any(moment.since_s(since) >= LONG_S for since in times if since)
 
 

@@ -249,7 +249,7 @@ def read_bill(view: View, at: datetime) -> Bill | None:
     if not has_commitments(view, at):
         return None
     bill = Bill(view, at)
-    return bill.add(map(bill.get_charge, view.sorted(NODES)))
+    return bill.add(map(bill.get_charge, view.present_nodes()))
 
 
 def predict_bill(

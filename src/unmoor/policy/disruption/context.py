@@ -247,7 +247,7 @@ class DisruptionContext:
         outage from a broken node.
         """
         ready = (node for node in self.view.all(NODES).values() if node.is_ready)
-        started = (node for node in self.view.all(NODES).values() if node.is_initialized)
+        started = (node for node in self.view.present_nodes() if node.is_initialized)
         return frozenset(map(zone_outage.get_zone, started)) - set(map(zone_outage.get_zone, ready))
 
     @cached_property

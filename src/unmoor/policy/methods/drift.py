@@ -98,7 +98,7 @@ def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> Can
     if max_ratio >= 1:
         return scan
     for name, node_pool in _get_node_pools(scan).items():
-        node_claims = ctx.view.node_claims_launched_by(name)
+        node_claims = ctx.view.present_node_claims(name)
         drifted = sum(node_claim.has(CLAIM_DRIFTED) for node_claim in node_claims)
         if drifted > max_ratio * len(node_claims):
             message = (

@@ -39,7 +39,7 @@ def check_size(ctx: DisruptionContext, candidate: Candidate) -> RemovalRejection
             f"{pool.spec.replicas}; nodes are replaced once it has scaled down"
         )
         return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
-    claims = {claim.name for claim in view.node_claims_launched_by(pool.name)}
+    claims = {claim.name for claim in view.present_node_claims(pool.name)}
     for command in view.all(DISRUPTIONS).values():
         planned = command.spec.replacements if command.is_running else ()
         claims.update(spec.name for spec in planned if spec.node_pool == pool.name)

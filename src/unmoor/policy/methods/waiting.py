@@ -126,7 +126,7 @@ def _is_cap_exempt(spec: MethodSpec) -> bool:
 
 
 def _get_cap(view: View, pool: str) -> int:
-    nodes = len(view.node_claims_launched_by(pool))
+    nodes = len(view.present_node_claims(pool))
     # Rounding first keeps a product such as 0.07 * 100, which is just above 7, from becoming 8.
     return ceil(round(view.settings.max_waiting_ratio * nodes, 6))
 
@@ -184,7 +184,7 @@ def _may_wait(ctx: DisruptionContext, found: WaitingNode) -> bool:
     is_unhealthy = found.spec.method not in FORCING_METHODS
     if _is_open_ended(ctx, found) and not (is_unhealthy and _can_grow(view, pool, node)):
         return False
-    nodes, reason = len(view.node_claims_launched_by(pool.name)), found.spec.budget_reason
+    nodes, reason = len(view.present_node_claims(pool.name)), found.spec.budget_reason
     allowed_at = budgets.get_next_allowed_time(pool, reason(found.candidate), nodes, 0, now)
     if allowed_at is None or node.is_waiting:
         return allowed_at is not None

@@ -80,7 +80,7 @@ def is_budget_freed_soon(view: View, command: Disruption) -> bool:
     has only marked is not waited for, since that command may be waiting for this one.
     """
     pools = {node.node_pool_name for node in stall.list_remaining_nodes(view, command)}
-    members = (node for node in view.all(NODES).values() if node.node_pool_name in pools)
+    members = (node for node in view.present_nodes() if node.node_pool_name in pools)
     return any(
         ownership.is_being_removed(view, node)
         or node.has_drain_signal

@@ -363,6 +363,11 @@ def map_replacement_node_claim(
     return (SINGLETON_KEY,) if any(m is not None and m.replacement_for for m in (old, new)) else ()
 
 
+def map_gone_node_claim(view: View, old: NodeClaim | None, new: NodeClaim | None) -> Iterable[str]:
+    del view
+    return (SINGLETON_KEY,) if new and new.is_gone and not (old and old.is_gone) else ()
+
+
 def map_node_pool(view: View, old: NodePool | None, new: NodePool | None) -> Iterable[str]:
     del view
     return (new_or_old(old, new).name,)
@@ -536,6 +541,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
             WatchSpec("Disruption", map_disruption),
             WatchSpec("Node", map_disrupted_node),
             WatchSpec("NodeClaim", map_replacement_node_claim),
+            WatchSpec("NodeClaim", map_gone_node_claim, at_start=False),
         ),
         resync_s=lambda view: view.settings.timing.disruption_interval_s,
         is_singleton=True,
@@ -711,7 +717,10 @@ OBSERVE_MODE_RECONCILERS: tuple[Reconciler, ...] = tuple(
 RECORD = Reconciler(
     name=usage_controller.NAME,
     step=usage_controller.reconcile,
-    watches=(WatchSpec("Node", map_priced_node, at_start=False),),
+    watches=(
+        WatchSpec("Node", map_priced_node, at_start=False),
+        WatchSpec("NodeClaim", map_gone_node_claim, at_start=False),
+    ),
     is_singleton=True,
     mode=ExecutionMode.WORKER,
 )

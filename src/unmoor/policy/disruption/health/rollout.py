@@ -85,7 +85,7 @@ def has_canary(view: View, pool: NodePool) -> bool:
 
 
 def _is_rolling_out(view: View, pool: NodePool) -> bool:
-    claims = view.node_claims_launched_by(pool.name)
+    claims = view.present_node_claims(pool.name)
     return has_canary(view, pool) and any(c.has(CLAIM_DRIFTED) for c in claims)
 
 

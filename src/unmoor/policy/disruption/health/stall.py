@@ -21,8 +21,9 @@ _Blocker = tuple[StallReason, str, str]
 
 
 def list_remaining_nodes(view: View, command: Disruption) -> tuple[Node, ...]:
+    """Return the command's nodes that exist, and whose instances are not terminating."""
     pairs = ((view.node(recorded.name), recorded) for recorded in command.nodes)
-    return tuple(node for node, recorded in pairs if node is not None and node.uid == recorded.uid)
+    return tuple(n for n, recorded in pairs if n and n.uid == recorded.uid and not view.is_gone(n))
 
 
 def count_remaining(view: View, command: Disruption, moment: Moment) -> int:

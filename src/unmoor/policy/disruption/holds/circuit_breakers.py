@@ -25,7 +25,7 @@ from typing import NamedTuple
 
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, pluralize
-from unmoor.model.kinds import DISRUPTIONS, NODES
+from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import alerts, failed_workloads, node_health, workload_recovery
@@ -105,7 +105,7 @@ def _check_not_ready(view: View) -> Iterator[OpenBreaker]:
     """Open the breaker if too many nodes are NotReady, not counting deleted or uninitialized
     ones.
     """
-    initialized = [n for n in view.sorted(NODES) if not n.is_deleting and n.is_initialized]
+    initialized = [n for n in view.present_nodes() if not n.is_deleting and n.is_initialized]
     not_ready = tuple(node.name for node in initialized if not node.is_ready)
     max_ratio = view.settings.max_not_ready_ratio
     if len(not_ready) > TOLERATED_NOT_READY and len(not_ready) > max_ratio * len(initialized):

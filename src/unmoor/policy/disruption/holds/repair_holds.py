@@ -55,7 +55,7 @@ def find_hold(
             )
             evidence = {"disruption": command.name, "until": until}
             return RemovalRejection(Reason.REPAIR_HALTED, message, evidence)
-        nodes = [node for node in view.sorted(NODES) if not node.is_deleting]
+        nodes = [node for node in view.present_nodes() if not node.is_deleting]
         scopes = {pool.display_name: [n for n in nodes if n.node_pool_name == pool.name]}
         if zone:
             scopes[f"zone {zone}"] = [n for n in nodes if n.metadata.labels.get(names.ZONE) == zone]
@@ -85,7 +85,9 @@ def _list_draining(view: View) -> Iterator[Disruption]:
     for command in view.sorted(DISRUPTIONS):
         if command.spec.method == Method.REPAIR and command.phase is DisruptionPhase.SUCCEEDED:
             nodes = ((view.node(recorded.name), recorded.uid) for recorded in command.nodes)
-            if any(node and node.uid == uid and node.is_deleting for node, uid in nodes):
+            if any(
+                n and n.uid == uid and n.is_deleting and not view.is_gone(n) for n, uid in nodes
+            ):
                 yield command
 
 

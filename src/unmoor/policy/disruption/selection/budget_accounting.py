@@ -8,6 +8,7 @@ that ``drain_timing`` holds. While a zone is down, no node is removed to save mo
 A NodePool's budgets are based on its initialized nodes. Nodes that are deleted, in a command,
 being rebooted by Karpenter or NotReady consume them. Nodes that are merely NotReady count neither
 against the concurrency limits in the settings, nor against repair, which is there to replace them.
+A node whose instance is terminating counts nowhere, as in Karpenter.
 
 Removing a node that serves no pods takes nothing more from its pool, so only a budget of zero keeps
 it. Otherwise one dead node would use up a small budget and then be refused its own removal. That
@@ -380,6 +381,8 @@ def _count_nodes(ctx: DisruptionContext, ignored: Collection[str] = ()) -> _Node
     totals = _NodeCounts(Counter(), Counter(), Counter(), defaultdict(list), defaultdict(list))
     for node in view.all(NODES).values():
         node_claim = view.node_claim_for_node(node)
+        if node_claim is not None and node_claim.is_gone:
+            continue
         is_rebooting = node_claim is not None and node_claim.is_rebooting(ctx.moment)
         is_counted = node.is_initialized or node.disruption or is_rebooting
         if not is_counted or not is_managed_node(view, node):

@@ -17,7 +17,6 @@ import msgspec
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_pool import BALANCED, NodePool
-from unmoor.model.kinds import NODES
 from unmoor.policy import ownership
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
@@ -108,6 +107,6 @@ def _get_total_weights(ctx: DisruptionContext) -> Mapping[str, BalanceWeight]:
     candidates or not.
     """
     view, get_pods = ctx.view, ctx.candidate_cache.get_counted_pods
-    initialized = (node for node in view.sorted(NODES) if node.is_initialized)
+    initialized = (node for node in view.present_nodes() if node.is_initialized)
     managed = (node for node in initialized if ownership.is_managed_node(view, node))
     return _sum_weights(ctx.required_simulation, ((n, get_pods(n.name)) for n in managed))
