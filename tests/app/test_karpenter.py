@@ -32,6 +32,7 @@ from unmoor.runtime.clock import SystemClock
 from unmoor.sim.apiserver.options import ServerFeatures
 from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.http import HttpApiServer
+from unmoor.snapshot.instance_types import PriceSource
 
 
 def offering(instance_type, capacity_type, price, available=1, zone="us-east-1a"):
@@ -54,9 +55,9 @@ METRICS = "".join(
 STANDBY = 'go_goroutines 7\nleader_election_master_status{name="karpenter-leader-election"} 0\n'
 
 
-def leases(renewed="2026-01-01T00:00:00.000000Z", namespaces=("infra",)):
+def leases(renewed="2026-01-01T00:00:00.000000Z", namespaces=("infra",), host="karpenter-1"):
     meta = {"name": "karpenter-leader-election", "resourceVersion": "1"}
-    spec = {"holderIdentity": "karpenter-1_1234", "renewTime": renewed}
+    spec = {"holderIdentity": f"{host}_1234", "renewTime": renewed}
     items = [{"metadata": meta | {"namespace": name}, "spec": spec} for name in namespaces]
     return respond(200, {"kind": "LeaseList", "metadata": {"resourceVersion": "1"}, "items": items})
 
@@ -66,6 +67,19 @@ def leader_pod(*ports, address=""):
     spec = {"containers": [{"ports": ports}]}
     body = {"metadata": meta, "spec": spec, "status": {"podIP": address}}
     return respond(200, {"apiVersion": "v1", "kind": "Pod", **body})
+
+
+def pod_list(*pods):
+    """Each pod is given as its name, node, address and phase."""
+    items = [
+        {
+            "metadata": {"name": name, "namespace": "infra", "resourceVersion": "1", "uid": name},
+            "spec": {"containers": [{}], "nodeName": node, "hostNetwork": True},
+            "status": {"podIP": address, "phase": phase},
+        }
+        for name, node, address, phase in pods
+    ]
+    return respond(200, {"kind": "PodList", "metadata": {"resourceVersion": "1"}, "items": items})
 
 
 def pod_on_loopback(port):
@@ -90,6 +104,38 @@ def test_only_real_prices_are_listed():
         ("m5.large", "us-east-1a", "spot"): 0.25,
         ("m5.xlarge", "us-east-1a", "reserved"): 1.9e-08,
     }
+
+
+@pytest.mark.parametrize(("equal", "is_known"), [(20, False), (19, False), (10, True)])
+def test_spot_prices_that_nearly_all_equal_on_demand_ones_are_unknown(equal, is_known):
+    book = karpenter.parse_metrics(
+        "".join(
+            offering(it.name, "on-demand", 1) + offering(it.name, "spot", 1 if n < equal else 0.4)
+            for n, it in enumerate(ec2_types()[:20])
+        )
+    )
+
+    catalog, notes = PriceSource(karpenter_book=book).build_catalog([], is_managed=False)
+
+    offered = [o for it in catalog.types for o in it.offerings if o.is_available]
+    priced = {(o.capacity_type, o.price_usd_per_h is not None) for o in offered}
+    assert priced == {("on-demand", True), ("spot", is_known)}
+    assert (karpenter.PLACEHOLDER_SPOT_PRICES in notes) is not is_known
+
+
+@pytest.mark.parametrize("host", ["i-2.ec2.internal", "I-2", "ip-127-0-0-2.ec2.internal"])
+async def test_a_leader_on_the_hosts_network_is_found_by_its_node(host):
+    pods = pod_list(
+        ("standby", "i-1.ec2.internal", "127.0.0.1", "Running"),
+        ("evicted", "i-2.ec2.internal", "127.0.0.2", "Failed"),
+        ("leader", "i-2.ec2.internal", "127.0.0.2", "Running"),
+    )
+    lookup = leases(host=host), respond_status(404, "NotFound"), pods
+    async with FakeServer(*lookup, respond(200, METRICS.encode())) as server, server.api() as api:
+        await karpenter.read_leader_prices(api, ManualClock())
+
+    assert server.requests[2].query == {"labelSelector": "app.kubernetes.io/name=karpenter"}
+    assert server.requests[3].path == "/api/v1/namespaces/infra/pods/leader:8080/proxy/metrics"
 
 
 def test_only_offerings_that_karpenter_can_launch_are_available():
@@ -180,7 +226,7 @@ async def test_an_enormous_response_through_the_proxy_does_not_blame_the_network
     ("handlers", "message"),
     [
         ([leases("2025-01-01T00:00:00Z")], "was last renewed at 2025-01-01"),
-        ([leases(), respond_status(404, "NotFound")], "or pass the URL"),
+        ([leases(), respond_status(404, "NotFound"), pod_list()], "or pass the URL"),
         ([leases(), leader_pod(), respond_status(403, "Forbidden")], "pods/proxy"),
         ([leases(), leader_pod(), respond_status(503, "ServiceUnavailable")], "security group"),
         ([leases(namespaces=("infra", "tenant"))], "is held in infra.*tenant"),

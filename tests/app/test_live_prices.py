@@ -80,6 +80,27 @@ async def test_the_last_real_prices_outlast_a_failure_by_an_hour():
         assert (offering.price_usd_per_h, status.problem, status.valid_until) == (0.04, "", None)
 
 
+async def test_placeholder_spot_prices_never_take_the_place_of_real_ones():
+    rows = (
+        f'{karpenter.PRICE_METRIC}{{instance_type="m5.large",zone="us-east-1{zone}",'
+        f'capacity_type="{capacity_type}"}} 0.096\n'
+        for zone in "abcdef"
+        for capacity_type in (names.SPOT, names.ON_DEMAND)
+    )
+    placeholders = respond(200, "".join(rows).encode())
+    async with FakeServer(respond_with_offering(0.03), placeholders, placeholders) as server:
+        controller = Controller(metrics=f"{server.url}/metrics")
+        await controller.refresh()
+
+        offering, status = await controller.refresh(TTL_S)
+        assert offering.price_usd_per_h == 0.03
+        assert status.problem == karpenter.PLACEHOLDER_SPOT_PRICES
+
+        offering, status = await controller.refresh(MAX_STALE_S)
+        assert (offering.price_usd_per_h, offering.is_available) == (None, True)
+        assert (status.source, status.has_estimates) == (karpenter.BOOK_NAME, True)
+
+
 @pytest.mark.parametrize(("kind", "is_real"), [("m5.large", True), ("c5.large", False)])
 async def test_metrics_count_only_if_they_price_one_of_karpenters_nodes(kind, is_real):
     labels = {names.NODE_POOL: "a", names.INSTANCE_TYPE: kind, names.ZONE: "us-east-1a"}

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from ipaddress import IPv6Address, ip_address
@@ -21,11 +22,13 @@ from unmoor.errors import Failure
 from unmoor.kube.client import KubeApi
 from unmoor.kube.connection import ResponseTooLargeError, read_body
 from unmoor.kube.request import ApiRequest, object_path
+from unmoor.model import names
 from unmoor.model.cloudprovider.overlays import KARPENTER_BOOK
-from unmoor.model.cloudprovider.pricing import PriceBook, PriceError
+from unmoor.model.cloudprovider.pricing import PriceBook, PriceError, PriceList
 from unmoor.model.cloudprovider.types import MAX_PRICE, MIN_PRICE
 from unmoor.model.cluster import Lease
-from unmoor.model.core.meta import Ref
+from unmoor.model.config import karpenter_options
+from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import LEASES, PODS
 from unmoor.model.validation import truncate_text
@@ -46,6 +49,13 @@ BOOK_NAME = KARPENTER_BOOK
 CONFLICT_REMEDY = (
     "both would launch and terminate the same nodes. Use --mode beside or --observe, or scale "
     "Karpenter to 0 replicas and wait until its Lease has expired"
+)
+MIN_COMPARED_PRICES = 5
+MIN_PLACEHOLDER_RATIO = 0.9
+"""A real spot price can reach the on-demand price, but not for this share of all offerings."""
+PLACEHOLDER_SPOT_PRICES = (
+    "spot prices are unknown, because Karpenter publishes on-demand prices in their place: check "
+    "in its log why it cannot call ec2:DescribeSpotPriceHistory"
 )
 
 _LEASE_QUERY = Query(fields=f"metadata.name={LEASE_NAME}")
@@ -168,17 +178,47 @@ async def _find_leader(api: Api, clock: Clock) -> _Leader:
         if len(held) > 1:
             problem = f"a Lease named {LEASE_NAME} is held in {format_names(held)}"
             raise _failure(LEADER, f"{problem}: stop what is not Karpenter, {_ALTERNATIVE}")
-        ref = PODS.ref(status.pod, status.namespace)
-        pod = await api.get(ref)
+        pod = await _get_holder(api, status)
     except (ApiError, Unreachable) as error:
-        remedy = "grant list on leases and get on pods" if _is_forbidden(error) else _CHECK_POD
+        remedy = (
+            "grant list on leases, and get and list on pods" if _is_forbidden(error) else _CHECK_POD
+        )
         raise _failure(LEADER, f"{error}: {remedy}, {_ALTERNATIVE}") from None
     ports = (port for c in pod["spec"]["containers"] for port in c.get("ports") or ())
     port = next(
         (port["containerPort"] for port in ports if port.get("name") == METRICS_PORT_NAME),
         DEFAULT_METRICS_PORT,
     )
-    return _Leader(ref, (pod.get("status") or {}).get("podIP") or "", port)
+    return _Leader(PODS.ref(pod["metadata"]["name"], status.namespace), _get_address(pod), port)
+
+
+async def _get_holder(api: Api, status: KarpenterStatus) -> JSON:
+    """Return the leader's pod. The Lease has its host name, which with hostNetwork is a node's."""
+    try:
+        return await api.get(PODS.ref(status.pod, status.namespace))
+    except ApiError as error:
+        if error.code != HTTPStatus.NOT_FOUND:
+            raise
+    label = f"{karpenter_options.NAME_LABEL}={karpenter_options.NAME}"
+    pods: Sequence[JSON] = (await api.list(PODS.raw(), Query(status.namespace, label))).items
+    for pod in pods:
+        has_ended = (pod.get("status") or {}).get("phase") in {"Succeeded", "Failed"}
+        if not has_ended and _runs_on_host(pod, status.pod):
+            return pod
+    problem = f"{status.message}, which is neither a pod nor the node of a pod with {label}"
+    raise _failure(LEADER, f"{problem}: {_CHECK_POD}, {_ALTERNATIVE}")
+
+
+def _runs_on_host(pod: JSON, host: str) -> bool:
+    """Either name may lack the domain. EC2 names a host after its address, whatever its Node is
+    called.
+    """
+    node = (pod["spec"].get("nodeName") or "").partition(".")[0]
+    return host.lower().partition(".")[0] in {node, f"ip-{_get_address(pod).replace('.', '-')}"}
+
+
+def _get_address(pod: JSON) -> str:
+    return (pod.get("status") or {}).get("podIP") or ""
 
 
 async def _fetch_from_pod(leader: _Leader) -> bytes:
@@ -279,7 +319,19 @@ def parse_metrics(text: str) -> PriceBook:
         raise PriceError(_explain_no_prices(text))
     flags = values[AVAILABLE_METRIC]
     available = frozenset(key for key, flag in flags.items() if flag == 1) if flags else None
-    return PriceBook(name=BOOK_NAME, listed=prices, available=available)
+    warnings = (PLACEHOLDER_SPOT_PRICES,) if _has_placeholders(prices) else ()
+    listed = {key: v for key, v in prices.items() if not (warnings and key[2] == names.SPOT)}
+    return PriceBook(name=BOOK_NAME, listed=listed, available=available, warnings=warnings)
+
+
+def _has_placeholders(prices: PriceList) -> bool:
+    """Until the provider has read spot prices, it publishes the on-demand ones as such."""
+    equal = [
+        price == on_demand
+        for (kind, zone, capacity_type), price in prices.items()
+        if capacity_type == names.SPOT and (on_demand := prices.get((kind, zone, names.ON_DEMAND)))
+    ]
+    return len(equal) >= MIN_COMPARED_PRICES and sum(equal) >= MIN_PLACEHOLDER_RATIO * len(equal)
 
 
 def _explain_no_prices(text: str) -> str:

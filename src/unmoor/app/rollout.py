@@ -8,6 +8,7 @@ from http import HTTPStatus
 from math import inf
 from typing import Literal, NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from unmoor.analysis.plan.schema import ReportStruct
@@ -15,6 +16,8 @@ from unmoor.analysis.rollout import status, unmarked_drift
 from unmoor.analysis.rollout.schema import PoolRollout, RolloutReport, RolloutState, build_report
 from unmoor.app.handover import require_pools
 from unmoor.errors import Failure
+from unmoor.kube.client import KubeApi
+from unmoor.kube.request import ApiRequest
 from unmoor.model import kinds, names
 from unmoor.model.duration import format_rounded
 from unmoor.model.karpenter.api import Origin
@@ -35,6 +38,11 @@ REPEAT_INTERVAL_S = 60.0
 """Unchanged progress is repeated this often, since CI systems end jobs that print nothing."""
 MAX_OUTAGE_S = 600.0
 """A wait survives failed reads for this long, which covers an upgrade of the control plane."""
+MAX_VERSION_BYTES = 2**16
+
+
+class _VersionInfo(msgspec.Struct, rename="camel"):
+    git_version: str
 
 
 class StatusRequest(NamedTuple):
@@ -90,6 +98,31 @@ async def with_controller_status(
     return replace(snapshot, has_controller=is_held)
 
 
+async def with_server_version(api: KubeApi, snapshot: ClusterSnapshot) -> ClusterSnapshot:
+    """Set ``server_version`` if an image depends on it. Raises Failure if it cannot be read."""
+    if not any(c.spec.alias for c in snapshot.store.all(kinds.NODE_CLASSES).values()):
+        return snapshot
+    try:
+        body = await api.send(ApiRequest(method="GET", path="/version"), MAX_VERSION_BYTES)
+        info = msgspec.json.decode(body, type=_VersionInfo)
+    except (PortError, msgspec.DecodeError, UnicodeError) as error:
+        raise Failure(
+            f"cannot read the API server's version, which decides the image of an alias ({error}): "
+            "check that `kubectl version` works"
+        ) from None
+    return replace(snapshot, server_version=info.git_version)
+
+
+def list_selector_warnings(
+    snapshot: ClusterSnapshot, request: StatusRequest, report: RolloutReport
+) -> tuple[str, ...]:
+    """Warn of the complete rollouts whose image may have changed without being noticed yet."""
+    view = snapshot.store
+    complete = (view.node_pool(p.name) for p in report.pools if p.state is RolloutState.COMPLETE)
+    warnings = (unmarked_drift.describe_changing_selector(view, p) for p in complete if p)
+    return () if request.image else tuple(dict.fromkeys(filter(None, warnings)))
+
+
 def read_status(
     snapshot: ClusterSnapshot, request: StatusRequest, *, needs_classes: bool = False
 ) -> RolloutReport:
@@ -102,6 +135,10 @@ def read_status(
         found = status.get_status(view, moment, pool, replaced_by=replacer, image=request.image)
         if gaps and pool.is_aws and found.state is RolloutState.COMPLETE:
             found = _to_pending(found, f"the input lacks the pool's EC2NodeClass ({gaps[0]})")
+        if found.state is RolloutState.COMPLETE and (
+            upgrade := unmarked_drift.check_version(view, pool, snapshot.server_version)
+        ):
+            found = _to_pending(found, upgrade)
         is_unserved = snapshot.has_controller is False and permission.is_handed_over(pool)
         if is_unserved and found.state is RolloutState.PROGRESSING:
             found = status.mark_missing_controller(found)

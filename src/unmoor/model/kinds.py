@@ -149,7 +149,7 @@ def _define_pod_groups(group: str, version: str, struct: type[T]) -> Resource[T]
     return Resource(f"PodGroup.{group}", "podgroups", group, version, True, struct)
 
 
-POD_GROUPS = _define_pod_groups("scheduling.k8s.io", "v1alpha2", pod_group.PodGroup)
+POD_GROUPS = _define_pod_groups("scheduling.k8s.io", "v1beta1", pod_group.PodGroup)
 COSCHEDULING_POD_GROUPS = _define_pod_groups(
     "scheduling.x-k8s.io", "v1alpha1", pod_group.CoschedulingPodGroup
 )
@@ -201,7 +201,7 @@ SURGE_RESOURCES: tuple[Resource[Any], ...] = (DEPLOYMENTS, SERVICES, NETWORK_POL
 """The kinds that the controller needs only once a surge is requested."""
 ALL_BUFFERS = CAPACITY_BUFFERS.ref("*")
 """While CapacityBuffers cannot be listed, the view has an unreadable one under this name."""
-OLDER_VERSIONS = {CAPACITY_BUFFERS.kind: ("v1alpha1",)}
+OLDER_VERSIONS = {CAPACITY_BUFFERS.kind: ("v1alpha1",), POD_GROUPS.kind: ("v1alpha3", "v1alpha2")}
 """The versions in which to read a kind if a cluster does not serve the usual one."""
 
 KIND_BY_TYPE: dict[type[Any], str] = {r.type: r.kind for r in (*KINDS.values(), CRON_JOBS)}

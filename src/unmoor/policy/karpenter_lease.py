@@ -22,6 +22,8 @@ RESTART_GRACE_S = 60.0
 class KarpenterStatus(msgspec.Struct, frozen=True):
     """Whether Karpenter is running. ``namespace`` and ``pod`` name its leader if it is alive.
 
+    ``pod`` is a host name, so it names a node if the leader uses the host's network.
+
     "absent" does not prove that there is no Karpenter: its leader election can be turned off, and
     EKS Auto Mode runs it outside the cluster.
     """

@@ -35,6 +35,10 @@ class Mode:
     """Whether unmoor, and not Karpenter, drains a node whose NodeClaim is deleted."""
     writes_conditions = True
     """Whether the Empty, Expired and Drifted conditions of a NodeClaim are unmoor's own."""
+    karpenter_marks_drift = False
+    """Whether the Drifted conditions are Karpenter's, which do not say what has changed."""
+    karpenter_launches = False
+    """Whether Karpenter launches replacements, so that it may choose a type unknown to unmoor."""
     provisioner_avoids_soft_taints = False
     """Whether nodes are launched by Karpenter, which takes a soft taint for a hard one."""
     limits_count_old_nodes = False
@@ -102,6 +106,8 @@ class BesideMode(Mode):
     launches_instances = False
     drains_deleted_nodes = False
     writes_conditions = False
+    karpenter_marks_drift = True
+    karpenter_launches = True
     provisioner_avoids_soft_taints = True
     limits_count_old_nodes = True
     has_own_deadlines = False
@@ -155,6 +161,8 @@ class BesideReportMode(Mode):
     """
 
     name = BesideMode.name
+    karpenter_marks_drift = BesideMode.karpenter_marks_drift
+    karpenter_launches = BesideMode.karpenter_launches
     provisioner_avoids_soft_taints = BesideMode.provisioner_avoids_soft_taints
     limits_count_old_nodes = BesideMode.limits_count_old_nodes
     has_own_deadlines = BesideMode.has_own_deadlines

@@ -287,6 +287,7 @@ class PriceSource:
     def _price_notes(
         self, base: Sequence[InstanceType], types: Sequence[InstanceType], unpriced: Sequence[Node]
     ) -> Iterator[str]:
+        yield from self.karpenter_book.warnings if self.karpenter_book else ()
         if unpriced:
             type_names = (
                 format_names(_label_values(unpriced, names.INSTANCE_TYPE))

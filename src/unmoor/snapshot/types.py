@@ -100,6 +100,7 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     to have been listed without ``-A``. With ``is_manifests``, the input has only configuration, as
     in a repository. ``record_problem`` says why the cluster's daily record could not be listed.
     ``has_controller`` says whether unmoor's Lease is held, or is None if that was not read.
+    ``server_version`` is the API server's, or "" if that was not read.
     """
 
     store: Store
@@ -120,6 +121,7 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     unconverted: Inventory | None = None
     record_problem: str = ""
     has_controller: bool | None = None
+    server_version: str = ""
 
     @property
     def is_safe(self) -> bool:

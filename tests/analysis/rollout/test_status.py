@@ -4,7 +4,7 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj
+from tests.support.app.kubectl_dumps import NOW, first_command, load_snapshot, obj
 from tests.support.app.rollouts import (
     annotated,
     busy_node,
@@ -14,10 +14,12 @@ from tests.support.app.rollouts import (
     rolled_pool,
     with_ready,
 )
-from tests.support.app.v1_dumps import requirement
-from unmoor.app.rollout import StatusRequest, read_status
+from tests.support.app.v1_dumps import read_report, requirement
+from tests.support.kube.fake_server import FakeServer, respond
+from unmoor.app.rollout import StatusRequest, read_status, with_server_version
 from unmoor.errors import Failure
 from unmoor.model import names
+from unmoor.sim.apiserver.json_patch import merge
 
 POOL, CLASS, CURRENT = rolled_pool(), node_class(), busy_node("new")
 OLD = busy_node("old", "Drifted")
@@ -304,3 +306,73 @@ def test_the_state_of_all_pools_is_the_least_complete_one():
 def test_input_that_would_hide_old_nodes_is_an_error(items, expected):
     with pytest.raises(Failure, match=expected):
         read(*items)
+
+
+@pytest.mark.parametrize("revision", [REVISION, None], ids=["a canary", "no canary"])
+@pytest.mark.parametrize(("image", "is_blocked"), [("ami-1", True), ("ami-2", False)])
+def test_a_replacement_that_a_second_image_drifted_blocks_nothing(revision, image, is_blocked):
+    new = busy_node("new", "Drifted", claim={"metadata": {"creationTimestamp": NOW}})
+    new[1]["status"]["conditions"][-1]["reason"] = "AMIDrift"
+    spec = {"reason": "AMIDrift; evicting 1 pod", "replacements": [{"name": "claim-new"}]}
+    command = drift_command("drift-1", revision=revision, health={"main": {"result": "Healthy"}})
+    items = (POOL, node_class(image), *new, merge(command, {"spec": spec}))
+
+    assert ("do not match their spec" in describe(read(*items), "new")[1]) is is_blocked
+    assert (first_command(load_snapshot(*items)) == "drift/replace new") is not is_blocked
+
+
+@pytest.mark.parametrize(("observed", "starts"), [(1, False), (2, True)])
+def test_no_canary_starts_before_the_status_of_an_edited_class_is_current(observed, starts):
+    items = (POOL, with_ready(CLASS, generation=2, observed=observed), *OLD)
+
+    assert (first_command(load_snapshot(*items)) == "drift/replace old") is starts
+    assert ("status of ec2nodeclass/class" in describe(read(*items), "old")[1]) is not starts
+
+
+def selecting(**term):
+    return merge(CLASS, {"spec": {"amiSelectorTerms": [term]}})
+
+
+@pytest.mark.parametrize(
+    ("term", "kubelet", "state"),
+    [
+        ({"alias": "al2023@v20260301"}, "v1.35.4-eks-1", "pending"),
+        ({"alias": "al2023@v20260301"}, "v1.36.0-eks-1", "complete"),
+        ({"alias": "al2023@v20260301"}, "fake", "complete"),
+        ({"id": "ami-1"}, "v1.35.4-eks-1", "complete"),
+    ],
+)
+async def test_the_nodes_of_an_alias_must_have_the_servers_minor_version(term, kubelet, state):
+    node = merge(CURRENT[0], {"status": {"nodeInfo": {"kubeletVersion": kubelet}}})
+    snapshot = load_snapshot(POOL, selecting(**term), node, *CURRENT[1:])
+    version = respond(200, {"gitVersion": "v1.36.3-eks-2"})
+    async with FakeServer(version) as server, server.api() as api:
+        snapshot = await with_server_version(api, snapshot)
+
+    assert read_status(snapshot, StatusRequest()).state == state
+
+
+async def test_an_unreadable_server_version_is_not_taken_for_success():
+    snapshot = load_snapshot(POOL, selecting(alias="al2023@latest"), *CURRENT)
+    async with FakeServer(respond(200, b"<html>")) as server, server.api() as api:
+        with pytest.raises(Failure, match="cannot read the API server's version"):
+            await with_server_version(api, snapshot)
+
+
+@pytest.mark.parametrize(
+    ("term", "flags", "is_warned"),
+    [
+        ({"alias": "al2023@latest"}, [], True),
+        ({"ssmParameter": "/golden"}, [], True),
+        ({"name": "golden-*"}, [], True),
+        ({"tags": {"stage": "prod"}}, [], True),
+        ({"tags": {"stage": "prod"}}, ["--image=ami-1"], False),
+        ({"alias": "al2023@v20260301"}, [], False),
+    ],
+)
+def test_a_selector_that_can_change_by_itself_gets_a_warning(term, flags, is_warned):
+    items = [POOL, selecting(**term), *CURRENT]
+
+    report = read_report(items, "rollout", "status", "nodepool/main", *flags)
+
+    assert ("pass --image to wait" in report) is is_warned

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from tests.support.capacity_buffers import capacity_buffer
 from tests.support.sim.beside import in_virtual_time
-from unmoor.model.kinds import CAPACITY_BUFFERS, NODES
+from unmoor.model.kinds import CAPACITY_BUFFERS, NODES, POD_GROUPS
 from unmoor.policy.provisioning.buffers import read_buffers
 from unmoor.runtime.cache.informer import FORBIDDEN_GRACE_S, OPTIONAL_KIND_RETRY_S, Informer
 from unmoor.runtime.cache.store import Store
@@ -167,3 +167,18 @@ async def test_a_report_reads_buffers_or_says_that_it_may_not(cluster, code, ver
     )
     problems = read_buffers(loader.assemble(inventory, PriceSource()).store).problems
     assert ("cannot be listed: forbidden" in str(problems)) == (code == 403)
+
+
+@pytest.mark.parametrize("version", ["v1alpha2", "v1alpha3", "v1beta1"])
+@in_virtual_time
+async def test_pod_groups_are_read_in_the_version_that_is_served(cluster, version):
+    class GroupApi:
+        async def list(self, resource, *args, **options):
+            if (resource.kind, resource.version) == (POD_GROUPS.kind, version):
+                resource = CAPACITY_BUFFERS.raw()  # The simulator serves no PodGroups.
+            return await cluster.env.api.list(resource, *args, **options)
+
+    inventory = Inventory()
+    await live.read_cluster(GroupApi(), cluster.env.clock, inventory)
+
+    assert POD_GROUPS.kind in inventory.listed

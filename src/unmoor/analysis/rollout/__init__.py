@@ -12,6 +12,7 @@ success.
   one that differs as waiting.
 - It exits with 0 only once it has seen the same template for 10 s. In standalone mode it waits for
   190 s, the time to confirm a selector's result. The time of the rollout counts towards both.
+- On a live cluster, the nodes of an alias must have the API server's minor version.
 - With ``--image``, the node class must list that image in ``status.amis``. Use it whenever a tool
   such as Argo CD applies your change later, or a selector finds the image by its tags. Until then,
   nothing in the cluster shows that a change is coming.

@@ -6,6 +6,7 @@ only then marks the NodeClaims. Until then, a pool without drifted nodes may sti
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from unmoor.model import names
@@ -17,13 +18,14 @@ from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.drift.detection import compare_requirements, detect_drift
 from unmoor.policy.drift.static import get_node_class, is_drift_enabled
-from unmoor.policy.modes import BESIDE, get_mode
+from unmoor.policy.modes import get_mode
 
 MIN_CONFIRMATION_S = 10.0
+_VERSION = re.compile(r"v?([0-9]{1,4})\.([0-9]{1,4})\b")
 
 
 def is_marked_by_karpenter(view: View) -> bool:
-    return get_mode(view.identity).name == BESIDE.name
+    return get_mode(view.identity).karpenter_marks_drift
 
 
 def find_unread_changes(view: View, pool: NodePool) -> Iterator[str]:
@@ -59,6 +61,56 @@ def check_image(view: View, pool: NodePool, image: str) -> str:
         f"{node_class.subject} does not select the image {truncate_text(image)} yet, but "
         f"{', '.join(selected) or 'none'}"
     )
+
+
+def check_version(view: View, pool: NodePool, server_version: str) -> str:
+    """Return why an upgrade of the control plane has yet to drift the pool's nodes, or "".
+
+    An alias selects the image for the cluster's version, which is read only every few minutes.
+    """
+    node_class, server = get_node_class(view, pool), _parse_minor(server_version)
+    if node_class is None or not node_class.spec.alias or server is None:
+        return ""
+    behind = sorted(
+        (version, node.name)
+        for claim in view.node_claims_launched_by(pool.name)
+        if not claim.is_deleting
+        for node in view.nodes_by_provider_id(claim.provider_id)
+        if (version := _parse_minor(node.status.node_info.kubelet_version)) and version < server
+    )
+    if not behind:
+        return ""
+    (major, minor), name = behind[0]
+    return (
+        f"node {name} runs Kubernetes {major}.{minor} and the API server {server[0]}.{server[1]}, "
+        f"so the alias {truncate_text(node_class.spec.alias)} of {node_class.subject} is about to "
+        "select another image; if this lasts, check that the alias exists for the new version"
+    )
+
+
+def _parse_minor(version: str) -> tuple[int, int] | None:
+    match = _VERSION.match(version)
+    return (int(match[1]), int(match[2])) if match else None
+
+
+def describe_changing_selector(view: View, pool: NodePool) -> str:
+    """Return a warning if the pool's image can change without an edit or an upgrade, or ""."""
+    if (node_class := get_node_class(view, pool)) is None:
+        return ""
+    for term in node_class.spec.ami_selector_terms:
+        if term.alias.endswith("@latest"):
+            selector, delay = f"the alias {truncate_text(term.alias)}", "up to a day"
+        elif term.ssm_parameter:
+            selector, delay = "an SSM parameter", "several minutes"
+        elif not term.id and (term.tags or "*" in term.name or "?" in term.name):
+            selector, delay = "tags or a name pattern", "several minutes"
+        else:
+            continue
+        return (
+            f"{node_class.subject} selects its image by {selector}, so a new image can take "
+            f"{delay} to show as drift: pass --image to wait for a particular one"
+        )
+    return ""
 
 
 def describe_unmarked_drift(view: View, claim: NodeClaim, pool: NodePool) -> str:

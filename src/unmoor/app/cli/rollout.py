@@ -92,7 +92,7 @@ def status(
     from msgspec.structs import replace  # noqa: PLC0415
 
     from unmoor.analysis.rollout.schema import RolloutState  # noqa: PLC0415 - heavy
-    from unmoor.app.rollout import StatusRequest, read_status  # noqa: PLC0415
+    from unmoor.app.rollout import StatusRequest, list_selector_warnings, read_status  # noqa: PLC0415
     from unmoor.reports.render import reports, rollout_text  # noqa: PLC0415
 
     if wait and (source.paths or source.sample):
@@ -108,11 +108,12 @@ def status(
     else:
         snapshot = read_snapshot(source)
         if not (source.paths or source.sample):
-            snapshot = asyncio.run(_check_controller(source, snapshot))
+            snapshot = asyncio.run(_add_live_facts(source, snapshot))
         report = read_status(snapshot, request)
     lines = rollout_text.format_report(report, snapshot.moment.wall)
     # The other notes are about savings, and about what unmoor would do in Karpenter's place.
-    reports.print_report(replace(snapshot, notes=snapshot.unserved_notes), output, report, lines)
+    notes = (*snapshot.unserved_notes, *list_selector_warnings(snapshot, request, report))
+    reports.print_report(replace(snapshot, notes=notes), output, report, lines)
     if wait and report.state is not RolloutState.COMPLETE:
         terminal.echo(f"unmoor: {_describe_ending(report)}", err=True)
         raise click.exceptions.Exit(EXIT_TIMEOUT if report.timed_out else EXIT_HALTED)
@@ -164,14 +165,14 @@ def _describe_ending(report: RolloutReport) -> str:
     return "timed out; the rollout continues"
 
 
-async def _check_controller(source: SourceOptions, snapshot: ClusterSnapshot) -> ClusterSnapshot:
+async def _add_live_facts(source: SourceOptions, snapshot: ClusterSnapshot) -> ClusterSnapshot:
     from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.app.rollout import with_controller_status  # noqa: PLC0415
+    from unmoor.app.rollout import with_controller_status, with_server_version  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
     clock = SystemClock()
     async with connect(source.kubeconfig, source.context, clock) as api:
-        return await with_controller_status(api, clock, snapshot)
+        return await with_controller_status(api, clock, await with_server_version(api, snapshot))
 
 
 async def _read(
@@ -191,7 +192,7 @@ async def _wait(
     source: SourceOptions, prices: PriceSource, request: StatusRequest, timeout_s: float | None
 ) -> tuple[ClusterSnapshot, RolloutReport]:
     from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.app.rollout import RolloutWaiter, with_controller_status  # noqa: PLC0415
+    from unmoor.app.rollout import RolloutWaiter, with_controller_status, with_server_version  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
     clock = SystemClock()
@@ -199,7 +200,8 @@ async def _wait(
     async with connect(source.kubeconfig, source.context, clock) as api:
 
         async def read() -> ClusterSnapshot:
-            return await with_controller_status(api, clock, await _read(api, clock, source, prices))
+            snapshot = await with_server_version(api, await _read(api, clock, source, prices))
+            return await with_controller_status(api, clock, snapshot)
 
         waiter = RolloutWaiter(read, clock, request, partial(terminal.echo_lines, err=True))
         return await waiter.wait(timeout_s or None)

@@ -96,6 +96,8 @@ class LiveCatalog(KarpenterCatalog):
         self._options = options
         self._listing = PriceFeed(self._list_cloud, clock)
         self._book = PriceFeed(self._read_metrics, clock)
+        self._without_spot: PriceBook | None = None
+        """The latest metrics if they lack spot prices. They apply once ``_book`` has expired."""
         self._has_tried = asyncio.Event()
         self._status: PriceStatus | None = None
 
@@ -115,10 +117,11 @@ class LiveCatalog(KarpenterCatalog):
         now_s, ttl_s = self._clock.now().mono, self._store.settings.timing.instance_types_ttl_s
         due = [feed for feed in self._list_feeds() if now_s >= feed.get_due_time(ttl_s)]
         has_changed = any(await asyncio.gather(*(feed.refresh() for feed in due)))
-        if has_changed:
+        if due:
             book = self._book.value
-            self._prices.listing = self._listing.value
-            self._prices.karpenter_book = _as_stale(book) if book and self._book.problem else book
+            book = (_as_stale(book) if book and self._book.problem else book) or self._without_spot
+            has_changed = has_changed or book != self._prices.karpenter_book
+            self._prices.listing, self._prices.karpenter_book = self._listing.value, book
         self._has_tried.set()
         # A new leader starts without observations.
         if has_changed or estimated_prices.get_status(self._store) is None:
@@ -141,6 +144,7 @@ class LiveCatalog(KarpenterCatalog):
         return {holder.partition("_")[0] for holder in holders} == {SIMULATED_POD}
 
     async def _read_metrics(self) -> PriceBook:
+        self._without_spot = None
         book = await self._fetch_metrics()
         # Such a book would make every offering in use unavailable, and so stop drift.
         labels = (node.metadata.labels for node in self._store.all(NODES).values())
@@ -155,6 +159,9 @@ class LiveCatalog(KarpenterCatalog):
                 f"the metrics price none of Karpenter's nodes, such as {kind} in {zone}: check "
                 "that they are those of this cluster's Karpenter"
             )
+        if karpenter.PLACEHOLDER_SPOT_PRICES in book.warnings:
+            self._without_spot = replace(book, warnings=())
+            raise Failure(karpenter.PLACEHOLDER_SPOT_PRICES)
         return book
 
     async def _fetch_metrics(self) -> PriceBook:
@@ -176,9 +183,10 @@ class LiveCatalog(KarpenterCatalog):
     def _on_built(self, catalog: ClusterCatalog) -> None:
         failing = next((feed for feed in self._list_feeds() if feed.problem), None)
         has_estimates = any(o.is_estimate for it in catalog.types for o in it.offerings)
+        lacks_spot = self._book.value is None and self._without_spot is not None
         self._status = PriceStatus(
             source=catalog.prices,
-            has_estimates=has_estimates and not self._is_simulated(),
+            has_estimates=(has_estimates or lacks_spot) and not self._is_simulated(),
             problem=failing.problem if failing else "",
             valid_until=failing.valid_until if failing else None,
         )

@@ -54,7 +54,7 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
     ``fallback_factor`` multiplies the catalog price of unlisted offerings; None makes them unknown.
     ``spot_note`` is a caveat that is shown with each spot price. If ``available`` is set, every
     offering that it lacks becomes unavailable; its keys are like those of ``listed``, with a zone.
-    ``warnings`` are about the file that the prices were read from.
+    ``warnings`` are about the source that the prices were read from.
     """
 
     name: str

@@ -30,6 +30,7 @@ class NodeSystemInfo(Struct):
     """API reference: v1.NodeSystemInfo."""
 
     system_uuid: str = field(default="", name="systemUUID")
+    kubelet_version: str = ""
 
 
 class NodeStatus(Struct):

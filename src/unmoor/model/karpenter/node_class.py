@@ -10,7 +10,7 @@ import msgspec
 from msgspec import field
 
 from unmoor.model import names, quantity
-from unmoor.model.core.meta import Condition, Object, Struct
+from unmoor.model.core.meta import Condition, Object, Struct, find_condition
 from unmoor.model.karpenter import ec2, kubelet, kubelet_expressions, node_template
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.ec2 import (
@@ -148,6 +148,12 @@ class NodeClass(Object):
     def subject(self) -> str:
         """The object as messages name it."""
         return f"{self.kind.lower()}/{self.name}"
+
+    @property
+    def is_status_stale(self) -> bool:
+        """Whether the images, subnets and security groups are those of an earlier spec."""
+        ready = find_condition(self.status.conditions, "Ready")
+        return ready is not None and 0 < ready.observed_generation < self.metadata.generation
 
     @property
     def ami_family(self) -> str:

@@ -173,8 +173,8 @@ def _check_replacement_drifted(
     backoff_s = ctx.view.settings.timing.max_replacement_backoff_s
     if created_at is None or ctx.moment.since_s(created_at) >= backoff_s:
         return None
-    is_own_condition = get_mode(ctx.view.identity).writes_conditions
-    if not is_own_condition and _is_edited_since(ctx, candidate, command):
+    is_karpenters = get_mode(ctx.view.identity).karpenter_marks_drift
+    if is_karpenters and _is_edited_since(ctx, candidate, command):
         return None
     old_names = [name for node in command.spec.nodes for name in (node.name, node.node_claim)]
     reason = rolling_replacement.strip_names(command.spec.reason, old_names)
@@ -201,8 +201,16 @@ def _is_edited_since(ctx: DisruptionContext, candidate: Candidate, command: Disr
     pool = candidate.node_pool
     if (revision := command.spec.revisions.get(pool.name)) is not None:
         return revision != rollout.get_revision(ctx.view, pool)
-    key = names.KARPENTER_POOL_HASH
-    return candidate.node_claim.metadata.annotations.get(key) != pool.metadata.annotations.get(key)
+    # Without canaries, a command records no revision.
+    claim, node_class = candidate.node_claim, get_node_class(ctx.view, pool)
+    sources = {names.KARPENTER_POOL_HASH: pool.metadata}
+    if node_class is not None:
+        sources[names.KARPENTER_CLASS_HASH] = node_class.metadata
+        images = {image.id for image in node_class.status.amis or ()}
+        if images and claim.status.image_id and claim.status.image_id not in images:
+            return True
+    own = claim.metadata.annotations
+    return any(own.get(key) != meta.annotations.get(key) for key, meta in sources.items())
 
 
 def _get_drift_signature(candidate: Candidate) -> str:

@@ -228,8 +228,15 @@ def get_rollout(view: View, pool: NodePool, moment: Moment) -> Rollout | None:
 def _check_recent_edit(view: View, pool: NodePool, moment: Moment) -> RemovalRejection | None:
     """Give Karpenter time to hash an edited template, and to mark the nodes of the previous one.
 
-    The hash changes the revision again, so an earlier canary would never be judged.
+    The hash changes the revision again, so an earlier canary would never be judged. The same goes
+    for the status of an edited node class.
     """
+    if (node_class := get_node_class(view, pool)) is not None and node_class.is_status_stale:
+        message = (
+            f"the rollout of {pool.display_name} waits until the status of {node_class.subject} "
+            f"is for its latest edit, generation {node_class.metadata.generation}"
+        )
+        return RemovalRejection(Reason.ROLLOUT_WAITING, message)
     read_at = get_mode(view.identity).get_template_read_at(view, pool)
     if read_at is None or (left_s := read_at - moment.mono) <= 0:
         return None
