@@ -147,7 +147,7 @@ _WORKLOAD = (*POD, "Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "Job"
 SIMULATOR_KEYS = tuple(
     spec._replace(key=f"{names.SIM_GROUP}/{spec.key}")
     for spec in (
-        KeySpec("stop-seconds", POD, "The containers take this long to exit after SIGTERM."),
+        KeySpec("stop-seconds", _WORKLOAD, "The containers take this long to exit after SIGTERM."),
         KeySpec("run-seconds", POD, "The containers exit after this long."),
         KeySpec("exit-code", POD, "The containers exit with this code."),
         KeySpec("ready", POD, "`false` keeps the pod unready. It also works as a node's label."),

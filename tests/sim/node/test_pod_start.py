@@ -11,15 +11,17 @@ from unmoor.sim.apiserver.pod_admission import POD_QUOTA, REFUSE_PODS
 from unmoor.sim.controllers.deployment import DeploymentController, ReplicaSetController
 from unmoor.sim.controllers.scheduler import SimScheduler
 from unmoor.sim.node import pod_start
-from unmoor.sim.node.kubelet import RUN_SECONDS
+from unmoor.sim.node.kubelet import RUN_SECONDS, STOP_SECONDS
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
 
 WEB = DEPLOYMENTS.ref("web", "default")
 
 
-def run_components(cluster):
+def run_components(cluster, *, throttles_pulls=False):
+    hollow = kubelets(cluster)
+    hollow.images.is_throttled = throttles_pulls
     controllers = (SimScheduler, DeploymentController, ReplicaSetController)
-    return cluster.run_controllers(kubelets(cluster), *(c(cluster.ctx) for c in controllers))
+    return cluster.run_controllers(hollow, *(c(cluster.ctx) for c in controllers))
 
 
 async def deploy(cluster):
@@ -132,3 +134,62 @@ async def test_a_refusal_shows_on_the_owners_until_it_ends(scope):
         await annotate(cluster, ref, key, None)
 
         assert (len(cluster.running("web")), list_failures()) == (2, [None, None])
+
+
+def list_throttled(cluster):
+    throttled = {"waiting": {"reason": "ErrImagePull", "message": "pull QPS exceeded"}}
+    return [
+        pod.name
+        for pod in cluster.ctx.store.sorted(PODS)
+        for status in cluster.status(PODS, pod.name).get("containerStatuses", ())
+        if status["state"] == throttled
+    ]
+
+
+def count_ready(cluster):
+    return sum(pod.is_ready for pod in cluster.ctx.store.sorted(PODS))
+
+
+@pytest.mark.parametrize(("interval_s", "failed"), [(0, 14), (0.2, 0)])
+@pytest.mark.parametrize("start_s", [0, 60])
+@in_virtual_time
+async def test_pulls_over_the_limit_fail_until_their_retry(interval_s, failed, start_s):
+    cluster = Cluster()
+    async with run_components(cluster, throttles_pulls=True):
+        await cluster.add_node("a")
+        await cluster.wait(15)
+        for index in range(24):
+            await cluster.add_pod(f"app-{index}", "a", annotations={START_SECONDS: str(start_s)})
+            await cluster.wait(interval_s)
+        await cluster.wait(5)
+        assert len(list_throttled(cluster)) == failed
+
+        await cluster.wait(start_s)
+        assert count_ready(cluster) == 24 - failed
+        await cluster.wait(20)
+        assert (count_ready(cluster), list_throttled(cluster)) == (24, [])
+
+
+@in_virtual_time
+async def test_a_node_that_has_the_image_pulls_nothing():
+    cluster = Cluster()
+    async with run_components(cluster, throttles_pulls=True):
+        await deploy(cluster)
+        await cluster.patch(WEB, {"spec": {"replicas": 14}})
+        await cluster.wait(8)
+
+        assert count_ready(cluster) == 14
+
+
+@in_virtual_time
+async def test_a_pod_takes_the_stop_time_of_its_deployment():
+    cluster = Cluster()
+    async with run_components(cluster):
+        await deploy(cluster)
+        await annotate(cluster, WEB, STOP_SECONDS, "25")
+        await cluster.patch(WEB, {"spec": {"replicas": 0}})
+        await cluster.wait(24)
+        assert cluster.ctx.store.all(PODS)
+
+        await cluster.wait(3)
+        assert not cluster.ctx.store.all(PODS)

@@ -9,7 +9,7 @@ from unmoor.model import kinds, names
 from unmoor.sim import virtual_time
 from unmoor.sim.replay.trace_cluster import TraceCluster, build_snapshot
 from unmoor.sim.traces.generator import Breakage, BreakEvent, RolloutEvent, generate_trace
-from unmoor.sim.traces.objects import send_events
+from unmoor.sim.traces.objects import NAMESPACE, send_events
 from unmoor.sim.traces.spot_market import SpotInterruption
 from unmoor.snapshot.instance_types import PriceSource
 
@@ -137,3 +137,34 @@ def test_each_breakage_leaves_its_workload_the_documented_pods(small):
     readiness = [[p.is_ready for p in pods if p.name.startswith(f"{w.name}-")] for w in replicated]
     expected = [(1, replicated[0].replicas), (1, 1), (0, replicated[2].replicas)]
     assert [(sum(ready), len(ready)) for ready in readiness] == expected
+
+
+@pytest.mark.slow
+def test_a_pod_that_needs_minutes_to_stop_has_the_grace_period_for_it():
+    trace = generate_trace("services", 1, 0, deployments=1)
+    slow = trace.workloads[0]._replace(stop_s=200)
+    snapshot = build_snapshot(trace._replace(workloads=(slow,)), 1, PriceSource())
+
+    async def scale_to_zero():
+        async with TraceCluster(snapshot) as env:
+            deployment = kinds.DEPLOYMENTS.ref(slow.name, NAMESPACE)
+            await env.api.patch(deployment, {"spec": {"replicas": 0}})
+            while list_pods(env.ctx.store, slow) and env.clock.now().mono < 300:
+                await env.clock.sleep(1)
+            return env.clock.now().mono
+
+    assert virtual_time.run(scale_to_zero()) == pytest.approx(200, abs=3)
+
+
+@pytest.mark.slow
+def test_wide_on_demand_has_no_spot_node_and_half_a_cpu_of_daemons_on_each():
+    trace = generate_trace("wide-on-demand", 1, 0, deployments=2)
+    on_spot = tuple(workload._replace(allows_spot=True) for workload in trace.workloads)
+
+    view = build_snapshot(trace._replace(workloads=on_spot), 1, PriceSource()).store
+
+    nodes = view.sorted(kinds.NODES)
+    assert {node.metadata.labels[names.CAPACITY_TYPE] for node in nodes} == {names.ON_DEMAND}
+    for node in nodes:
+        daemons = (pod for pod in view.pods_on(node.name) if pod.is_daemon_or_static)
+        assert sum(pod_requests(pod)["cpu"] for pod in daemons) == 500

@@ -36,6 +36,19 @@ def test_workloads_have_the_documented_shares(name):
     assert sum(workload.has_anti_affinity for workload in workloads) == 36
     assert sum(workload.has_soft_spread for workload in workloads) == 24
     assert sum(30 <= workload.start_s <= 180 for workload in workloads) == 24
+    assert sum(20 <= workload.stop_s <= 28 for workload in workloads) == 30
+    assert sum(120 <= workload.stop_s <= 300 for workload in workloads) == 4
+
+
+@pytest.mark.parametrize(("name", "has_spot"), [("wide", True), ("wide-on-demand", False)])
+def test_a_wide_trace_has_the_demand_of_services_in_another_pool(name, has_spot):
+    services, wide = (generate_trace(key, 1, HOUR, deployments=10) for key in ("services", name))
+    types = set(wide.profile.instance_types)
+
+    assert (wide.workloads, list(wide.events)) == (services.workloads, list(services.events))
+    assert types > {"c6a.large", "m7i-flex.xlarge", "r8i.48xlarge"}
+    assert not types & {"m5.large", "c7g.large", "t3.large", "g6.xlarge"}
+    assert bool(wide.interruptions) == has_spot
 
 
 def test_spot_discounts_differ_by_type_zone_and_seed():

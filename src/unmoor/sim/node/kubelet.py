@@ -5,10 +5,10 @@ registers the node after boot, reports it Ready, renews its lease, starts bound 
 deleted ones within their grace period. If the instance dies or the kubelet crashes, the lease
 simply stops being renewed. As with a real kubelet, a deleted Node is not registered again.
 
-Pod annotations under ``sim.unmoor.dev/``: ``stop-seconds`` (time to exit after SIGTERM),
-``run-seconds`` (time until the containers exit), ``exit-code``, and ``ready`` ("false" means never
-ready; as a node label, it applies to all pods there). Slow and failing starts are in ``pod_start``,
-and graceful node shutdown is in ``host``.
+Pod annotations under ``sim.unmoor.dev/``: ``stop-seconds`` (time to exit after SIGTERM; also read
+from the pod's owners), ``run-seconds`` (time until the containers exit), ``exit-code``, and
+``ready`` ("false" means never ready; as a node label, it applies to all pods there). Slow and
+failing starts are in ``pod_start`` and ``image_pulls``, and graceful node shutdown is in ``host``.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from unmoor.runtime.ports import ApiError, PortError
 from unmoor.sim.controller import NOT_FOUND, ControllerContext, Key, Seconds, SimController
 from unmoor.sim.node import kubelet_status, pod_start, pod_volumes
 from unmoor.sim.node.host import HostRegistry
+from unmoor.sim.node.image_pulls import THROTTLED_MESSAGE, THROTTLED_REASON, ImagePuller
 from unmoor.sim.node.volume_manager import VolumeManager
 
 HOLLOW_LABEL = f"{names.SIM_GROUP}/hollow"
@@ -52,6 +53,7 @@ class KubeletDelays(msgspec.Struct, frozen=True, kw_only=True):
     boot_s: Seconds = (15.0, 45.0)
     ready_s: Seconds = (5.0, 15.0)
     start_s: Seconds = (1.0, 5.0)
+    pull_retry_s: Seconds = (10.0, 20.0)
     stop_s: Seconds = (0.5, 5.0)
     unmount_s: Seconds = (0.2, 1.0)
     lease_every_s: float = 10.0
@@ -87,6 +89,7 @@ class HollowKubelets(SimController):
         """
         self._written: dict[str, datetime] = {}
         self.mounts = VolumeManager(ctx, self.enqueue, delays.unmount_s)
+        self.images = ImagePuller(ctx, delays.pull_retry_s)
         self.hosts = HostRegistry(self, delays.boot_s)
         self._registered: set[str] = set()
         self._restarts: dict[str, int] = {}
@@ -95,7 +98,7 @@ class HollowKubelets(SimController):
         self._down_until: dict[str, float] = {}
         self._down_zones: frozenset[str] = frozenset()
         self._crash_at: dict[str, float] = {}
-        self._bound_at: dict[str, float] = {}
+        self._pulled_at: dict[str, float] = {}
         self._stop_at: dict[str, float] = {}
         self._has_been_ready: set[str] = set()
 
@@ -164,6 +167,7 @@ class HollowKubelets(SimController):
             self._heartbeat_at.pop(old.uid, None)
             self.hosts.forget(old.name)
             self.mounts.forget(old.name)
+            self.images.forget_node(old.name)
         elif old is not None:
             self._registered.discard(old.name)
             self.hosts.forget(old.name)
@@ -171,7 +175,8 @@ class HollowKubelets(SimController):
     def _on_pod_event(self, old: Pod | None, new: Pod | None) -> None:
         if new is None:
             if old is not None:
-                self._bound_at.pop(old.uid, None)
+                self._pulled_at.pop(old.uid, None)
+                self.images.forget_pod(old)
                 self._stop_at.pop(old.uid, None)
                 self._has_been_ready.discard(old.uid)
                 if host := self.hosts.get(old.node_name):
@@ -372,17 +377,20 @@ class HollowKubelets(SimController):
         node = self.store.node(pod.node_name)
         if node is None or not node.is_ready or self.mounts.is_waiting_for_mount(pod, node):
             return None
-        bound_at = self._bound_at.setdefault(pod.uid, moment.mono)
-        due = bound_at + self.ctx.random_delay_s("start", pod.uid, self.delays.start_s)
+        reason = pod_start.get_stuck_reason(self.store, pod)
+        can_run = reason in {"", pod_start.UNREADY}
+        if can_run and (retry_at := await self._pull_image(pod, moment)) is not None:
+            return retry_at
+        pulled_at = self._pulled_at.setdefault(pod.uid, moment.mono)
+        due = pulled_at + self.ctx.random_delay_s("start", pod.uid, self.delays.start_s)
         if moment.mono < due:
             return due
-        reason = pod_start.get_stuck_reason(self.store, pod)
-        start_s = pod_start.get_start_s(self.store, pod)
+        start_s = self._get_start_s(pod, moment)
         started_at = pod.status.start_time
         if started_at is None or _numeric_annotation(pod, RUN_SECONDS) is not None:
             # The usual delay is part of an annotated start time, and not of the time to run.
-            started_at = add_seconds(moment.wall, bound_at - moment.mono if start_s else 0.0)
-        if reason in {"", pod_start.UNREADY}:
+            started_at = add_seconds(moment.wall, pulled_at - moment.mono if start_s else 0.0)
+        if can_run:
             is_ready = self._can_be_ready(pod) and moment.since_s(started_at) >= (start_s or 0.0)
             body = kubelet_status.running_pod_status(
                 pod, started_at, moment.wall, is_ready=is_ready
@@ -396,6 +404,25 @@ class HollowKubelets(SimController):
         await self.ctx.patch(pod, body, how="strategic", subresource="status")
         return None
 
+    async def _pull_image(self, pod: Pod, moment: Moment) -> float | None:
+        """Return when to try again if the pull is throttled, and report that in the status."""
+        retry_at = None if pod.uid in self._pulled_at else self.images.pull(pod, moment.mono)
+        if retry_at is not None and not pod.status.container_statuses:
+            body = kubelet_status.stuck_pod_status(
+                pod, THROTTLED_REASON, pod.status.start_time or moment.wall, THROTTLED_MESSAGE
+            )
+            await self.ctx.patch(pod, body, how="strategic", subresource="status")
+        return retry_at
+
+    def _get_start_s(self, pod: Pod, moment: Moment) -> float | None:
+        """Return a slow pod's time from ``startTime`` to ready, with any wait for its image."""
+        start_s = pod_start.get_start_s(self.store, pod)
+        if start_s and pod.status.start_time and self.images.has_failed(pod):
+            started_at = moment.mono - moment.since_s(pod.status.start_time)
+            waited_s = self._pulled_at.get(pod.uid, moment.mono) - started_at
+            return start_s + max(round(waited_s), 0)
+        return start_s
+
     def _can_be_ready(self, pod: Pod) -> bool:
         node = self.store.node(pod.node_name)
         on_node = node.metadata.labels.get(READY) if node else None
@@ -405,7 +432,7 @@ class HollowKubelets(SimController):
 
     async def _make_ready(self, pod: Pod, moment: Moment) -> float | None:
         """Report a running pod as ready once its start time has passed."""
-        start_s = pod_start.get_start_s(self.store, pod)
+        start_s = self._get_start_s(pod, moment)
         if start_s and pod.status.start_time and pod.uid not in self._has_been_ready:
             left_s = start_s - moment.since_s(pod.status.start_time)
             if left_s > 0:
@@ -436,7 +463,7 @@ class HollowKubelets(SimController):
         """Return when the pod's containers exit; the first call counts as SIGTERM."""
         stop_at = self._stop_at.get(pod.uid)
         if stop_at is None:
-            annotated_s = _numeric_annotation(pod, STOP_SECONDS)
+            annotated_s = pod_start.parse_number(pod_start.inherit(self.store, pod, STOP_SECONDS))
             random_s = self.ctx.random_delay_s("stop", pod.uid, self.delays.stop_s)
             stop_s = random_s if annotated_s is None else annotated_s
             stop_at = moment.after(stop_s if pod.status.phase == "Running" else 0.0)

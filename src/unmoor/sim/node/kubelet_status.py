@@ -157,9 +157,9 @@ def running_pod_status(pod: Pod, started_at: datetime, now: datetime, *, is_read
     return {"status": status | {"startTime": rfc3339(started_at)} | _addresses(pod)}
 
 
-def stuck_pod_status(pod: Pod, reason: str, started_at: datetime) -> JSON:
+def stuck_pod_status(pod: Pod, reason: str, started_at: datetime, message: str = "") -> JSON:
     """Build the status of a pod whose containers wait for ``reason``."""
-    state = {"waiting": {"reason": reason}}
+    state = {"waiting": {"reason": reason} | ({"message": message} if message else {})}
     statuses = [_container_status(c.name, state, is_ready=False) for c in pod.spec.containers]
     if reason == CRASH_LOOP:
         times = dict.fromkeys(("startedAt", "finishedAt"), rfc3339(started_at))

@@ -47,11 +47,11 @@ OWNER_KINDS: dict[str, Resource[Any]] = {
 def get_stuck_reason(view: View, pod: Pod) -> str:
     """Return why the pod cannot start, or ""."""
     node = view.node(pod.node_name)
-    return (node.metadata.labels.get(STUCK, "") if node else "") or _inherit(view, pod, STUCK)
+    return (node.metadata.labels.get(STUCK, "") if node else "") or inherit(view, pod, STUCK)
 
 
 def get_start_s(view: View, pod: Pod) -> float | None:
-    return parse_number(_inherit(view, pod, START_SECONDS))
+    return parse_number(inherit(view, pod, START_SECONDS))
 
 
 def parse_number(text: str) -> float | None:
@@ -71,7 +71,8 @@ def list_affected_pods(view: View, old: Object | None, new: Object | None) -> It
             yield from view.pods_owned_by(owner.uid)
 
 
-def _inherit(view: View, pod: Pod, annotation: str) -> str:
+def inherit(view: View, pod: Pod, annotation: str) -> str:
+    """Return the annotation of the pod, or else of its nearest owner that has it, or ""."""
     owner = _get_controller(view, pod)
     for obj in filter(None, (pod, owner, owner and _get_controller(view, owner))):
         if value := obj.metadata.annotations.get(annotation):

@@ -112,8 +112,8 @@ running pods alone and keeps new ones from starting. The others are
 Simplifications
 ---------------
 
-- An evicted pod that has a controller is replaced by a copy. Pods stop within 5 s, so drains are
-  faster than in a plan.
+- An evicted pod that has a controller is replaced by a copy. A dump's pods stop within 5 s unless
+  ``sim.unmoor.dev/stop-seconds`` says otherwise, so drains are faster than in a plan.
 - If the owner of some pods is not in the input, their number stays the same.
 - New nodes get copies of the per-node pods, except those of a built-in DaemonSet that is not in the
   input.

@@ -55,6 +55,7 @@ async def replay(
     assert isinstance(env.cloud, SimulatedCloud)
     env.cloud.spreads_zones = True
     env.kubelets.writes_every_renewal = False
+    env.kubelets.images.is_throttled = True
     async with env:
         recorder, churn = ReplayRecorder(env, scenario.settings), Churn(env, scenario.seed)
         player = DemandPlayer(env, scenario.demand) if scenario.demand else None

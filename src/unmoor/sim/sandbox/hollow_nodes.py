@@ -60,6 +60,7 @@ async def run_hollow_nodes(
         context = ControllerContext(api, clock, Random(options.seed))
         types = {instance_type.name: instance_type for instance_type in ec2_types()}
         kubelets = HollowKubelets(context, types, scale_delays(KubeletDelays(), options.speed))
+        kubelets.images.is_throttled = True
         machines = InstanceController(context, scale_delays(InstanceDelays(), options.speed))
         attacher = CsiAttacher(
             context, scale_delays(AttacherDelays(), options.speed), kubelets.is_running

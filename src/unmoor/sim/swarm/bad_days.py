@@ -1,4 +1,4 @@
-"""Bad days in a swarm run: slow starts, refused pods, pods that never start, and zone outages.
+"""Bad days in a swarm run: pods that are slow, refused or stuck, throttled pulls and zone outages.
 
 Each fault has random generators of its own, and comes in episodes. These faults do harm only when a
 node is drained, so most episodes also cause a drain in a pool of their own. For example, they put
@@ -31,13 +31,15 @@ from unmoor.sim.invariants.ground_truth import (
     pool_name,
 )
 from unmoor.sim.node import pod_start
-from unmoor.sim.node.kubelet import HollowKubelets
+from unmoor.sim.node.kubelet import STOP_SECONDS, HollowKubelets
 from unmoor.sim.swarm.scenario import APPS_NAMESPACE
 from unmoor.sim.swarm.spread import LIMITS, ZONES
 from unmoor.sim.swarm.user_actions import UserClient
 
-SLOW_START, REFUSED, NEVER_START, ZONE_OUTAGE = FAULTS = (
+SLOW_START, SLOW_STOP, THROTTLED_PULLS, REFUSED, NEVER_START, ZONE_OUTAGE = FAULTS = (
     "slow starts",
+    "slow stops",
+    "throttled image pulls",
     "refused pods",
     "pods that never start",
     "zone outage",
@@ -57,6 +59,10 @@ POOL = fixtures.provisioner(
 BALLAST_CPU = "2500m"
 """The request of the pod that makes a node too large by leaving it."""
 START_TIMES_S = (45, 200, 420, 900)
+STOP_TIMES_S = ((25, 30), (150, 300), (480, 600))
+"""How long pods take to stop, each with their grace period."""
+DENSE_REPLICAS = (14, 24)
+"""So many pods exceed the kubelet's burst of pulls when they move to one node."""
 STUCK_REASONS = (
     pod_start.IMAGE_PULL,
     pod_start.BAD_CONFIG,
@@ -77,12 +83,15 @@ class _Deployment(NamedTuple):
     cpu: str = "200m"
     zone: str = ""
     start_s: int = 0
+    grace_s: int = 0
 
     def build(self, name: str) -> Manifest:
         selector = {names.PROVISIONER_NAME: NAME} | ({names.ZONE: self.zone} if self.zone else {})
         annotations = {pod_start.START_SECONDS: str(self.start_s)} if self.start_s else {}
         pod = fixtures.pod_template(name, annotations, nodeSelector=selector, tolerations=[TAINT])
         pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = self.cpu
+        if self.grace_s:
+            pod["spec"]["terminationGracePeriodSeconds"] = self.grace_s
         return fixtures.workload(
             kinds.DEPLOYMENTS, name, APPS_NAMESPACE, pod, replicas=self.replicas
         )
@@ -100,11 +109,16 @@ class BadDayInjector:
     ) -> None:
         self._user, self._truth, self._kubelets = user, truth, kubelets
         self.faults = tuple(faults)
-        self.counts: Counter[str] = Counter()
+        self._episodes: Counter[str] = Counter()
         self._numbers = count(1)
         self._marks: dict[str, list[tuple[Ref, JSON]]] = {fault: [] for fault in FAULTS}
         """By fault: the objects that it has marked, each with the patch that undoes it."""
         self._created: dict[str, list[Ref]] = {fault: [] for fault in FAULTS}
+
+    @property
+    def counts(self) -> Counter[str]:
+        """The episodes of each fault. For throttling, only pulls that really failed count."""
+        return +Counter({**self._episodes, THROTTLED_PULLS: self._kubelets.images.failed_pulls})
 
     def spread(self, node_claims: Iterable[Manifest]) -> list[Manifest]:
         """Spread the first NodeClaims over the zones if one will fail, or all would be in it."""
@@ -116,6 +130,7 @@ class BadDayInjector:
         return spread
 
     async def run(self) -> None:
+        self._kubelets.images.is_throttled = THROTTLED_PULLS in self.faults
         async with asyncio.TaskGroup() as tasks:
             for fault in self.faults:
                 tasks.create_task(self._repeat(fault))
@@ -126,11 +141,16 @@ class BadDayInjector:
 
     async def _repeat(self, fault: str) -> None:
         rng = Random(f"swarm/bad days/{fault}/episodes/{self._user.scenario.seed}")
+        inject = {
+            ZONE_OUTAGE: self._stop_zone,
+            SLOW_STOP: self._slow_down_stops,
+            THROTTLED_PULLS: self._move_many_pods,
+        }.get(fault)
         while True:
             await self._user.clock.sleep(rng.uniform(*PAUSE_S))
             with suppress(ApiError):  # Another user has deleted the target.
-                await (self._stop_zone(rng) if fault == ZONE_OUTAGE else self._break(fault, rng))
-                self.counts[fault] += 1
+                await (inject(rng) if inject else self._break(fault, rng))
+                self._episodes[fault] += 1
                 await self._user.clock.sleep(rng.uniform(*EPISODE_S))
             await self._undo(fault)
 
@@ -157,8 +177,7 @@ class BadDayInjector:
     async def _start_drift(self, rng: Random) -> list[JSON]:
         """Make nodes in two zones drift, wait for a command, and return those that it leaves."""
         await self._deploy(ZONE_OUTAGE, *(_Deployment(1, zone=z) for z in rng.sample(ZONES, 2)))
-        edition = {"example.org/edition": str(next(self._numbers))}
-        await self._user.patch_pool(NAME, {"annotations": edition})
+        await self._edit_pool()
 
         def list_nodes(*, are_marked: bool) -> list[JSON]:
             nodes = (node for node in self._truth.all("Node") if pool_name(node) == NAME)
@@ -166,6 +185,28 @@ class BadDayInjector:
 
         await self._wait(lambda: bool(list_nodes(are_marked=True)))
         return list_nodes(are_marked=False)
+
+    async def _slow_down_stops(self, rng: Random) -> None:
+        """Affect a new Deployment, and some of the scenario's within their own grace periods."""
+        stop_s, grace_s = rng.choice(STOP_TIMES_S)
+        slow = _Deployment(rng.randint(1, 3), grace_s=grace_s)
+        app, ballast = await self._deploy(SLOW_STOP, slow, _Deployment(1, BALLAST_CPU))
+        apps = self._list_workloads()
+        for ref in (app, *rng.sample(apps, rng.randint(0, len(apps)))):
+            await self._mark(SLOW_STOP, ref, "annotations", {STOP_SECONDS: str(stop_s)})
+        await self._user.api.delete(ballast)
+
+    async def _move_many_pods(self, rng: Random) -> None:
+        await self._deploy(THROTTLED_PULLS, _Deployment(rng.randint(*DENSE_REPLICAS), "50m"))
+        await self._edit_pool()
+
+    async def _edit_pool(self) -> None:
+        """Make the pool's nodes drift."""
+        edition = {"example.org/edition": str(next(self._numbers))}
+        await self._user.patch_pool(NAME, {"annotations": edition})
+
+    def _list_workloads(self) -> list[Ref]:
+        return [ref for ref, _ in self._user.scenario.apps if ref.kind != kinds.PODS.kind]
 
     async def _break(self, fault: str, rng: Random) -> None:
         """Affect a new Deployment, and some or all of the scenario's workloads."""
@@ -178,7 +219,7 @@ class BadDayInjector:
         is_known = fault == SLOW_START and rng.randrange(2) == 0
         small = _Deployment(rng.choice((2, 2, 3)), start_s=int(value) if is_known else 0)
         app, ballast = await self._deploy(fault, small, _Deployment(1, BALLAST_CPU))
-        apps = [ref for ref, _ in self._user.scenario.apps if ref.kind != kinds.PODS.kind]
+        apps = self._list_workloads()
         if rng.randrange(3):
             targets = [app, *rng.sample(apps, rng.randint(0, 2))]
         else:

@@ -3,9 +3,6 @@
 ``generator`` draws a trace as plain data. ``objects`` turns it into manifests and API calls, which
 are the same for a simulated and a real cluster. ``spot_market`` does both for spot nodes.
 
-Traces
-------
-
 The cluster has one NodePool, ``default``, with ``consolidateAfter: 1m`` and a budget of 10%. By
 default it runs 120 Deployments. The model of Karpenter provisions them with consolidation off, five
 at a time. ``--hours 24`` replays a whole day, and the performance page has measured results. The
@@ -22,7 +19,8 @@ seed decides the workloads, their events, the spot market and the starting hour.
 - 30% of the Deployments have a preferred anti-affinity between their own pods on a node, and 20%
   have a ``ScheduleAnyway`` spread over the zones.
 - From the start of the trace, new pods of 20% of the Deployments need 30 to 180 seconds to become
-  ready. Their startup probes allow twice that.
+  ready. Their startup probes allow twice that. The pods of 25% take 20 to 28 seconds to stop, and
+  those of another 3% take two to five minutes, within a grace period of ten.
 - A type's spot price is 30 to 60% of its on-demand price, and differs by up to a fifth of that in
   each zone. Both controllers know these prices, and ``--prices`` applies on top of them.
 - A spot node is interrupted after a day on average, often together with others of its type and
@@ -35,12 +33,13 @@ These shares, prices and rates are assumptions, not measurements of real cluster
   from ``large`` to ``4xlarge``.
 - ``openb``. Pod sizes: up to 32 CPUs and 256 GiB, from the openb production trace (Alibaba, 2023),
   without its GPUs. Instance types: the same families, from ``4xlarge`` to ``24xlarge``.
-- ``quiet``, ``broken``. Pod sizes: as in ``services``. Instance types: as in ``services``.
+- ``wide`` is ``services`` with every x86 type of the categories c, m and r in generations 6 to 8.
+  Its DaemonSets request half a CPU instead of a tenth. ``wide-on-demand`` is that without spot.
 
-In ``quiet``, a tenth of the replicated workloads scale, a Deployment is rolled out every 60 days on
-average, and a protected pod starts about once an hour. A spot node is interrupted after 30 days on
-average. Most pods are weeks old. A fifth of the workloads got new requests twelve hours before the
-start, mostly lower ones, so the nodes were launched for yesterday's requests.
+``quiet`` has the pod sizes and types of ``services``. A tenth of the replicated workloads scale, a
+Deployment is rolled out every 60 days on average, and a protected pod starts about once an hour. A
+spot node lasts 30 days on average. Most pods are weeks old. A fifth of the workloads got new
+requests, mostly lower ones, twelve hours before the start and after their nodes were launched.
 
 ``broken`` is ``services`` with the same seed, except that one workload in twenty breaks for good at
 the start. In turn, these workloads lose their image while one pod still serves, have their new pods

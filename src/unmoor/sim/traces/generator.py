@@ -9,19 +9,21 @@ from __future__ import annotations
 import heapq
 import itertools
 import math
+import re
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from enum import StrEnum
-from functools import partial
+from functools import cache, partial
 from random import Random
 from typing import NamedTuple, TypeAlias
 
+from unmoor.cloud.catalog.instance_types import all_ec2_types, on_demand_prices
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.moment import HOUR
 from unmoor.sim.clusters.sizes import PodSize, get_pod_sizes
 from unmoor.sim.traces import spot_market
 
-VERSION = 2
+VERSION = 3
 """Raise it when a seed gives another trace, so that the performance page says what is outdated."""
 DEFAULT_DEPLOYMENTS = 120
 SINGLE_REPLICA_SHARE = 0.3
@@ -32,6 +34,8 @@ MIN_AUTOSCALED_REPLICAS = 2
 ANTI_AFFINITY_SHARE, SOFT_SPREAD_SHARE = 0.3, 0.2
 """A chart sets them whatever the number of replicas, and a workload may have both."""
 SLOW_START_SHARE, SLOW_START_S = 0.2, (30, 180)
+SLOW_STOPS = ((0.25, (20, 28)), (0.03, (120, 300)))
+"""Shares of the workloads, each with the range of seconds that its pods take to stop."""
 
 HOURS_PER_DAY, PEAK_HOUR = 24, 14
 DAILY_AMPLITUDE = 0.3
@@ -57,7 +61,10 @@ class TraceProfile(NamedTuple):
     is_batch: bool
     max_pod_size: PodSize
     mean_cpu_milli: int
-    instance_sizes: tuple[str, ...]
+    type_pattern: str
+    """A regular expression for the names of the pool's instance types, which are all x86."""
+    allows_spot: bool = True
+    daemon_sets: tuple[tuple[str, PodSize], ...] = (("agent", PodSize(100, 128)),)
     autoscaled_share: float = 1.0
     """The share of the multi-replica workloads that follows the demand."""
     rollout_interval_s: float = 6 * HOUR
@@ -77,17 +84,32 @@ class TraceProfile(NamedTuple):
 
     @property
     def instance_types(self) -> tuple[str, ...]:
-        families = ("c6a", "m5", "r6a")
-        return tuple(f"{family}.{size}" for family in families for size in self.instance_sizes)
+        return _list_types(self.type_pattern)
 
 
-_SERVICES = TraceProfile(
-    False, PodSize(4_000, 16_384), 4_000, ("large", "xlarge", "2xlarge", "4xlarge")
+@cache
+def _list_types(pattern: str) -> tuple[str, ...]:
+    """Return the matching types that have a price, ordered by family and then by size."""
+    prices = on_demand_prices()
+    priced = (t.name for t in all_ec2_types() if t.arch == "amd64" and t.name in prices)
+    matching = (name for name in priced if re.fullmatch(pattern, name))
+    return tuple(sorted(matching, key=lambda name: (name.partition(".")[0], prices[name], name)))
+
+
+_SERVICES = TraceProfile(False, PodSize(4_000, 16_384), 4_000, r"(c6a|m5|r6a)\.(large|[24]?xlarge)")
+_WIDE = _SERVICES._replace(
+    type_pattern=r"[cmr][678]\D.*",
+    daemon_sets=(
+        *_SERVICES.daemon_sets,
+        ("logs", PodSize(200, 256)),
+        ("metrics", PodSize(200, 256)),
+    ),
+    based_on="services",
 )
 PROFILES = {
     "services": _SERVICES,
     "openb": TraceProfile(
-        True, PodSize(32_000, 262_144), 28_000, ("4xlarge", "8xlarge", "12xlarge", "24xlarge")
+        True, PodSize(32_000, 262_144), 28_000, r"(c6a|m5|r6a)\.(4|8|12|24)xlarge"
     ),
     "quiet": _SERVICES._replace(
         autoscaled_share=0.1,
@@ -98,6 +120,8 @@ PROFILES = {
         spot_life_s=30 * DAY_S,
     ),
     "broken": _SERVICES._replace(broken_share=0.05, based_on="services"),
+    "wide": _WIDE,
+    "wide-on-demand": _WIDE._replace(allows_spot=False),
 }
 
 
@@ -120,6 +144,8 @@ class TraceWorkload(NamedTuple):
     """Whether its pods prefer to be spread evenly over the zones."""
     start_s: int = 0
     """How long its new pods need to become ready, or 0 for the usual few seconds."""
+    stop_s: int = 0
+    """Likewise, how long its pods need to exit after SIGTERM."""
 
 
 class ScaleEvent(NamedTuple):
@@ -209,11 +235,13 @@ def generate_trace(
     start_hour = Random(f"{prefix}/hour").randrange(HOURS_PER_DAY)
     workloads = _draw_workloads(Random(f"{prefix}/workloads"), profile, deployments)
     workloads = tuple(_draw_pod_specs(Random(f"{prefix}/charts"), workloads))
+    workloads = tuple(_draw_stop_times(Random(f"{prefix}/stops"), workloads))
     if profile.mean_age_s:
         workloads = tuple(_draw_history(Random(f"{prefix}/history"), profile, workloads))
     events = TraceEvents(partial(_draw_streams, prefix, profile, workloads, start_hour, duration_s))
+    spot_types = profile.instance_types if profile.allows_spot else ()
     interruptions = spot_market.draw_interruptions(
-        Random(f"{prefix}/interruptions"), profile.instance_types, profile.spot_life_s, duration_s
+        Random(f"{prefix}/interruptions"), spot_types, profile.spot_life_s, duration_s
     )
     catalog = spot_market.draw_catalog(f"{prefix}/spot")
     return Trace(profile, start_hour, workloads, events, catalog, tuple(interruptions))
@@ -288,6 +316,14 @@ def _draw_pod_specs(rng: Random, workloads: Sequence[TraceWorkload]) -> Iterator
             has_soft_spread=index in soft_spread,
             start_s=rng.randint(*SLOW_START_S) if index in slow else 0,
         )
+
+
+def _draw_stop_times(rng: Random, workloads: Sequence[TraceWorkload]) -> Iterator[TraceWorkload]:
+    count = len(workloads)
+    times = [rng.randint(*span) for share, span in SLOW_STOPS for _ in range(round(share * count))]
+    by_index = dict(zip(rng.sample(range(count), len(times)), times, strict=True))
+    for index, workload in enumerate(workloads):
+        yield workload._replace(stop_s=by_index.get(index, 0))
 
 
 def _draw_history(

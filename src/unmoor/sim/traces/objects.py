@@ -17,6 +17,7 @@ from unmoor.sim.clusters.sizes import PodSize
 from unmoor.sim.controller import NOT_FOUND
 from unmoor.sim.fixtures import Manifest
 from unmoor.sim.node import pod_start
+from unmoor.sim.node.kubelet import STOP_SECONDS
 from unmoor.sim.traces.generator import (
     RESIZE_AGE_S,
     Breakage,
@@ -33,7 +34,7 @@ from unmoor.sim.traces.spot_market import send_interruptions
 
 NAMESPACE = POOL = "default"
 DEPLOYMENTS_PER_BATCH = 5
-AGENT_SIZE = PodSize(100, 128)
+DEFAULT_GRACE_S, LONG_GRACE_S = 30, 600
 PROBE_PERIOD_S, PROBE_MARGIN = 10, 2
 """A startup probe allows twice the time that its pod needs."""
 REVISION = f"{names.SIM_GROUP}/revision"
@@ -60,9 +61,10 @@ class SetupBatch(NamedTuple):
 
 def build_node_pool(trace: Trace, node_class_ref: JSON, labels: dict[str, str]) -> Manifest:
     """Build the NodePool. Consolidation is off until the first workloads are running."""
+    spot = (names.SPOT,) if trace.profile.allows_spot else ()
     allowed = {
         names.INSTANCE_TYPE: trace.profile.instance_types,
-        names.CAPACITY_TYPE: (names.ON_DEMAND, names.SPOT),
+        names.CAPACITY_TYPE: (names.ON_DEMAND, *spot),
     }
     requirements = [{"key": k, "operator": "In", "values": list(v)} for k, v in allowed.items()]
     claim = {"nodeClassRef": node_class_ref, "expireAfter": "Never", "requirements": requirements}
@@ -78,9 +80,13 @@ def build_batches(trace: Trace) -> Iterator[SetupBatch]:
 
     A cluster that grew this way has nodes of several sizes, unlike one provisioned all at once.
     """
-    agent = _build_template("agent", AGENT_SIZE, allows_spot=True)
-    daemon_set = fixtures.workload(kinds.DAEMON_SETS, "agent", NAMESPACE, agent)
-    yield SetupBatch(trace.workloads[0].age_s, [daemon_set])
+    daemon_sets = [
+        fixtures.workload(
+            kinds.DAEMON_SETS, name, NAMESPACE, _build_template(name, size, allows_spot=True)
+        )
+        for name, size in trace.profile.daemon_sets
+    ]
+    yield SetupBatch(trace.workloads[0].age_s, daemon_sets)
     for first in range(0, len(trace.workloads), DEPLOYMENTS_PER_BATCH):
         batch = trace.workloads[first : first + DEPLOYMENTS_PER_BATCH]
         created = [manifest for workload in batch for manifest in _build_workload(workload)]
@@ -90,16 +96,21 @@ def build_batches(trace: Trace) -> Iterator[SetupBatch]:
             pod = _build_workload_template(workload, workload.size)
             deployment = kinds.DEPLOYMENTS.ref(workload.name, NAMESPACE)
             yield SetupBatch(RESIZE_AGE_S, patched=[(deployment, {"spec": {"template": pod}})])
-    # Slow starts begin last, so that the batches need not wait for them.
+    # Slow starts and stops begin last, so that the batches need not wait for them.
     slow = [
         (
             kinds.DEPLOYMENTS.ref(workload.name, NAMESPACE),
-            {"metadata": {"annotations": {pod_start.START_SECONDS: str(workload.start_s)}}},
+            {"metadata": {"annotations": _build_delay_annotations(workload)}},
         )
         for workload in trace.workloads
-        if workload.start_s
+        if workload.start_s or workload.stop_s
     ]
     yield SetupBatch(0, patched=slow)
+
+
+def _build_delay_annotations(workload: TraceWorkload) -> dict[str, str]:
+    delays = {pod_start.START_SECONDS: workload.start_s, STOP_SECONDS: workload.stop_s}
+    return {key: str(seconds) for key, seconds in delays.items() if seconds}
 
 
 def _build_workload(workload: TraceWorkload) -> Iterator[Manifest]:
@@ -126,6 +137,8 @@ def _build_workload_template(workload: TraceWorkload, size: PodSize) -> JSON:
             "periodSeconds": PROBE_PERIOD_S,
             "failureThreshold": ceil(PROBE_MARGIN * workload.start_s / PROBE_PERIOD_S),
         }
+    if workload.stop_s > DEFAULT_GRACE_S:
+        spec["terminationGracePeriodSeconds"] = LONG_GRACE_S
     return template
 
 

@@ -69,7 +69,7 @@ def draw_interruptions(
     """Yield interruptions in the order of time, so that a spot node lives ``mean_life_s``."""
     offerings = [*itertools.product(type_names, instance_types.load().spot_share)]
     rate, at_s = len(offerings) / (mean_life_s * RECLAIMED_SHARE), 0.0
-    while (at_s := at_s + rng.expovariate(rate)) < duration_s:
+    while rate and (at_s := at_s + rng.expovariate(rate)) < duration_s:
         yield SpotInterruption(at_s, *rng.choice(offerings))
 
 
