@@ -108,6 +108,18 @@ def test_a_pod_that_is_starting_working_or_stopping_keeps_its_node(work):
     assert removed(items, "--wait=1m") == []
 
 
+@pytest.mark.parametrize("kind", ["Job", "Workflow"])
+@pytest.mark.parametrize(("state", "is_kept"), [(exited(), False), (RUNNING, True)])
+def test_check_and_explain_agree_on_a_pod_whose_sidecar_runs(kind, state, is_kept):
+    owner, own = job_in("Running", {"c": state, "istio-proxy": RUNNING}, backoffLimit=0)
+    if kind == "Workflow":
+        own["metadata"] = step("w", "a")["metadata"]
+    items = [pool(), *member("a"), owner, own]
+
+    assert ("[eviction-" in run(items, "check")) is is_kept
+    assert ("[running work]" in run(items, "explain", "node/a")) is is_kept
+
+
 @pytest.mark.parametrize(
     ("state", "nodes"), [(waits("CrashLoopBackOff"), [["a"]]), (exited(1), [["a"]]), (RUNNING, [])]
 )

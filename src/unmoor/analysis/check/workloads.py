@@ -26,6 +26,7 @@ from unmoor.model.kinds import DAEMON_SETS, NODES, PODS
 from unmoor.policy.disruption.workloads import (
     do_not_disrupt,
     job_failure,
+    pod_progress,
     running_work,
     unsimulated,
 )
@@ -63,7 +64,7 @@ def check_jobs(cluster: CheckContext) -> Iterator[Finding]:
         evictions = counts[pod.node_name, pod.metadata.controller]
         return job_failure.describe_job_failure(cluster.view, pod, evictions)
 
-    exposed = (pod for pod in cluster.evictable if describe(pod) and not _is_protected(pod))
+    exposed = (pod for pod in cluster.evictable if describe(pod) and _may_lose_work(cluster, pod))
     for name, pods in cluster.group_by_workload(exposed).items():
         nodes = (pod.node_name for pod in pods)
         yield cluster.make_finding(
@@ -84,7 +85,7 @@ def check_run_once_pods(cluster: CheckContext) -> Iterator[Finding]:
     """Find workloads other than Jobs that run to completion, unless their pods are protected."""
     describe = partial(running_work.describe_no_retry, cluster.view)
     owned = (pod for pod in cluster.evictable if not pod.is_unmanaged)
-    exposed = (pod for pod in owned if describe(pod) and not _is_protected(pod))
+    exposed = (pod for pod in owned if describe(pod) and _may_lose_work(cluster, pod))
     for name, pods in cluster.group_by_workload(exposed).items():
         fix = (
             "make its controller retry evicted pods, or annotate them with "
@@ -103,6 +104,10 @@ def check_schedulers(cluster: CheckContext) -> Iterator[Finding]:
         yield cluster.make_finding(
             "scheduler-not-simulated", name, describe(pods[0]), unsimulated.SCHEDULER_REMEDY, nodes
         )
+
+
+def _may_lose_work(cluster: CheckContext, pod: Pod) -> bool:
+    return pod_progress.has_work(cluster.view, pod, cluster.moment) and not _is_protected(pod)
 
 
 def _is_protected(pod: Pod) -> bool:
