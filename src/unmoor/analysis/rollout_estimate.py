@@ -11,10 +11,12 @@ from collections import Counter, defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
+from math import ceil
 from statistics import mean, median
 from typing import NamedTuple
 
 from unmoor.analysis import history
+from unmoor.analysis.plan import commands
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.duration import format_duration, format_rounded
 from unmoor.model.formatting import pluralize
@@ -40,8 +42,8 @@ from unmoor.policy.methods import drift
 from unmoor.policy.methods.rolling_replacement import TRANSIENT_BLOCKERS
 from unmoor.policy.verdict import Method
 
-ASSUMED_LAUNCH_S = 180.0
-"""Time for a replacement and its pods to become ready, if the history has no measurement."""
+MAX_SAMPLED_ROUNDS = 20
+"""The length of a round is the mean of at most this many, spread over the pool."""
 MAX_LENGTH_S = 20 * 365 * 24 * HOUR
 """A longer rollout counts as one that does not end."""
 
@@ -97,11 +99,22 @@ def measure_replacements(view: View) -> tuple[float | None, str]:
     ]
     if past:
         return median(past), f"based on the median of {pluralize(len(past), 'past replacement')}"
-    return None, f"assuming {format_duration(ASSUMED_LAUNCH_S)} each plus the longest grace period"
+    launch = format_duration(commands.LAUNCH_S)
+    return None, f"assuming {launch} for a launch, plus the grace periods and start times of pods"
 
 
-def estimate_replacement_s(node: Candidate, measured_s: float | None) -> float:
-    return measured_s or ASSUMED_LAUNCH_S + max((pod.grace_s for pod in node.pods), default=0)
+def estimate_round_s(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], at_once: int, measured_s: float | None
+) -> float:
+    """Return how long it takes to replace ``at_once`` of these nodes, as a plan would count it."""
+    nodes = [node for node in nodes if node.pods] or nodes
+    step = at_once * ceil(len(nodes) / at_once / MAX_SAMPLED_ROUNDS)
+    rounds = [nodes[index : index + at_once] for index in range(0, len(nodes), step)]
+    if measured_s is None:
+        return mean(commands.estimate_replacement_s(ctx.view, ctx.moment, r) for r in rounds)
+    # Past commands may have moved only pods that start faster than these.
+    starts_s = (commands.estimate_start_s(ctx.view, (p for c in r for p in c.pods)) for r in rounds)
+    return max(measured_s, mean(starts_s))
 
 
 def count_at_once(
@@ -200,8 +213,10 @@ class _PoolRounds:
         view, now = ctx.view, ctx.moment.wall
         self._view, self._reason, self._size = view, reason, len(members)
         self.pool = pool = members[0].node_pool
-        self._round_s = mean(estimate_replacement_s(member, measured_s) for member in members)
         self._pool_size = max(get_budget_counts(ctx, pool.name)[0], 1)
+        at_once, control = count_at_once(view, pool, self._pool_size, reason, now)
+        self._round_s = estimate_round_s(ctx, members, at_once, measured_s)
+        self._canary_s = estimate_round_s(ctx, members, 1, measured_s)
         self._gives_up_at = add_seconds(now, MAX_LENGTH_S)
         self.free_at = self.ends_at = now
         self._spent_s = Counter[Control]()
@@ -217,11 +232,11 @@ class _PoolRounds:
         for member in with_pods or waiting[:1]:
             self._add(member, now)
         if len(waiting) < len(members):
-            commands = filter(None, (view.disruption(member.node.disruption) for member in members))
-            since = max((command.created_at for command in commands), default=now)
+            running = filter(None, (view.disruption(member.node.disruption) for member in members))
+            since = max((command.created_at for command in running), default=now)
             # A command that takes longer than usual still needs some time.
             end = max(add_seconds(since, self._round_s), add_seconds(now, self._round_s / 4))
-            self.wait(end, count_at_once(view, pool, self._pool_size, reason, now)[1])
+            self.wait(end, control)
             self.ends_at = end
         if self.queues:
             self._wait_for_start(state, now)
@@ -283,7 +298,7 @@ class _PoolRounds:
         self._largest_round = max(self._largest_round, allowed - room)
         if room and domain and self.queues:
             control = Control.TOPOLOGY_KEY
-        self.ends_at = add_seconds(start, self._round_s)
+        self.ends_at = add_seconds(start, self._canary_s if self._needs_canary else self._round_s)
         self.wait(self.ends_at, Control.CANARY if self._needs_canary else control)
         if self.queues:
             bake_s = self._view.settings.drift_bake_time_s if self._needs_canary else 0.0

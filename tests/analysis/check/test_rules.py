@@ -287,7 +287,7 @@ CASES: list[tuple[str, Any, Any, Any]] = [
         budgeted_node_pool({"nodes": "2"}),
     ),
     ("node-not-initialized", (), node("a", labels={names.INITIALIZED: ""}), node("a")),
-    ("expiry-too-short", two_replicas(), expiring_node_pool(400), expiring_node_pool(440)),
+    ("expiry-too-short", two_replicas(), expiring_node_pool(200), expiring_node_pool(220)),
     ("expiry-too-short", (*two_replicas(), expiring_node_pool(3600)), SLOW_REPLACEMENT, ()),
     (
         "expiry-too-short",
@@ -304,8 +304,8 @@ CASES: list[tuple[str, Any, Any, Any]] = [
     (
         "window-too-short",
         two_replicas(),
-        windowed_node_pool("22:06"),
-        windowed_node_pool("22:07"),
+        windowed_node_pool("22:03"),
+        windowed_node_pool("22:04"),
     ),
     (
         "window-ignores-dst",

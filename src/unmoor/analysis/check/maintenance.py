@@ -11,7 +11,7 @@ from unmoor.analysis.check.adoption import HandoverFacts
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.rollout_estimate import (
     count_at_once,
-    estimate_replacement_s,
+    estimate_round_s,
     measure_replacements,
 )
 from unmoor.model import names
@@ -68,7 +68,7 @@ def _estimate_backlog(
     settings, pool = cluster.view.settings, due[0].node_pool
     at_once, _ = count_at_once(cluster.view, pool, len(cluster.managed[pool.name]), reason, at)
     measured_s, basis = measure_replacements(cluster.view)
-    mean_s = sum(estimate_replacement_s(node, measured_s) for node in due) / len(due)
+    mean_s = estimate_round_s(cluster.ctx, due, at_once, measured_s)
     canaries = int(
         reason == budgets.DRIFTED and len(due) > 1 and rollout.has_canary(cluster.view, pool)
     )

@@ -9,7 +9,7 @@ from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.explain.gates import describe_initialization
 from unmoor.analysis.explain.node_pool import build_limits_gate
 from unmoor.analysis.explain.schema import GateResult
-from unmoor.analysis.rollout_estimate import estimate_replacement_s, measure_replacements
+from unmoor.analysis.rollout_estimate import estimate_round_s, measure_replacements
 from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.scheduling.diagnosis import is_offered
 from unmoor.model import names, resources
@@ -229,7 +229,7 @@ def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
     """
     measured_s, basis = measure_replacements(cluster.view)
     estimates = {
-        name: [*_estimate_replacements(nodes, measured_s, cluster.view.settings.expiration_jitter)]
+        name: [*_estimate_replacements(cluster, nodes, measured_s)]
         for name, nodes in cluster.managed.items()
     }
     time_shares = {
@@ -267,15 +267,17 @@ def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
 
 
 def _estimate_replacements(
-    nodes: Sequence[Candidate], measured_s: float | None, jitter: float
+    cluster: CheckContext, nodes: Sequence[Candidate], measured_s: float | None
 ) -> Iterator[tuple[float, int]]:
     """Yield (time to replace, mean lifetime) in seconds for each node that has pods and a TTL.
 
     Empty nodes are skipped, because they are all deleted in one batch.
     """
+    length_s = estimate_round_s(cluster.ctx, nodes, 1, measured_s)
+    jitter = cluster.view.settings.expiration_jitter
     for node in nodes:
         if node.pods and (ttl_s := lifetime.get_ttl_s(node.node_claim, node.node_pool)) is not None:
-            yield estimate_replacement_s(node, measured_s), round(ttl_s * (1 - jitter / 2))
+            yield length_s, round(ttl_s * (1 - jitter / 2))
 
 
 def _get_budget_open_ratio(cluster: CheckContext, nodes: Sequence[Candidate]) -> float:

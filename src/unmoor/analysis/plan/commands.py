@@ -23,8 +23,10 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import HOURS_PER_MONTH
+from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
+from unmoor.model.state.snapshot import View
 from unmoor.policy import pods, workload_health
 from unmoor.policy.disruption.bill import Bill, read_bill
 from unmoor.policy.disruption.context import DisruptionContext
@@ -93,9 +95,10 @@ def execute_and_describe(
     held += lost_work.find_awaited_pods(projection, command, nodes)
     risks = (*(pod.risk for pod in held if pod.risk), *_list_risks(projection, command, evictions))
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
-    grace_s = [_get_effective_grace_s(projection, node, pod) for node, pod in evictions]
+    grace_s = [_get_effective_grace_s(projection, projection.moment, *pair) for pair in evictions]
     grace_s += (pod.wait_s for pod in held)
-    duration_s = _estimate_duration_s(projection, command, grace_s, budgets, evicted.values())
+    duration_s = _estimate_drain_s(projection, command.method, grace_s, budgets, evicted.values())
+    duration_s += LAUNCH_S if command.replacements else 0
     duration_s += _estimate_replica_wait_s(projection, tuple(pods_by_node), evicted.values())
     bill = read_bill(projection, projection.moment.wall)
     worst_case_saving = compute_saving_usd_per_h(projection, command, bill)
@@ -244,36 +247,44 @@ def _get_node_budget_use(
             yield BudgetUse(projection.pool_terms(name).kind, name, used[name], allowed)
 
 
-def _get_pdb_use(projection: Projection, evicted: Iterable[Pod]) -> Iterator[BudgetUse]:
-    used = Counter(pdb.key for pod in evicted for pdb in drain.get_consumed_pdbs(projection, pod))
+def _get_pdb_use(view: View, evicted: Iterable[Pod]) -> Iterator[BudgetUse]:
+    used = Counter(pdb.key for pod in evicted for pdb in drain.get_consumed_pdbs(view, pod))
     for key, times in sorted(used.items()):
-        allowed = projection.all(kinds.PDBS)[key].status.disruptions_allowed
+        allowed = view.all(kinds.PDBS)[key].status.disruptions_allowed
         yield BudgetUse(kinds.PDBS.kind, "/".join(key), times, allowed)
 
 
-def _estimate_duration_s(
-    view: Projection,
-    command: Command,
+def estimate_replacement_s(view: View, moment: Moment, nodes: Sequence[Candidate]) -> int:
+    """Estimate how long one command of a rollout takes to replace these nodes."""
+    evicted = [pod for member in nodes for pod in member.pods]
+    grace_s = [_get_effective_grace_s(view, moment, c.node, pod) for c in nodes for pod in c.pods]
+    drain_s = _estimate_drain_s(view, Method.DRIFT, grace_s, _get_pdb_use(view, evicted), evicted)
+    node_names = [member.node.name for member in nodes]
+    return LAUNCH_S + drain_s + _estimate_replica_wait_s(view, node_names, evicted)
+
+
+def _estimate_drain_s(
+    view: View,
+    method: Method,
     grace_s: Sequence[float],
     budgets: Iterable[BudgetUse],
     evicted: Iterable[Pod],
 ) -> int:
-    """Estimate how long a command takes.
+    """Estimate how long a command takes, without the launch of replacements.
 
     Pods are assumed to use their full grace period. If a PDB makes the drain evict in batches, each
     batch adds the time for a pod to start.
     """
     delay_s = sum(
-        spec.validation_delay_s(view.settings.timing) for spec in select_methods({command.method})
+        spec.validation_delay_s(view.settings.timing) for spec in select_methods({method})
     )
     batches = max((ceil(budget.used / max(budget.allowed, 1)) for budget in budgets), default=1)
-    drain_s = max(grace_s) + batches * _estimate_start_s(view, evicted) if grace_s else 0
+    drain_s = max(grace_s) + batches * estimate_start_s(view, evicted) if grace_s else 0
     drain_s = max(drain_s, view.settings.timing.cordon_propagation_delay_s) + NODE_DELETE_S
-    launch_s = LAUNCH_S if command.replacements else 0
-    return ceil(delay_s + launch_s + view.settings.load_balancer_wait_s + drain_s)
+    return ceil(delay_s + view.settings.load_balancer_wait_s + drain_s)
 
 
-def _estimate_replica_wait_s(view: Projection, nodes: Sequence[str], evicted: Iterable[Pod]) -> int:
+def _estimate_replica_wait_s(view: View, nodes: Sequence[str], evicted: Iterable[Pod]) -> int:
     """Estimate how long the last ready replica of a workload delays the drain.
 
     It waits for the replacement of another replica, which a StatefulSet creates only once the old
@@ -292,16 +303,16 @@ def _estimate_replica_wait_s(view: Projection, nodes: Sequence[str], evicted: It
     return ceil(max(waits_s))
 
 
-def _estimate_start_s(view: Projection, evicted: Iterable[Pod]) -> float:
+def estimate_start_s(view: View, evicted: Iterable[Pod]) -> float:
     """Estimate how long the slowest of these pods needs until its successor is ready."""
     by_owner = {owner.uid: pod for pod in evicted if (owner := pod.metadata.controller)}
     starts = (workload_health.get_start_time(view, pod).usual_s for pod in by_owner.values())
     return max([POD_START_S, *starts])
 
 
-def _get_effective_grace_s(projection: Projection, node: Node, pod: Pod) -> float:
+def _get_effective_grace_s(view: View, moment: Moment, node: Node, pod: Pod) -> float:
     """Return the pod's grace period, capped by the deadline of a drain that begins now."""
-    deadline_s = drain.get_allowed_duration_s(projection, node, projection.moment)
+    deadline_s = drain.get_allowed_duration_s(view, node, moment)
     return pod.grace_s if deadline_s is None else min(pod.grace_s, max(deadline_s, 0))
 
 
@@ -362,7 +373,7 @@ def _find_risks(
     """Yield a pod's risks. The command evicts ``owner_evictions`` pods of the same controller."""
     yield from _find_outage(view, command, pod, owner_evictions)
     yield from ((RiskKind.NOT_SIMULATED, gap) for gap in unsimulated.list_gaps(view, pod))
-    if (grace_s := _get_effective_grace_s(view, node, pod)) < pod.grace_s:
+    if (grace_s := _get_effective_grace_s(view, view.moment, node, pod)) < pod.grace_s:
         requested, available = format_duration(pod.grace_s), format_duration(grace_s)
         message = f"its grace period is {requested}, but the drain deadline leaves {available}"
         yield RiskKind.CUT_OFF, message
