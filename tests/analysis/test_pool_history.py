@@ -90,6 +90,18 @@ def test_observed_saving_counts_only_while_a_command_was_valid():
     assert "withdrew 1 command. The last reason was: a PDB blocks it." in text
 
 
+def test_a_pool_on_which_unmoor_acts_is_no_longer_described_as_observed():
+    pool = replace_fields(consolidating_pool(), metadata__name="web")
+    observed = command("c", {"web": ("a", "1")}, start=-10 * HOUR, finished_at=at(-8 * HOUR))
+
+    _, before = report(pool, observed)
+    pools, after = report(pool, observed, succeeded("b", "1", -HOUR))
+
+    for sentence in ("would have saved", "are not unmoor's"):
+        assert (sentence in before, sentence in after) == (True, False)
+    assert [(found.saved_usd, found.has_ended) for found in pools.observed] == [(2, True)]
+
+
 def test_since_cuts_the_time_that_is_counted():
     matched = command("c", {"web": ("a", "1")}, start=-10 * HOUR, finished_at=at(-HOUR))
 

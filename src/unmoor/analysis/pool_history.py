@@ -47,7 +47,8 @@ class ObservedPool(ReportStruct, kw_only=True):
     ``open_nodes`` would be removed now, which would save ``open_saving_per_hour`` and evict
     ``open_pods``.
     ``matched_nodes`` were removed by something else, on average ``matched_after_seconds`` later.
-    ``executed`` commands were later run by unmoor itself, in whole or in part.
+    ``executed`` commands were later run by unmoor itself, in whole or in part. ``has_ended``
+    is set once unmoor acts on the pool.
     """
 
     pool: str
@@ -64,6 +65,7 @@ class ObservedPool(ReportStruct, kw_only=True):
     withdrawn: int = 0
     last_withdrawal: str = ""
     blockers: tuple[KeptNodes, ...] = ()
+    has_ended: bool = False
 
 
 class SavingsPeriod(ReportStruct):
@@ -158,6 +160,17 @@ def summarize(
         ),
         is_truncated=kept > 0 and kept >= view.settings.disruption_history_limit,
     )
+
+
+def _is_still_observed(view: View, name: str) -> bool:
+    """Return whether the observed commands of a pool describe the present."""
+    if (pool := view.node_pool(name)) is None or view.settings.observe:
+        return True
+    if observe_mode.has_observe_annotation(pool):
+        return True
+    own = (c for c in view.all(DISRUPTIONS).values() if name in c.spec.node_pools)
+    latest = max(own, key=lambda command: command.sort_key, default=None)
+    return not is_handed_over(pool) and (latest is None or latest.is_observed)
 
 
 def includes_node(command: Disruption, node: str) -> bool:
@@ -257,6 +270,7 @@ def _sum_observed(
         executed=sum(bool(part.entry.run_by) for part in ended),
         withdrawn=len(withdrawn),
         last_withdrawal=withdrawn[-1].removeprefix("observed only: ") if withdrawn else "",
+        has_ended=not _is_still_observed(view, pool),
     )
 
 

@@ -50,9 +50,10 @@ def format_history(
             yield from ("", *format_summary(pool))
         notes = [*describe_end(measured)] or ["`unmoor report` has the figures of each day."]
         yield from ("", *(line for note in notes for line in wrap("", note)))
-    for observed in pools.observed:
+    current = [pool for pool in pools.observed if not pool.has_ended]
+    for observed in current:
         yield from _format_observed(observed)
-    if pools.observed:
+    if current:
         yield from ("", *wrap("", REPLAY_HINT))
     if entries:
         yield from _format_commands(entries)

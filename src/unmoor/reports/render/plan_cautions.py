@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.model.formatting import PRICE_REMEDY, format_names, pluralize
 from unmoor.model.kinds import PDBS
-from unmoor.policy.verdict import Method
+from unmoor.policy.verdict import Method, Reason
+from unmoor.reports.render.plan_wording import name_blocker
 
 UNSAFE_WARNING = (
     "NOT SAFE TO ACT ON: the input lacks data that could block these commands, so every saving is "
@@ -31,9 +32,15 @@ def list_cautions(plan: PlanDocument, limit: int | None = None) -> list[str]:
         )
     if not plan.is_complete:
         messages.append(f"The plan is cut short: {plan.end}.")
+    messages += [*_describe_pauses(plan)][:limit]
     messages += (plan.cautions or ())[:limit]
     messages += _describe_short_estimates(plan)
     return [*messages, *[*_describe_blocked_drains(plan), *_describe_large_commands(plan)][:limit]]
+
+
+def _describe_pauses(plan: PlanDocument) -> Iterator[str]:
+    for blocker in (blocker for blocker in plan.blockers if blocker.reason == Reason.PAUSED):
+        yield f"A pause keeps {pluralize(len(blocker.nodes), 'node')} ({name_blocker(blocker)})."
 
 
 def _describe_short_estimates(plan: PlanDocument) -> Iterator[str]:

@@ -508,7 +508,10 @@ def _describe_lost_data(risks: Sequence[PlanRisk], limit: int | None) -> list[En
 
 
 def _build_fixes(plan: PlanDocument, max_fixes: int) -> Section:
-    """List the blockers whose removal saves most. A cooldown ends by itself, so it needs no fix."""
+    """List the blockers whose removal saves most.
+
+    A cooldown ends by itself, and a pause is deliberate, so neither needs a fix.
+    """
     enabled, saving = plan.with_consolidation, _format_consolidation_saving(plan)
     is_replanned = bool(saving or (enabled and enabled.outcome.is_complete))
     fixes = [
@@ -516,6 +519,7 @@ def _build_fixes(plan: PlanDocument, max_fixes: int) -> Section:
         for blocker in plan.blockers
         if (blocker.saving_per_month is None or blocker.saving_per_month > 0)
         and not is_cooldown(blocker)
+        and blocker.reason != Reason.PAUSED
         and not (is_replanned and blocker.reason == Reason.NOT_CONFIGURED)
     ]
     if saving:
@@ -529,7 +533,8 @@ def _build_fixes(plan: PlanDocument, max_fixes: int) -> Section:
         fixes.insert(position, (amount, text))
     entries = [Entry(text) for _, text in fixes[:max_fixes]]
     note = "Each saving is on top of this plan, for that fix alone." if entries[1:] else ""
-    if not fixes and any(not is_cooldown(blocker) for blocker in plan.blockers):
+    is_paused = any(blocker.reason == Reason.PAUSED for blocker in plan.blockers)
+    if not (fixes or is_paused) and not all(map(is_cooldown, plan.blockers)):
         known = " at the known prices" if plan.before.unpriced_nodes else ""
         note = f"Removing any one blocker would save nothing more{known}."
     return Section("Fixes worth most", note, entries, is_numbered=True)
