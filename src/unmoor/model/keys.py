@@ -126,6 +126,8 @@ STATE_KEYS = (
     KeySpec(names.OBSERVER, _COMMAND, "A process with `--observe` recorded the command.", _LABEL),
     KeySpec(names.PLAN, _COMMAND, "It is the digest of the plan that `unmoor apply` runs."),
     KeySpec(names.ALERT_STATUS, ("ConfigMap",), "It has the last result of the alert query."),
+    KeySpec(names.MODE, ("Lease",), "It names the mode in which the controller runs."),
+    KeySpec(names.PRICE_SOURCE, ("Lease",), "It names the source of the controller's prices."),
     KeySpec(names.SPOT_PRICES, ("Lease",), "It says whether the controller has real spot prices."),
     KeySpec("unmoor.dev/machine", _INSTANCE, "It names the NodeClaim of an EC2 instance.", _TAG),
     KeySpec("unmoor.dev/launch-token", _INSTANCE, "It identifies the launch attempt.", _TAG),

@@ -23,7 +23,7 @@ from unmoor.model.kinds import LEASES
 from unmoor.model.moment import rfc3339_micro
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
 
-LEASE_NAME = "unmoor"
+LEASE_NAME = names.CONTROLLER_LEASE
 RESCUE_LEASE_NAME = "unmoor-rescue"
 """Rescue mode runs no commands, so ``apply`` and ``adopt`` must not find it under LEASE_NAME."""
 OBSERVER_LEASE_NAME = names.OBSERVER_LEASE

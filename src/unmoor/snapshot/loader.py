@@ -175,6 +175,7 @@ def assemble(
         price_notes=tuple(price_notes),
         unserved_notes=unserved,
         raw=found.raw,
+        installation=found.installation,
         record_problem=found.record_problem,
         unconverted=found if found.objects["NodePool"] and not is_managed else None,
         is_one_namespace=bool(namespace_warning),

@@ -25,6 +25,7 @@ from unmoor.model.core.meta import JSON, Key, Object, Ref, with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.workload import Deployment
 from unmoor.model.formatting import escape_unprintable, format_names
+from unmoor.model.installation import Installation
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.ignored_fields import (
     describe_unknown_fields,
@@ -122,6 +123,7 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     record_problem: str = ""
     has_controller: bool | None = None
     server_version: str = ""
+    installation: Installation = Installation()
 
     @property
     def is_safe(self) -> bool:
@@ -268,6 +270,7 @@ class Inventory:
         """The text of cluster-autoscaler's status ConfigMap."""
         self.karpenter_options: KarpenterOptions | None = None
         """What Karpenter's Deployment says, if the input has it."""
+        self.installation = Installation()
         self.replaced: dict[tuple[str, Key], Any] = {}
         """The first version of each object that a later path has replaced."""
         self._from_earlier_paths: set[tuple[str, Key]] = set()

@@ -130,8 +130,8 @@ class LiveCatalog(KarpenterCatalog):
             self._store.record(QueryKind.INSTANCE_TYPES, self.scheme, listed)
 
     def get_lease_annotations(self) -> dict[str, str]:
-        """Return what tells ``unmoor adopt`` which prices this controller has."""
-        return {names.SPOT_PRICES: self._status.annotation} if self._status else {}
+        """Return what tells ``unmoor adopt`` and ``unmoor status`` which prices are in use."""
+        return self._status.lease_annotations if self._status else {}
 
     def _list_feeds(self) -> list[PriceFeed[Any]]:
         is_read = self._options.is_chosen or not self._is_simulated()

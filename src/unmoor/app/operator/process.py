@@ -200,6 +200,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
             ),
             on_lease_problem=log_observer.log_lease_error,
         )
+        _annotate_lease(controller, options, catalog)
         if catalog is not None:
             _follow_prices(stack, catalog, controller)
         live.view = log_observer.view = pool_log.view = controller.store
@@ -289,6 +290,17 @@ def _build_operator_options(options: RunOptions, initial_settings: Settings) -> 
     )
 
 
+def _annotate_lease(controller: Operator, options: RunOptions, catalog: LiveCatalog | None) -> None:
+    """Publish what ``unmoor status`` cannot read from any other object."""
+
+    def get_annotations() -> dict[str, str]:
+        configured = {names.MODE: options.mode, names.PRICE_SOURCE: options.price_source}
+        return configured | (catalog.get_lease_annotations() if catalog else {})
+
+    if controller.leader is not None:
+        controller.leader.get_annotations = get_annotations
+
+
 def _follow_prices(stack: AsyncExitStack, catalog: LiveCatalog, controller: Operator) -> None:
     async def follow() -> None:
         await controller.informer.wait_synced()
@@ -299,8 +311,6 @@ def _follow_prices(stack: AsyncExitStack, catalog: LiveCatalog, controller: Oper
         await asyncio.wait([task])
 
     catalog.attach(controller.store, controller.ports.executor)
-    if controller.leader is not None:
-        controller.leader.get_annotations = catalog.get_lease_annotations
     task = asyncio.create_task(follow())
     stack.push_async_callback(stop)
 

@@ -6,6 +6,8 @@ from datetime import datetime
 
 import msgspec
 
+from unmoor.model import names
+
 REAL, ESTIMATED = "real", "estimated"
 """The values of the annotation ``unmoor.dev/spot-prices``. A cause may follow after a colon."""
 
@@ -27,3 +29,9 @@ class PriceStatus(msgspec.Struct, frozen=True, kw_only=True):
         if not self.has_estimates:
             return REAL
         return f"{ESTIMATED}: {self.problem}" if self.problem else ESTIMATED
+
+    @property
+    def lease_annotations(self) -> dict[str, str]:
+        is_stale = self.problem and not self.has_estimates
+        note = f", which could not be refreshed: {self.problem}" if is_stale else ""
+        return {names.PRICE_SOURCE: self.source + note, names.SPOT_PRICES: self.annotation}

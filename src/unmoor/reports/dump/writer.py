@@ -16,6 +16,7 @@ from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON, Ref, without_nulls
 from unmoor.model.formatting import escape_json
+from unmoor.model.installation import Installation
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
 from unmoor.model.karpenter.unknown_values import describe_holds
@@ -126,6 +127,7 @@ def _build_header(inventory: Inventory, anonymizer: Anonymizer | None) -> DumpHe
         broken=tuple(inventory.broken),
         settings=inventory.settings_key,
         karpenter=inventory.karpenter_options,
+        installation=_get_installation(inventory, is_anonymous=anonymizer is not None),
     )
     if anonymizer is None:
         return header
@@ -144,3 +146,23 @@ def _build_header(inventory: Inventory, anonymizer: Anonymizer | None) -> DumpHe
         ),
         settings=tuple(map(name, inventory.settings_key)),
     )
+
+
+def _get_installation(
+    inventory: Inventory, *, is_anonymous: bool
+) -> Installation | msgspec.UnsetType:
+    installation = inventory.installation
+    if is_anonymous and installation.leaders:
+        # A holder is a host name, and the source of prices may be a path or a URL.
+        leaders = (
+            replace(
+                leader,
+                namespace="withheld",
+                holder=leader.holder and "withheld",
+                prices="",
+                spot_prices=leader.spot_prices.partition(":")[0],
+            )
+            for leader in installation.leaders
+        )
+        return replace(installation, leaders=tuple(leaders))
+    return msgspec.UNSET if installation == Installation() else installation

@@ -15,6 +15,7 @@ import msgspec
 
 from unmoor.inputs import files
 from unmoor.model.config.karpenter_options import KarpenterOptions
+from unmoor.model.installation import Installation
 from unmoor.runtime.ports import Undecodable
 from unmoor.snapshot.sources import chart_values
 from unmoor.snapshot.types import (
@@ -60,6 +61,7 @@ class DumpHeader(msgspec.Struct, frozen=True, rename="camel"):
     broken: tuple[Undecodable, ...] = ()
     settings: tuple[str, str] | None = None
     karpenter: KarpenterOptions | None = None
+    installation: Installation | msgspec.UnsetType = msgspec.UNSET
 
 
 class _ListMeta(msgspec.Struct, frozen=True):
@@ -249,6 +251,7 @@ def _add_document(
         inventory.skipped += header.skipped
         inventory.broken += header.broken
         inventory.settings_key = header.settings or inventory.settings_key
+        inventory.installation = header.installation or inventory.installation
         inventory.karpenter_options = header.karpenter or inventory.karpenter_options
     for index, item in enumerate(document.items or ()):
         inventory.add(item, _item_location(location, index), default)

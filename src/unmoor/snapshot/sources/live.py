@@ -16,7 +16,16 @@ from msgspec.structs import replace
 from unmoor.errors import Failure
 from unmoor.model import karpenter_v1, names, usage_record
 from unmoor.model.core.meta import JSON
-from unmoor.model.kinds import CONFIG_MAPS, CRON_JOBS, OPTIONAL_KINDS, Resource, list_versions
+from unmoor.model.installation import Leader
+from unmoor.model.kinds import (
+    CONFIG_MAPS,
+    CRON_JOBS,
+    LEASES,
+    OPTIONAL_KINDS,
+    Resource,
+    list_versions,
+)
+from unmoor.policy import karpenter_lease
 from unmoor.runtime.ports import Api, ApiError, Clock, Query, Unreachable
 from unmoor.snapshot.types import INPUT_KINDS, InputLocation, Inventory, TypeMeta
 
@@ -56,7 +65,24 @@ async def read_cluster(
             inventory.add(item, location, TypeMeta(version, kind))
     await _read_misplaced_settings(api, inventory)
     await _read_record(api, inventory)
+    # A Lease expires within seconds, so it is read last.
+    await _read_leaders(api, inventory)
     inventory.taken_at = clock.now().wall
+
+
+async def _read_leaders(api: Api, inventory: Inventory) -> None:
+    """Add the Leases of the controllers. No plan needs them, so the input is complete without."""
+    leaders = list[Leader]()
+    try:
+        for name in (karpenter_lease.LEASE_NAME, names.OBSERVER_LEASE, names.CONTROLLER_LEASE):
+            page = await api.list(LEASES, Query(fields=f"metadata.name={name}"), limit=PAGE_SIZE)
+            leaders += map(Leader.from_lease, page.items)
+    except (ApiError, Unreachable) as error:
+        is_forbidden = isinstance(error, ApiError) and error.code == HTTPStatus.FORBIDDEN
+        problem = f"forbidden; grant {RBAC_MANIFEST}" if is_forbidden else "the request failed"
+        inventory.installation = replace(inventory.installation, lease_problem=problem)
+    else:
+        inventory.installation = replace(inventory.installation, leaders=tuple(leaders))
 
 
 async def _read_misplaced_settings(api: Api, inventory: Inventory) -> None:
@@ -111,6 +137,8 @@ async def _list_any_version(
         except ApiError as error:
             if error.code != HTTPStatus.NOT_FOUND or is_required:
                 raise
+    unserved = (*inventory.installation.unserved_kinds, resource.kind)
+    inventory.installation = replace(inventory.installation, unserved_kinds=unserved)
     return resource.api_version, []
 
 
