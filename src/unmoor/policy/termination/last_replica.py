@@ -98,15 +98,21 @@ def _outlasts(view: View, other: Pod, pod: Pod) -> bool:
         return False
     if other.node_name == pod.node_name:
         return _get_age_key(other) > _get_age_key(pod)
-    node = view.node(other.node_name)
-    if node is None or is_interrupted(view, node):
+    if may_go_at_any_time(view, other):
         return False
-    if get_mode(view.identity).is_disrupted_by_another(view, node):
-        return False  # Karpenter does not follow the eviction order, even on a node of a command.
-    if node.is_deleting and get_draining_command(view, node) is None:
-        return False
-    position, own_position = _get_position(view, node.name), _get_position(view, pod.node_name)
+    position = _get_position(view, other.node_name)
+    own_position = _get_position(view, pod.node_name)
     return position is None or (own_position is not None and position > own_position)
+
+
+def may_go_at_any_time(view: View, pod: Pod) -> bool:
+    """Return whether the pod's node is removed by something that ignores the eviction order."""
+    node = view.node(pod.node_name)
+    if node is None or is_interrupted(view, node):
+        return True
+    if get_mode(view.identity).is_disrupted_by_another(view, node):
+        return True  # Karpenter does not follow that order, even on a node of a command.
+    return node.is_deleting and get_draining_command(view, node) is None
 
 
 def _get_position(view: View, node_name: str) -> _Position | None:

@@ -11,16 +11,20 @@ from collections.abc import Iterator
 from math import inf
 from typing import TYPE_CHECKING, Any
 
+from unmoor.model import names
 from unmoor.model.kinds import Resource
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.availability import CONTROLLER_KINDS
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
+    get_annotations,
     get_status,
     get_zone,
     has_condition,
+    is_deleting,
     is_workload,
+    name_of,
     owner_uid,
     uid_of,
 )
@@ -48,6 +52,8 @@ class HoldCauseChecker:
         """By UID of a node that has ceased to be Ready: its zone, and when it was back or gone."""
         self._pods_changed_at: dict[str, float] = {}
         """By owner UID, and by node name: when its pods, or their desired number, last changed."""
+        self._tainted_until: dict[str, float] = {}
+        """By node name: until when Karpenter had chosen it for removal."""
         self._command_deleted_at = -inf
         self._truth.tally.declare([INVARIANT])
         self._truth.server.observers.append(self._observe)
@@ -73,8 +79,12 @@ class HoldCauseChecker:
             return None
         pods = self._truth.pods_on(verdict.subject.name)
         if verdict.method in METHODS:  # A workload without a serving pod keeps no node.
-            owners = (owner_uid(pod) for pod in pods if is_serving(pod))
-            ends = [self._get_shortage_end_s(uid) for uid in owners if uid]
+            owners = {owner_uid(pod) for pod in pods if is_serving(pod)} - {""}
+            ends = [self._get_shortage_end_s(uid) for uid in owners]
+            if verdict.reason == "last-replica":
+                replicas = (p for p in self._truth.all("Pod") if owner_uid(p) in owners)
+                nodes = {p["spec"].get("nodeName", "") for p in replicas} - {verdict.subject.name}
+                ends += map(self._get_removal_end_s, nodes)
         elif verdict.method == "lifecycle":
             ends = (
                 [inf] if sum(get_status(pod).get("phase") == "Pending" for pod in pods) > 1 else []
@@ -82,6 +92,15 @@ class HoldCauseChecker:
         else:
             return None
         return max([*ends, self._pods_changed_at.get(verdict.subject.name, -inf)])
+
+    def _get_removal_end_s(self, node_name: str) -> float:
+        """Return until when a node was being removed, so that its replicas could go at any time."""
+        if (node := self._truth.get("Node", node_name)) is None or is_deleting(node):
+            return inf
+        claims = self._truth.node_claims_for(node["spec"].get("providerID", ""))
+        if any(is_deleting(c) or names.INTERRUPTED in get_annotations(c) for c in claims):
+            return inf
+        return self._tainted_until.get(node_name, -inf)
 
     def _get_common_failure_end_s(self) -> float:
         """Return until when several workloads that commands have moved lacked ready pods."""
@@ -125,6 +144,10 @@ class HoldCauseChecker:
 
     def _record_node(self, entry: WriteRecord, now_s: float) -> None:
         obj = entry.obj
+        if any(t["key"] == names.KARPENTER_DISRUPTED for t in obj["spec"].get("taints") or ()):
+            self._tainted_until[name_of(obj)] = inf
+        elif self._tainted_until.get(name_of(obj)) == inf:
+            self._tainted_until[name_of(obj)] = now_s
         zone, end_s = self._failures.get(uid_of(obj), (get_zone(obj), -inf))
         if entry.type == "DELETED" or has_condition(obj, "Ready"):
             if end_s == inf:

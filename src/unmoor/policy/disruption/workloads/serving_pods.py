@@ -52,7 +52,8 @@ class KeptPod(NamedTuple):
             return RemovalRejection(Reason.PODS_CANNOT_START, message, evidence)
         message = (
             f"pod {name} is the last serving replica of {self.workload}, whose other pods are "
-            "missing, not ready or in a shifted zone; wait for them, or restore them"
+            "missing, not ready, in a shifted zone or on nodes that are being removed; wait for "
+            "them, or restore them"
         )
         return RemovalRejection(Reason.LAST_REPLICA, message, evidence)
 
@@ -64,7 +65,6 @@ class ServingPods:
         self._view, self._moment = view, moment
         self._is_complete: dict[str, bool] = {}
         self._failures: dict[tuple[str, str], str] = {}
-        self._serving: dict[Workload, int] = {}
 
     def find_kept(self, node: Node, node_pods: Iterable[Pod], method: str) -> Iterator[KeptPod]:
         """Yield the pods that keep the node from being chosen by a method."""
@@ -72,7 +72,7 @@ class ServingPods:
         for pod, workload in self._list_at_risk(node, node_pods, method):
             if failure := self.get_failure(pod) or self._find_moved_unready(pod):
                 yield KeptPod(pod, workload, failure)
-            elif self._is_last(pod, workload, self._list_lost(workload)) and not (
+            elif self._is_last(pod, workload, self._list_lost(workload), method) and not (
                 method in EVENTUAL_METHODS
                 and (self._expects_replica(workload) or may_take_last(view, pod, workload, method))
             ):
@@ -85,7 +85,7 @@ class ServingPods:
         for pod, workload in self._list_at_risk(node, node_pods, method):
             if failure := self.get_failure(pod):
                 yield KeptPod(pod, workload, failure)
-            elif self._is_last(pod, workload, moved) and not may_take_last(
+            elif self._is_last(pod, workload, moved, method) and not may_take_last(
                 self._view, pod, workload, method
             ):
                 yield KeptPod(pod, workload)
@@ -138,7 +138,11 @@ class ServingPods:
         if (owner := pod.metadata.controller) is None:
             return True
         if (is_complete := self._is_complete.get(owner.uid)) is None:
-            is_complete = workload_health.is_complete(self._view, pod)
+            # If two replicas are on nodes that stay, no pod of the owner is the last one.
+            is_complete = workload_health.is_complete(self._view, pod) and not any(
+                last_replica.may_go_at_any_time(self._view, replica)
+                for replica in self._view.pods_owned_by(owner.uid)[:2]
+            )
             self._is_complete[owner.uid] = is_complete
         return is_complete
 
@@ -156,13 +160,17 @@ class ServingPods:
             if workload and not _is_cured_by_removal(view, node, workload, method):
                 yield pod, workload
 
-    def _is_last(self, pod: Pod, workload: Workload, moved: Iterable[MovedOwner]) -> bool:
+    def _is_last(
+        self, pod: Pod, workload: Workload, moved: Iterable[MovedOwner], method: str
+    ) -> bool:
         view = self._view
         if view.settings.last_replica_wait_s is None or pod.runs_to_completion:
             return False
-        if workload not in self._serving:
-            self._serving[workload] = workload.count_serving(view)
-        if self._serving[workload] > 1 or not workload.has_several_replicas(view, moved):
+        others = (other for other in workload.list_serving(view) if other.uid != pod.uid)
+        if method not in EVENTUAL_METHODS:
+            # Its drain never relies on such a replica, and has no timeout that would end the wait.
+            others = (p for p in others if not last_replica.may_go_at_any_time(view, p))
+        if any(others) or not workload.has_several_replicas(view, moved):
             return False
         return not surge_eligibility.will_surge(view, pod)
 
