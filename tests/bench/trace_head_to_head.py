@@ -113,6 +113,8 @@ class Recorder:
     def _on_change(self, kind: str, old: Any, new: Any) -> None:
         if kind == kinds.NODE_CLAIMS.kind and old is None:
             self._launched += 1
+        if kind == kinds.NODE_CLAIMS.kind and new and new.is_gone:
+            self._costs.stop(new.node_name, self._get_elapsed_s())
         if kind == kinds.CONFIG_MAPS.kind and new and new.name == usage_record.CONFIG_MAP_NAME:
             days = usage_record.read(new).pools[objects.POOL].days
             recorded = usage_record.sum_usage(day.usage for day in days)
@@ -125,7 +127,7 @@ class Recorder:
             self._ranking_writes += old.rank != new.rank
         if new is None:
             self._costs.stop(old.name, self._get_elapsed_s())
-        else:
+        elif not self._store.is_gone(new):
             self._costs.start(new.name, self._get_elapsed_s(), get_node_price(self._types, new))
 
     def take_sample(self) -> None:

@@ -87,6 +87,23 @@ tests:
               summary: Zone long is down, so nothing is consolidated.
               runbook: docs/operate/monitoring.md#unmoorzonedown
       - {alertname: UnmoorZoneDown, eval_time: 22m}
+  - name: a termination that does not finish alerts, and the last value of a former leader does not
+    interval: 1m
+    input_series:
+      - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x20"}
+      - {series: 'unmoor_leader{job="unmoor", instance="b"}', values: "0x20"}
+      - {series: 'unmoor_instances_stuck_terminating{job="unmoor", instance="a", source="nodeclaim"}', values: "1x10 0x9"}
+      - {series: 'unmoor_instances_stuck_terminating{job="unmoor", instance="b", source="nodeclaim"}', values: "1x20"}
+    alert_rule_test:
+      - {alertname: UnmoorInstanceStuckTerminating, eval_time: 4m}
+      - alertname: UnmoorInstanceStuckTerminating
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor}
+            exp_annotations:
+              summary: The termination of an instance does not finish.
+              runbook: docs/operate/monitoring.md#unmoorinstancestuckterminating
+      - {alertname: UnmoorInstanceStuckTerminating, eval_time: 12m}
   - name: a record that falls behind alerts, and the last value of a former leader does not
     interval: 1m
     input_series:

@@ -117,6 +117,17 @@ groups:
         annotations:
           summary: Zone {{ $labels.zone }} is down, so nothing is consolidated.
           runbook: docs/operate/monitoring.md#unmoorzonedown
+      - alert: UnmoorInstanceStuckTerminating
+        expr: >-
+          max by (job, namespace) (
+            unmoor_instances_stuck_terminating{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          ) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The termination of an instance does not finish.
+          runbook: docs/operate/monitoring.md#unmoorinstancestuckterminating
       - alert: UnmoorRecordNotWritten
         expr: >-
           max by (job, namespace) (

@@ -172,7 +172,7 @@ def _list_holds(snapshot: ClusterSnapshot, selected: Collection[str]) -> Iterato
         annotations = pool.metadata.annotations | ({names.PAUSED: ""} if selected else {})
         for gate in list_holds(view, moment, with_meta(pool, annotations=annotations)):
             yield pool.display_ref, "; ".join(filter(None, (gate.message, gate.remedy)))
-    for node in view.sorted(NODES):
+    for node in view.present_nodes():
         is_selected = not selected or node.node_pool_name in selected
         if is_selected and (paused := pause.get_annotated_pause(node, moment)):
             yield f"node/{node.name}", f"{paused}; remove the annotation {names.PAUSED}"

@@ -230,6 +230,8 @@ class Reason(StrEnum):
     NODE_CLAIM_UNKNOWN = "machine-unknown"
     VOLUMES_ATTACHED = "volumes-attached"
     TERMINATION_FAILED = "termination-refused"
+    INSTANCE_STUCK_TERMINATING = "instance-stuck-terminating"
+    """The cloud accepted a termination 20 minutes ago, but the instance or its Node remains."""
     # Non-graceful node shutdown.
     NOT_PROVEN_OFF = "not-proven-off"
     OUT_OF_SERVICE_BLOCKED = "out-of-service-held"

@@ -19,7 +19,15 @@ from tests.support.analysis.explain import (
     budgeted_node_pool,
 )
 from tests.support.app import explain_shutdown
-from tests.support.builders import at, condition, owner, pdb, replace_fields, with_budgets
+from tests.support.builders import (
+    at,
+    condition,
+    node_claim,
+    owner,
+    pdb,
+    replace_fields,
+    with_budgets,
+)
 from tests.support.policy.priced_cluster import (
     SMALL,
     consolidating_pool,
@@ -151,6 +159,11 @@ def agent_node(period_s: int = 70, **overrides: Any) -> Any:
             "annotations"
         ],
     )
+
+
+def terminating_claim(age_s: float) -> Any:
+    conditions = (condition("InstanceTerminating", since=at(-age_s)),)
+    return node_claim("m-old", deleted_at=at(-age_s), conditions=conditions)
 
 
 def unmanaged_node(ready: str, *taints: Taint) -> Any:
@@ -382,6 +395,7 @@ CASES: list[tuple[str, Any, Any, Any]] = [
     ("ready-but-out-of-service", (), unmanaged_node("True", TAINT), unmanaged_node("True")),
     ("pods-stuck-on-lost-node", OVERDUE, unmanaged_node("Unknown"), unmanaged_node("False")),
     ("node-out-of-service", OVERDUE, unmanaged_node("Unknown", TAINT), unmanaged_node("False")),
+    ("instance-stuck-terminating", WEB, terminating_claim(1300), terminating_claim(100)),
     ("node-lost", WEB, unmanaged_node("Unknown"), unmanaged_node("False")),
 ]
 

@@ -59,3 +59,14 @@ def test_a_replay_counts_the_spend_on_the_new_spot_node():
 )
 def test_the_text_of_a_replay_names_the_estimated_part(flags, text):
     assert text in run(build_cluster(names.SPOT), *REPLAY, *flags)
+
+
+def test_one_spot_node_does_not_make_a_whole_deletion_rest_on_the_estimate():
+    spot = member("spot", labels={names.CAPACITY_TYPE: names.SPOT})
+    pool = node_pool(disruption={"budgets": [{"nodes": "100%"}]})
+    pool["spec"]["template"]["spec"]["requirements"] = []
+    plan = run(encode_list(pool, *spot, *member("empty")), "plan", "-ojson")
+
+    [price] = [node["pricePerHour"] for node in plan["nodes"] if node["name"] == "spot"]
+    assert sorted(plan["commands"][0]["nodes"]) == ["empty", "spot"]
+    assert plan["savingAtEstimatesPerHour"] == pytest.approx(price)

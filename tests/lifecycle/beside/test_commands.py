@@ -167,6 +167,28 @@ async def test_karpenter_deletes_the_replacement(cluster, phase, reason):
 
 
 @in_virtual_time
+async def test_a_lost_replacement_is_named_and_not_the_budget_that_it_consumes(cluster):
+    add_oversized(cluster, disruption={"budgets": [{"nodes": "10%"}]})
+    await reach(cluster, "Launching")
+    await cluster.process.kill()
+    cluster.launches = True
+    await cluster.until(lambda: len(cluster.get_all(NODES)) == 2)
+    # The interruption arrives after the last validation, and before the drain begins.
+    [command], [new] = cluster.get_names(DISRUPTIONS), cluster.created
+    cluster.server.patch(
+        DISRUPTIONS.ref(command), {"status": {"phase": "Deleting"}}, subresource="status"
+    )
+    cluster.terminates, cluster.process = False, None
+    cluster.server.delete(NODE_CLAIMS.ref(new["metadata"]["name"]))
+    await cluster.start()
+    await cluster.until(lambda: "Cancelled" in cluster.phases())
+
+    status = cluster.server.get(DISRUPTIONS.ref(command))["status"]
+    assert f"replacement {new['metadata']['name']} was deleted" in status["message"]
+    assert "budget" not in str(status)
+
+
+@in_virtual_time
 async def test_an_edit_of_the_pool_drifts_the_replacement(cluster):
     add_oversized(cluster)
     await reach(cluster, "Launching")

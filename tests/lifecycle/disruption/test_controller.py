@@ -81,6 +81,7 @@ def test_eligible_metric_is_emitted_only_between_commands() -> None:
         "deprovisioning_running_commands",
         "deprovisioning_stalled_commands",
         "deprovisioning_rollout_halted",
+        "instances_stuck_terminating",
         "nodes_not_starting_pods",
         "workloads_not_recovered",
         "zone_down",
@@ -325,14 +326,14 @@ def test_failed_status_patch_is_retried(phase: str) -> None:
     assert only_command(env).phase is DisruptionPhase.SUCCEEDED
 
 
-def test_foreign_node_finalizer_blocks_command_completion() -> None:
+def test_foreign_node_finalizer_is_kept_after_the_command_has_ended() -> None:
     env = empty_nodes_env("a")
     env.change(
         env.view.node("a"), metadata__finalizers=(FOREIGN_FINALIZER, names.TERMINATION_FINALIZER)
     )
     env.run(*WITH_CONDITIONS, for_s=60)
 
-    assert only_command(env).phase is DisruptionPhase.DELETING
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
     assert env.view.node("a").metadata.finalizers == (FOREIGN_FINALIZER,)  # type: ignore[union-attr]
 
 

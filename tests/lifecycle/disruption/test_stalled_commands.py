@@ -124,14 +124,32 @@ def test_three_commands_stalled_by_the_cloud_stop_new_ones(count: int) -> None:
     assert ("d" in deleted_nodes(env)) is (count == 2)
 
 
+def test_a_foreign_finalizer_holds_no_command_once_the_instance_is_terminating() -> None:
+    env = make_env(node("a", SMALL), nodes="a")
+    start_draining(env, "a")
+    existing = env.view.node("a")
+    env.change(existing, metadata__finalizers=(*existing.metadata.finalizers, "example.org/x"))
+    env.run(*RECONCILERS, for_s=100, tick_s=20)
+    assert drain_command(env).phase is DisruptionPhase.SUCCEEDED
+
+    env.run(*RECONCILERS, for_s=1300, tick_s=100)
+    assert "the finalizer example.org/x" in env.events("InstanceStuckTerminating")[0].message
+
+
 def test_a_foreign_finalizer_is_named_and_holds_back_nodes_that_have_it() -> None:
     env = make_env(*(node(name, SMALL) for name in "abc"), nodes="abc")
     start_draining(env, "a")
     for name in "ab":
         existing = env.view.node(name)
         env.change(existing, metadata__finalizers=(*existing.metadata.finalizers, "example.org/x"))
+    # Without its own finalizer, unmoor does not terminate the instance while the Node exists.
+    env.change(
+        env.view.node("a"),
+        metadata__finalizers=("example.org/x",),
+        metadata__deletion_timestamp=env.moment.wall,
+    )
     env.run(*RECONCILERS, for_s=700, tick_s=20)
 
     stall = drain_command(env).stall
     assert (stall.reason, stall.blocker) == (StallReason.FINALIZER, "example.org/x")
-    assert deleted_nodes(env) == ["a", "c"]
+    assert deleted_nodes(env) == ["c"]

@@ -31,9 +31,10 @@ HASH = "karpenter.sh/nodepool-hash"
 LEASE = "karpenter-leader-election"
 NO_LEADER_ELECTION = "--disable-leader-election"
 KWOK_DELAYS = SimDelays(
-    kubelet=KubeletDelays(boot_s=(1, 1), ready_s=(1, 1)), machine=InstanceDelays(launch_s=(1, 1))
+    kubelet=KubeletDelays(boot_s=(1, 1), ready_s=(1, 1)),
+    machine=InstanceDelays(launch_s=(1, 1), shut_down_s=(0, 0)),
 )
-"""The kwok provider of the real runs creates a node at once, and it is Ready within seconds."""
+"""The kwok provider of the real runs creates and removes a node within seconds."""
 TYPES = tuple(
     f"{family}.{size}"
     for family in ("c6a", "m5", "r6a")

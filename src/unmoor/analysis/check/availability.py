@@ -11,7 +11,6 @@ from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import join_limited, pluralize
-from unmoor.model.kinds import NODES
 from unmoor.policy.workload_health import get_workload, is_serving
 
 _RULES = {
@@ -30,7 +29,7 @@ def check_replica_spread(cluster: CheckContext) -> Iterator[Finding]:
     exposed: defaultdict[str, list[str]] = defaultdict(list)
     for name in sorted(name for name, nodes in replicas.items() if len(nodes) > 1):
         zones = {node.metadata.labels.get(names.ZONE, "") for node in replicas[name]}
-        if len({node.name for node in replicas[name]}) == 1 < len(view.all(NODES)):
+        if len({node.name for node in replicas[name]}) == 1 < len(view.present_nodes()):
             exposed[names.HOSTNAME].append(name)
         elif len(zones) == 1 and zones < cluster.ctx.zones:
             exposed[names.ZONE].append(name)

@@ -11,7 +11,7 @@ from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_cost, pluralize
-from unmoor.model.kinds import NODES, PODS
+from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
@@ -214,6 +214,10 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         Severity.ERROR,
         "volumes are detached while mounted, which can corrupt data",
     ),
+    "instance-stuck-terminating": (
+        Severity.WARNING,
+        "volumes that are still attached to it cannot move, and its Node may stay NotReady",
+    ),
     "node-lost": (Severity.WARNING, "its pods may be down, and StatefulSet pods are not replaced"),
     "node-out-of-service": (Severity.WARNING, "it is down, and the cluster lacks its capacity"),
     "pods-stuck-on-lost-node": (
@@ -269,7 +273,7 @@ class CheckContext:
         self.evictable = pods.filter_evictable(bound, moment, pods.get_stuck_timeouts(view))
         self.managed: dict[str, list[Candidate]] = {}
         """Managed nodes that are not being deleted, by NodePool."""
-        for node in view.sorted(NODES):
+        for node in view.present_nodes():
             node_claim = self.ctx.candidate_cache.get_node_claim(node)
             node_pool = view.node_pool(node.node_pool_name)
             if node_claim is not None and node_pool is not None and not node.is_deleting:

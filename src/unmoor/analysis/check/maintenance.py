@@ -18,7 +18,7 @@ from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
-from unmoor.model.kinds import NODE_POOLS, NODES
+from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import lifetime, pause
@@ -134,7 +134,7 @@ def check_pauses(cluster: CheckContext) -> Iterator[Finding]:
             fix = pause.describe_resume(pool)
             nodes = (member.node.name for member in cluster.managed.get(pool.name, ()))
             yield cluster.make_finding("paused", pool.display_ref, f"it is {paused}", fix, nodes)
-    for node in view.sorted(NODES):
+    for node in view.present_nodes():
         if paused := pause.get_annotated_pause(node, moment):
             subject, fix = f"node/{node.name}", f"remove the annotation {names.PAUSED}"
             yield cluster.make_finding("paused", subject, f"it is {paused}", fix, [node.name])

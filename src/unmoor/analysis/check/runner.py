@@ -67,6 +67,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     maintenance.check_pauses,
     commitments.check_commitments,
     shutdowns.check_outages,
+    shutdowns.check_terminations,
     shutdowns.check_leftover_pods,
 )
 _SLOW_CHECKS = {

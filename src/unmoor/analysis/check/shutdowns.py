@@ -17,11 +17,12 @@ from unmoor.lifecycle.shutdown.pod_cleanup import is_ended_by_shutdown
 from unmoor.model.core.meta import Key, find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import pluralize
-from unmoor.model.kinds import NODES, PODS
+from unmoor.model.kinds import PODS
 from unmoor.model.moment import rfc3339
 from unmoor.policy.shutdown import agent_annotation
 from unmoor.policy.shutdown.non_graceful import format_items
 from unmoor.policy.shutdown.schedule import ScheduledPod
+from unmoor.policy.termination import stuck_instances
 
 DEFAULT_GRACE_S = 30
 """The API server's default, which does not indicate how long a pod needs."""
@@ -40,7 +41,7 @@ def check_graceful_shutdown(
     shortened_pods: dict[Key, str] = {}
     early_csi_plugins: dict[Key, str] = {}
     nodes_by_problem: dict[tuple[str, str, str], list[str]] = {}
-    for node in cluster.view.sorted(NODES):
+    for node in cluster.view.present_nodes():
         if (preview := shutdown_preview.preview_shutdown(cluster.view, node, overrides)) is None:
             continue
         schedule = preview.schedule
@@ -98,7 +99,7 @@ def _report_by_workload(
 
 def check_outages(cluster: CheckContext) -> Iterator[Finding]:
     """Find nodes that are down, and Ready ones that are still tainted."""
-    for node in cluster.view.sorted(NODES):
+    for node in cluster.view.present_nodes():
         if (state := outage.get_outage_state(node)) is None:
             continue
         ref, message = f"node/{node.name}", f"it {state.description}"
@@ -121,6 +122,12 @@ def check_outages(cluster: CheckContext) -> Iterator[Finding]:
         elif state.outcome == outage.OUT_OF_SERVICE.outcome:
             fix = f"repair it, and start it after its pods and volumes are gone; {state.remedy}"
             yield cluster.make_finding("node-out-of-service", ref, message, fix)
+
+
+def check_terminations(cluster: CheckContext) -> Iterator[Finding]:
+    for claim, stuck in stuck_instances.find_stuck(cluster.view, cluster.moment):
+        ref = f"{claim.terms.claim_kind.lower()}/{claim.name}"
+        yield cluster.make_finding("instance-stuck-terminating", ref, stuck.cause, stuck.remedy)
 
 
 def _get_stale_taint_time(cluster: CheckContext, node: Node) -> datetime | None:

@@ -65,6 +65,9 @@ _SIMULATED_GATES = frozenset({gates.PLACEMENT, gates.SAVING})
 
 def explain_node(view: View, moment: Moment, node: Node) -> Explanation:
     """Explain a node. Outcomes: removable, waiting, stays, stays-alone, leaving, unmanaged."""
+    if view.is_gone(node):
+        checks = outage.explain_node_outage(view, moment, node)
+        return Explanation(f"node/{node.name}", "leaving", outage.describe_gone(node), checks)
     report = explain_in_context(FocusedContext(view, moment, [node]), node)
     if (state := outage.get_outage_state(node)) is None:
         return report

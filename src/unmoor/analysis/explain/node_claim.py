@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from unmoor.analysis.explain.node import explain_node
+from unmoor.analysis.explain.outage import explain_termination
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, CLAIM_REGISTERED, NodeClaim
 from unmoor.model.moment import Moment
@@ -28,11 +29,12 @@ def explain_node_claim(view: View, moment: Moment, claim: NodeClaim) -> Explanat
     section = GateSection(
         "Conditions", tuple(_build_gate(claim, c) for c in (CLAIM_LAUNCHED, CLAIM_REGISTERED))
     )
+    because = (explain_termination(view, moment, claim),) if claim.is_gone else section.failures[:1]
     return Explanation(
         object=f"{claim.terms.claim_noun.lower()}/{claim.name}",
         outcome="no-node",
         answer=f"{subject} has no node: {cause}.",
-        because=section.failures[:1],
+        because=because,
         sections=(section,),
     )
 

@@ -13,6 +13,7 @@ from unmoor.analysis.explain.schema import GateCheck, GateResult
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.node_claim import CLAIM_INSTANCE_TERMINATING, NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.shutdown import out_of_service_taint
@@ -23,6 +24,7 @@ from unmoor.policy.shutdown.non_graceful import (
     get_lost_node_status,
 )
 from unmoor.policy.shutdown.status import is_announced_by_kubelet
+from unmoor.policy.termination import stuck_instances
 
 
 class OutageState(NamedTuple):
@@ -60,6 +62,23 @@ READY_BUT_TAINTED = OutageState(
 )
 
 
+def describe_gone(node: Node) -> str:
+    return f"Node {node.name} counts as gone: its instance is shutting down."
+
+
+def explain_termination(view: View, moment: Moment, claim: NodeClaim) -> GateCheck:
+    """Explain a claim that is gone. Its kubelet is expected to be silent, so that is no outage."""
+    if stuck := stuck_instances.check_claim(view, claim, moment):
+        return GateCheck("state", GateResult.REFUSE, stuck.cause, remedy=stuck.remedy)
+    message = (
+        f"instance {claim.provider_id} is shutting down, and counts in no budget; its Node and "
+        "any remaining pods are removed once it has terminated"
+    )
+    return GateCheck(
+        "state", GateResult.INFO, message, since=claim.since(CLAIM_INSTANCE_TERMINATING)
+    )
+
+
 def get_outage_state(node: Node) -> OutageState | None:
     """Return how the node is unavailable, with the remedy filled in, or None if it is in
     service.
@@ -93,6 +112,8 @@ def get_drain_notes(node: Node | None) -> tuple[str, ...]:
 
 def explain_node_outage(view: View, moment: Moment, node: Node) -> tuple[GateCheck, ...]:
     """Return the state and what happens next to pods and volumes, or () if in service."""
+    if gone := [c for c in view.node_claims_by_provider_id(node.provider_id) if c.is_gone]:
+        return (explain_termination(view, moment, gone[0]),)
     state = get_outage_state(node)
     return _build_gates(node, state, get_lost_node_status(view, node, moment)) if state else ()
 
@@ -104,6 +125,8 @@ def explain_pod_outage(view: View, moment: Moment, node: Node, pod: Pod) -> tupl
         return ()
     if pod.is_terminal or pod.is_daemon_or_static:
         return ()
+    if view.is_gone(node):
+        return explain_node_outage(view, moment, node)
     status = get_lost_node_status(view, node, moment)
     pods = tuple(stuck_pod for stuck_pod in status.pods if stuck_pod.name == name)
     volumes = tuple(volume for volume in status.volumes if name in volume.pods)

@@ -53,6 +53,12 @@ def explain_shutdown(
     view: View, moment: Moment, node: Node, overrides: ShutdownOverrides = ShutdownOverrides()
 ) -> ShutdownExplanation:
     """Explain a node's shutdown. The package's docstring lists the outcomes."""
+    if view.is_gone(node):
+        gates, outcome = (
+            outage.explain_node_outage(view, moment, node),
+            outage.SHUTTING_DOWN.outcome,
+        )
+        return ShutdownExplanation(f"node/{node.name}", outcome, outage.describe_gone(node), gates)
     explanation = _explain_graceful(view, node, overrides)
     if (state := outage.get_outage_state(node)) is None:
         return explanation

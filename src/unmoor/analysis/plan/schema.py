@@ -404,7 +404,7 @@ class PlanDocument(ReportStruct):
     edited plan. karpenterEstimate is what Karpenter's own consolidation rules would reach.
     cautions repeats the warnings that change how the result must be read. mode names the rules
     that the plan follows, beside or standalone. savingAtEstimatesPerHour is the part of the saving
-    from commands that remove or launch a node whose spot price is estimated. isAdopted is true if
+    that is due to removed or launched nodes with estimated spot prices. isAdopted is true if
     every NodePool is handed over to unmoor.
     """
 

@@ -279,6 +279,12 @@ UNMOOR_METRICS = (
         "or `failed-commands`, which stops only the replacements of a pool.",
         "brake",
     ),
+    _gauge(
+        "instances_stuck_terminating",
+        "Terminations that have not finished after 20 minutes, by where they are seen: "
+        "`nodeclaim` or `cloud`.",
+        "source",
+    ),
     _gauge("zone_down", "1 for each zone that is down, which holds consolidation.", "zone"),
     _gauge(
         "workloads_not_recovered",

@@ -26,6 +26,7 @@ from unmoor.lifecycle.disruption import (
 from unmoor.lifecycle.disruption.ranking import rank_if_due
 from unmoor.lifecycle.effects import MetricSample
 from unmoor.lifecycle.step import MAX_EFFECTS, Step, join, report_step
+from unmoor.lifecycle.termination import gone_nodes
 from unmoor.model.disruption import Disruption, StallReason
 from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment
@@ -120,6 +121,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     step = join(join(step, rollout.reconcile(view, moment)), report_pool_breakers(view, moment))
     step = join(step, report_outages(view, moment))
     step = join(step, report_pauses(view, moment))
+    step = join(step, gone_nodes.report_stuck_claims(view, moment))
     step = join(step, recovery.reconcile(view, moment))
     commands = [] if view.identity.is_observing else running
     memories: dict[str, phases.Memory] = {}

@@ -28,6 +28,7 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.lifecycle.node_claim.launch import may_have_launched
 from unmoor.lifecycle.step import Step, report_step
+from unmoor.lifecycle.termination import gone_nodes
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_claim import NodeClaim
@@ -277,6 +278,9 @@ def _delete_nodes(
     )
     # Poll: node events do not enqueue a NodeClaim whose status lacks the providerID.
     requeue_at = moment.after(view.settings.timing.resync_interval_s)
+    marks = gone_nodes.mark_terminating(view, node_claim.provider_id, moment)
+    if marks or node_claim.is_gone:  # Its nodes are drained, so the verdict would be wrong.
+        return Step(effects=(*deletions, *marks), wake_at=requeue_at)
     return Step(effects=(*deletions, *publish(verdict)), verdicts=(verdict,), wake_at=requeue_at)
 
 

@@ -27,6 +27,7 @@ from unmoor.lifecycle.instance_status import (
 )
 from unmoor.lifecycle.node_claim.launch import delete_failed_node_claim
 from unmoor.lifecycle.step import Step, join
+from unmoor.lifecycle.termination import gone_nodes
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
 from unmoor.model.core.meta import Ref
@@ -65,6 +66,7 @@ class Memory(msgspec.Struct, frozen=True):
 
     rounds: int = 0
     listed_at: float | None = None
+    shutting_down_since: dict[str, Moment] = {}
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
@@ -80,10 +82,14 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         effects.append(
             Observe(kind=QueryKind.INSTANCES, subject=cluster, cause="listing instances")
         )
-        state = Memory(state.rounds + 1, moment.mono)
+        state = Memory(state.rounds + 1, moment.mono, state.shutting_down_since)
         due = _next_list_at(view, state)
     verdicts: list[Verdict] = []
+    stuck = Step[Memory]()
     if listed is not None and listed.result is not None:
+        since = gone_nodes.track_instances(listed.result, state.shutting_down_since, listed.at)
+        state = msgspec.structs.replace(state, shutting_down_since=since)
+        stuck = gone_nodes.report_stuck_instances(view, listed.result, since, listed.at)
         for suspects in (
             _node_claims_without_instance(view, listed, moment),
             _node_claims_stopped_at_launch(view, listed),
@@ -98,7 +104,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
                 due = moment.mono
     # Deletions publish their own events; only skipped objects are reported here.
     effects += publish_all((v for v in verdicts if v.reason in SKIP_REASONS), MAX_EVENTS_PER_STEP)
-    return Step(tuple(effects), state, tuple(verdicts), due)
+    return join(stuck, Step(tuple(effects), state, tuple(verdicts), due))
 
 
 def _next_list_at(view: View, memory: Memory) -> float:

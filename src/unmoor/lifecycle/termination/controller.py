@@ -28,7 +28,7 @@ from unmoor.lifecycle.effects import (
     remove_finalizer,
 )
 from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination import drain, surge_undo, volume_detach
+from unmoor.lifecycle.termination import drain, gone_nodes, surge_undo, volume_detach
 from unmoor.lifecycle.termination.eviction import Memory, memory_for_node
 from unmoor.model import names
 from unmoor.model.core.node import Node
@@ -256,7 +256,8 @@ def _delete_node_claims(view: View, node: Node) -> Step[Memory]:
 
 
 def _while_waiting(view: View, node: Node, step: Step[Memory], moment: Moment) -> Step[Memory]:
-    combined = join(join(_delete_node_claims(view, node), step), _poll_instance(view, node, moment))
+    poll = poll_instance(view, node, view.settings.timing.instance_check_interval_s, moment)
+    combined = join(join(_delete_node_claims(view, node), step), poll)
     if not instance_status.is_missing_but_alive(view, node.provider_id, moment):
         return combined
     verdict = _missing_but_alive_verdict(
@@ -291,10 +292,9 @@ def _missing_but_alive_verdict(node: Node, evidence: str) -> Verdict:
     )
 
 
-def _poll_instance(view: View, node: Node, moment: Moment) -> Step[Memory]:
+def poll_instance(view: View, node: Node, interval_s: float, moment: Moment) -> Step[Memory]:
     if not node.provider_id:
         return Step()
-    interval_s = view.settings.timing.instance_check_interval_s
     observation = view.instance(node.provider_id)
     due = moment.mono if observation is None else observation.retry_at(interval_s)
     if moment.mono < due:
@@ -356,8 +356,9 @@ def _wait_for_out_of_service(
         memory_for_node(node, memory, moment), instance_gone_at=phase.since
     )
     cordon_patch = cordon(node, claim=Method.TERMINATION.value, cause="its instance is gone")
+    marks = gone_nodes.mark_terminating(view, node.provider_id, moment)
     waiting = Step[Memory](
-        effects=() if node.is_cordoned else (cordon_patch,),
+        effects=marks if node.is_cordoned else (*marks, cordon_patch),
         wake_at=min(
             moment.after(timing.power_poll_interval_s), phase.since + timing.volume_detach_timeout_s
         ),

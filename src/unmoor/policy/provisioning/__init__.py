@@ -102,8 +102,8 @@ Differences from Karpenter in standalone mode
 - If a node's instance type is no longer offered, that does not count as drift.
 - Taints in ``readiness.k8s.io`` must be listed in the pool's ``startupTaints``.
 - NodeClaims also get the conditions ``Empty`` and ``Expired``. unmoor does not write the conditions
-  ``Drained``, ``VolumesDetached``, ``InstanceTerminating``, ``DisruptionReason``,
-  ``ConsistentStateFound`` or ``NodeRegistrationHealthy``.
+  ``Drained``, ``VolumesDetached``, ``DisruptionReason``, ``ConsistentStateFound`` or
+  ``NodeRegistrationHealthy``, and ``InstanceTerminating`` only if the Node has to stay.
 - The metrics have the names that they had in Karpenter 0.30.
 
 The numbered rulings list the smaller differences.

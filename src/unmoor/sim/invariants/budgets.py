@@ -23,6 +23,7 @@ from unmoor.sim.invariants.ground_truth import (
     get_status,
     has_condition,
     is_deleting,
+    is_terminating,
     is_workload,
     kind_of,
     list_budgets,
@@ -48,7 +49,8 @@ class BudgetInvariant:
     A NotReady node counts against the budget whether or not a command removes it. So a command of
     only such nodes exceeds no budget but one of zero, unless a node's pods may still be serving:
     for its first five minutes, a NotReady node with pods must itself be within the budget.
-    Against a repair, only the nodes that are being removed count.
+    Against a repair, only the nodes that are being removed count. A node whose instance is
+    terminating counts neither against a budget nor for the size of its pool.
     """
 
     name = "budgets-of-nodes-hold"
@@ -63,7 +65,7 @@ class BudgetInvariant:
         self._unready: dict[str, tuple[float, float]] = {}
         """By UID: when a node last became NotReady, and when it was Ready again."""
         self._deleted_nodes: dict[str, tuple[str, float]] = {}
-        """By UID: a deleted node's NodePool and deletion time."""
+        """By UID: the NodePool of a node that is removed or terminating, and since when it is."""
         self._budget_history: dict[str, list[tuple[float, str]]] = {}
         """By NodePool name: each version of its budgets and when it was set."""
 
@@ -151,6 +153,7 @@ class BudgetInvariant:
         """Return a NodePool's nodes, and the most that it may seem to have."""
         owned = [n for n in self._truth.all("Node") if _budget_node_pool(n) == node_pool]
         owned = [node for node in owned if self._truth.is_managed_node(node)]
+        owned = [node for node in owned if uid_of(node) not in self._deleted_nodes]
         deletions = (at for owner, at in self._deleted_nodes.values() if owner == node_pool)
         return owned, len(owned) + sum(at >= self._get_cutoff_s() for at in deletions)
 
@@ -194,14 +197,14 @@ class BudgetInvariant:
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         del writer
-        obj, now_s = entry.obj, self._truth.time_s()
+        obj = entry.obj
         match kind_of(obj):
             case "NodePool":
                 self._record_budgets(name_of(obj), json.dumps(list_budgets(obj)))
             case "Node" if entry.type == "DELETED":
                 self._disrupting_since.pop(uid_of(obj), None)
                 self._leaving_since.pop(uid_of(obj), None)
-                self._deleted_nodes[uid_of(obj)] = (_budget_node_pool(obj), now_s)
+                self._record_gone(obj)
             case "Node":
                 self._record_readiness(obj)
                 self._record_disrupting(obj)
@@ -209,8 +212,20 @@ class BudgetInvariant:
                 provider_id = get_status(obj).get("providerID", "")
                 for node in self._truth.nodes_for(provider_id):
                     self._record_disrupting(node)
+                    if self._is_terminating(obj):
+                        self._record_gone(node)
             case _:
                 pass
+
+    def _is_terminating(self, claim: JSON) -> bool:
+        """A claim's condition frees the budget only if the cloud agrees with it."""
+        instance = self._truth.instance_for(get_status(claim).get("providerID", ""))
+        is_marked = has_condition(claim, "InstanceTerminating")
+        return is_marked and (instance is None or is_terminating(instance))
+
+    def _record_gone(self, node: JSON) -> None:
+        entry = (_budget_node_pool(node), self._truth.time_s())
+        self._deleted_nodes.setdefault(uid_of(node), entry)
 
     def _record_budgets(self, node_pool: str, text: str) -> None:
         versions = self._budget_history.setdefault(node_pool, [])

@@ -6,6 +6,7 @@ What it does
 In every pool, it launches nodes for pending pods, launches the NodeClaims that unmoor creates,
 marks drift, and deletes nodes at ``expireAfter``. It drains and terminates whatever is deleted, and
 it holds Karpenter's Lease. While any NodeClaim has no instance, it neither provisions nor disrupts.
+A Node stays until its instance has terminated, but counts in no budget meanwhile.
 
 Every ten seconds, it tries these methods in order, within the pool's budgets. An adopted pool has a
 budget of zero, so it is left alone. Once no object or budget has changed for a minute, the model

@@ -26,7 +26,8 @@ class InstanceDelays(msgspec.Struct, frozen=True, kw_only=True):
     """Instance latencies. If ``mean_life_h`` is set, instances fail at random."""
 
     launch_s: Seconds = (2.0, 15.0)
-    shut_down_s: Seconds = (5.0, 40.0)
+    shut_down_s: Seconds = (60.0, 120.0)
+    """As on EC2. The instance is not billed during this time, and its kubelet is silent."""
     stop_s: Seconds = (2.0, 10.0)
     forget_s: Seconds = (600.0, 600.0)
     mean_life_h: float | None = None

@@ -63,7 +63,7 @@ class ReplayRecorder:
         self._bill: BillMeter | None = None
         self._node_hours = CostTracker()
         """Every node costs 1 per hour here."""
-        for node in env.survey.store.sorted(kinds.NODES):
+        for node in env.survey.store.present_nodes():
             self._on_change("Node", None, node)
         self._before = self._costs.hourly_cost()
         self._estimated_before = self._estimated_costs.hourly_cost()
@@ -83,7 +83,7 @@ class ReplayRecorder:
             self._crashes |= dict.fromkeys(filter(None, traces))
 
     def take_sample(self) -> None:
-        now_s, nodes = self._env.clock.now().mono, len(self._env.ctx.store.all(kinds.NODES))
+        now_s, nodes = self._env.clock.now().mono, len(self._env.ctx.store.present_nodes())
         cost = self._costs.report(self._env.survey.prices, self._before, now_s)
         evictions = self.evictions.total
         self._meter.take_sample()
@@ -199,8 +199,8 @@ class ReplayRecorder:
                 **self._sum_estimates(),
                 **self._sum_node_time(),
                 **self._get_concentration(),
-                nodes_before=len(before.all(kinds.NODES)),
-                nodes_after=len(after.all(kinds.NODES)),
+                nodes_before=len(before.present_nodes()),
+                nodes_after=len(after.present_nodes()),
                 price_per_hour_before=cost.usd_per_h_before,
                 price_per_hour_after=cost.usd_per_h_after,
                 spent=cost.spent_usd,
@@ -226,7 +226,9 @@ class ReplayRecorder:
             violations=tuple(self.watcher.violations),
             commands=tuple(self._commands.values()),
             removed_nodes=tuple(
-                node.name for node in before.sorted(kinds.NODES) if after.node(node.name) is None
+                node.name
+                for node in before.present_nodes()
+                if (now := after.node(node.name)) is None or after.is_gone(now)
             ),
             evicted_pods=tuple(sorted(map("/".join, self.evictions.pods))),
             warnings=(

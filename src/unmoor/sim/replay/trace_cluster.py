@@ -38,7 +38,7 @@ CLUSTER = "trace"
 POLL_S, MAX_POLLS_PER_BATCH = 2.0, 300
 SETUP_DELAYS = SimDelays(
     kubelet=KubeletDelays(boot_s=(1, 1), ready_s=(1, 1), start_s=(1, 1), lease_every_s=40),
-    machine=InstanceDelays(launch_s=(1, 1)),
+    machine=InstanceDelays(launch_s=(1, 1), shut_down_s=(0, 0)),
 )
 """Nodes start quickly before the trace begins, since simulated time costs CPU time."""
 _TIMESTAMP = re.compile(rb'(?<!"lastHeartbeatTime":")\d{4}-\d\d-\d\dT[\d:.]+Z')

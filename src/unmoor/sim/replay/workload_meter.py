@@ -144,7 +144,7 @@ class WorkloadMeter:
             return all(pod.key in self.origins for pod in waiting)
         return any(
             node.is_deleting or node.disruption or node.has_taint(names.KARPENTER_DISRUPTED)
-            for node in self._store.all(kinds.NODES).values()
+            for node in self._store.present_nodes()
         )
 
     def _track_binding(self, pod: Pod) -> None:

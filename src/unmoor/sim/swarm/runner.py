@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Mapping
+from random import Random
 
 import msgspec
 from msgspec.structs import replace
@@ -72,6 +73,8 @@ QUIET_S = 240.0
 BASE_WATCH_LAG_S = 15.0
 """How far a watch can lag when no delays are injected. A failed watch is retried within 10 s."""
 MAX_TRACE_RECORDS = 60
+TERMINATION_TIMES_S = ((5.0, 40.0), (60.0, 120.0), (60.0, 120.0), (60.0, 330.0))
+"""How long instances take to terminate. The longest time is that of some types with GPUs."""
 SWARM_DELAYS = SimDelays(kubelet=KubeletDelays(lease_every_s=20.0, status_every_s=1800.0))
 """Infrequent heartbeats keep long simulations fast."""
 OPTIONAL_INVARIANTS = (
@@ -143,8 +146,7 @@ class SwarmRun:
         scenario = replace(scenario, settings=settings)
         self._scenario = scenario = self._draw_controls(scenario, interceptor)
         self._seconds = seconds
-        boot_s = scenario.provisioning.boot_s
-        delays = SWARM_DELAYS if boot_s is None else _with_boot_time(boot_s)
+        delays = _draw_delays(scenario)
         features = replace(self._server_features, karpenter_api=scenario.karpenter_api)
         self._env = Environment(
             scenario.seed, cloud=cloud, types=types, delays=delays, features=features
@@ -547,9 +549,12 @@ class SwarmRun:
         return frozenset(keys - {""})
 
 
-def _with_boot_time(boot_s: tuple[float, float]) -> SimDelays:
+def _draw_delays(scenario: SwarmScenario) -> SimDelays:
+    shut_down_s = Random(f"termination/{scenario.seed}").choice(TERMINATION_TIMES_S)
+    machine = replace(SWARM_DELAYS.machine, shut_down_s=shut_down_s)
+    boot_s = scenario.provisioning.boot_s or SWARM_DELAYS.kubelet.boot_s
     kubelet = replace(SWARM_DELAYS.kubelet, boot_s=boot_s)
-    return replace(SWARM_DELAYS, kubelet=kubelet)
+    return replace(SWARM_DELAYS, kubelet=kubelet, machine=machine)
 
 
 def _watch_lag_s(scenario: SwarmScenario) -> float:

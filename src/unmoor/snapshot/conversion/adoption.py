@@ -5,7 +5,7 @@ Never applied to a cluster that unmoor manages.
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -68,19 +68,22 @@ def adopt(store: Store, node_claim: NodeClaim) -> None:
     if node_pool is not None and not (ref and ref.name):
         spec = replace(node_claim.spec, node_class_ref=node_pool.node_class_ref)
         node_claim = replace(node_claim, spec=spec)
-    overwrite(store, with_meta(node_claim, **_ownership_fields(node_pool)))
+    overwrite(store, _with_owner(node_claim, node_pool))
     for node in store.nodes_by_provider_id(node_claim.provider_id):
         taint_keys = [taint.key for taint in node.spec.taints if taint.key in DISRUPTION_TAINTS]
         is_foreign = taint_keys and not node.disruption
         annotations = {names.DISRUPTION: DISRUPTION_TAINTS[taint_keys[0]]} if is_foreign else {}
         annotations[names.MANAGED_BY] = store.identity.cluster
         labelled = with_pool_label(with_annotations(node, annotations), node_claim.node_pool_name)
-        overwrite(store, with_meta(labelled, **_ownership_fields(node_claim)))
+        overwrite(store, _with_owner(labelled, node_claim))
 
 
-def _ownership_fields(owner: Object | None) -> dict[str, Any]:
+def _with_owner(obj: T, owner: Object | None) -> T:
     owners = [] if owner is None else [owner_reference(owner)]
-    return {"owner_references": tuple(owners), "finalizers": (names.TERMINATION_FINALIZER,)}
+    # The finalizers of a deleted object show what it still waits for.
+    remaining = obj.metadata.finalizers if obj.is_deleting else ()
+    finalizers = remaining or (names.TERMINATION_FINALIZER,)
+    return with_meta(obj, owner_references=tuple(owners), finalizers=finalizers)
 
 
 def adopt_node(store: Store, node: Node, node_pool: NodePool) -> None:

@@ -118,14 +118,16 @@ def list_unhealthy(view: View) -> Iterator[str]:
     pools = {pool.name: pool for pool in view.sorted(NODE_POOLS) if is_enabled(pool)}
     for node in view.all(NODES).values():
         pool = pools.get(node.node_pool_name)
-        if is_replacement_requested(node) or (pool and find_fault(node, pool)):
+        is_faulty = is_replacement_requested(node) or (pool and find_fault(node, pool))
+        if is_faulty and not view.is_gone(node):
             yield node.name
 
 
 def is_unhealthy(view: View, node: Node) -> bool:
     """Return whether ``list_unhealthy`` yields the node."""
     pool = view.node_pool(node.node_pool_name)
-    return is_replacement_requested(node) or bool(pool and find_fault(node, pool))
+    is_faulty = is_replacement_requested(node) or bool(pool and find_fault(node, pool))
+    return is_faulty and not view.is_gone(node)
 
 
 def is_replacement_requested(node: Node) -> bool:
