@@ -72,6 +72,11 @@ USER_KEYS = (
         ("Deployment", "Namespace", *POD),
         "`true` or `best-effort` starts a replacement before the eviction, and `false` opts out.",
     ),
+    KeySpec(
+        names.WORKLOAD_PROTECTION,
+        ("Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "Job", *POD),
+        "`false` gives up the protections that the workload did not ask for.",
+    ),
     KeySpec(names.RESTART_COST, POD, "It states what one eviction costs, in USD."),
 )
 KARPENTER_KEYS = (

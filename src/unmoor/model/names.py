@@ -242,6 +242,13 @@ WAITING = "unmoor.dev/waiting-for-pods"
 """The NoSchedule taint on a drifted or expired node that goes when its work has finished."""
 WAITING_SINCE = "unmoor.dev/waiting-since"
 """On a node that is due for replacement: when the deadline of its wait was announced (RFC 3339)."""
+WORKLOAD_PROTECTION = "unmoor.dev/workload-protection"
+"""On a workload or its pods: "false" gives up the protections that Karpenter does not have."""
+DESIRED_REPLICAS = (
+    "deployment.kubernetes.io/desired-replicas",
+    "rollout.argoproj.io/desired-replicas",
+)
+"""On a ReplicaSet: the replica count of its Deployment or Argo Rollout."""
 RESTART_COST = "unmoor.dev/restart-cost"
 """On a pod: the USD that one eviction costs. Consolidation must save more than that."""
 OUT_OF_SERVICE_RECORD = "unmoor.dev/out-of-service"

@@ -75,7 +75,10 @@ def pod_spec(**overrides: Any) -> JSON:
 
 def pod_template(app: str, annotations: dict[str, str], **overrides: Any) -> JSON:
     meta = {"labels": {"app": app}, "annotations": annotations}
-    return {"metadata": meta, "spec": pod_spec(**overrides)}
+    spec = pod_spec(**overrides)
+    if "containers" not in overrides:  # A failed pull holds every workload with that image.
+        spec["containers"][0]["image"] = f"registry.example/{app}:1"
+    return {"metadata": meta, "spec": spec}
 
 
 def workload(resource: Resource[Any], app: str, namespace: str, pod: JSON, **spec: Any) -> Manifest:

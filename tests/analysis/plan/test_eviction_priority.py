@@ -20,6 +20,7 @@ from tests.support.app.node_group_dumps import (
     protected_node,
     write_dump,
 )
+from tests.support.builders import moment
 from unmoor.analysis.apply import direct_mode
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.analysis.plan.planner import PlanScope
@@ -186,7 +187,11 @@ def test_later_pdb_batches_may_come_in_any_order(
     ]
     view = load_snapshot(tmp_path, node("old"), *pods, pdb("big", 1), pdb("small", 1)).store
     waves = build_eviction_waves(
-        view, ["old"], view.all(PODS), largest_first=True, is_reversed=is_reversed
+        DisruptionContext(view, moment()),
+        ["old"],
+        view.all(PODS),
+        largest_first=True,
+        is_reversed=is_reversed,
     )
     assert [[member.name for member in wave] for wave in waves] == [["big-0", "small-0"], later]
 

@@ -147,7 +147,7 @@ def test_the_replica_sets_of_another_parent_keep_a_pod_each(
     objects = (*command(), *sets, *active, *previews)
     drained = [p for p in (*active, *previews) if p.node_name != "stays"]
 
-    predicted = last_replica.predict_kept_pods(make_view(*objects), "ab", drained)
+    predicted = last_replica.predict_kept_pods(make_view(*objects), "ab", drained, moment())
 
     assert sorted({p.name for p in drained} - set(evicted(*objects))) == kept
     assert sorted(p.name for p in drained if p.uid in predicted) == kept
@@ -275,5 +275,7 @@ def test_explain_names_the_pod_its_workload_and_the_setting():
 
 def test_the_prediction_evicts_the_same_replica_last():
     view = make_view(*command(), *PAIR)
-    waves = build_eviction_waves(view, ["a", "b"], [p.key for p in PAIR], largest_first=False)
+    waves = build_eviction_waves(
+        DisruptionContext(view, moment()), ["a", "b"], [p.key for p in PAIR], largest_first=False
+    )
     assert waves == [[PAIR[0]], [PAIR[1]]]

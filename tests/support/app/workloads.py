@@ -12,7 +12,7 @@ def replica(name, node_name, *, age_s=DAY_S, start_s=5, kind="ReplicaSet", **con
     owner = name.rpartition("-")[0]
     ref = {"apiVersion": "apps/v1", "kind": kind, "name": owner, "uid": f"{kind}-{owner}"}
     body = pod(name, node_name)
-    body["spec"]["containers"][0] |= container
+    body["spec"]["containers"][0] |= {"image": f"{owner}:1", **container}
     started_at = after(seconds=-age_s)
     ready = {
         "type": "Ready",

@@ -13,11 +13,19 @@ from unmoor.policy import workload_health
 def check_workloads(cluster: CheckContext) -> Iterator[Finding]:
     view, serving_pods = cluster.view, cluster.ctx.candidate_cache.serving_pods
     serving = (pod for pod in cluster.evictable if workload_health.is_serving(view, pod))
-    failures = {pod.key: failure for pod in serving if (failure := serving_pods.get_failure(pod))}
+    failures = {
+        pod.key: failure
+        for pod in serving
+        if (failure := serving_pods.get_failure(pod, only_lasting=True))
+        and not workload_health.is_opted_out(view, pod)
+    }
+    for node in filter(None, map(view.node, sorted({p.node_name for p in cluster.evictable}))):
+        sharing = serving_pods.find_sharing_volumes(node)
+        failures |= {kept.pod.key: kept.failure for kept in sharing}
     groups = cluster.group_by_workload(pod for pod in cluster.evictable if pod.key in failures)
     for name, members in groups.items():
         message = f"its pods would not come back after an eviction: {failures[members[0].key]}"
-        fix = "make its new pods start, or scale it down to the pods that run"
+        fix = f"make its new pods start, scale it down, or {workload_health.OPT_OUT_REMEDY}"
         nodes = (pod.node_name for pod in members)
         yield cluster.make_finding("pods-cannot-start", name, message, fix, nodes)
 

@@ -100,7 +100,7 @@ def _last_replica_gates(
         if kept := failing.get(pod.uid):
             reason, message = kept.rejection.reason, kept.rejection.message
             yield GateCheck(gates.WORKLOADS, GateResult.REFUSE, message, str(reason))
-        elif workload := last_replica.find_kept_workload(view, pod, command.moved):
+        elif workload := last_replica.find_kept_workload(view, pod, command.moved, ctx.moment):
             start = last_replica.get_start_time(view, pod, command.moved)
             message = last_replica.describe_wait(view, pod, workload, start)
             yield GateCheck("last replica", GateResult.REFUSE, message, str(Reason.LAST_REPLICA))

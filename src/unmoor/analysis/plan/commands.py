@@ -99,7 +99,9 @@ def execute_and_describe(
     grace_s += (pod.wait_s for pod in held)
     duration_s = _estimate_drain_s(projection, command.method, grace_s, budgets, evicted.values())
     duration_s += LAUNCH_S if command.replacements else 0
-    duration_s += _estimate_replica_wait_s(projection, tuple(pods_by_node), evicted.values())
+    duration_s += _estimate_replica_wait_s(
+        projection, projection.moment, tuple(pods_by_node), evicted.values()
+    )
     bill = read_bill(projection, projection.moment.wall)
     worst_case_saving = compute_saving_usd_per_h(projection, command, bill)
     stage, bake_s = _get_stage(projection, command)
@@ -260,7 +262,7 @@ def estimate_replacement_s(view: View, moment: Moment, nodes: Sequence[Candidate
     grace_s = [_get_effective_grace_s(view, moment, c.node, pod) for c in nodes for pod in c.pods]
     drain_s = _estimate_drain_s(view, Method.DRIFT, grace_s, _get_pdb_use(view, evicted), evicted)
     node_names = [member.node.name for member in nodes]
-    return LAUNCH_S + drain_s + _estimate_replica_wait_s(view, node_names, evicted)
+    return LAUNCH_S + drain_s + _estimate_replica_wait_s(view, moment, node_names, evicted)
 
 
 def _estimate_drain_s(
@@ -284,14 +286,18 @@ def _estimate_drain_s(
     return ceil(delay_s + view.settings.load_balancer_wait_s + drain_s)
 
 
-def _estimate_replica_wait_s(view: View, nodes: Sequence[str], evicted: Iterable[Pod]) -> int:
+def _estimate_replica_wait_s(
+    view: View, moment: Moment, nodes: Sequence[str], evicted: Iterable[Pod]
+) -> int:
     """Estimate how long the last ready replica of a workload delays the drain.
 
     It waits for the replacement of another replica, which a StatefulSet creates only once the old
     pod is gone. If no other replica is ready now, the wait is assumed to time out.
     """
     by_uid, waits_s = {pod.uid: pod for pod in evicted}, [0.0]
-    for uid in sorted(last_replica.predict_kept_pods(view, nodes, by_uid.values()) & by_uid.keys()):
+    for uid in sorted(
+        last_replica.predict_kept_pods(view, nodes, by_uid.values(), moment) & by_uid.keys()
+    ):
         pod = by_uid[uid]
         workload = last_replica.get_protected_workload(view, pod)
         start = workload_health.get_start_time(view, pod)
@@ -445,6 +451,11 @@ def _find_downtime(
 
 def _explain_short_wait(view: Projection, command: Command, pod: Pod) -> str:
     """Say why a last replica would be evicted before another one is ready, or return ""."""
+    if workload_health.is_opted_out(view, pod):
+        return f"{names.WORKLOAD_PROTECTION} is false"
+    workload = workload_health.get_workload(view, pod)
+    if workload and (claim := workload_health.find_claim_of_all_replicas(view, pod, workload)):
+        return f"they share the ReadWriteOnce claim {claim}"
     if (wait_s := view.settings.last_replica_wait_s) is None:
         return f"{last_replica.SETTING} is off"
     if command.method not in EVENTUAL_METHODS or not view.settings.is_set(last_replica.SETTING):

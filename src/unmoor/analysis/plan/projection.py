@@ -40,6 +40,7 @@ from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import Key, Object, TimedCondition, with_meta
 from unmoor.model.core.node import Node, NodeSpec, NodeStatus
 from unmoor.model.core.pod import Pod, PodStatus
+from unmoor.model.core.pod_spec import ContainerState, ContainerStateDetails
 from unmoor.model.core.storage import build_csi_node
 from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus, Health
 from unmoor.model.karpenter.hash import node_pool_hash
@@ -130,9 +131,20 @@ class Projection(View):
             self.created_node_claims |= view.created_node_claims
         else:
             self._finish_running()
+            self._continue_crash_loops()
             self.ready_at = dict(self._list_starting())
             self.backfill_hashes()
             self.update_conditions(disruption_conditions.CHECKS)
+
+    def _continue_crash_loops(self) -> None:
+        """A pod between two crashes would seem to have recovered as the simulated time advances."""
+        state = ContainerState(waiting=ContainerStateDetails(workload_health.CRASH_LOOP))
+        for pod in [p for name in self.nodes_with_unhealthy_pods(1) for p in self.pods_on(name)]:
+            if workload_health.keeps_crashing(pod, self.moment):
+                unready = TimedCondition(READY, "False", last_transition_time=pod.ready_changed_at)
+                waiting = tuple(replace(s, state=state) for s in pod.status.container_statuses)
+                status = replace(pod.status, conditions=(unready,), container_statuses=waiting)
+                self.put(replace(pod, status=status))
 
     def _list_starting(self) -> Iterator[tuple[Key, float]]:
         for pod in self.all(kinds.PODS).values():

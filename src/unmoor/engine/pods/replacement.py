@@ -219,7 +219,8 @@ def _merge_containers(
     merged = [
         _merge_container(c, by_name.pop(c.name), kept) if c.name in by_name else c for c in running
     ]
-    return (*merged, *(c for c in by_name.values() if c != Container(name=c.name)))
+    added = (replace(c, image="", image_pull_policy="") for c in by_name.values())
+    return (*merged, *(c for c in added if c != Container(name=c.name)))
 
 
 def _merge_container(running: Container, template: Container, kept: Collection[str]) -> Container:

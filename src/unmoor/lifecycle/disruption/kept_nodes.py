@@ -29,7 +29,7 @@ REASONS = frozenset({Reason.LAST_REPLICA, Reason.PODS_CANNOT_START})
 def find_kept_nodes(
     view: View, command: Disruption, held_since: Mapping[str, float], moment: Moment
 ) -> tuple[tuple[Verdict, ...], dict[str, float]]:
-    """Return a verdict for each node that stays, and since when each pod is held, by UID."""
+    """Return a verdict for each node that stays, and when each wait of a held pod began."""
     if command.phase is not DisruptionPhase.DELETING:
         return (), {}
     verdicts, timers = dict[str, Verdict](), dict[str, float]()
@@ -40,8 +40,13 @@ def find_kept_nodes(
         if not (held and held_drains.may_keep_node(view, command, node, moment)):
             continue
         for kept in held:
-            since = timers[kept.pod.uid] = held_since.get(kept.pod.uid, moment.mono)
-            if moment.mono >= since + held_drains.get_wait_s(view, command, kept):
+            waits = {}
+            if not last_replica.is_replacement_delayed(view, kept.workload, moment):
+                waits[kept.pod.uid] = held_drains.get_wait_s(view, command, kept)
+            if kept.failure and not kept.is_new:
+                waits[f"{kept.pod.uid}/failure"] = held_drains.FAILURE_GRACE_S
+            timers |= {key: held_since.get(key, moment.mono) for key in waits}
+            if any(moment.mono >= timers[key] + wait_s for key, wait_s in waits.items()):
                 verdicts.setdefault(node.name, _build_verdict(view, command, node, kept))
     return tuple(verdicts.values()), timers
 

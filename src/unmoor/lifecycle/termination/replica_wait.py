@@ -63,13 +63,16 @@ def keep_last_replicas(
         if (kept := held.get(pod.uid)) and kept.failure:
             waiting.add(pod.uid)
             message = kept.rejection.message
-            verdicts.append(_report(drain, pod, kept.workload, Reason.PODS_CANNOT_START, message))
+            verdict = _report(drain, pod, kept.workload, Reason.PODS_CANNOT_START, message)
+            verdicts.append(msgspec.structs.replace(verdict, is_warning=not kept.is_new))
             continue
-        if (workload := last_replica.find_kept_workload(view, pod, drain.moved)) is None:
+        if (workload := last_replica.find_kept_workload(view, pod, drain.moved, moment)) is None:
             continue
         if pod.uid not in kept_since:
             kept_since[pod.uid] = moment.mono
             metrics.append(MetricSample("last_replica_waits_total"))
+        if last_replica.is_replacement_delayed(view, workload, moment):
+            kept_since[pod.uid] = moment.mono
         start = last_replica.get_start_time(view, pod, drain.moved)
         waited_s = moment.mono - kept_since[pod.uid]
         is_due = waited_s >= workload_health.get_timeout_s(view, SETTING, start.limit_s)

@@ -89,6 +89,11 @@ class Node(Object):
         return ready is not None and ready.is_true
 
     @property
+    def is_unreachable(self) -> bool:
+        ready = find_condition(self.status.conditions, "Ready")
+        return ready is not None and ready.status == "Unknown"
+
+    @property
     def ready_changed_at(self) -> datetime | None:
         """When the node last became Ready or NotReady, or None if it has never reported."""
         ready = find_condition(self.status.conditions, "Ready")

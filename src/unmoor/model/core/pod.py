@@ -7,9 +7,11 @@ from datetime import datetime
 from unmoor.model import names
 from unmoor.model.core.meta import Object, Struct, TimedCondition, find_condition
 from unmoor.model.core.pod_spec import (
+    PULL_ERRORS,
     Affinity,
     Container,
     ContainerStatus,
+    LocalObjectReference,
     PodExtendedResourceClaimStatus,
     PodResourceClaim,
     PodResourceClaimStatus,
@@ -21,6 +23,7 @@ from unmoor.model.core.pod_spec import (
 from unmoor.model.core.taint import Toleration
 from unmoor.model.moment import add_seconds
 
+MIN_REPEATED_RESTARTS = 3
 _MOVING_OWNER_KINDS = {"ReplicaSet", "ReplicationController", "StatefulSet", "Job"}
 
 
@@ -52,6 +55,7 @@ class PodSpec(Struct):
     scheduler_name: str = ""
     restart_policy: str = "Always"
     scheduling_group: SchedulingGroup | None = None
+    image_pull_secrets: tuple[LocalObjectReference, ...] = ()
 
 
 class PodStatus(Struct):
@@ -204,6 +208,29 @@ class Pod(Object):
         """When the Ready condition last changed. The times of other conditions are not kept."""
         ready = find_condition(self.status.conditions, "Ready")
         return ready.last_transition_time if isinstance(ready, TimedCondition) else None
+
+    @property
+    def restarted_containers(self) -> list[ContainerStatus]:
+        """The containers that have restarted repeatedly, without init containers that are done."""
+        status = self.status
+        statuses = status.container_statuses
+        if status.init_container_statuses:
+            statuses += tuple(s for s in status.init_container_statuses if not s.state.terminated)
+        return [s for s in statuses if s.restart_count >= MIN_REPEATED_RESTARTS]
+
+    @property
+    def images(self) -> list[str]:
+        return [c.image for c in self.spec.init_containers + self.spec.containers if c.image]
+
+    @property
+    def unpulled_images(self) -> list[str]:
+        """The images that the kubelet fails to pull, as the spec names them."""
+        images: list[str] = []
+        for status in self.status.init_container_statuses + self.status.container_statuses:
+            if status.state.waiting and status.state.waiting.reason in PULL_ERRORS:
+                containers = self.spec.init_containers + self.spec.containers
+                images += (c.image for c in containers if c.image and c.name == status.name)
+        return images
 
     @property
     def is_evicted(self) -> bool:

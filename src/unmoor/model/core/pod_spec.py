@@ -18,6 +18,10 @@ DO_NOT_SCHEDULE = "DoNotSchedule"
 SCHEDULE_ANYWAY = "ScheduleAnyway"
 HONOR = "Honor"
 IGNORE = "Ignore"
+PULL_ERRORS = frozenset(
+    {"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}
+)
+"""The reasons for which a container waits if the kubelet cannot get its image."""
 
 
 class ResourceRequirements(Struct):
@@ -54,6 +58,14 @@ class Container(Struct):
     restart_policy: str | None = None
     startup_probe: Probe | None = None
     readiness_probe: Probe | None = None
+    image: str = ""
+    image_pull_policy: str = ""
+
+
+class LocalObjectReference(Struct):
+    """API reference: v1.LocalObjectReference."""
+
+    name: str = ""
 
 
 class ContainerStateDetails(Struct):
@@ -67,6 +79,7 @@ class ContainerStateTerminated(Struct):
 
     exit_code: int = 0
     finished_at: datetime | None = None
+    started_at: datetime | None = None
 
 
 class ContainerState(Struct):
@@ -92,6 +105,7 @@ class ContainerStatus(Struct):
     allocated_resources: dict[str, str | int | float] = {}
     state: ContainerState = ContainerState()
     restart_count: int = 0
+    last_state: ContainerState = ContainerState()
 
 
 class PreferredSchedulingTerm(Struct):

@@ -29,7 +29,7 @@ DAEMON_TOLERATIONS = tuple(
     )
 )
 """The tolerations that the DaemonSet controller adds to every pod."""
-_REVISION_HASH = "controller-revision-hash"
+REVISION_HASH = "controller-revision-hash"
 
 
 class ReplicaTemplate(Struct):
@@ -172,11 +172,11 @@ class StatefulSet(Object):
 
     def is_current(self, pod: Pod) -> bool:
         """Return whether the pod is known to come from the present template."""
-        return self.status.update_revision == pod.metadata.labels.get(_REVISION_HASH)
+        return self.status.update_revision == pod.metadata.labels.get(REVISION_HASH)
 
     def may_be_outdated(self, pod: Pod) -> bool:
         """Return whether the revisions, or else the strategy, suggest an older template."""
-        if self.status.update_revision and _REVISION_HASH in pod.metadata.labels:
+        if self.status.update_revision and REVISION_HASH in pod.metadata.labels:
             return not self.is_current(pod)
         return self.spec.update_strategy.type == "OnDelete"
 

@@ -120,8 +120,30 @@ def _index_unbound(pod: Pod) -> tuple[str, ...]:
     return () if pod.spec.node_name or pod.is_terminal else ("",)
 
 
-def _index_bound_pending(pod: Pod) -> tuple[str, ...]:
-    return ("",) if pod.spec.node_name and pod.status.phase == "Pending" else ()
+def _index_unhealthy_by_node(pod: Pod) -> tuple[str, ...]:
+    is_healthy = (pod.is_ready and not pod.restarted_containers) or pod.is_terminal
+    return () if is_healthy else _non_empty(pod.spec.node_name)
+
+
+def _index_restarted_by_owner(pod: Pod) -> list[str]:
+    return [o.uid for o in pod.metadata.owner_references] if pod.restarted_containers else []
+
+
+def _index_unpulled_images(pod: Pod) -> list[str]:
+    images = pod.unpulled_images
+    return [] if images and (pod.is_deleting or pod.is_terminal) else images
+
+
+def _index_claims_by_node(pod: Pod) -> tuple[str, ...]:
+    for volume in pod.spec.volumes:  # This is a hot path.
+        if volume.persistent_volume_claim:
+            return _non_empty(pod.spec.node_name)
+    return ()
+
+
+def _index_failed(node: Node) -> tuple[str, ...]:
+    is_starting = node.node_pool_name and not (node.is_initialized or node.is_unreachable)
+    return () if node.is_ready or is_starting or not node.status.conditions else ("", node.name)
 
 
 def _index_unready_by_owner(pod: Pod) -> list[str]:
@@ -199,7 +221,11 @@ INDEXES: tuple[Index, ...] = (
     Index("pods_by_node", "Pod", lambda pod: _non_empty(pod.spec.node_name)),
     Index("pods_by_nomination", "Pod", lambda pod: _non_empty(pod.nominated_to)),
     Index("pods_without_node", "Pod", _index_unbound),
-    Index("bound_pending_pods", "Pod", _index_bound_pending),
+    Index("unhealthy_pods_by_node", "Pod", _index_unhealthy_by_node),
+    Index("restarted_pods_by_owner", "Pod", _index_restarted_by_owner),
+    Index("pods_by_unpulled_image", "Pod", _index_unpulled_images),
+    Index("pods_with_claims_by_node", "Pod", _index_claims_by_node),
+    Index("failed_nodes", "Node", _index_failed),
     Index("unready_pods_by_owner", "Pod", _index_unready_by_owner),
     Index("nodes_by_shifted_zone", "Node", _index_shifted_zone),
     Index("pods_without_daemon_set", "Pod", _index_without_daemon_set),
@@ -382,9 +408,29 @@ class View:
     def count_unready_pods(self, owner_uid: str) -> int:
         return len(self._indexes["unready_pods_by_owner"].get(owner_uid, ()))
 
-    def bound_pending_pods(self) -> tuple[Pod, ...]:
-        """The pods that have a node, but whose containers have not all started."""
-        return self._lookup("bound_pending_pods", "Pod", "")
+    def restarted_pods_owned_by(self, owner_uid: str) -> tuple[Pod, ...]:
+        """The owner's pods with a container that has restarted repeatedly, however long ago."""
+        return self._lookup("restarted_pods_by_owner", "Pod", owner_uid)
+
+    def pods_failing_to_pull(self, image: str) -> tuple[Pod, ...]:
+        return self._lookup("pods_by_unpulled_image", "Pod", image)
+
+    def pods_with_claims_on(self, node_name: str) -> tuple[Pod, ...]:
+        """The pods on a node that name a PersistentVolumeClaim."""
+        return self._lookup("pods_with_claims_by_node", "Pod", node_name)
+
+    def nodes_with_unhealthy_pods(self, min_pods: int) -> list[str]:
+        """The nodes on which so many pods are unready or have restarted repeatedly."""
+        entries = self._indexes["unhealthy_pods_by_node"].items()
+        return sorted(str(node) for node, keys in entries if len(keys) >= min_pods)
+
+    @property
+    def has_failed_node(self) -> bool:
+        return "" in self._indexes["failed_nodes"]
+
+    def get_failed_node(self, name: str) -> Node | None:
+        """The node of this name if it is NotReady, and not just starting."""
+        return self.node(name) if name in self._indexes["failed_nodes"] else None
 
     @property
     def has_shifted_zone(self) -> bool:

@@ -190,7 +190,7 @@ def _check_returning(ctx: DisruptionContext, removal: Removal) -> RemovalRejecti
         message = f"the drain might never finish: {cause}"
         return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb_key)})
     node_names = [candidate.node.name for candidate in removal.nodes]
-    last = last_replica.predict_kept_pods(ctx.view, node_names, tolerating)
+    last = last_replica.predict_kept_pods(ctx.view, node_names, tolerating, ctx.moment)
     for pod in (pod for pod in tolerating if pod.uid in last):
         workload = str(last_replica.get_protected_workload(ctx.view, pod))
         message = (

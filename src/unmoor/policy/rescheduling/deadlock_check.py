@@ -43,6 +43,7 @@ from unmoor.model.core.pdb import PodDisruptionBudget, PodDisruptionBudgetStatus
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import PODS
+from unmoor.model.moment import Moment
 from unmoor.model.names import SURGE
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership
@@ -91,17 +92,17 @@ class TopologyDeadlock(NamedTuple):
         )
 
 
-def build_replica_waits(view: View, node_names: Sequence[str]) -> PdbLookup | None:
+def build_replica_waits(view: View, node_names: Sequence[str], moment: Moment) -> PdbLookup | None:
     """Return a lookup of PDBs in which each wait for a ready replica is one more PDB.
 
     Return None if no pod with a topology constraint would wait.
     """
     pods = {p.uid: p for name in node_names for p in view.pods_on(name) if list_selectors(view, p)}
     waits: dict[Key, tuple[PodDisruptionBudget, ...]] = {}
-    kept = last_replica.predict_kept_pods(view, node_names, pods.values())
+    kept = last_replica.predict_kept_pods(view, node_names, pods.values(), moment)
     for uid in sorted(kept & pods.keys()):
         workload = last_replica.get_protected_workload(view, pods[uid])
-        ready = [pod.key for pod in workload.list_serving(view)] if workload else []
+        ready = [pod.key for pod in workload.list_reliable(view, moment)] if workload else []
         wait = PodDisruptionBudget(
             metadata=ObjectMeta(name=str(workload)),
             status=PodDisruptionBudgetStatus(disruptions_allowed=len(ready) - 1),

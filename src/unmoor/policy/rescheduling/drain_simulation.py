@@ -232,7 +232,7 @@ class DrainSimulation:
 
     def __init__(self, ctx: DisruptionContext, request: Drain) -> None:
         drained = frozenset(request.node_names)
-        self.view, self.node_names = ctx.view, request.node_names
+        self.ctx, self.view, self.node_names = ctx, ctx.view, request.node_names
         # A drain deadline leaves no time for pods to wait for each other.
         is_deadline_near = any(_is_deadline_near(ctx, name) for name in self.node_names)
         self.is_order_fixed = is_deadline_near or not request.has_command
@@ -486,7 +486,7 @@ def find_best_order(
     while len(tried) < attempts:
         waves = partial(
             build_eviction_waves,
-            view,
+            drain_sim.ctx,
             drain_sim.node_names,
             moved,
             largest_first=largest_first,

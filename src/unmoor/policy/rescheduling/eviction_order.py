@@ -43,6 +43,8 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
 from unmoor.policy.rescheduling.remaining_pods import (
     RemainingPods,
@@ -107,7 +109,7 @@ def order_workloads(
 
 
 def build_eviction_waves(
-    view: View,
+    ctx: DisruptionContext,
     node_names: Sequence[str],
     moved: Iterable[Key],
     *,
@@ -121,7 +123,7 @@ def build_eviction_waves(
     allows at once go into later waves, and so does the last ready replica of a workload.
     ``node_names`` is in command order. ``is_reversed`` reverses pods whose order is arbitrary.
     """
-    nodes = {name: index for index, name in enumerate(node_names)}
+    view, nodes = ctx.view, {name: index for index, name in enumerate(node_names)}
     get_group = make_group_lookup(priorities)
     pods = [view.all(kinds.PODS)[key] for key in moved]
     requests = RequestsCache()
@@ -135,7 +137,7 @@ def build_eviction_waves(
 
     evicted = Counter[tuple[float, Key]]()
     waves: dict[tuple[int, float, int], list[Pod]] = {}
-    kept = last_replica.predict_kept_pods(view, node_names, pods)
+    kept = last_replica.predict_kept_pods(view, node_names, pods, ctx.moment)
     for pod in sorted(pods, key=lambda pod: (pod.uid in kept, rank(pod))):
         group, batch = get_group(pod), 0
         for pdb in drain.get_consumed_pdbs(view, pod):
@@ -216,7 +218,7 @@ def apply_eviction_order(
             taken = {
                 remaining.get_size(pod)
                 for pod in _list_earlier_pods(view, node)
-                if remaining.get_group(pod) <= group and not _is_kept(view, command, pod)
+                if remaining.get_group(pod) <= group and not _is_kept(view, command, pod, moment)
             }
         ready_uids = {uid for uid, size in sizes.items() if size >= min_size and size not in taken}
         due = [pod for pod in due if pod.uid in ready_uids or get_tier(pod)]
@@ -317,7 +319,7 @@ def _is_ordering_active(view: View, command: Disruption, moment: Moment) -> bool
     if command.phase is not DisruptionPhase.DELETING or since is None or since > moment.wall:
         return False
     limit_s = (
-        max(view.settings.timing.workload_recovery_timeout_s, ORDERING_TIMEOUT_S)
+        max(workload_recovery.get_timeout_s(view, command.moved), ORDERING_TIMEOUT_S)
         if priorities
         else ORDERING_TIMEOUT_S
     )
@@ -343,11 +345,11 @@ def _is_awaited(view: View, command: Disruption, moment: Moment, pod: Pod) -> bo
         is_moving = _is_being_scheduled(view, pod, moment)
     else:
         is_moving = pod.is_deleting or _get_eviction_problem(view, pod) is None
-    return is_moving and not _is_kept(view, command, pod)
+    return is_moving and not _is_kept(view, command, pod, moment)
 
 
-def _is_kept(view: View, command: Disruption, pod: Pod) -> bool:
-    return last_replica.find_kept_workload(view, pod, command.moved) is not None
+def _is_kept(view: View, command: Disruption, pod: Pod, moment: Moment) -> bool:
+    return last_replica.find_kept_workload(view, pod, command.moved, moment) is not None
 
 
 def _is_being_scheduled(view: View, pod: Pod, moment: Moment) -> bool:

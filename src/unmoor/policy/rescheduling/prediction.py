@@ -208,7 +208,9 @@ class DrainPrediction:
 
     @cached_property
     def _replica_waits(self) -> PdbLookup | None:
-        return deadlock_check.build_replica_waits(self._ctx.view, self._request.node_names)
+        return deadlock_check.build_replica_waits(
+            self._ctx.view, self._request.node_names, self._ctx.moment
+        )
 
     @cached_property
     def _waiting_pods(self) -> list[Pod]:

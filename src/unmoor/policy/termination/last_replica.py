@@ -8,7 +8,7 @@ that order, or runs on a node that stays. Two evictions therefore never rely on 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import TypeAlias
 
@@ -17,6 +17,7 @@ from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner
+from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
@@ -35,6 +36,8 @@ def get_protected_workload(view: View, pod: Pod) -> Workload | None:
     A ReplicaSet of one pod has no other replica. Those of its parent's other ReplicaSets are then
     the only ones that may serve its traffic, as they do in a canary release.
     """
+    if workload_health.is_opted_out(view, pod):
+        return None
     workload = workload_health.get_workload(view, pod)
     if workload is None or workload.kind != kinds.REPLICA_SETS.kind:
         return workload
@@ -70,7 +73,9 @@ def _get_command(view: View, node: Node) -> Disruption | None:
     return command if node.uid in [ref.uid for ref in command.spec.nodes] else None
 
 
-def find_kept_workload(view: View, pod: Pod, moved: Iterable[MovedOwner]) -> Workload | None:
+def find_kept_workload(
+    view: View, pod: Pod, moved: Iterable[MovedOwner], moment: Moment
+) -> Workload | None:
     """Return the pod's workload if the pod must keep running until another replica is ready.
 
     The caller has established that the pod's node is drained voluntarily. ``moved`` are the owners
@@ -81,10 +86,41 @@ def find_kept_workload(view: View, pod: Pod, moved: Iterable[MovedOwner]) -> Wor
     workload = get_protected_workload(view, pod)
     if workload is None or was_evicted(view, pod):
         return None
-    others = (other for other in workload.list_serving(view) if other.uid != pod.uid)
+    others = list_other_replicas(view, pod, workload, moment)
     if any(_outlasts(view, other, pod) for other in others):
         return None
-    return workload if workload.has_several_replicas(view, moved) else None
+    return workload if can_have_other_replica(view, pod, workload, moved, moment) else None
+
+
+def list_other_replicas(view: View, pod: Pod, workload: Workload, moment: Moment) -> Iterator[Pod]:
+    """Yield the replicas that can take the pod's traffic. They must be as reliable as it is."""
+    is_reliable = workload_health.is_reliable(view, pod, moment)
+    replicas = workload.list_reliable(view, moment) if is_reliable else workload.list_serving(view)
+    return (other for other in replicas if other.uid != pod.uid)
+
+
+def can_have_other_replica(
+    view: View, pod: Pod, workload: Workload, moved: Iterable[MovedOwner], moment: Moment
+) -> bool:
+    """Return whether a second replica should serve, and could do so on another node."""
+    return workload.has_several_replicas(view, moved) and not (
+        workload_health.is_stuck_release(view, pod, workload, moment)
+        or workload_health.find_claim_of_all_replicas(view, pod, workload)
+    )
+
+
+def is_replacement_delayed(view: View, workload: Workload, moment: Moment) -> bool:
+    """Return whether the owner cannot replace a pod yet, because it is still in its grace period.
+
+    A StatefulSet reuses the pod's name, and a full quota or node has no room before the pod is
+    gone. The wait for another replica begins only afterwards.
+    """
+    unready = (p for uid in workload.controller_uids for p in view.unready_pods_owned_by(uid))
+    if not any(pod.stops_by and pod.stops_by > moment.wall for pod in unready):
+        return False
+    pods = [pod for pod in workload.list_pods(view) if pod.node_name]
+    is_short = workload.replicas is None or len(pods) < workload.replicas
+    return is_short and all(pod.is_ready for pod in pods)
 
 
 def was_evicted(view: View, pod: Pod) -> bool:
@@ -130,7 +166,9 @@ def _get_age_key(pod: Pod) -> tuple[datetime, str]:
     return pod.created_at, pod.name
 
 
-def predict_kept_pods(view: View, node_names: Sequence[str], evicted: Iterable[Pod]) -> set[str]:
+def predict_kept_pods(
+    view: View, node_names: Sequence[str], evicted: Iterable[Pod], moment: Moment
+) -> set[str]:
     """Return the UIDs of the pods that will wait for a replacement pod if these nodes are drained.
 
     ``node_names`` is in command order, and ``evicted`` are the pods on those nodes.
@@ -141,11 +179,12 @@ def predict_kept_pods(view: View, node_names: Sequence[str], evicted: Iterable[P
     by_owner = {owner.uid: pod for pod in evicted if (owner := pod.metadata.controller)}
     kept = set()
     for workload in filter(None, (get_protected_workload(view, p) for p in by_owner.values())):
-        if any(p.node_name not in positions for p in workload.list_serving(view)):
+        if any(p.node_name not in positions for p in workload.list_reliable(view, moment)):
             continue
-        ready = [*workload.list_serving(view)]
-        if ready and workload.has_several_replicas(view):
-            kept.add(max(ready, key=lambda p: (positions[p.node_name], _get_age_key(p))).uid)
+        ready = workload.list_reliable(view, moment)
+        last = max(ready, key=lambda p: (positions[p.node_name], _get_age_key(p)), default=None)
+        if last and can_have_other_replica(view, last, workload, (), moment):
+            kept.add(last.uid)
     return kept
 
 

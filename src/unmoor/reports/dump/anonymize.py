@@ -2,8 +2,8 @@
 
 Every string is replaced unless a rule here keeps it, so an unknown field never leaks. Kept are
 enums, quantities, times, well-known labels and the numbers that Gt and Lt compare. Messages are
-dropped, except for the kubelet's fixed shutdown messages. Structured values are parsed and
-re-encoded, never copied.
+dropped, except for the kubelet's fixed shutdown messages and the amounts of an exceeded quota.
+Structured values are parsed and re-encoded, never copied.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ from unmoor.model.core.pod_spec import (
     PLUGIN_REGISTRY,
     HostPathSource,
 )
+from unmoor.model.core.quota import parse_quota_refusal
 from unmoor.model.karpenter.ec2 import ID_FILTERS
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.label_aliases import find_aliases
@@ -360,6 +361,9 @@ class Anonymizer:
         }
         if "message" in value and (message := match_shutdown_message(value["message"])):
             result["message"] = message
+        elif "message" in value and (refusal := parse_quota_refusal(str(value["message"]))):
+            quota = self.anonymize_name(refusal.quota)
+            result["message"] = f"exceeded quota: {quota}, {refusal.amounts}"
         return result | self._expression(value) if "key" in value else result
 
     def _expression(self, expression: JSON) -> JSON:
@@ -445,7 +449,7 @@ class Anonymizer:
             return (_anonymize_pause if key == names.PAUSED else _drop_comments)(value)
         if key == names.ROLLOUT_TOPOLOGY_KEY:
             return self._key(domains.normalize_key(value)) if value.strip() else ""
-        if key in {names.REPLACE, names.SOFT_TAINTS}:
+        if key in {names.REPLACE, names.SOFT_TAINTS, names.WORKLOAD_PROTECTION}:
             value = value.strip().lower()
         if key == names.SURGE:
             value = spelling.normalize_choice(surge_eligibility.VALUES, value)

@@ -33,6 +33,7 @@ ANNOTATION_PREFIXES = (
     f"{names.SIM_GROUP}/",
     "cluster-autoscaler.kubernetes.io/",
     "deployment.kubernetes.io/",
+    *names.DESIRED_REPLICAS,
     names.JOB_INDEX_FAILURES,
     names.VOLCANO_GROUP,
     names.VOLCANO_MIN_MEMBER,
@@ -54,7 +55,6 @@ _AWS_SETTINGS = {
 """The ``aws.*`` settings in a dump. The others identify the account, and no plan needs them."""
 _SETTINGS = _AWS_SETTINGS | {key for key in settings.ACCEPTED_KEYS if not key.startswith("aws.")}
 _REPLAY_FIELDS: dict[str, dict[str, Any]] = {
-    "Container": {"image": Any},
     "PodSpec": {"preemptionPolicy": Any},
     "ConditionState": {"lastTransitionTime": Any},
     "ReplicaTemplate": {"metadata": TemplateMeta},

@@ -79,7 +79,9 @@ def command_with_moved_pods(ended_s: float) -> Any:
         "consolidation-1", phase=DisruptionPhase.SUCCEEDED, finished_at=at(ended_s)
     )
     return builders.replace_fields(
-        command, spec=builders.replace_fields(command.spec, moved=(owner,))
+        command,
+        metadata=builders.replace_fields(command.metadata, creation_timestamp=at(-900)),
+        spec=builders.replace_fields(command.spec, moved=(owner,)),
     )
 
 
@@ -99,7 +101,7 @@ def test_breaker_opens_while_moved_pod_is_unschedulable(
 ) -> None:
     owners = (builders.owner("Rollout", "web"),)
     unschedulable = pod(
-        on="", phase="Pending", conditions=conditions, owners=owners, created_at=builders.at(0)
+        on="", phase="Pending", conditions=conditions, owners=owners, created_at=at(-20)
     )
 
     messages = open_breakers(command_with_moved_pods(ended_s), unschedulable)
@@ -107,3 +109,23 @@ def test_breaker_opens_while_moved_pod_is_unschedulable(
     assert bool(messages) is is_open
     if messages:
         assert messages[0].startswith("pod shop/web-1, moved by consolidation-1, is unschedulable")
+
+
+def pending_pod() -> Any:
+    owners = (builders.owner("Rollout", "web"),)
+    return pod(on="", phase="Pending", conditions=UNSCHEDULABLE, owners=owners, created_at=at(-20))
+
+
+def test_a_pod_from_after_the_recovery_is_not_blamed_on_the_command() -> None:
+    command = command_with_moved_pods(-480)
+    status = builders.replace_fields(command.status, drained_at=at(-500))
+
+    assert not open_breakers(builders.replace_fields(command, status=status), pending_pod())
+
+
+def test_a_moved_pod_that_waits_for_a_new_node_opens_no_breaker() -> None:
+    claim = builders.node_claim("new")
+    metadata = builders.replace_fields(claim.metadata, creation_timestamp=at(-10))
+    launched = builders.replace_fields(claim, metadata=metadata)
+
+    assert not open_breakers(command_with_moved_pods(0), pending_pod(), launched)

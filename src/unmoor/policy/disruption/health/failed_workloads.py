@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from unmoor.model.disruption import NOT_RECOVERED, Disruption, DisruptionPhase
 from unmoor.model.formatting import format_names
-from unmoor.model.kinds import DISRUPTIONS, PODS, REPLICA_SETS
+from unmoor.model.kinds import DISRUPTIONS, PODS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, exponential_delay_s, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
@@ -73,12 +73,33 @@ def find_failed(view: View, command: Disruption, moment: Moment) -> Iterator[Fai
     has_given_up = command.phase is DisruptionPhase.SUCCEEDED
     for workload in workload_recovery.find_short_of_pods(view, command):
         cause = _describe_failure(view, command, workload, workload_health.MIN_FAILING_S, moment)
-        if cause or has_given_up or (command.is_finished and workload.unschedulable_pod):
+        is_over = has_given_up or (command.is_finished and workload.unschedulable_pod)
+        if cause or (is_over and not _is_recovering(view, workload, moment)):
             yield FailedWorkload(command, workload, cause)
         elif not workload.ready and (
             cause := _describe_failure(view, command, workload, MIN_DOWN_S, moment)
         ):
             yield FailedWorkload(command, workload, cause, is_early=True)
+
+
+def _is_recovering(view: View, workload: UnrecoveredWorkload, moment: Moment) -> bool:
+    """Return whether enough new pods are on their way.
+
+    A command stops waiting for all its workloads once one pod needs a further node, so its end
+    does not show that any of them has failed.
+    """
+    unready = view.unready_pods_owned_by(workload.owner.uid)
+    limit_s = max(workload.owner.start_seconds, workload_health.MIN_FAILING_S)
+    coming = sum(
+        moment.is_recent(pod.status.start_time or pod.created_at, limit_s)
+        if pod.node_name
+        else workload_recovery.awaits_node(view, pod, moment)
+        for pod in unready
+        if not (pod.is_deleting or pod.is_terminal)
+    )
+    # A StatefulSet may create its pods one after another.
+    is_ordered = workload.owner.kind == STATEFUL_SETS.kind and coming == len(unready) > 0
+    return is_ordered or workload.ready + coming >= workload.desired
 
 
 def _describe_failure(
@@ -87,11 +108,14 @@ def _describe_failure(
     owner = workload.owner
     if workload_recovery.lacks_pods(view, workload):
         replica_set = view.get(REPLICA_SETS, owner.name, owner.namespace)
-        if replica_set and (refusal := workload_health.describe_refusal(view, replica_set)):
+        refusal = workload_health.describe_refusal(view, replica_set) if replica_set else ""
+        # A quota that is merely full admits the new pod on the ReplicaSet's next attempt.
+        quota = workload_health.get_quota_refusal(replica_set) if replica_set else None
+        if refusal and not (quota and quota.fits_after({})):
             return refusal
         is_drained = command.phase is not DisruptionPhase.DELETING
         if is_drained and moment.since_s(command.status.phase_since) >= CREATION_TIMEOUT_S:
-            return "its new pods have not been created"
+            return refusal or "its new pods have not been created"
     unready = (
         p for p in view.unready_pods_owned_by(owner.uid) if not (p.is_deleting or p.is_terminal)
     )

@@ -177,7 +177,9 @@ def find_halt(view: View, pool: NodePool, moment: Moment) -> Halt | None:
     if any(command.has_drained for command in _list_since_halt(view, current, pool)):
         return None
     is_due = retry_at is not None and retry_at <= moment.wall
-    if is_due and not any(has_unready_pods(view, command, pool.name) for command in failures):
+    if is_due and not any(
+        has_unready_pods(view, command, pool.name, moment) for command in failures
+    ):
         return None
     failed = failures[0]
     health = failed.status.health[pool.name]

@@ -3,10 +3,14 @@
 A pod counts against the template only if this command moved it, and its owner has fewer ready pods
 than before. A pod that was broken before it moved therefore halts nothing, and neither does one
 that is still within its start time.
+
+A DaemonSet's pod is not moved, and a pod that keeps crashing may be Ready at the moment. On a new
+node, both count if their siblings work on the old nodes.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 from typing import NamedTuple
@@ -15,6 +19,7 @@ from unmoor.model.config.settings import RECOVERY_TIMEOUT
 from unmoor.model.core.meta import find_condition, parse_key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import REVISION_HASH
 from unmoor.model.disruption import (
     NOT_RECOVERED,
     Disruption,
@@ -58,11 +63,13 @@ def judge(view: View, command: Disruption, pool: str, moment: Moment) -> Health 
     """Return the recorded result for the pool's template, or else work it out."""
     if (recorded := command.status.health.get(pool)) is not None:
         return recorded
-    if command.phase is DisruptionPhase.CANCELLED and not has_unready_pods(view, command, pool):
+    if command.phase is DisruptionPhase.CANCELLED and not has_unready_pods(
+        view, command, pool, moment
+    ):
         return Health(HealthResult.INCONCLUSIVE, "the command was cancelled")
     bake_s, ended_at = view.settings.drift_bake_time_s, command.ended_at
     nodes = _list_new_nodes(view, command, pool)
-    if unready := [*_find_unready(view, command, pool, nodes)]:
+    if unready := [*_find_unready(view, command, pool, nodes, moment)]:
         return _judge_unready(command, unready, bake_s, moment)
     if ended_at is None:
         return Undecided(f"disruption {command.name} is running")
@@ -105,11 +112,15 @@ def find_late_success(view: View, command: Disruption, pool: str, moment: Moment
     if health is None or not (health.is_failure and health.pod):
         return None
     pod = view.all(PODS).get(parse_key(health.pod))
-    if pod is None or not workload_health.is_serving(view, pod) or pod.ready_changed_at is None:
+    if (
+        pod is None
+        or not workload_health.is_reliable(view, pod, moment)
+        or pod.ready_changed_at is None
+    ):
         return None
     if moment.since_s(pod.ready_changed_at) < view.settings.drift_bake_time_s:
         return None
-    unready = _find_unready(view, command, pool, _list_new_nodes(view, command, pool))
+    unready = _find_unready(view, command, pool, _list_new_nodes(view, command, pool), moment)
     if not _is_on_current_template(view, pod, pool) or any(unready):
         return None
     return Health(HealthResult.HEALTHY, f"pod {health.pod} became ready late, and stayed ready")
@@ -134,9 +145,9 @@ def judge_canary(view: View, command: Disruption, pool: str, moment: Moment) -> 
     return result
 
 
-def has_unready_pods(view: View, command: Disruption, pool: str) -> bool:
-    """Return whether a workload that the command moved is still down on the current template."""
-    return any(_find_unready(view, command, pool, ()))
+def has_unready_pods(view: View, command: Disruption, pool: str, moment: Moment) -> bool:
+    """Return whether a DaemonSet or a moved workload is still down on the current template."""
+    return any(_find_unready(view, command, pool, (), moment))
 
 
 def _list_new_nodes(view: View, command: Disruption, pool: str) -> list[Node]:
@@ -146,7 +157,7 @@ def _list_new_nodes(view: View, command: Disruption, pool: str) -> list[Node]:
 
 
 def _find_unready(
-    view: View, command: Disruption, pool: str, nodes: Iterable[Node]
+    view: View, command: Disruption, pool: str, nodes: Iterable[Node], moment: Moment
 ) -> Iterator[_Unready]:
     if not command.has_drained:
         return  # The orchestrator times the launch.
@@ -160,18 +171,51 @@ def _find_unready(
         for pod in workload_health.list_replicas(view, workload.owner.uid):
             is_moved = not pod.is_ready and workload_recovery.may_have_moved(command, pod)
             if is_moved and _is_on_current_template(view, pod, pool):
-                yield _describe_pod(view, command, workload.owner, pod)
+                yield _describe_pod(view, command, pod, workload.owner.start_seconds)
+    for node in _list_new_nodes(view, command, pool):
+        for pod in view.pods_on(node.name) if node.is_ready else ():
+            is_down = pod.is_daemon and not pod.is_ready
+            is_failing = is_down or workload_health.keeps_crashing(pod, moment)
+            if is_failing and _works_on_old_nodes(view, pod, pool, moment):
+                yield _describe_pod(view, command, pod)
 
 
-def _describe_pod(view: View, command: Disruption, owner: MovedOwner, pod: Pod) -> _Unready:
+def _works_on_old_nodes(view: View, pod: Pod, pool: str, moment: Moment) -> bool:
+    """Return whether most of the pod's siblings work on Ready nodes of other templates.
+
+    Those of the same revision and pool are the best comparison, so they decide if there are any.
+    """
+    owner = pod.metadata.controller
+    if (
+        owner is None
+        or pod.is_deleting
+        or pod.is_terminal
+        or workload_health.is_opted_out(view, pod)
+    ):
+        return False
+    groups = defaultdict[tuple[bool, bool], list[bool]](list)
+    for other in workload_health.list_replicas(view, owner.uid):
+        node = view.node(other.node_name)
+        if node and node.is_ready and not _is_on_current_template(view, other, pool):
+            revisions = {p.metadata.labels.get(REVISION_HASH) for p in (pod, other)}
+            works = other.is_ready and not workload_health.keeps_crashing(other, moment)
+            groups[len(revisions) == 1, node.node_pool_name == pool].append(works)
+    results = groups[max(groups)] if groups else []
+    return 2 * sum(results) > len(results)
+
+
+def _describe_pod(view: View, command: Disruption, pod: Pod, recorded_s: float = 0.0) -> _Unready:
     name = "/".join(pod.key)
-    message = f"pod {name} is not ready on the new node {pod.node_name}"
+    owner = pod.metadata.controller if pod.is_daemon else None
+    subject = f"pod {name} of {owner.kind} {pod.namespace}/{owner.name}" if owner else f"pod {name}"
+    state = "keeps crashing" if pod.is_ready else "is not ready"
+    message = f"{subject} {state} on the new node {pod.node_name}"
     # The time before its start does not count, since a surge may have kept it Pending.
     is_queued = command.is_running and pod.status.phase == "Pending"
     since = pod.status.start_time or (MAX_TIME if is_queued else pod.created_at)
     start = workload_health.StartTime()
     if not workload_health.get_start_error(pod):
-        start = workload_health.get_start_time(view, pod, owner.start_seconds)
+        start = workload_health.get_start_time(view, pod, recorded_s)
     timeout_s = workload_health.get_timeout_s(view, RECOVERY_TIMEOUT, start.limit_s)
     late_s = start.usual_s * workload_health.START_MARGIN
     return _Unready(since, Health(HealthResult.POD_NOT_READY, message, name), timeout_s, late_s)

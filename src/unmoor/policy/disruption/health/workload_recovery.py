@@ -25,7 +25,7 @@ from unmoor.model.disruption import (
     DisruptionPhase,
     MovedOwner,
 )
-from unmoor.model.kinds import DISRUPTIONS, JOBS, KINDS, REPLICA_SETS, STATEFUL_SETS
+from unmoor.model.kinds import DISRUPTIONS, JOBS, KINDS, NODE_CLAIMS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods, workload_health
@@ -33,6 +33,8 @@ from unmoor.policy.workload_health import count_ready
 
 CLOCK_MARGIN_S = 5.0
 """A pod counts as moved by a command if it was created up to this long after the drain."""
+LAUNCH_DELAY_S = 15.0
+"""Provisioning collects unschedulable pods for up to ten seconds before it creates a NodeClaim."""
 
 
 class UnrecoveredWorkload(msgspec.Struct, frozen=True):
@@ -82,7 +84,8 @@ def record_baseline(
         # moved even with no ready pod, which leaves nothing to wait for.
         is_lost = (node := view.node(pod.node_name)) is not None and not node.is_ready
         if (moved.ready or is_lost or with_unready) and not _is_finished(view, moved):
-            owners[owner.uid] = moved
+            is_awaited = not workload_health.is_opted_out(view, pod)
+            owners[owner.uid] = moved if is_awaited else msgspec.structs.replace(moved, ready=0)
     return tuple(sorted(owners.values(), key=lambda o: (o.namespace, o.kind, o.name)))
 
 
@@ -116,13 +119,19 @@ def find_unrecovered(
     unrecovered = []
     for owner in moved:
         ready, desired = count_ready(view, owner.uid), get_desired_ready(view, owner)
-        if ready < desired:
+        if ready < desired and not _has_opted_out(view, owner):
             unrecovered.append(
                 UnrecoveredWorkload(
                     owner, ready, desired, _find_unschedulable_pod(view, owner, since)
                 )
             )
     return tuple(unrecovered)
+
+
+def _has_opted_out(view: View, owner: MovedOwner) -> bool:
+    """The annotation may be newer than the command, since it is a remedy for the command's hold."""
+    replicas = view.pods_owned_by(owner.uid)
+    return bool(replicas) and all(workload_health.is_opted_out(view, pod) for pod in replicas)
 
 
 def find_workload_awaiting_readiness(view: View, command: Disruption) -> UnrecoveredWorkload | None:
@@ -140,6 +149,31 @@ def find_workload_awaiting_readiness(view: View, command: Disruption) -> Unrecov
         ):
             return workload
     return None
+
+
+def awaits_node(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a new pod without a node may just be waiting for one that is launched for it.
+
+    That is ordinary if a scale-up has taken the room that a command had planned for the pod.
+    """
+    if not moment.is_recent(pod.created_at, workload_health.MIN_FAILING_S):
+        return False
+    claims = (claim for claim in view.all(NODE_CLAIMS).values() if not claim.is_deleting)
+    return (
+        not pod.is_unschedulable
+        or moment.is_recent(pod.created_at, LAUNCH_DELAY_S)
+        or any(not claim.is_initialized or claim.created_at >= pod.created_at for claim in claims)
+    )
+
+
+def find_stranded_pod(view: View, command: Disruption, moment: Moment) -> str:
+    """Name an unschedulable pod that the command has moved, and for which no node is coming."""
+    for workload in find_unrecovered(view, command.moved):
+        for pod in view.unready_pods_owned_by(workload.owner.uid):
+            is_pending = pod.is_unschedulable and not (pod.node_name or pod.is_deleting)
+            if is_pending and may_have_moved(command, pod) and not awaits_node(view, pod, moment):
+                return "/".join(pod.key)
+    return ""
 
 
 def get_timeout_s(view: View, moved: Iterable[MovedOwner], key: str = RECOVERY_TIMEOUT) -> float:

@@ -128,15 +128,12 @@ def _check_unschedulable_pods(view: View, moment: Moment) -> Iterator[OpenBreake
             continue
         if not workload_recovery.has_moved_pods(view, command):
             continue
-        for workload in workload_recovery.find_unrecovered(
-            view, command.moved, command.metadata.creation_timestamp
-        ):
-            if workload.unschedulable_pod:
-                until = add_seconds(finished_at, limit_s).replace(microsecond=0)
-                message = (
-                    f"pod {workload.unschedulable_pod}, moved by {command.name}, is unschedulable: "
-                    f"add capacity for it, or wait {format_duration(limit_s)} after that command "
-                    f"(until {rfc3339(until)})"
-                )
-                yield OpenBreaker(message, until)
-                return
+        if pod := workload_recovery.find_stranded_pod(view, command, moment):
+            until = add_seconds(finished_at, limit_s).replace(microsecond=0)
+            message = (
+                f"pod {pod}, moved by {command.name}, is unschedulable: "
+                f"add capacity for it, or wait {format_duration(limit_s)} after that command "
+                f"(until {rfc3339(until)})"
+            )
+            yield OpenBreaker(message, until)
+            return

@@ -26,7 +26,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.worth.removal import MIN_SPOT_TO_SPOT_TYPES, Removal
 from unmoor.policy.verdict import Reason
-from unmoor.policy.workload_health import Workload, get_workload
+from unmoor.policy.workload_health import Workload, get_workload, is_opted_out
 
 MAX_MARKUP = 1.05
 """Nodes cost about the same as others if their price is at most this multiple."""
@@ -83,7 +83,8 @@ class _Locations:
             return ""
         if owner.uid not in self._workloads:
             is_colocated = pod.spec.affinity and pod.spec.affinity.pod_affinity
-            workload = None if is_colocated else get_workload(self._view, pod)
+            is_exempt = is_colocated or is_opted_out(self._view, pod)
+            workload = None if is_exempt else get_workload(self._view, pod)
             self._workloads[owner.uid] = self._add(workload) if workload else ""
         return self._workloads[owner.uid]
 

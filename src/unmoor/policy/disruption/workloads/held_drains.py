@@ -79,7 +79,8 @@ def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment)
     if not _may_wait(view, node, command.spec.method, moment):
         return False
     waits = (
-        last_replica.find_kept_workload(view, p, command.moved) for p in view.pods_on(node.name)
+        last_replica.find_kept_workload(view, p, command.moved, moment)
+        for p in view.pods_on(node.name)
     )
     return any(waits) or bool(list_held(view, command, node, moment))
 
@@ -107,8 +108,7 @@ def _is_new(pod: Pod, command: Disruption) -> bool:
 
 
 def get_wait_s(view: View, command: Disruption, kept: KeptPod) -> float:
-    """Return for how long a pod is held before the command keeps its node."""
-    if kept.failure:
-        return FAILURE_GRACE_S
+    """Return for how long a pod is held at most, before the command keeps its node."""
     start = last_replica.get_start_time(view, kept.pod, command.moved)
-    return workload_health.get_timeout_s(view, LAST_REPLICA_WAIT, start.limit_s)
+    wait_s = workload_health.get_timeout_s(view, LAST_REPLICA_WAIT, start.limit_s)
+    return max(wait_s, FAILURE_GRACE_S) if kept.failure else wait_s

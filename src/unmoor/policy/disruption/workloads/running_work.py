@@ -35,6 +35,7 @@ from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
+from unmoor.policy import workload_health
 from unmoor.policy.disruption.pod_groups import Gang, get_gang, get_group
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate
@@ -43,8 +44,11 @@ from unmoor.policy.termination import drain, forced_drain
 from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Reason
 
 SETTING = "unmoor.runningJobs"
-REMEDY = f"wait for it to finish, or set {SETTING} to {EVICT}"
-GANG_REMEDY = f"set {SETTING} to {EVICT} to move the pods of gangs one by one"
+REMEDY = f"wait for it to finish, set {SETTING} to {EVICT}, or {workload_health.OPT_OUT_REMEDY}"
+GANG_REMEDY = (
+    f"set {SETTING} to {EVICT} to move the pods of gangs one by one, or "
+    f"{workload_health.OPT_OUT_REMEDY}"
+)
 MAX_RESTART_COST_USD = 1e9
 RESTART_COST_REMEDY = 'set it on the pod template to the USD that one eviction costs, such as "2.5"'
 
@@ -167,7 +171,8 @@ class RunningWork:
         return gangs
 
     def _has_work(self, pod: Pod) -> bool:
-        return pod_progress.has_work(self._view, pod, self._moment)
+        is_protected = not workload_health.is_opted_out(self._view, pod)
+        return is_protected and pod_progress.has_work(self._view, pod, self._moment)
 
     def list_members(self, pod: Pod) -> Sequence[Pod]:
         """Return the running pods of the pod's gang. One pod alone is no gang."""

@@ -27,18 +27,22 @@ from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.termination import last_replica, surge_eligibility
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
-from unmoor.policy.workload_health import Workload
+from unmoor.policy.workload_health import OPT_OUT_REMEDY, Workload
 
 MEMORY_S = 4 * HOUR
 """For this long, a finished command is read for what it has shown about its workloads."""
 
 
 class KeptPod(NamedTuple):
-    """A serving pod that must stay. Without ``failure``, it is the last serving replica."""
+    """A serving pod that must stay. Without ``failure``, it is the last serving replica.
+
+    A failure that ``is_new`` may end with the kubelet's next retry, so it is no cause for alarm.
+    """
 
     pod: Pod
     workload: Workload
     failure: str = ""
+    is_new: bool = False
 
     @property
     def rejection(self) -> RemovalRejection:
@@ -47,13 +51,13 @@ class KeptPod(NamedTuple):
         if self.failure:
             message = (
                 f"pod {name} would not come back after an eviction: {self.failure}; fix "
-                f"{self.workload}, or scale it down"
+                f"{self.workload}, scale it down, or {OPT_OUT_REMEDY}"
             )
             return RemovalRejection(Reason.PODS_CANNOT_START, message, evidence)
         message = (
             f"pod {name} is the last serving replica of {self.workload}, whose other pods are "
-            "missing, not ready, in a shifted zone or on nodes that are being removed; wait for "
-            "them, or restore them"
+            "missing, not ready, crashing, in a shifted zone or on nodes that are down or being "
+            f"removed; wait for them, restore the workload, or {OPT_OUT_REMEDY}"
         )
         return RemovalRejection(Reason.LAST_REPLICA, message, evidence)
 
@@ -64,13 +68,17 @@ class ServingPods:
     def __init__(self, view: View, moment: Moment) -> None:
         self._view, self._moment = view, moment
         self._is_complete: dict[str, bool] = {}
-        self._failures: dict[tuple[str, str], str] = {}
+        self._failures: dict[tuple[str, str, bool], str] = {}
+        self._start_failures = workload_health.StartFailures(view, moment)
 
     def find_kept(self, node: Node, node_pods: Iterable[Pod], method: str) -> Iterator[KeptPod]:
         """Yield the pods that keep the node from being chosen by a method."""
         view = self._view
+        yield from self.find_sharing_volumes(node, method)
         for pod, workload in self._list_at_risk(node, node_pods, method):
-            if failure := self.get_failure(pod) or self._find_moved_unready(pod):
+            if failure := self.get_failure(pod):
+                yield KeptPod(pod, workload, failure, not self.get_failure(pod, only_lasting=True))
+            elif failure := self._find_moved_unready(pod):
                 yield KeptPod(pod, workload, failure)
             elif self._is_last(pod, workload, self._list_lost(workload), method) and not (
                 method in EVENTUAL_METHODS
@@ -84,21 +92,44 @@ class ServingPods:
         """Yield the pods that a drain does not evict, however long it has waited."""
         for pod, workload in self._list_at_risk(node, node_pods, method):
             if failure := self.get_failure(pod):
-                yield KeptPod(pod, workload, failure)
+                yield KeptPod(pod, workload, failure, not self.get_failure(pod, only_lasting=True))
             elif self._is_last(pod, workload, moved, method) and not may_take_last(
                 self._view, pod, workload, method
             ):
                 yield KeptPod(pod, workload)
 
-    def get_failure(self, pod: Pod) -> str:
+    def get_failure(self, pod: Pod, *, only_lasting: bool = False) -> str:
         """Return ``workload_health.find_start_failure``, which is quick for a healthy owner."""
         if (owner := pod.metadata.controller) is None or self._has_all_replicas(pod):
             return ""
         # The successor of a StatefulSet's pod also depends on its ordinal.
-        key = (owner.uid, pod.name if owner.kind == "StatefulSet" else "")
+        key = (owner.uid, pod.name if owner.kind == "StatefulSet" else "", only_lasting)
         if key not in self._failures:
-            self._failures[key] = workload_health.find_start_failure(self._view, pod, self._moment)
+            self._failures[key] = self._start_failures.find(pod, only_lasting=only_lasting)
         return self._failures[key]
+
+    def find_sharing_volumes(self, node: Node, method: str = "") -> Iterator[KeptPod]:
+        """Yield the pods that a move could separate from their volume.
+
+        If they can only land together, all are down meanwhile. Consolidation accepts that only for
+        single replicas.
+        """
+        view = self._view
+        if method == Method.REPAIR or not view.settings.checks_workload_health:
+            return
+        for shared in workload_health.list_shared_volumes(view, node.name):
+            is_together = shared.moves_together
+            for pod in (p for p in shared.pods if workload_health.is_serving(view, p)):
+                if (workload := last_replica.get_protected_workload(view, pod)) is None:
+                    continue
+                may_be_down = method in EVENTUAL_METHODS or not workload.has_several_replicas(view)
+                if not (is_together and may_be_down):
+                    other = next(other for other in shared.pods if other is not pod)
+                    failure = (
+                        f"it shares the ReadWriteOnce volume of claim {shared.claim} with pod "
+                        f"{'/'.join(other.key)}, and only one node can attach it"
+                    )
+                    yield KeptPod(pod, workload, failure)
 
     @cached_property
     def _recent_moves(self) -> dict[str, list[tuple[Disruption, MovedOwner]]]:
@@ -166,11 +197,13 @@ class ServingPods:
         view = self._view
         if view.settings.last_replica_wait_s is None or pod.runs_to_completion:
             return False
-        others = (other for other in workload.list_serving(view) if other.uid != pod.uid)
+        others = last_replica.list_other_replicas(view, pod, workload, self._moment)
         if method not in EVENTUAL_METHODS:
             # Its drain never relies on such a replica, and has no timeout that would end the wait.
             others = (p for p in others if not last_replica.may_go_at_any_time(view, p))
-        if any(others) or not workload.has_several_replicas(view, moved):
+        if any(others):
+            return False
+        if not last_replica.can_have_other_replica(view, pod, workload, moved, self._moment):
             return False
         return not surge_eligibility.will_surge(view, pod)
 

@@ -1,0 +1,94 @@
+"""A workload's health: which replicas serve, how long a new pod needs, and whether one can start.
+
+The controller, ``drain``, ``plan``, ``explain`` and ``check`` all take these answers from here.
+They are read from the pods and their owners alone, so they hold before any eviction, survive a
+restart, and change as soon as the cluster does.
+
+| principle | modules |
+|---|---|
+| Ready is trusted only if the pod's node and its restarts agree | ``pod_status``, ``replicas`` |
+| a failure that follows the node blames the node | ``stuck_nodes`` |
+| a failure that follows the image blames the image, whatever the owner | ``image_pulls`` |
+| a failure keeps a pod only if its successor would meet it | ``start_failures``, ``refusals`` |
+| a wait is as long as a start needs, and must be able to end | ``start_time``, ``shared_volumes`` |
+| a workload may decline all of this | ``opt_out`` |
+"""
+
+from unmoor.policy.workload_health.opt_out import OPT_OUT_REMEDY, is_opted_out
+from unmoor.policy.workload_health.pod_status import (
+    CRASH_LOOP,
+    MIN_FAILING_S,
+    describe_failure,
+    get_start_error,
+    get_unready_s,
+    has_new_error,
+    keeps_crashing,
+)
+from unmoor.policy.workload_health.refusals import describe_refusal, get_quota_refusal
+from unmoor.policy.workload_health.replicas import (
+    Workload,
+    count_ready,
+    get_workload,
+    is_complete,
+    is_reliable,
+    is_serving,
+    list_replicas,
+    merge_revisions,
+)
+from unmoor.policy.workload_health.shared_volumes import (
+    find_claim_of_all_replicas,
+    list_shared_volumes,
+)
+from unmoor.policy.workload_health.start_failures import (
+    StartFailures,
+    find_start_failure,
+    is_starting,
+    is_stuck_release,
+)
+from unmoor.policy.workload_health.start_time import (
+    MAX_START_S,
+    START_MARGIN,
+    StartTime,
+    describe_timeout,
+    get_start_time,
+    get_timeout_s,
+    measure_start_s,
+)
+from unmoor.policy.workload_health.stuck_nodes import STUCK_NODE_REMEDY, StuckNodes
+
+__all__ = [
+    "CRASH_LOOP",
+    "MAX_START_S",
+    "MIN_FAILING_S",
+    "OPT_OUT_REMEDY",
+    "START_MARGIN",
+    "STUCK_NODE_REMEDY",
+    "StartFailures",
+    "StartTime",
+    "StuckNodes",
+    "Workload",
+    "count_ready",
+    "describe_failure",
+    "describe_refusal",
+    "describe_timeout",
+    "find_claim_of_all_replicas",
+    "find_start_failure",
+    "get_quota_refusal",
+    "get_start_error",
+    "get_start_time",
+    "get_timeout_s",
+    "get_unready_s",
+    "get_workload",
+    "has_new_error",
+    "is_complete",
+    "is_opted_out",
+    "is_reliable",
+    "is_serving",
+    "is_starting",
+    "is_stuck_release",
+    "keeps_crashing",
+    "list_replicas",
+    "list_shared_volumes",
+    "measure_start_s",
+    "merge_revisions",
+]

@@ -1,0 +1,79 @@
+"""Decides whether admission or a quota keeps an owner from creating pods."""
+
+from __future__ import annotations
+
+from unmoor.engine.pods.requests import pod_requests
+from unmoor.model import kinds
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.quota import QuotaRefusal, parse_quota_refusal
+from unmoor.model.core.workload import ReplicaSet, StatefulSet
+from unmoor.model.moment import Moment
+from unmoor.model.quantity import QuantityError
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
+from unmoor.policy.workload_health.pod_status import (
+    MIN_FAILING_S,
+)
+from unmoor.policy.workload_health.replicas import (
+    list_replicas,
+)
+
+
+def describe_refusal(view: View, replica_set: ReplicaSet) -> str:
+    """Say why a ReplicaSet cannot create the pods that it lacks, or return "".
+
+    A terminating pod still counts against a quota, so a refusal proves nothing until it is gone.
+    """
+    failure = find_condition(replica_set.status.conditions, "ReplicaFailure")
+    if failure is None or not failure.is_true or failure.reason == "FailedDelete":
+        return ""
+    if len(list_replicas(view, replica_set.uid)) >= replica_set.spec.desired:
+        return ""
+    pods = view.pods_owned_by(replica_set.uid)
+    if "exceeded quota" in failure.message and any(pod.is_deleting for pod in pods):
+        return ""
+    detail = f": {truncate_text(failure.message)}" if failure.message else ""
+    return f"ReplicaSet {'/'.join(replica_set.key)} has the condition ReplicaFailure{detail}"
+
+
+def is_refused(view: View, stateful_set: StatefulSet, moment: Moment) -> bool:
+    """Return whether a StatefulSet lacks pods although nothing keeps it from creating them.
+
+    It has no condition for a refusal. Its status must have the same pods as the view, or the
+    controller may simply not have seen a deletion yet.
+    """
+    count, status = view.count_pods_owned_by(stateful_set.uid), stateful_set.status
+    if not count == status.replicas == status.ready_replicas < stateful_set.spec.desired:
+        return False
+    pods = view.pods_owned_by(stateful_set.uid)
+    return not view.count_unready_pods(stateful_set.uid) and not any(
+        moment.is_recent(pod.ready_changed_at, MIN_FAILING_S) for pod in pods
+    )
+
+
+def get_quota_refusal(replica_set: ReplicaSet) -> QuotaRefusal | None:
+    failure = find_condition(replica_set.status.conditions, "ReplicaFailure")
+    return parse_quota_refusal(failure.message) if failure and failure.is_true else None
+
+
+def frees_quota(view: View, replica_set: ReplicaSet, pod: Pod, moment: Moment) -> bool:
+    """Return whether only a full quota refuses pods, and this one leaves its successor the room.
+
+    Another owner that waits for the same quota could take that room first.
+    """
+    refusal = get_quota_refusal(replica_set)
+    try:
+        if refusal is None or not refusal.fits_after(pod_requests(pod)):
+            return False
+    except QuantityError:
+        return False
+    for other in view.all(kinds.REPLICA_SETS).values():
+        is_neighbor = other.namespace == pod.namespace and other.uid != replica_set.uid
+        waiting = get_quota_refusal(other) if is_neighbor and other.spec.desired else None
+        if waiting and waiting.quota == refusal.quota:
+            return False
+    stateful_sets = view.all(kinds.STATEFUL_SETS).values()
+    return not any(
+        s.namespace == pod.namespace and is_refused(view, s, moment) for s in stateful_sets
+    )

@@ -1,0 +1,163 @@
+"""Decides whether the pod that replaces an evicted one would become ready."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from unmoor.engine.pods.replacement import get_owner
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import PULL_ERRORS
+from unmoor.model.core.workload import ReplicaSet, StatefulSet
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.workload_health.image_pulls import ImagePulls
+from unmoor.policy.workload_health.pod_status import (
+    CONFIG_ERROR,
+    MIN_FAILING_S,
+    describe_failure,
+    get_start_error,
+    has_failed_late,
+    has_new_error,
+)
+from unmoor.policy.workload_health.refusals import (
+    describe_refusal,
+    frees_quota,
+    is_refused,
+)
+from unmoor.policy.workload_health.replicas import (
+    Workload,
+    get_parent_replicas,
+    list_replicas,
+)
+from unmoor.policy.workload_health.start_time import (
+    MAX_START_S,
+    get_start_limit_s,
+    get_start_time,
+)
+from unmoor.policy.workload_health.stuck_nodes import (
+    StuckNodes,
+)
+
+
+def is_starting(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether an unready pod can be expected to become ready by itself."""
+    if pod.is_ready or pod.is_deleting or pod.is_terminal or get_start_error(pod):
+        return False
+    since = pod.status.start_time or pod.metadata.creation_timestamp
+    # Reading the start time visits every sibling, so the bounds are tried first.
+    is_young = moment.is_recent(since, MIN_FAILING_S) or (
+        moment.is_recent(since, MAX_START_S)
+        and moment.is_recent(since, get_start_time(view, pod).limit_s)
+    )
+    return is_young and not find_start_failure(view, pod, moment)
+
+
+def find_start_failure(view: View, pod: Pod, moment: Moment) -> str:
+    """Return what shows that the pod's successor would not become ready, or ""."""
+    return StartFailures(view, moment).find(pod)
+
+
+class StartFailures:
+    """Finds the start failures of many pods in one view, and shares the work between them."""
+
+    def __init__(self, view: View, moment: Moment) -> None:
+        self._view, self._moment = view, moment
+        self._nodes, self._pulls = StuckNodes(view, moment), ImagePulls(view, moment)
+
+    def find(self, pod: Pod, *, only_lasting: bool = False) -> str:
+        """Return what shows that the pod's successor would not become ready, or "".
+
+        Except for its images, only the pod's direct owner is read. If a Deployment's rollout is
+        stuck, the old ReplicaSet still replaces its own pods.
+        """
+        view, moment, owner = self._view, self._moment, pod.metadata.controller
+        if owner is None or pod.is_daemon_or_static or pod.runs_to_completion:
+            return ""
+        controller, cause = get_owner(view, pod), ""
+        if isinstance(controller, ReplicaSet) and not frees_quota(view, controller, pod, moment):
+            cause = describe_refusal(view, controller)
+        suspects = (
+            *view.unready_pods_owned_by(owner.uid),
+            *view.restarted_pods_owned_by(owner.uid),
+        )
+        counted = [p for p in suspects if not (only_lasting and has_new_error(p, moment))]
+        if isinstance(controller, StatefulSet):
+            cause = _explain_no_pod(view, controller, pod, counted, moment)
+        if cause := cause or self._describe_siblings(pod, owner.uid, counted):
+            return cause
+        if failed := self._pulls.find_failed(pod):
+            return f"pod {'/'.join(failed.key)} is in {get_start_error(failed)} for the same image"
+        return ""
+
+    def _describe_siblings(self, pod: Pod, owner_uid: str, suspects: Iterable[Pod]) -> str:
+        view, moment = self._view, self._moment
+        live = (p for p in suspects if not (p.is_deleting or p.is_terminal))
+        if not (late := [p for p in live if describe_failure(p, MIN_FAILING_S, moment)]):
+            return ""
+        limit_s = get_start_limit_s(view, pod)
+        failures = {p.name: text for p in late if (text := describe_failure(p, limit_s, moment))}
+        siblings, controller = list_replicas(view, owner_uid), get_owner(view, pod)
+        if isinstance(controller, StatefulSet) and controller.keeps_old_revision(pod.name):
+            siblings = [s for s in siblings if controller.keeps_old_revision(s.name)]
+        failed = [s for s in siblings if s.name in failures and not self._nodes.is_at_fault(s)]
+        working = [s for s in siblings if s.is_ready and s.name not in failures]
+        found = _find_typical_failure(failed, working)
+        return failures[found.name] if found else ""
+
+
+def _explain_no_pod(
+    view: View, stateful_set: StatefulSet, pod: Pod, suspects: Iterable[Pod], moment: Moment
+) -> str:
+    """Say why a StatefulSet would not create the pod again, or return ""."""
+    name = f"StatefulSet {'/'.join(stateful_set.key)}"
+    if is_refused(view, stateful_set, moment):
+        return f"{name} does not create the pods that it lacks"
+    for earlier in (p for p in suspects if stateful_set.creates_first(p.name, pod.name)):
+        if earlier.is_deleting or not earlier.node_name:
+            is_late = moment.since_s(earlier.gone_by or earlier.created_at) >= MIN_FAILING_S
+            state = "is stuck terminating" if earlier.is_deleting else "has no node"
+            failure = f"pod {'/'.join(earlier.key)} {state}" if is_late else ""
+        else:
+            limit_s = get_start_limit_s(view, earlier)
+            failure = describe_failure(earlier, limit_s, moment)
+        if failure:
+            return f"{failure}, and {name} creates no later pod until that one is ready"
+    return ""
+
+
+def _find_typical_failure(failed: Sequence[Pod], working: Sequence[Pod]) -> Pod | None:
+    """Return a failed pod, unless its siblings show that it is a one-off.
+
+    A failed start is typical if most pods that were created since have failed too, or half of them
+    for a missing Secret or ConfigMap. Working pods say nothing about a failed pull, since they may
+    have found the image in a cache. Pods that failed long after their start count only if there
+    are several, and they are the majority.
+    """
+    if pulls := [pod for pod in failed if get_start_error(pod) in PULL_ERRORS]:
+        return max(pulls, key=lambda pod: pod.created_at)
+    if len(failed) <= max(len(working), 1):
+        failed = [p for p in failed if get_start_error(p) == CONFIG_ERROR or not has_failed_late(p)]
+    balance, failed_names = 0, {pod.name for pod in failed}
+    ordered = sorted((*failed, *working), key=lambda pod: pod.created_at)
+    for pod in reversed(ordered):
+        balance += 1 if pod.name in failed_names else -1
+        if pod.name in failed_names and balance >= (
+            0 if get_start_error(pod) == CONFIG_ERROR else 1
+        ):
+            return pod
+    return None
+
+
+def is_stuck_release(view: View, pod: Pod, workload: Workload, moment: Moment) -> bool:
+    """Return whether the pod is a single replica, beside which only failed revisions have pods."""
+    if len(workload.controller_uids) == 1 or get_parent_replicas(view, pod) != 1:
+        return False
+    others = [other for other in workload.list_pods(view) if other.uid != pod.uid]
+    return bool(others) and all(_has_failed(view, other, moment) for other in others)
+
+
+def _has_failed(view: View, pod: Pod, moment: Moment) -> bool:
+    if not pod.node_name:
+        return moment.since_s(pod.created_at) >= MIN_FAILING_S
+    failure = describe_failure(pod, get_start_limit_s(view, pod), moment)
+    return bool(failure) and not has_new_error(pod, moment)

@@ -1,0 +1,133 @@
+"""Estimates how long a new pod needs until it is ready, and derives timeouts from that."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from statistics import median_low
+from typing import NamedTuple
+
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import Container
+from unmoor.model.duration import format_duration
+from unmoor.model.moment import HOUR, MIN_TIME, MINUTE, to_utc
+from unmoor.model.state.snapshot import View
+from unmoor.policy.workload_health.pod_status import (
+    MIN_FAILING_S,
+    get_started_at,
+)
+
+MAX_START_S = 2 * HOUR
+"""No pod is given longer to start, whatever its probes allow."""
+START_MARGIN = 1.5
+"""A new pod may take this many times as long as the slowest running one did."""
+IMAGE_PULL_S = 1 * MINUTE
+"""A probe counts from the start of its container, so this is added to the time that it allows."""
+OUTLIER_FACTOR = 4
+"""A start is an outlier if it took over five minutes, and this many times the median."""
+
+
+class StartTime(NamedTuple):
+    """How long a new pod usually needs until it is ready, and how long it may take at most.
+
+    ``basis`` says where the limit comes from. All fields are empty if nothing is known.
+    """
+
+    usual_s: float = 0.0
+    limit_s: float = 0.0
+    basis: str = ""
+
+
+def get_start_time(view: View, pod: Pod, recorded_s: float = 0.0) -> StartTime:
+    """Return the start time of a pod like this one, from its probes and its running siblings.
+
+    ``recorded_s`` is the limit that a command found before it evicted the pods that showed it.
+    """
+    owner = pod.metadata.controller
+    siblings = view.pods_owned_by(owner.uid) if owner else (pod,)
+    measured_s = _select_slowest([s for p in siblings if (s := measure_start_s(view, p))])
+    delay_s, allowed_s = _read_probes(pod)
+    limit_s, basis = max(
+        (measured_s * START_MARGIN, f"its running pods needed {format_duration(measured_s)}"),
+        (allowed_s and allowed_s + IMAGE_PULL_S, f"its probes allow {format_duration(allowed_s)}"),
+        (recorded_s, "recorded before its pods were evicted"),
+        key=lambda option: option[0],
+    )
+    if limit_s > MAX_START_S:
+        limit_s, basis = MAX_START_S, f"{basis}, capped at {format_duration(MAX_START_S)}"
+    return StartTime(min(max(measured_s, delay_s), limit_s), limit_s, basis if limit_s else "")
+
+
+def measure_start_s(view: View, pod: Pod) -> float:
+    """Return how long a ready pod took to start, or 0 if that is unknown.
+
+    The Ready condition has only the time of its last change. After a restart of a container, or
+    long after the pod's start, that is the end of some later failure. A pod also becomes ready
+    again after its node was NotReady, so only the time since the node's recovery counts.
+    """
+    if not pod.is_ready or (ready_at := pod.ready_changed_at) is None:
+        return 0.0
+    if any(status.restart_count for status in pod.status.container_statuses):
+        return 0.0
+    start_s = (to_utc(ready_at) - get_started_at(pod)).total_seconds()
+    if not 0 < start_s <= MAX_START_S:
+        return 0.0
+    node = view.node(pod.node_name)
+    node_ready_at = (node.ready_changed_at if node else None) or MIN_TIME
+    since_node_s = (to_utc(ready_at) - to_utc(node_ready_at)).total_seconds()
+    return since_node_s if 0 <= since_node_s < start_s else start_s
+
+
+def _select_slowest(starts_s: Sequence[float]) -> float:
+    """Return the slowest start, ignoring outliers unless they are over a third of the pods.
+
+    A pod that has briefly failed its readiness probe looks as if it had started only then.
+    """
+    limit_s = max(OUTLIER_FACTOR * median_low(starts_s or [0.0]), MIN_FAILING_S)
+    usual = [start_s for start_s in starts_s if start_s <= limit_s]
+    return max(usual if 3 * len(usual) >= 2 * len(starts_s) else starts_s, default=0.0)
+
+
+def get_start_limit_s(view: View, pod: Pod) -> float:
+    """Return after how long a pod like this one has failed to start, if it reports no error."""
+    return max(get_start_time(view, pod).limit_s, MIN_FAILING_S)
+
+
+def _read_probes(pod: Pod) -> tuple[float, float]:
+    """Return the least and the most time that the probes give a pod until it is ready.
+
+    Sidecars start one after another, and then all other containers start together.
+    """
+    sidecars = [_read_container(c) for c in pod.spec.init_containers if c.startup_probe]
+    containers = [_read_container(container) for container in pod.spec.containers]
+    return (
+        sum(least for least, _ in sidecars) + max((least for least, _ in containers), default=0),
+        sum(most for _, most in sidecars) + max((most for _, most in containers), default=0),
+    )
+
+
+def _read_container(container: Container) -> tuple[float, float]:
+    least_s = most_s = 0
+    if startup := container.startup_probe:
+        least_s = startup.initial_delay_seconds
+        most_s = least_s + startup.period_seconds * startup.failure_threshold
+    if readiness := container.readiness_probe:
+        least_s = max(least_s, readiness.initial_delay_seconds)
+        most_s = max(most_s, least_s) + readiness.period_seconds * readiness.success_threshold
+    return max(least_s, 0), max(most_s, 0)
+
+
+def get_timeout_s(view: View, key: str, start_s: float) -> float:
+    """Return a setting's timeout for pods that may need ``start_s`` to start.
+
+    The default is only a minimum, but a value that the user has set applies as it is.
+    """
+    value_s = view.settings.get_timeout_s(key)
+    return value_s if view.settings.is_set(key) else max(value_s, min(start_s, MAX_START_S))
+
+
+def describe_timeout(view: View, key: str, start: StartTime) -> str:
+    """Return a timeout with its origin, as in ``12m (its running pods needed 8m)``."""
+    timeout_s = get_timeout_s(view, key, start.limit_s)
+    if timeout_s == view.settings.get_timeout_s(key):
+        return f"{format_duration(timeout_s)} ({key})"
+    return f"{format_duration(timeout_s)} ({start.basis})"
