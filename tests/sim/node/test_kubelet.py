@@ -118,13 +118,15 @@ async def test_idle_node_writes_only_lease_renewals_and_periodic_status() -> Non
 async def test_unwritten_renewals_keep_a_node_ready_until_its_kubelet_stops() -> None:
     cluster = Cluster()
     hollow = kubelets(cluster)
-    hollow.writes_every_renewal = False
+    hollow.max_lease_age_s = 120
     async with cluster.run_controllers(hollow, NodeLifecycleController(cluster.ctx)):
         await cluster.add_node("a")
         await cluster.wait(65)
         before = int(cluster.server.version)
-        await cluster.wait(3600)
-        assert int(cluster.server.version) - before == 2 + 12
+        for _ in range(360):
+            await cluster.wait(10)
+            assert age_s(cluster, "a") < 120
+        assert int(cluster.server.version) - before == 36 + 12
 
         hollow.crash("a", 600)
         await cluster.wait(35)

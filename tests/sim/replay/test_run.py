@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from pathlib import Path
 from typing import Any
@@ -21,8 +22,10 @@ from tests.support.app.node_group_dumps import (
 from unmoor.app.cli import main
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON
+from unmoor.runtime.ports import CloudError
 from unmoor.sim import fixtures, virtual_time
 from unmoor.sim.apiserver import ApiServer
+from unmoor.sim.replay import world
 from unmoor.sim.replay.run import ReplayReport, ReplayScenario, replay
 from unmoor.sim.replay.violations import ViolationKind
 from unmoor.sim.replay.world import Restored
@@ -222,3 +225,26 @@ def test_a_what_if_is_replayed(tmp_path: Path, edit: str, nodes: int) -> None:
     ]
     result = CliRunner().invoke(main, [*call, "--set", edit], catch_exceptions=False)
     assert json.loads(result.stdout)["figures"]["nodesAfter"] == nodes
+
+
+class WrongAccountCloud(world._PermissiveCloud):
+    """Finds no instance after three minutes, when the first Leases have become too old to count."""
+
+    async def get(self, provider_id):
+        if asyncio.get_running_loop().time() > 180:
+            raise CloudError("not-found", f"instance {provider_id} not found")
+        return await super().get(provider_id)
+
+    async def list(self, cluster):
+        return () if asyncio.get_running_loop().time() > 180 else await super().list(cluster)
+
+
+@pytest.mark.parametrize("settings", [{}, {"timing.heartbeatTimeout": "45s"}])
+def test_a_ready_node_that_the_cloud_does_not_find_stays(tmp_path, monkeypatch, settings):
+    monkeypatch.setattr(world, "_PermissiveCloud", WrongAccountCloud)
+    snapshot = load_snapshot(tmp_path, protected_node("a"), pod("web-0", "a"))
+    scenario = ReplayScenario(hours=0.3, churn=0, mode="standalone", settings=settings)
+
+    report = virtual_time.run(replay(snapshot, scenario))
+
+    assert (report.removed_nodes, report.stats.evictions) == ((), 0)

@@ -43,8 +43,6 @@ EXIT_CODE = f"{names.SIM_GROUP}/exit-code"
 READY = f"{names.SIM_GROUP}/ready"
 
 LEASES_KEY: Key = ("leases",)
-MAX_UNWRITTEN_S = 0.5 * HOUR
-"""How old the Lease of a running node may get, if renewals are kept in memory."""
 
 
 class KubeletDelays(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,9 +81,10 @@ class HollowKubelets(SimController):
         self.delays = delays
         self.label_aliases: LabelAliases | None = None
         """If set, nodes also get the labels that CSI drivers add: the fixed aliases and these."""
-        self.writes_every_renewal = True
-        """If not, which saves a long run much work, renewals go to ``ctx.renewals``. A Lease is
-        then written only now and then, and with its last renewal when its kubelet stops.
+        self.max_lease_age_s: float | None = None
+        """If set, which saves a long run much work, renewals go to ``ctx.renewals``. The Lease of
+        a Ready node is then written just often enough to stay younger than this, and with its last
+        renewal when its kubelet stops.
         """
         self._written: dict[str, datetime] = {}
         self.mounts = VolumeManager(ctx, self.enqueue, delays.unmount_s)
@@ -204,7 +203,7 @@ class HollowKubelets(SimController):
 
     async def _renew_leases(self, moment: Moment) -> float:
         """Renew all leases in one wake-up; a failed one is retried in the next."""
-        due = [(n, at) for n in self.store.sorted(NODES) if (at := self._renew(n.name, moment))]
+        due = [(n, at) for n in self.store.sorted(NODES) if (at := self._renew(n, moment))]
         for first in range(0, len(due), self.ctx.workers):
             batch = due[first : first + self.ctx.workers]
             if len(batch) == 1:
@@ -213,16 +212,19 @@ class HollowKubelets(SimController):
                 await asyncio.gather(*(self._write_lease(*item, moment) for item in batch))
         return moment.after(self.delays.lease_every_s)
 
-    def _renew(self, name: str, moment: Moment) -> datetime | None:
+    def _renew(self, node: Node, moment: Moment) -> datetime | None:
         """Return the renewal time to write to the node's Lease, or None if no write is due."""
+        name = node.name
         is_running = self.is_running(name)
-        if self.writes_every_renewal:
+        if self.max_lease_age_s is None:
             return moment.wall if is_running else None
         written = self._written.get(name)
         if not is_running:
             return None if (last := self.ctx.renewals.get(name)) == written else last
         self.ctx.renewals[name] = moment.wall
-        return None if moment.is_recent(written, MAX_UNWRITTEN_S) else moment.wall
+        is_fresh = moment.is_recent(written, self.max_lease_age_s - 2 * self.delays.lease_every_s)
+        # The controller follows each heartbeat of a node that is not Ready, to rule out a shutdown.
+        return None if is_fresh and node.is_ready else moment.wall
 
     async def _write_lease(self, node: Node, renewed_at: datetime, moment: Moment) -> None:
         ref = LEASES.ref(node.name, names.NODE_LEASES)

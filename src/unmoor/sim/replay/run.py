@@ -10,6 +10,7 @@ import msgspec
 
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.errors import Failure
+from unmoor.model.config import settings
 from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.moment import HOUR
 from unmoor.sim.environment import ControllerProcess, SimDelays
@@ -17,6 +18,7 @@ from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.sim.replay.churn import Churn
 from unmoor.sim.replay.demand_player import DemandPlayer
 from unmoor.sim.replay.karpenter_objects import check_provisioners
+from unmoor.sim.replay.objects import merge_settings
 from unmoor.sim.replay.recorder import ReplayRecorder
 from unmoor.sim.replay.report import ReplayReport, ReplayScenario
 from unmoor.sim.replay.trace_cluster import TraceCluster
@@ -52,10 +54,7 @@ async def replay(
         mode=mode,
         policy=scenario.policy,
     )
-    assert isinstance(env.cloud, SimulatedCloud)
-    env.cloud.spreads_zones = True
-    env.kubelets.writes_every_renewal = False
-    env.kubelets.images.is_throttled = True
+    _configure(env, scenario)
     async with env:
         recorder, churn = ReplayRecorder(env, scenario.settings), Churn(env, scenario.seed)
         player = DemandPlayer(env, scenario.demand) if scenario.demand else None
@@ -89,6 +88,14 @@ async def replay(
         return recorder.build_report(
             scenario, len(trace.events) if trace else (player or churn).events
         )
+
+
+def _configure(env: Restored, scenario: ReplayScenario) -> None:
+    assert isinstance(env.cloud, SimulatedCloud)
+    env.cloud.spreads_zones = True
+    config, _ = settings.read(merge_settings(env.survey.store, scenario.settings))
+    env.kubelets.max_lease_age_s = config.timing.heartbeat_timeout_s
+    env.kubelets.images.is_throttled = True
 
 
 def _choose_mode(snapshot: ClusterSnapshot, scenario: ReplayScenario) -> ReplayMode:
