@@ -357,3 +357,27 @@ def test_toleration_adds_no_taint() -> None:
     sim.schedule(*make_pods(2, tolerations=[{"operator": "Exists"}]))
 
     assert [state_node.taints for state_node in sim.state.nodes] == [()]
+
+
+BY_NAME = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["elsewhere"]}]}
+
+
+def test_only_the_expressions_of_a_preferred_term_count() -> None:
+    sim, term = Rounds(template()), BY_NAME | expressions((ZONE, "In", THREE))
+
+    plan = sim.schedule(pod("p", **node_affinity(preferred=(term,))))
+
+    assert (sim.state.nodes[0].labels[ZONE], plan.relaxed) == (THREE, {})
+
+
+def test_a_preferred_node_name_does_not_cost_a_pod_its_anti_affinity() -> None:
+    labels = {"app": "web"}
+    apart = {"labelSelector": {"matchLabels": labels}, "topologyKey": names.HOSTNAME}
+    spec = node_affinity(preferred=(BY_NAME, expressions((ZONE, "In", "unknown"))))
+    spec["affinity"]["podAntiAffinity"] = {
+        "preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "podAffinityTerm": apart}]
+    }
+
+    plan = Rounds(template()).schedule(*(pod(name, labels=labels, **spec) for name in "abc"))
+
+    assert (len(plan.node_claims), plan.relaxed) == (3, {})

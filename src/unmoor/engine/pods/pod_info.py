@@ -253,8 +253,7 @@ def build_base_info(
     pod_affinity, pod_anti_affinity = _build_affinity_terms(pod, view, affinity, kept)
     problems += _check_topology_keys((*pod_affinity, pod_anti_affinity))
     terms = None if node_affinity.required is None else node_affinity.required.node_selector_terms
-    preferred = [item.index for item in kept if item.kind == _NODE_AFFINITY]
-    preference = node_affinity.preferred[preferred[0]].preference if preferred else None
+    preference = _get_preferred_term(node_affinity, kept)
     needs = volumes.get_volume_requirements(pod, view)
     selector, aliases = pod.spec.node_selector, view.label_aliases
     alternatives, new_node_failures = build_alternatives(
@@ -341,6 +340,20 @@ def _list_preferences(pod: Pod, *, has_soft_taints: bool) -> tuple[_Preference, 
     if has_soft_taints:
         preferences.append(_Preference(_SOFT_TAINT, 0, "avoidance of PreferNoSchedule taints"))
     return tuple(preferences)
+
+
+def _get_preferred_term(
+    node_affinity: NodeAffinity, kept: Iterable[_Preference]
+) -> NodeSelectorTerm | None:
+    """Return the heaviest term that is left, without its matchFields, which Karpenter ignores.
+
+    A term that has nothing else requires nothing, and no lighter term takes its place.
+    """
+    index = next((item.index for item in kept if item.kind == _NODE_AFFINITY), None)
+    if index is None:
+        return None
+    expressions = node_affinity.preferred[index].preference.match_expressions
+    return NodeSelectorTerm(match_expressions=expressions) if expressions else None
 
 
 def _heaviest_first(weights: list[int]) -> list[int]:
