@@ -4,6 +4,7 @@ kind: Kustomization
 resources:
   - ../namespace.yaml
   - ../rbac.yaml
+  - ../record.yaml # needs Kubernetes 1.30
   - ../deployment.yaml
   - settings.yaml
 patches:

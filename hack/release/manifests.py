@@ -18,6 +18,7 @@ STACK_OUTPUTS = ("aws.clusterName", "aws.defaultInstanceProfile", "aws.interrupt
 MANIFESTS = {
     "deployment.yaml": PLAIN,
     "rbac.yaml": PLAIN,
+    "record.yaml": PLAIN,
     "rbac-simulated.yaml": PLAIN | {"cloud": "simulated"},
     "aws/settings.yaml": PLAIN | {"settings": dict.fromkeys(STACK_OUTPUTS, "CHANGE-ME")},
 }

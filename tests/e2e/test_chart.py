@@ -40,7 +40,6 @@ from unmoor.snapshot import pricing
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 
 ROLE = "arn:aws:iam::123456789012:role/unmoor"
-HAS_POLICIES = "--api-versions=admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy"
 PRICES = {"m5.large": {"*": {"on-demand": 0.088}}}
 MONITORING = {key: {"enabled": True} for key in ("serviceMonitor", "prometheusRule", "dashboard")}
 OPTIONS = {
@@ -180,9 +179,18 @@ def test_readiness_requires_the_writes_that_the_mode_is_granted(mode, api):
     assert set(map(str, permissions.list_writes(options))) == granted
 
 
-@pytest.mark.parametrize(("mode", "count"), [("observe", 1), ("beside", 1), ("rescue", 0)])
-def test_a_policy_lets_the_controller_create_only_its_record(mode, count):
-    text = template(mode, options=[HAS_POLICIES]).stdout
+@pytest.mark.parametrize(
+    ("mode", "options", "count"),
+    [
+        ("observe", [], 1),
+        ("beside", [], 1),
+        ("beside", ["--kube-version=v1.30.0-eks-036c24b"], 1),
+        ("beside", ["--kube-version=v1.29.15"], 0),
+        ("rescue", [], 0),
+    ],
+)
+def test_a_policy_lets_the_controller_create_only_its_record(mode, options, count):
+    text = template(mode, options=options).stdout
 
     assert "kind: Deployment" in text
     assert text.count("expression: object.metadata.name == 'unmoor-record'") == count
@@ -324,7 +332,7 @@ def test_dry_run_rejects_a_pod_that_is_not_restricted(plane):
 
 
 def test_an_observer_can_write_its_record_and_no_other_config_map(plane):
-    manifests = render("observe", release="recording", options=[HAS_POLICIES])
+    manifests = render("observe", release="recording")
     plane.create(*(m for m in manifests if m["kind"].startswith(("Role", "ValidatingAdmission"))))
 
     def run(*args, body=None):

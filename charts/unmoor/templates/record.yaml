@@ -1,4 +1,5 @@
-{{- if and (ne .Values.mode "rescue") (.Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy") }}
+{{- /* `helm template` does not know the kinds of a cluster. "-0" admits versions such as v1.30.0-eks-1. */ -}}
+{{- if and (ne .Values.mode "rescue") (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
 {{- $name := printf "%s-record" .Release.Name -}}
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
