@@ -13,7 +13,7 @@ import msgspec
 
 from unmoor.cloud.catalog.instance_types import SPOT_NOTE, ec2_types, list_name
 from unmoor.errors import Failure
-from unmoor.inputs.files import InputError, read_text
+from unmoor.inputs.files import InputError, LimitError, read_text
 from unmoor.model.cloudprovider import price_file, pricing
 from unmoor.model.cloudprovider.pricing import PriceBook, PriceError
 from unmoor.model.cloudprovider.types import InstanceType
@@ -90,6 +90,8 @@ def read_price_text(spec: str) -> str:
     """
     try:
         return read_text(spec) if spec and not pricing.is_percentage(spec) else ""
+    except LimitError as error:
+        raise Failure(f"--prices {spec}: {error}. {price_file.BULK_LIST_HINT}") from None
     except InputError as error:
         if number := _NUMBER.fullmatch(spec):
             remedy = f"write {spec if number[1] else f'+{spec}'}% for a percentage"

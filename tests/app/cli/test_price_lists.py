@@ -3,9 +3,12 @@
 import pytest
 
 from tests.support.app.v1_dumps import member, node_pool, plan
+from unmoor.errors import Failure
+from unmoor.inputs.files import MAX_FILE_BYTES
 from unmoor.model import names
 from unmoor.model.cloudprovider import price_file
 from unmoor.model.cloudprovider.pricing import PriceError
+from unmoor.snapshot.instance_types import PriceSource
 
 HEADER = "type,zone,capacity type,USD per hour\n"
 ROW = "m5.2xlarge,*,on-demand,0.5\n"
@@ -67,3 +70,30 @@ def test_one_odd_row_gets_a_warning(tmp_path, row, cause):
 def test_unclear_columns_are_not_guessed(text, cause):
     with pytest.raises(PriceError, match=cause):
         price_file.read("p.csv", text)
+
+
+EXCERPT = """\
+"FormatVersion","v1.0"
+"SKU","OfferTermCode","TermType","PricePerUnit","Instance Type","MarketOption"
+"A","B","OnDemand","0.5","m5.2xlarge","OnDemand"
+"""
+
+
+def test_an_excerpt_of_the_bulk_price_list_is_read():
+    assert price_file.read("p.csv", EXCERPT).listed == {("m5.2xlarge", "*", "on-demand"): 0.5}
+
+
+@pytest.mark.parametrize(
+    ("text", "padding"),
+    [
+        pytest.param(EXCERPT + "C,B,OnDemand,0.045,,", 0, id="no type"),
+        pytest.param(EXCERPT + "C,B,OnDemand,0,m5.2xlarge,CapacityBlock", 0, id="second row"),
+        pytest.param('{"formatVersion": "v1.0", "products": {}}', 0, id="JSON"),
+        pytest.param(EXCERPT, MAX_FILE_BYTES, id="too large"),
+    ],
+)
+def test_the_bulk_price_list_is_refused_by_name(tmp_path, text, padding):
+    (path := tmp_path / "index").write_text(text + " " * padding)
+
+    with pytest.raises(Failure, match="AWS's bulk price list is not supported: copy the prices"):
+        PriceSource(str(path))

@@ -35,10 +35,15 @@ MAX_PRICE_USD_PER_H = 100_000.0
 """Over a hundred times the price of the most expensive EC2 type."""
 COLUMNS = ("type", "zone", "capacity type", "usd per hour")
 JSON_FORMAT_HINT = 'use the format {type: {zone or "*": {capacity type: USD per hour}}}'
+BULK_LIST_HINT = (
+    "AWS's bulk price list is not supported: copy the prices that you need into a CSV file with "
+    "the columns type,zone,capacity type,USD per hour"
+)
 DELIMITERS = ",;\t|"
 MAX_TITLE_ROWS = 50
 
 _NUMBER = re.compile(r"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]{1,4})?")
+_BULK_LIST = re.compile(r'[\s{"]*(?:formatVersion|SKU\W+OfferTermCode)\b', re.IGNORECASE)
 _SEPARATORS = re.compile(r"[\s_-]+")
 _DOLLARS = re.compile(r"\A(?:US ?\$|USD|\$)|(?:US ?\$|USD|\$)\Z", re.IGNORECASE)
 _PER_HOUR = re.compile(r"(?:hourly|(?:per |/ ?)h(?:r|our)?)\Z", re.IGNORECASE)
@@ -69,7 +74,7 @@ _FILTERS: dict[str, Callable[[str], object]] = {
     aws_terms.PLATFORM_COLUMN: lambda cell: aws_terms.LINUX.fullmatch(aws_terms.squash(cell)),
     aws_terms.TENANCY_COLUMN: lambda cell: aws_terms.SHARED.fullmatch(aws_terms.squash(cell)),
     "(price|pricing)?unit": lambda cell: not _OTHER_UNIT.search(cell),
-    # AWS's bulk price list has further rows for each type, which these columns tell apart.
+    # An excerpt of AWS's price list may have further rows for a type, which differ in these.
     "termtype": lambda cell: aws_terms.squash(cell) != "reserved",
     "capacitystatus": lambda cell: "reservation" not in aws_terms.squash(cell),
     "preinstalledsw": lambda cell: "sql" not in aws_terms.squash(cell),
@@ -108,7 +113,16 @@ def read(file: str, text: str, *, fallback_factor: float | None = None) -> Price
     ``fallback_factor`` is explained in PriceBook. Raises PriceError naming file, location, value
     and remedy.
     """
-    text = _END_MARKER.sub("", text)
+    try:
+        return _read_book(file, _END_MARKER.sub("", text), fallback_factor)
+    except PriceError as error:
+        # An excerpt may be readable, but the whole list has too many other rows to correct.
+        if _BULK_LIST.match(text):
+            raise PriceError(f"{file}: {BULK_LIST_HINT} ({error})") from None
+        raise
+
+
+def _read_book(file: str, text: str, fallback_factor: float | None) -> PriceBook:
     is_json = file.lower().endswith(".json") or text.lstrip().startswith(("{", "["))
     skipped: list[str] = []
     ignored: dict[int, str] = {}
