@@ -34,11 +34,28 @@ def list_samples():
         for at_s in range(offset_s, WEEK_S, 120):
             yield f'{web},cluster="prod",pod="{exporter}"}} {2 + at_s // 3600 % 2} {START_S + at_s}'
     yield f'{web},cluster="staging"}} 50 {END_S - 60}'
+    yield from list_samples_without_cluster()
     db = 'cluster="prod",namespace="monitoring",exported_namespace="default",statefulset="db"'
     for at_s in range(0, WEEK_S, 120):
         if not 24 * HOUR < at_s < 27 * HOUR:
             yield f"{METRICS['statefulset']}{{{db}}} 1 {START_S + at_s}"
     yield "# EOF\n"
+
+
+def list_samples_without_cluster():
+    """Only the job ``shared`` has two clusters. The others have two exporters in one."""
+    hour = range(60)
+    counts = {
+        'job="shared",site="eu",pod="a"': dict.fromkeys(hour, 2),
+        'job="shared",site="us",pod="b"': dict.fromkeys(hour, 9),
+        'job="lagging",pod="a"': {minute: minute + 1 for minute in hour},
+        'job="lagging",pod="b"': {minute: minute for minute in hour},
+        'job="restarted",pod="a"': dict.fromkeys(hour[:29], 2),
+        'job="restarted",pod="b"': dict.fromkeys(hour[29:], 9),
+    }
+    for labels, by_minute in counts.items():
+        series = f'{METRICS["deployment"]}{{namespace="default",deployment="web",{labels}}}'
+        yield from (f"{series} {n} {END_S - 3600 + 60 * at}" for at, n in by_minute.items())
 
 
 @pytest.fixture(scope="module")
@@ -109,6 +126,10 @@ def test_a_replay_follows_the_time_before_its_dump(url, tmp_path):
     [
         ("prometheus", "several clusters (prod, staging); select one"),
         ('prometheus{cluster="typo"}', "has no samples of kube_deployment_spec_replicas{cluster="),
+        (
+            'prometheus{job="shared"}',
+            "default/web disagree for 10m or more; they differ in site (eu, us); select one",
+        ),
         ("prometheus{cluster=prod}", "parse error"),
     ],
 )
@@ -116,3 +137,12 @@ def test_a_wrong_selection_is_named(url, tmp_path, demand, message):
     result = replay(url, tmp_path, demand)
 
     assert (result.exit_code, message in result.output) == (1, True), result.output
+
+
+@pytest.mark.parametrize(
+    ("selector", "last"), [('{job="lagging"}', 60), ('{job="restarted"}', 9), ('{site="eu"}', 2)]
+)
+async def test_exporters_of_one_cluster_may_differ_briefly(url, selector, last):
+    recording = await read_recording(PrometheusClient(url, timeout_s=60), selector, END_S, HOUR)
+
+    assert recording.series[WEB].changes[-1][1] == last
