@@ -27,6 +27,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
+from unmoor.policy.disruption.holds.budget_accounting import get_budget_counts
 from unmoor.policy.disruption.schedules import (
     budgets,
     domains,
@@ -36,7 +37,6 @@ from unmoor.policy.disruption.schedules import (
     windows,
 )
 from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.selection.budget_accounting import get_budget_counts
 from unmoor.policy.disruption.types import MAX_BATCH_NODES, Candidate, CandidateResult
 from unmoor.policy.methods import drift
 from unmoor.policy.methods.rolling_replacement import TRANSIENT_BLOCKERS

@@ -6,11 +6,12 @@ same verdicts, so each has both structured evidence and a one-sentence message.
 
 from __future__ import annotations
 
+from datetime import datetime
 from enum import StrEnum
 
 import msgspec
 
-from unmoor.model.core.meta import Ref
+from unmoor.model.core.meta import Key, Ref
 
 
 class Method(StrEnum):
@@ -121,6 +122,8 @@ class Reason(StrEnum):
     """
     CAPACITY_BUFFER = "capacity-buffer"
     """A CapacityBuffer would lose room, or one cannot be read and the node is empty."""
+    RULE_FAILED = "rule-failed"
+    """A rule raised an error, so what it was checking stays. The message gives rule and error."""
     # Emptiness.
     NOT_CONFIGURED = "not-configured"
     NOT_EMPTY = "not-empty"
@@ -294,6 +297,59 @@ NOT_APPLICABLE_REASONS = {
 """Reasons that only mean that a method does not apply to a node."""
 
 
+class Scope(StrEnum):
+    """How far a hold reaches."""
+
+    CLUSTER = "cluster"
+    POOL = "pool"
+    NODE = "node"
+
+
+class Ends(StrEnum):
+    """What ends a hold."""
+
+    SOON = "soon"
+    """Work that is under way, such as another command or a pod that is starting."""
+    AT_TIME = "at-time"
+    """The time in ``Hold.until``."""
+    WITH_CAUSE = "with-cause"
+    """A change that may or may not come by itself, such as the recovery of a workload."""
+    BY_USER = "by-user"
+    """Only an action of the user."""
+
+
+class Hold(msgspec.Struct, frozen=True, gc=False):
+    """Why nodes stay although a method would remove them. See ``policy.disruption.holds``."""
+
+    reason: Reason
+    cause: str
+    remedy: str
+    ends: Ends
+    until: datetime | None = None
+    """When the hold ends at the latest, if nothing else changes."""
+    evidence: dict[str, str | int | float | bool] = {}
+    pods: tuple[Key, ...] = ()
+    """The pods that it protects. It is empty if it concerns the node as a whole."""
+    note: str = ""
+    """A clause about the deadline of the wait."""
+    omits_remedy: bool = False
+    """Events and logs leave the remedy out, so only reports show it."""
+    has_event: bool = True
+    is_routine: bool = False
+    is_warning: bool = False
+    may_wait: bool = True
+    """Whether a running command waits for the end of the hold, instead of releasing the node."""
+    scope: Scope | None = None
+    """``find_holds`` sets it to that of the rule, unless the check has chosen one."""
+    rule: str = ""
+    """The name of the rule, which ``find_holds`` sets."""
+
+    @property
+    def message(self) -> str:
+        parts = (self.cause, "" if self.omits_remedy else self.remedy, self.note)
+        return "; ".join(filter(None, parts))
+
+
 class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """The result of one check for one object.
 
@@ -319,6 +375,12 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """Other objects on which the event is published, such as the node's NodeClaim."""
     cause: str = ""
     """The message without its lead-in, for reports that already name the method or command."""
+    hold: Hold | None = None
+    """The hold that the verdict reports, if a rule of the table has blocked the node."""
+
+    @property
+    def ends_soon(self) -> bool:
+        return self.hold is not None and self.hold.ends is Ends.SOON
 
     @property
     def needs_attention(self) -> bool:

@@ -13,9 +13,11 @@ from unmoor.model.core.pod_spec import TopologySpreadConstraint
 from unmoor.model.core.taint import Toleration
 from unmoor.model.disruption import DisruptedNode, DisruptionPhase, MovedOwner
 from unmoor.policy.disruption.health import workload_recovery
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods import registry
-from unmoor.policy.verdict import Method
 
 POOL = consolidating_pool()
 LABELS = {"app": "web"}
@@ -56,10 +58,9 @@ def build(*pods, ready=3, own="", cooldown_s=0.0, phase=DisruptionPhase.DELETING
 def find_lock(ctx):
     view = ctx.view
     pods = tuple(view.pods_on("b"))
-    verdict = ctx.locks.check(
-        Candidate(view.node("b"), view.node_claim("m-b"), POOL, pods), Method.CONSOLIDATION
-    )
-    return verdict.message if verdict else ""
+    candidate = Candidate(view.node("b"), view.node_claim("m-b"), POOL, pods)
+    holds = find_holds(HoldContext.for_pass(ctx), candidate, table.select("command-locks"))
+    return holds[0].message if holds else ""
 
 
 def spread(on, **fields):

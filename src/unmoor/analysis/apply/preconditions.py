@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from math import inf
 
 import msgspec
 from msgspec.structs import replace
@@ -34,7 +33,8 @@ from unmoor.policy import pods
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, diagnose
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import circuit_breakers, local_data
+from unmoor.policy.disruption.holds import local_data, table
+from unmoor.policy.disruption.holds.find import find_open_breakers
 from unmoor.policy.disruption.selection import backoff
 from unmoor.policy.disruption.selection.eligibility import OVERRIDES
 from unmoor.policy.disruption.types import Candidate, CandidateResult, Command, RemovalRejection
@@ -194,8 +194,10 @@ def validate_command(
         raise PreconditionError(
             f"only {len(nodes)} of the {len(planned.nodes)} nodes to replace still exist"
         )
-    breakers = circuit_breakers.evaluate_breakers(view, -inf, moment).values()
-    if open_breakers := [b.message for b in breakers if b and planned.method not in b.exempt]:
+    breakers = find_open_breakers(view, moment)
+    if open_breakers := [
+        b.message for b in breakers if planned.method in table.get_rule(b.rule).methods
+    ]:
         raise PreconditionError(*open_breakers)
     draft = Disruption(spec=DisruptionSpec(method=planned.method))
     results = [revalidate_node(view, draft, node, moment) for node in nodes]

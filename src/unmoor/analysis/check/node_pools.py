@@ -22,8 +22,8 @@ from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
 from unmoor.policy import lifetime
 from unmoor.policy.disruption.health import node_health, rollout
+from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules import budgets, windows
-from unmoor.policy.disruption.selection import budget_accounting
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize

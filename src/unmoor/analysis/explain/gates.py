@@ -7,7 +7,6 @@ feature gates. One fails exactly when the controller returned a verdict with one
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from math import inf
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -28,9 +27,10 @@ from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import circuit_breakers
+from unmoor.policy.disruption.holds import budget_accounting, table
+from unmoor.policy.disruption.holds.find import find_holds, find_open_breakers, get_exempt_methods
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.schedules import budgets, drain_timing, pace, windows
-from unmoor.policy.disruption.selection import budget_accounting
 from unmoor.policy.disruption.worth.removal import MIN_SAVINGS_SETTING
 from unmoor.policy.termination import drain, pdb_advice, surge_eligibility
 from unmoor.policy.verdict import Reason, Verdict
@@ -301,17 +301,16 @@ def build_cluster_section(ctx: DisruptionContext, method: str = "") -> GateSecti
     breakers = [
         GateCheck(
             "circuit breakers",
-            GateResult.INFO if method in breaker.exempt else GateResult.REFUSE,
-            breaker.message
-            + (f"; this does not hold {method}" if method in breaker.exempt else ""),
+            GateResult.INFO if method in exempt else GateResult.REFUSE,
+            breaker.message + (f"; this does not hold {method}" if method in exempt else ""),
             str(Reason.CIRCUIT_BREAKER_OPEN),
             until=breaker.until,
         )
         for breaker in (
-            *circuit_breakers.evaluate_breakers(ctx.view, -inf, ctx.moment).values(),
-            *map(circuit_breakers.OpenBreaker, circuit_breakers.check_apply_only_mode(ctx.view)),
+            *find_open_breakers(ctx.view, ctx.moment),
+            *find_holds(HoldContext.for_pass(ctx), None, table.select("apply-only")),
         )
-        if breaker is not None
+        for exempt in [get_exempt_methods(ctx.view, [breaker])]
     ] or [GateCheck("circuit breakers", GateResult.PASS, "no circuit breaker is open")]
     return GateSection("Cluster", (*running, *breakers))
 

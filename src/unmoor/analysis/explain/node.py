@@ -36,14 +36,18 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.bill import read_bill
 from unmoor.policy.disruption.concurrency import CommandLocks
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.holds import budget_accounting, table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.schedules import domains, max_wait, pace, pod_windows, windows
-from unmoor.policy.disruption.selection import budget_accounting, causes, eligibility
+from unmoor.policy.disruption.selection import causes, eligibility
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,
     Command,
     Proposal,
     accept_candidate,
+    to_verdict,
 )
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.methods import registry as methods_registry
@@ -94,9 +98,8 @@ def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
         return _explain_ineligible(ctx, node, explanation)
     # A running command only delays the node, so the methods are evaluated without its locks.
     ctx.locks = CommandLocks(ctx.view, (), ctx.moment)
-    locked = CommandLocks(ctx.view, ctx.other_commands, ctx.moment).check(
-        candidate, Method.LIFECYCLE
-    )
+    held = find_holds(HoldContext(ctx.view, ctx.moment), candidate, table.select("command-locks"))
+    locked = to_verdict(candidate, Method.LIFECYCLE, held[0]) if held else None
     if locked is not None and not cluster.failures:
         gate = gates.build_gate(ctx, node, "concurrency", locked)
         cluster = replace(cluster, gates=(gate, *cluster.gates[1:]))

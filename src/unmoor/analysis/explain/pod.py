@@ -27,8 +27,10 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection import causes, eligibility
-from unmoor.policy.disruption.types import block_candidate
+from unmoor.policy.disruption.holds import protected_pods, replicas
+from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.disruption.selection import causes
+from unmoor.policy.disruption.types import to_verdict
 from unmoor.policy.disruption.workloads import (
     do_not_disrupt,
     job_failure,
@@ -135,9 +137,10 @@ def _build_annotation_gate(
 
 def _work_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCheck]:
     if (candidate := ctx.candidate_cache.candidates.get(node.name)) is not None:
-        for hold in eligibility.check_work(ctx.candidate_cache, candidate, Method.LIFECYCLE, pod):
-            verdict = block_candidate(candidate, Method.LIFECYCLE, hold)
-            yield gates.build_gate(ctx, node, gates.WORK, verdict)
+        for hold in protected_pods.check_work(HoldContext.for_pass(ctx), candidate):
+            if pod.key in hold.pods:
+                verdict = to_verdict(candidate, Method.LIFECYCLE, hold)
+                yield gates.build_gate(ctx, node, gates.WORK, verdict)
     if problem := running_work.describe_malformed_cost(pod):
         remedy = running_work.RESTART_COST_REMEDY
         yield GateCheck(gates.WORK, GateResult.INFO, problem, remedy=remedy)
@@ -149,11 +152,9 @@ def _work_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCh
 def _workload_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCheck]:
     if (candidate := ctx.candidate_cache.candidates.get(node.name)) is None:
         return
-    for rejection in (
-        *eligibility.check_schedulers(ctx.view, [pod]),
-        *eligibility.check_workloads(ctx.candidate_cache, replace(candidate, pods=(pod,))),
-    ):
-        verdict = block_candidate(candidate, Method.LIFECYCLE, rejection)
+    holds, alone = HoldContext.for_pass(ctx), replace(candidate, pods=(pod,))
+    for hold in (*protected_pods.check_schedulers(holds, alone), *replicas.check(holds, alone)):
+        verdict = to_verdict(candidate, Method.LIFECYCLE, hold)
         yield gates.build_gate(ctx, node, gates.WORKLOADS, verdict)
 
 

@@ -14,8 +14,8 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY
 from unmoor.model.kinds import PDBS
 from unmoor.model.moment import add_seconds
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules import expiry, max_wait
-from unmoor.policy.disruption.selection import budget_accounting
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.methods import registry as methods_registry

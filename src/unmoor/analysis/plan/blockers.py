@@ -38,8 +38,8 @@ from unmoor.policy import observe_mode, pause, pods
 from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
 from unmoor.policy.disruption.bill import read_bill
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules import budgets, drain_timing, pace, pod_windows, windows
-from unmoor.policy.disruption.selection import budget_accounting
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import (
     do_not_disrupt,

@@ -31,7 +31,7 @@ from unmoor.policy import pods, workload_health
 from unmoor.policy.disruption.bill import Bill, read_bill
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.selection import budget_accounting
+from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.disruption.workloads import (
     job_failure,

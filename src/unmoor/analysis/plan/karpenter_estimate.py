@@ -18,7 +18,7 @@ from unmoor.model import kinds, names
 from unmoor.model.karpenter import unknown_values
 from unmoor.policy.consolidation import karpenter_rules as rules
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection import budget_accounting, eligibility
+from unmoor.policy.disruption.selection import batches, eligibility
 from unmoor.policy.disruption.types import Candidate, Proposal, build_proposal
 from unmoor.policy.disruption.worth.removal import Removal, try_removal
 from unmoor.policy.methods import registry
@@ -121,9 +121,7 @@ def _search(
     scan = spec.screen(ctx, eligibility.scan_pass(ctx, spec.method, spec.should_disrupt))
     if scan.candidates and ctx.simulation is not None:
         ordered = rules.sort_candidates(ctx, scan.candidates)
-        scan, allowed = budget_accounting.filter_individually_allowed(
-            ctx, scan, ordered, spec.budget_reason
-        )
+        scan, allowed = batches.filter_individually_allowed(ctx, scan, ordered)
         if removal := find(ctx, allowed):
             # The room that was planned for bare pods stays free, since they do not come back.
             bare = {pod.key for node in removal.nodes for pod in node.pods if pod.is_unmanaged}

@@ -27,12 +27,13 @@ from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import node_health
-from unmoor.policy.disruption.holds import circuit_breakers
-from unmoor.policy.disruption.selection import budget_accounting, eligibility
+from unmoor.policy.disruption.holds import budget_accounting
+from unmoor.policy.disruption.holds.find import find_open_breakers, get_exempt_methods
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import Command, Proposal
 from unmoor.policy.methods import deadlines, timers, waiting
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.verdict import Hold, Method, Reason, Verdict
 
 MAX_NODE_STEPS = 50_000
 """By default, the maximum number of commands in a plan is this value divided by the node count.
@@ -202,7 +203,7 @@ class Planner:
             return self._build_deletion(node_names, node_health.DELETED_BY_KARPENTER)
         if not (breakers := self._wait_for_breakers()):
             return self._search(index, self.scope.methods)
-        exempt = circuit_breakers.get_exempt_methods(breakers)
+        exempt = frozenset[str](get_exempt_methods(self.projection, breakers))
         exempt &= self.scope.methods or exempt
         if exempt and (command := self._search(index, exempt)):
             return command
@@ -315,12 +316,11 @@ class Planner:
             return False
         return not all(running_removals.get_waits_s(self.projection).values())
 
-    def _wait_for_breakers(self) -> list[circuit_breakers.OpenBreaker]:
+    def _wait_for_breakers(self) -> list[Hold]:
         """Wait for circuit breakers that close in time. Return the others."""
         projection, waited_s = self.projection, 0.0
         while True:
-            results = circuit_breakers.evaluate_breakers(projection, -inf, projection.moment)
-            breakers = [*filter(None, results.values())]
+            breakers = find_open_breakers(projection, projection.moment)
             wait_s = max(
                 (timers.get_left_s(projection.moment, b.until) for b in breakers), default=inf
             )

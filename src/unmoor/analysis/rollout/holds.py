@@ -13,8 +13,9 @@ from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules import budgets, drain_timing, pace
-from unmoor.policy.disruption.selection import budget_accounting, eligibility
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.methods import drift
 from unmoor.policy.verdict import Method, Reason, Verdict
 

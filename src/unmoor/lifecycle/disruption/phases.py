@@ -46,6 +46,7 @@ from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import failed_workloads, stall, workload_recovery
 from unmoor.policy.disruption.health.workload_recovery import UnrecoveredWorkload
+from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.types import Candidate, CandidateResult
 from unmoor.policy.methods.registry import (
     check_still_removable,
@@ -327,7 +328,7 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
     if blocked:
         return TemporarilyBlocked(blocked)
     if over_budget := drain_start.check_budgets(view, command, remaining, moment):
-        may_wait = not has_timed_out and drain_start.is_budget_freed_soon(view, command)
+        may_wait = not has_timed_out and budget_accounting.is_budget_freed_soon(view, command)
         return TemporarilyBlocked(over_budget) if may_wait else ExcludingNodes(over_budget)
     wait = _ValidationWait(0.0, "replacements are ready")
     failure = _validate(view, command, memory, _candidates(results), wait, moment)

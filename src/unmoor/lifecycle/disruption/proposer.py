@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator
 
 import msgspec
 
@@ -21,14 +21,16 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import circuit_breakers
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_holds, find_open_breakers, get_exempt_methods
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import Proposal
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import waiting
 from unmoor.policy.modes import get_mode
 from unmoor.policy.observe_mode import get_assumed_removed, is_any_observed, is_at_observed_limit
 from unmoor.policy.provisioning import offerings
-from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Method, Reason, Verdict
+from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Hold, Method, Reason, Verdict
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -49,11 +51,11 @@ class Memory(msgspec.Struct, frozen=True):
     idle: IdleSearch | None = None
 
 
-def circuit_breaker_gauges(
-    breakers: Mapping[str, circuit_breakers.OpenBreaker | None],
-) -> Iterator[MetricSample]:
-    for name, cause in breakers.items():
-        yield MetricSample("deprovisioning_braked", {"brake": name}, float(bool(cause)))
+def circuit_breaker_gauges(view: View, breakers: Iterable[Hold]) -> Iterator[MetricSample]:
+    opened = {breaker.rule for breaker in breakers}
+    for name in (rule.name for rule in table.BREAKERS):
+        if name != "karpenter-down" or view.identity.is_beside:
+            yield MetricSample("deprovisioning_braked", {"brake": name}, float(name in opened))
 
 
 CONDITIONS_WAIT_S = 30.0
@@ -62,19 +64,16 @@ MAX_EVENTS_PER_PASS = 100
 
 
 def reconcile(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
-    breakers = circuit_breakers.evaluate_breakers(
-        view, memory.simulator.get_first_pass_time(moment), moment
-    )
-    causes = tuple(breaker.message for breaker in breakers.values() if breaker)
-    apply_only = circuit_breakers.check_apply_only_mode(view)
-    exempt = frozenset() if apply_only else circuit_breakers.get_exempt_methods(breakers.values())
-    if causes := causes + apply_only:
+    breakers = find_open_breakers(view, moment, memory.simulator.get_first_pass_time(moment))
+    breakers += find_holds(HoldContext(view, moment), None, table.select("apply-only"))
+    if causes := tuple(breaker.message for breaker in breakers):
+        exempt = get_exempt_methods(view, breakers)
         memory = msgspec.structs.replace(memory, idle=None)
         rest = _search(view, memory, moment, exempt) if exempt else _untaint(view, memory, moment)
         step = join(_report_circuit_breakers(view, causes, memory, moment), rest)
     else:
         step = _search(view, memory, moment)
-    return join(step, Step(metrics=tuple(circuit_breaker_gauges(breakers))))
+    return join(step, Step(metrics=tuple(circuit_breaker_gauges(view, breakers))))
 
 
 def _untaint(view: View, memory: Memory, moment: Moment) -> Step[Memory]:

@@ -19,8 +19,11 @@ from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import rfc3339
-from unmoor.policy import observe_mode, pods
+from unmoor.policy import pods
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_verdicts
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.schedules import drain_timing, max_wait
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import Proposal
@@ -101,13 +104,11 @@ def _check_skipped_methods(ctx: DisruptionContext, proposal: Proposal) -> Iterat
         if spec.method in proposal.eligible:
             continue
         scan = spec.screen(ctx, eligibility.scan_pass(ctx, spec.method, spec.should_disrupt))
-        for candidate in scan.candidates:
-            if observe_mode.get_observe_reason(ctx.view, spec.method, candidate.node_pool):
-                continue
-            if held := ctx.drain_timing.check(
-                candidate, spec.method, spec.budget_reason(candidate)
-            ):
-                yield held
+        holds, rules = (
+            HoldContext.for_pass(ctx, spec.method),
+            table.select("observe-mode", "pod-windows"),
+        )
+        yield from find_verdicts(holds, scan.candidates, rules).values()
 
 
 def patch_taints(node: Node, cause: str) -> Patch:

@@ -29,7 +29,7 @@ from unmoor.policy.consolidation.verdicts import (
 )
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.selection import budget_accounting, eligibility
+from unmoor.policy.disruption.selection import batches, eligibility
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateScan,
@@ -84,9 +84,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
     order = ctx.view.settings.consolidation_order or FEWEST_PODS
     ordered = cost.sort_candidates(scan.candidates, order, ctx.moment)
     target = Target(ctx, scan, ordered)
-    scan, allowed = budget_accounting.filter_individually_allowed(
-        ctx, scan, ordered, get_budget_reason
-    )
+    scan, allowed = batches.filter_individually_allowed(ctx, scan, ordered)
     if new := find_new_replacements(ctx, allowed):
         scan, allowed = scan.with_verdicts(new), tuple(c for c in allowed if c.node.uid not in new)
     if allowed and (held := find_resuming_rollout(ctx)):
@@ -155,9 +153,7 @@ def _propose_removal(ctx: DisruptionContext, scan: CandidateScan, removal: Remov
     if not (removal.is_replacement or any(candidate.pods for candidate in removal.nodes)):
         taken = {candidate.node.name for candidate in removal.nodes}
         others = [c for c in scan.candidates if not c.pods and c.node.name not in taken]
-        scan, _ = budget_accounting.select_within_budgets(
-            ctx, scan, others, budgets.EMPTY, removal.nodes
-        )
+        scan, _ = batches.select_within_budgets(ctx, scan, others, budgets.EMPTY, removal.nodes)
         return build_proposal(scan, removal.nodes, "empty", removal.plan, saving)
     cause = f"{pluralize(count, 'pod')} {'fits' if count == 1 else 'fit'} elsewhere"
     if node_claims := len(removal.plan.node_claims):

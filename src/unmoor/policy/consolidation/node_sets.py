@@ -25,7 +25,7 @@ from unmoor.policy.consolidation.evaluation import NodeSet
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.selection import budget_accounting
+from unmoor.policy.disruption.selection import batches
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate, CandidateScan
 from unmoor.policy.disruption.workloads import pdb_deadlock
 from unmoor.policy.disruption.worth import buffer_room, cooldown, objective
@@ -166,7 +166,7 @@ def filter_within_budgets(
     ctx: DisruptionContext, ordered: Sequence[Candidate], reason: str
 ) -> tuple[Candidate, ...]:
     scan = CandidateScan(Method.CONSOLIDATION, ())
-    return budget_accounting.select_within_budgets(ctx, scan, ordered, reason)[1]
+    return batches.select_within_budgets(ctx, scan, ordered, reason)[1]
 
 
 def _halve(nodes: Sequence[Candidate]) -> Iterator[Sequence[Candidate]]:

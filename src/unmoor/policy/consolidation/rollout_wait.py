@@ -18,8 +18,9 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.moment import MINUTE, Moment, add_seconds
 from unmoor.policy.consolidation import long_rollouts
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.selection import budget_accounting, eligibility
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import (
     Candidate,
     RemovalRejection,

@@ -7,7 +7,7 @@ in their namespaces, and neither a pod template nor the accepted schedulers chan
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container
 from functools import cached_property
 from operator import is_
 from typing import TypeAlias
@@ -33,7 +33,7 @@ from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
 from unmoor.policy.disruption.workloads.serving_pods import ServingPods
 from unmoor.policy.modes import get_mode
 from unmoor.policy.termination import drain, surge_eligibility
-from unmoor.policy.verdict import Method, Verdict
+from unmoor.policy.verdict import Hold, Method
 
 _Key: TypeAlias = tuple[Method, str, str, str]
 """The method, node UID, NodeClaim UID and NodeClaim name."""
@@ -45,7 +45,7 @@ class _Entry(msgspec.Struct, frozen=True, gc=False):
     work: tuple[Pod, ...]
     is_time_independent: bool
     namespaces: frozenset[str]
-    blocking: dict[_Key, tuple[Verdict, ...]]
+    blocking: dict[_Key, dict[str, tuple[Hold, ...]]]
 
     def is_valid_for(self, node_pods: tuple[Pod, ...]) -> bool:
         """Return whether the entry can be reused for these pods at any later time."""
@@ -172,18 +172,14 @@ class CandidateCache:
         """Return the counted pods that the rules for running work may apply to."""
         return self._get_entry(node).work
 
-    def get_pod_verdicts(
-        self, candidate: Candidate, method: Method, compute: Callable[[], Iterable[Verdict]]
-    ) -> tuple[Verdict, ...]:
-        """Return the blocking verdicts from the node's pods, calling ``compute`` on a miss."""
+    def get_reused_holds(self, candidate: Candidate, method: Method) -> dict[str, tuple[Hold, ...]]:
+        """Return the store, by rule, for the holds that depend only on the node's pods."""
         node, node_claim = candidate.node, candidate.node_claim
-        if node.name in self._unreadable:
-            return tuple(compute())
-        cached = self._get_entry(node.name).blocking
+        # Those of a repair depend on the node's drain deadline too.
+        if node.name in self._unreadable or method is Method.REPAIR:
+            return {}
         key = (method, node.uid, node_claim.uid, node_claim.name)
-        if key not in cached:
-            cached[key] = tuple(compute())
-        return cached[key]
+        return self._get_entry(node.name).blocking.setdefault(key, {})
 
     def _get_entry(self, node: str) -> _Entry:
         entry = self.entries.get(node)

@@ -29,11 +29,10 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import pod_constraints
 from unmoor.policy.disruption.health import stall, workload_recovery
-from unmoor.policy.disruption.types import Candidate, reject_candidate
+from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.termination import drain
-from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.policy.workload_health import is_serving
 
 SETTING = "unmoor.maxConcurrentCommands"
@@ -216,17 +215,9 @@ class CommandLocks:
         self._moving.append((command, PodIndex(pods), selectors))
         return [k for pod in pods if _could_deadlock(view, pod) for k in _list_pod_locks(view, pod)]
 
-    def check(self, candidate: Candidate, method: Method) -> Verdict | None:
-        """Return a blocking verdict if the node must wait for a running command."""
-        if not self._locks:
-            return None
-        for command, cause in self._find_conflicts(candidate):
-            state = "stalled" if command.stall else "running"
-            message = f"it waits for the {state} disruption {command.name}, {cause}"
-            return reject_candidate(
-                candidate, method, Reason.COMMAND_RUNNING, message, disruption=command.name
-            )
-        return None
+    def find_conflict(self, candidate: Candidate) -> tuple[Disruption, str] | None:
+        """Return a running command that the node must wait for, and a clause that says why."""
+        return next(self._find_conflicts(candidate), None) if self._locks else None
 
     def _find_conflicts(self, candidate: Candidate) -> Iterator[tuple[Disruption, str]]:
         node, locks = candidate.node, self._locks

@@ -37,7 +37,6 @@ from unmoor.policy.disruption.capacity.simulation import (
 )
 from unmoor.policy.disruption.health import pool_backoff, pool_breaker, rollout, zone_outage
 from unmoor.policy.disruption.schedules import max_wait
-from unmoor.policy.disruption.schedules.drain_timing import DrainTiming
 from unmoor.policy.disruption.work import WorkBudget
 from unmoor.policy.provisioning import offerings, pending_pods, reservations
 from unmoor.policy.provisioning.buffers import Buffers, read_buffers
@@ -131,10 +130,6 @@ class DisruptionContext:
     @cached_property
     def locks(self) -> concurrency.CommandLocks:
         return concurrency.CommandLocks(self.view, self.other_commands, self.moment)
-
-    @cached_property
-    def drain_timing(self) -> DrainTiming:
-        return DrainTiming(self.view, self.moment.wall, self._command)
 
     @cached_property
     def rollouts(self) -> dict[str, rollout.Rollout]:

@@ -7,6 +7,7 @@ replacements first. A pass proposes one command; other candidates get a verdict 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from itertools import chain
 
 import msgspec
@@ -18,7 +19,7 @@ from unmoor.model.disruption import DisruptedNode
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import object_ref
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.verdict import Ends, Hold, Method, Reason, Verdict
 
 BLOCKED_EVENT = "DeprovisioningBlocked"
 MAX_COMMAND_NODES = 1_000
@@ -103,6 +104,20 @@ class RemovalRejection(msgspec.Struct, frozen=True):
     message: str
     evidence: dict[str, str] = {}
     nodes: frozenset[str] = frozenset()
+
+    def to_hold(self, ends: Ends, remedy: str = "", *, has_event: bool = True) -> Hold:
+        """Return the rejection as a hold with the same message, which may end with ``remedy``."""
+        cause, until = self.message.removesuffix(f"; {remedy}"), self.evidence.get("until")
+        return Hold(
+            self.reason,
+            cause,
+            remedy,
+            ends,
+            datetime.fromisoformat(until) if until else None,
+            {**self.evidence},
+            omits_remedy=cause == self.message,
+            has_event=has_event,
+        )
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True):
@@ -217,6 +232,32 @@ def block_candidate(candidate: Candidate, method: Method, rejection: RemovalReje
     node, node_claim = candidate.node, candidate.node_claim
     return build_blocked_verdict(
         node, node_claim, method, rejection.reason, rejection.message, **rejection.evidence
+    )
+
+
+def to_verdict(candidate: Candidate, method: Method, hold: Hold) -> Verdict:
+    """Return the verdict that reports a hold for one node."""
+    subject, claim, message = object_ref(candidate.node), candidate.node_claim, hold.message
+    if not hold.has_event:
+        return Verdict(
+            subject=subject,
+            method=method,
+            reason=hold.reason,
+            message=message,
+            evidence=hold.evidence,
+            hold=hold,
+        )
+    return Verdict(
+        subject=subject,
+        method=method,
+        reason=hold.reason,
+        message=f"{method} is blocked: {message}",
+        cause=message,
+        evidence={"machine": claim.name, **hold.evidence},
+        event="" if hold.is_routine else BLOCKED_EVENT,
+        is_warning=hold.is_warning,
+        also_publish_on=(object_ref(claim),),
+        hold=hold,
     )
 
 

@@ -12,7 +12,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.selection import budget_accounting, eligibility
+from unmoor.policy.disruption.selection import batches, eligibility
 from unmoor.policy.disruption.types import (
     Candidate,
     Proposal,
@@ -29,9 +29,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
     scan = buffer_room.keep_needed(
         ctx, eligibility.scan_pass(ctx, Method.EMPTINESS, should_disrupt)
     )
-    scan, chosen = budget_accounting.select_within_budgets(
-        ctx, scan, scan.candidates, budgets.EMPTY
-    )
+    scan, chosen = batches.select_within_budgets(ctx, scan, scan.candidates, budgets.EMPTY)
     fields = sorted({candidate.node_pool.terms.empty_ttl for candidate in chosen})
     return build_proposal(scan, chosen, f"empty for longer than {' or '.join(fields)}")
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from unmoor.model.formatting import format_names
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import max_wait
-from unmoor.policy.disruption.selection import budget_accounting, eligibility
+from unmoor.policy.disruption.selection import batches, eligibility
 from unmoor.policy.disruption.types import (
     MAX_BATCH_NODES,
     Candidate,
@@ -70,7 +70,7 @@ def select_group(
         return RemovalRejection(Reason.GANG, message, {"setting": running_work.SETTING})
     if len(group) == 1 or first.node_pool.is_static:
         return [first]
-    _, selected = budget_accounting.select_within_budgets(ctx, scan, group, budget_reason)
+    _, selected = batches.select_within_budgets(ctx, scan, group, budget_reason)
     if may_wait and len(selected) < len(group) and any(not c.stall for c in ctx.other_commands):
         message = f"the {len(group)} nodes of its gang go together when running commands have ended"
         return RemovalRejection(Reason.GANG, message)

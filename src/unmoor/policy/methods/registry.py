@@ -20,17 +20,16 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode, ownership
+from unmoor.policy import ownership
 from unmoor.policy.consolidation import long_rollouts
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation import validation as consolidation_validation
-from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.holds import local_data, zonal_shift
+from unmoor.policy.disruption.holds import local_data, table, zonal_shift
+from unmoor.policy.disruption.holds.find import find_holds, find_verdicts
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.schedules.drain_timing import DrainTiming
-from unmoor.policy.disruption.selection import budget_accounting, eligibility
+from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.selection.availability import Availability
 from unmoor.policy.disruption.selection.eligibility import ShouldDisrupt
 from unmoor.policy.disruption.types import (
@@ -39,7 +38,7 @@ from unmoor.policy.disruption.types import (
     CandidateScan,
     Command,
     Proposal,
-    reject_candidate,
+    to_verdict,
 )
 from unmoor.policy.disruption.worth import pool_limits, savings
 from unmoor.policy.methods import drift, emptiness, expiration, repair
@@ -67,7 +66,6 @@ class MethodSpec(msgspec.Struct, frozen=True):
     ``is_cost_driven`` marks a method that exists to save money, and so is subject to cooldowns.
     ``rolling_method`` is set for a method that replaces nodes in turn, and defines their
     order. ``screen`` rejects the candidates for which the method as a whole is on hold. With
-    ``is_screened_again``, it also stops a command that has not begun to drain. With
     ``may_use_down_zones``, a zone that is down is avoided only if the method can do without it.
     """
 
@@ -80,7 +78,6 @@ class MethodSpec(msgspec.Struct, frozen=True):
     is_cost_driven: bool = False
     rolling_method: RollingMethod | None = None
     screen: Callable[[DisruptionContext, CandidateScan], CandidateScan] = lambda _, scan: scan
-    is_screened_again: bool = False
     may_use_down_zones: bool = False
 
     @property
@@ -107,7 +104,6 @@ METHODS: tuple[MethodSpec, ...] = (
     replace(
         _build_rolling_spec(repair.ROLLING_METHOD, repair.propose),
         screen=repair.screen,
-        is_screened_again=True,
         may_use_down_zones=True,
     ),
     _build_rolling_spec(expiration.ROLLING_METHOD, expiration.propose),
@@ -228,24 +224,19 @@ def revalidate_node(
     should_disrupt = spec.should_disrupt
     if spec.is_cost_driven and disruption.phase is DisruptionPhase.LAUNCHING:
         should_disrupt = partial(_ignore_pod_events, should_disrupt)
-    cache = CandidateCache(view, moment)
-    result = eligibility.evaluate_node(cache, node, spec.method, should_disrupt, disruption.name)
-    if spec.is_screened_again:
-        ctx = DisruptionContext(view, moment).for_command(disruption)
-        (result,) = spec.screen(ctx, CandidateScan(spec.method, (result,))).results
-    if (candidate := result.candidate) is None or disruption.is_observed:
+    ctx = HoldContext.for_command(view, disruption, moment)
+    result = eligibility.evaluate(ctx, node, should_disrupt)
+    if (candidate := result.candidate) is None:
         return result
-    pool = candidate.node_pool
-    may_halt = candidate.pods and not rollout.passes_halt(spec.method, candidate)
-    if may_halt and (halt := rollout.find_halt(view, pool, moment)):
-        verdict = reject_candidate(candidate, spec.method, Reason.ROLLOUT_HALTED, halt.cause)
-        return CandidateResult(verdict)
-    timing = DrainTiming(view, moment.wall, disruption)
-    if held := timing.check(candidate, spec.method, spec.budget_reason(candidate)):
-        return CandidateResult(replace(held, event="DeprovisioningCancelled"))
-    if reason := observe_mode.get_observe_reason(view, spec.method, pool):
-        message = f"it is now in observe mode: {reason}"
-        return CandidateResult(reject_candidate(candidate, spec.method, Reason.OBSERVED, message))
+    turns = table.select("rollout", "pod-windows", "pool-windows", "pace", "domain", "observe-mode")
+    for hold in find_holds(
+        ctx, candidate, table.SCREENS + (() if disruption.is_observed else turns)
+    ):
+        verdict = to_verdict(candidate, spec.method, hold)
+        is_timing = table.get_rule(hold.rule) in turns[1:-1]
+        return CandidateResult(
+            replace(verdict, event="DeprovisioningCancelled") if is_timing else verdict
+        )
     return result
 
 
@@ -265,11 +256,10 @@ def revalidate_budgets(
     spec = get_method_spec(disruption)
     if spec is None:
         return ()
-    ctx = DisruptionContext(view, moment).for_command(disruption)
-    locked = tuple(filter(None, (ctx.locks.check(candidate, spec.method) for candidate in nodes)))
-    return locked or budget_accounting.find_over_budget(
-        ctx, disruption, nodes, spec.method, spec.budget_reason
-    )
+    ctx = HoldContext.for_command(view, disruption, moment)
+    ctx.nodes = nodes
+    locked = find_verdicts(ctx, nodes, table.select("command-locks"))
+    return tuple((locked or find_verdicts(ctx, nodes, table.BUDGETS)).values())
 
 
 def get_validation_delay_s(view: View, disruption: Disruption) -> float:

@@ -15,7 +15,9 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import node_health
-from unmoor.policy.disruption.holds import repair_holds
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_verdicts
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import (
@@ -112,18 +114,7 @@ ROLLING_METHOD = RollingMethod(
 
 def screen(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
     """Reject the candidates for whose pool or zone repair is on hold."""
-    holds: dict[tuple[str, str], RemovalRejection | None] = {}
-    rejected = {}
-    for candidate in scan.candidates:
-        node, pool = candidate.node, candidate.node_pool
-        zone = node.metadata.labels.get(names.ZONE, "")
-        if (key := (pool.name, zone)) not in holds:
-            holds[key] = repair_holds.find_hold(
-                ctx.view, pool, zone, ctx.other_commands, ctx.moment
-            )
-        if hold := holds[key]:
-            verdict = block_candidate(candidate, scan.method, hold)
-            rejected[node.uid] = replace(verdict, is_warning=hold.reason is Reason.REPAIR_HALTED)
+    rejected = find_verdicts(HoldContext.for_pass(ctx, scan.method), scan.candidates, table.SCREENS)
     results = (_name_karpenter(ctx, result) for result in scan.with_verdicts(rejected).results)
     return CandidateScan(scan.method, tuple(results))
 

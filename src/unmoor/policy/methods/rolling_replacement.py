@@ -30,10 +30,10 @@ from unmoor.policy import observe_mode
 from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.holds import local_data
+from unmoor.policy.disruption.holds import budget_accounting, local_data
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.schedules.drain_timing import find_in_other_domains
-from unmoor.policy.disruption.selection import budget_accounting, causes, eligibility
+from unmoor.policy.disruption.selection import batches, causes, eligibility
 from unmoor.policy.disruption.selection.availability import Availability
 from unmoor.policy.disruption.selection.backoff import check_backoff
 from unmoor.policy.disruption.selection.open_nodes import find_pools_without_room
@@ -45,6 +45,7 @@ from unmoor.policy.disruption.types import (
     RemovalRejection,
     block_candidate,
     build_proposal,
+    to_verdict,
 )
 from unmoor.policy.disruption.workloads import pdb_deadlock, unsimulated
 from unmoor.policy.disruption.worth import (
@@ -60,7 +61,7 @@ from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import forced_drain
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.verdict import Ends, Method, Reason, Verdict
 
 TRANSIENT_BLOCKERS = frozenset({Reason.PDB_BLOCKED, Reason.NOMINATED})
 """Reasons that block a node only briefly."""
@@ -212,15 +213,13 @@ def propose(
     needed = buffer_room.find_needed(ctx, empties)
     empties = [c for c in empties if c.node.uid not in needed]
     empties = local_data.filter_one_per_workload(ctx.view, empties)
-    scan, empty = budget_accounting.select_within_budgets(ctx, scan, empties, spec.budget_reason)
+    scan, empty = batches.select_within_budgets(ctx, scan, empties, spec.budget_reason)
     if empty and spec.is_serial:
         return build_proposal(scan, empty[:1], format_reason(reasons[empty[0].node.uid], "empty"))
     if empty:
         return build_proposal(scan, empty, f"{spec.annotation_value} and empty")
     non_empty = [c for c in ordered if c.pods or c.node_pool.is_static or c.node.uid in needed]
-    scan, allowed = budget_accounting.filter_individually_allowed(
-        ctx, scan, non_empty, lambda _: spec.budget_reason
-    )
+    scan, allowed = batches.filter_individually_allowed(ctx, scan, non_empty)
     rejections = order.check(scan, allowed)
     allowed = tuple(c for c in allowed if c.node.uid not in rejections)
     rejections |= _find_unremovable(ctx, spec, [c for c in allowed if not c.node_pool.is_static])
@@ -273,7 +272,10 @@ def _block(
             spec.method is not Method.DRIFT and bool(ctx.find_unschedulable(candidate.node.name))
         )
     if is_limited and not max_wait.is_over(view, candidate.node, ctx.moment.wall):
-        return max_wait.add_deadline(view, candidate.node, verdict, ctx.moment.wall)
+        hold = max_wait.add_deadline(
+            view, candidate.node, rejection.to_hold(Ends.WITH_CAUSE), ctx.moment.wall
+        )
+        return to_verdict(candidate, spec.method, hold)
     return verdict
 
 
@@ -393,7 +395,7 @@ def _select_batch(
     # A node that is free to remove is allowed even if the budget is overspent.
     size = min(max(allowed.get(first.node_pool.name, 1), 1), MAX_BATCH_NODES)
     batch = pdb_deadlock.filter_drainable([*islice(removable, size)], ctx.candidate_cache.get_pdbs)
-    _, selected = budget_accounting.select_within_budgets(ctx, scan, batch, spec.budget_reason)
+    _, selected = batches.select_within_budgets(ctx, scan, batch, spec.budget_reason)
     return selected if selected and selected[0] is first else [first]
 
 

@@ -32,8 +32,10 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.holds import local_data
-from unmoor.policy.disruption.schedules import budgets, drain_timing, max_wait
+from unmoor.policy.disruption.holds import local_data, table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.disruption.schedules import budgets, max_wait
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import Candidate, CandidateResult, CandidateScan
 from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
@@ -42,7 +44,7 @@ from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import MethodSpec
 from unmoor.policy.provisioning.resource_usage import compute_usage
 from unmoor.policy.termination import forced_drain
-from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Reason, Verdict
+from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Ends, Reason, Verdict
 
 SETTING = "unmoor.maxWaitingRatio"
 MIN_HORIZON_S = 72 * HOUR
@@ -188,10 +190,10 @@ def _may_wait(ctx: DisruptionContext, found: WaitingNode) -> bool:
     allowed_at = budgets.get_next_allowed_time(pool, reason(found.candidate), nodes, 0, now)
     if allowed_at is None or node.is_waiting:
         return allowed_at is not None
-    timing, method = ctx.drain_timing, found.spec.method
-    closed = timing.check_pod_windows(found.candidate, method, reason(found.candidate))
+    holds = HoldContext.for_pass(ctx, found.spec.method)
+    closed = find_holds(holds, found.candidate, table.select("pod-windows"))
     # Windows that are never open together must not keep the node's wait from starting.
-    return allowed_at <= now and not (closed and closed.evidence[drain_timing.HAS_OPENING])
+    return allowed_at <= now and all(hold.ends is not Ends.AT_TIME for hold in closed)
 
 
 def _is_open_ended(ctx: DisruptionContext, found: WaitingNode) -> bool:

@@ -9,19 +9,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from unmoor.model import names
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
-from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import stall, zone_outage
-from unmoor.policy.disruption.selection import budget_accounting
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_verdicts
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.methods.registry import get_method, get_method_spec
-from unmoor.policy.termination import surge
 from unmoor.policy.verdict import Reason, Verdict
 
 TRUSTED_S_PER_NODE = 0.005
@@ -34,7 +34,7 @@ def check_outages(
     view: View, command: Disruption, nodes: Sequence[Node], moment: Moment
 ) -> tuple[Verdict, ...]:
     """Return a verdict for each of the command's ``nodes`` that an outage keeps."""
-    waiting = [node for node in nodes if not _has_begun(view, command, node)]
+    waiting = [node for node in nodes if not held_drains.has_begun(view, command, node)]
     cause = _explain_outage(view, command, moment) if waiting else ""
     if not cause:
         return ()
@@ -50,9 +50,9 @@ def check_budgets(
     if spec is None or not unchecked:
         return ()
     candidates = list(_build_candidates(view, unchecked, moment))
-    over_budget = budget_accounting.find_over_budget(
-        DisruptionContext(view, moment), command, candidates, spec.method, spec.budget_reason
-    )
+    ctx = HoldContext.for_command(view, command, moment)
+    ctx.nodes = candidates
+    over_budget = find_verdicts(ctx, candidates, table.BUDGETS).values()
     by_name = {node.name: node for node in unchecked}
     return tuple(
         _keep(command, by_name[v.subject.name], v.reason, v.cause or v.message) for v in over_budget
@@ -73,22 +73,6 @@ def is_held(view: View, command: Disruption, node: Node, moment: Moment) -> bool
     return any(verdict.subject.name == node.name for verdict in held)
 
 
-def is_budget_freed_soon(view: View, command: Disruption) -> bool:
-    """Return whether a node of the command's pools is being removed, as after an interruption.
-
-    Waiting for that is better than throwing ready replacements away. A node that another command
-    has only marked is not waited for, since that command may be waiting for this one.
-    """
-    pools = {node.node_pool_name for node in stall.list_remaining_nodes(view, command)}
-    members = (node for node in view.present_nodes() if node.node_pool_name in pools)
-    return any(
-        ownership.is_being_removed(view, node)
-        or node.has_drain_signal
-        or node.has_taint(names.KARPENTER_DISRUPTED)
-        for node in members
-    )
-
-
 def _explain_outage(view: View, command: Disruption, moment: Moment) -> str:
     spec, outages = get_method_spec(command), zone_outage.find_outages(view, moment)
     if spec is None or not outages:
@@ -103,15 +87,10 @@ def _explain_outage(view: View, command: Disruption, moment: Moment) -> str:
     return ""
 
 
-def _has_begun(view: View, command: Disruption, node: Node) -> bool:
-    is_draining = node.has_drain_signal or bool(surge.list_released(view, node.name))
-    return command.phase is DisruptionPhase.DELETING and is_draining
-
-
 def _needs_check(view: View, command: Disruption, node: Node) -> bool:
     changed_at, since = node.ready_changed_at, command.status.phase_since
     has_recovered = node.is_ready and changed_at and since and changed_at > since
-    return bool(has_recovered) or not _has_begun(view, command, node)
+    return bool(has_recovered) or not held_drains.has_begun(view, command, node)
 
 
 def _build_candidates(view: View, nodes: Sequence[Node], moment: Moment) -> Iterator[Candidate]:

@@ -16,8 +16,8 @@ from unmoor.policy.consolidation import karpenter_rules as rules
 from unmoor.policy.consolidation.node_sets import filter_within_budgets
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.selection import budget_accounting
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads.do_not_disrupt import (
     check_do_not_disrupt,

@@ -33,6 +33,9 @@ from unmoor.model.kinds import KIND_BY_TYPE, KINDS
 from unmoor.model.moment import rfc3339
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.health.workload_recovery import LostReplicas
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import Candidate, accept_candidate
 from unmoor.policy.verdict import Method, Reason
@@ -195,6 +198,6 @@ def test_repair_goes_on_if_the_missing_replica_is_on_its_node(method, on, stays)
     view = build_store(web(3), pod("web-1"), pod("web-2", on="b"), unready, GAVE_UP).freeze()
     candidate = Candidate(node(), node_claim(), node_pool(), view.pods_on("a"))
 
-    found = eligibility.check_workloads(CandidateCache(view, moment()), candidate, method)
+    found = find_holds(HoldContext(view, moment(), method), candidate, table.select("replicas"))
 
     assert len(list(found)) == stays

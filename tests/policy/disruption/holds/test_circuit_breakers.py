@@ -14,7 +14,7 @@ from unmoor.model.disruption import (
     DisruptionPhase,
     MovedOwner,
 )
-from unmoor.policy.disruption.holds import circuit_breakers
+from unmoor.policy.disruption.holds.find import find_open_breakers
 
 pytestmark = BOTH_KINDS
 
@@ -27,7 +27,7 @@ def open_breakers(
     *objects: Any, since: float = 0.0, settings: Settings = Settings()
 ) -> tuple[str, ...]:
     view = make_view(*objects, settings=settings)
-    breakers = circuit_breakers.evaluate_breakers(view, since, moment()).values()
+    breakers = find_open_breakers(view, moment(), since)
     return tuple(breaker.message for breaker in breakers if breaker)
 
 

@@ -7,7 +7,8 @@ The controller reads its own observations, and records the state on the settings
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, NamedTuple
+from functools import partial
+from typing import Annotated
 
 import msgspec
 
@@ -17,6 +18,7 @@ from unmoor.model.kinds import CONFIG_MAPS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.verdict import Ends, Hold, Reason
 
 SETTING = "unmoor.alertQuery"
 HEARTBEAT_SETTING = "unmoor.alertHeartbeatQuery"
@@ -82,25 +84,22 @@ def _observe(view: View, recorded: AlertStatus, moment: Moment) -> AlertStatus:
     return msgspec.structs.replace(status, error=error)
 
 
-class AlertHold(NamedTuple):
-    """Why the query holds disruption, and when that ends by itself if it stays empty."""
-
-    message: str
-    remedy: str
-    until: datetime | None = None
-
-
-def find_hold(view: View, moment: Moment) -> AlertHold | None:
+def find_hold(view: View, moment: Moment) -> Hold | None:
     if (status := get_status(view, moment)) is None:
         return None
+    build = partial(Hold, Reason.CIRCUIT_BREAKER_OPEN, omits_remedy=True, may_wait=False)
     if status.series:
         message = f"{SETTING} returns {', '.join(status.series)}"
-        return AlertHold(message, "resolve the cause, or exclude these series from the query")
+        return build(
+            message, "resolve the cause, or exclude these series from the query", Ends.WITH_CAUSE
+        )
     if status.error:
         message = f"{SETTING} cannot be answered: {status.error}"
-        return AlertHold(message, "restore the controller's access to Prometheus, or fix the query")
+        remedy = "restore the controller's access to Prometheus, or fix the query"
+        # One failed request or a restart should not cost a command its replacements.
+        return build(message, remedy, Ends.WITH_CAUSE, may_wait=True)
     if status.fired_at is None or not moment.is_recent(status.fired_at, QUIET_S):
         return None
     until = add_seconds(status.fired_at, QUIET_S)
     message = f"{SETTING} returned {status.fired}, and must stay empty until {rfc3339(until)}"
-    return AlertHold(message, "wait", until)
+    return build(message, "wait", Ends.AT_TIME, until)

@@ -19,56 +19,22 @@ one that runs Prometheus. Repair has its own holds for an outage; see ``repair_h
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from datetime import datetime
-from typing import NamedTuple
+from collections.abc import Iterator
 
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.kinds import DISRUPTIONS
-from unmoor.model.moment import Moment, add_seconds, rfc3339
+from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import alerts, failed_workloads, node_health, workload_recovery
+from unmoor.policy.beside import permission
+from unmoor.policy.disruption.health import alerts, failed_workloads, workload_recovery
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.modes import get_mode
-from unmoor.policy.verdict import Method
+from unmoor.policy.verdict import Ends, Hold, Reason
 
+_OPEN = Reason.CIRCUIT_BREAKER_OPEN
 TOLERATED_NOT_READY = 3
 """This many NotReady nodes never open the breaker, however small the cluster."""
-
-
-class OpenBreaker(NamedTuple):
-    """Why a breaker is open, and when it closes by itself if the cluster records that."""
-
-    message: str
-    until: datetime | None = None
-    exempt: frozenset[str] = frozenset()
-    """The methods that it does not hold. Repair is listed only if it has a node to act on."""
-
-
-def evaluate_breakers(
-    view: View, started_at: float, moment: Moment
-) -> dict[str, OpenBreaker | None]:
-    """Return each circuit breaker by name, or None if it is closed.
-
-    ``started_at`` is the monotonic time of the controller's first pass.
-    """
-    breakers = {
-        "quiet-after-start": _check_startup_delay(view, started_at, moment),
-        "nodes-not-ready": _check_not_ready(view),
-        "moved-pods-pending": _check_unschedulable_pods(view, moment),
-        "workloads-not-recovered": _check_failed_workloads(view, moment),
-        "alert-query": _check_alert_query(view, moment),
-    }
-    if not (mode := get_mode(view.identity)).launches_instances:
-        problems = filter(None, [mode.check_provisioner(view, moment)])
-        breakers["karpenter-down"] = map(OpenBreaker, problems)
-    return {name: next(results, None) for name, results in breakers.items()}
-
-
-def get_exempt_methods(breakers: Iterable[OpenBreaker | None]) -> frozenset[str]:
-    """Return the methods that none of the open breakers holds. It is empty if none is open."""
-    exempt = [breaker.exempt for breaker in breakers if breaker]
-    return frozenset.intersection(*exempt) if exempt else frozenset()
 
 
 def check_apply_only_mode(view: View) -> tuple[str, ...]:
@@ -77,50 +43,60 @@ def check_apply_only_mode(view: View) -> tuple[str, ...]:
     return ("commands start only through `unmoor apply` (unmoor.applyOnly)",) if is_enabled else ()
 
 
-def _check_startup_delay(view: View, started_at: float, moment: Moment) -> Iterator[OpenBreaker]:
-    delay_s = view.settings.startup_delay_s
+def check_startup_delay(ctx: HoldContext) -> Iterator[Hold]:
+    delay_s = ctx.view.settings.startup_delay_s
     # The message has no countdown, so that repeats are merged into one event.
-    if moment.mono < started_at + delay_s:
+    if ctx.moment.mono < ctx.started_at + delay_s:
         delay = format_duration(delay_s)
-        yield OpenBreaker(
-            f"disruption is on hold for {delay} after controller startup (unmoor.startupDelay)"
-        )
+        cause = f"disruption is on hold for {delay} after controller startup (unmoor.startupDelay)"
+        yield Hold(_OPEN, cause, "", Ends.SOON)
 
 
-def _check_alert_query(view: View, moment: Moment) -> Iterator[OpenBreaker]:
-    if hold := alerts.find_hold(view, moment):
-        exempt = [Method.REPAIR] if any(node_health.list_unhealthy(view)) else []
-        yield OpenBreaker(hold.message, hold.until, frozenset(exempt))
+def check_alert_query(ctx: HoldContext) -> Iterator[Hold]:
+    if hold := alerts.find_hold(ctx.view, ctx.moment):
+        yield hold
 
 
-def _check_failed_workloads(view: View, moment: Moment) -> Iterator[OpenBreaker]:
-    if view.settings.checks_workload_health and (
-        hold := failed_workloads.find_breaker(view, moment)
+def check_karpenter(ctx: HoldContext) -> Iterator[Hold]:
+    view = ctx.view
+    if cause := get_mode(view.identity).check_provisioner(view, ctx.moment):
+        is_restarting = permission.get_karpenter_status(view, ctx.moment).is_restarting
+        ends = Ends.SOON if is_restarting else Ends.WITH_CAUSE
+        yield Hold(_OPEN, cause, "", ends, is_warning=True, may_wait=is_restarting)
+
+
+def check_failed_workloads(ctx: HoldContext) -> Iterator[Hold]:
+    if ctx.view.settings.checks_workload_health and (
+        breaker := failed_workloads.find_breaker(ctx.view, ctx.moment)
     ):
-        unhealthy = [Method.REPAIR] if any(node_health.list_unhealthy(view)) else []
-        yield OpenBreaker(hold.message, hold.until, frozenset([Method.EMPTINESS, *unhealthy]))
+        yield Hold(_OPEN, breaker.message, "", Ends.WITH_CAUSE, breaker.until)
 
 
-def _check_not_ready(view: View) -> Iterator[OpenBreaker]:
+def check_not_ready(ctx: HoldContext) -> Iterator[Hold]:
     """Open the breaker if too many nodes are NotReady, not counting deleted or uninitialized
     ones.
     """
+    view = ctx.view
     initialized = [n for n in view.present_nodes() if not n.is_deleting and n.is_initialized]
     not_ready = tuple(node.name for node in initialized if not node.is_ready)
     max_ratio = view.settings.max_not_ready_ratio
     if len(not_ready) > TOLERATED_NOT_READY and len(not_ready) > max_ratio * len(initialized):
-        yield OpenBreaker(
+        yield Hold(
+            _OPEN,
             f"{len(not_ready)} of {pluralize(len(initialized), 'node')} are NotReady "
             f"({format_names(not_ready)}), more than unmoor.maxNotReadyRatio ({max_ratio:g}) "
-            "allows; repair or delete them"
+            "allows",
+            "repair or delete them",
+            Ends.WITH_CAUSE,
         )
 
 
-def _check_unschedulable_pods(view: View, moment: Moment) -> Iterator[OpenBreaker]:
+def check_unschedulable_pods(ctx: HoldContext) -> Iterator[Hold]:
     """Open the breaker while a pod that a command moved is unschedulable.
 
     It closes at the latest ``timing.workloadRecoveryTimeout`` after that command ended.
     """
+    view, moment = ctx.view, ctx.moment
     limit_s = view.settings.timing.workload_recovery_timeout_s
     for command in view.sorted(DISRUPTIONS):
         finished_at = command.status.finished_at
@@ -135,5 +111,5 @@ def _check_unschedulable_pods(view: View, moment: Moment) -> Iterator[OpenBreake
                 f"add capacity for it, or wait {format_duration(limit_s)} after that command "
                 f"(until {rfc3339(until)})"
             )
-            yield OpenBreaker(message, until)
+            yield Hold(_OPEN, message, "", Ends.WITH_CAUSE, until)
             return

@@ -12,6 +12,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
+from msgspec.structs import replace
+
 from unmoor.engine.pods import local_volumes
 from unmoor.engine.pods.local_volumes import LocalVolume
 from unmoor.model.core.node import Node
@@ -19,35 +21,40 @@ from unmoor.model.kinds import DISRUPTIONS, NODES, STATEFUL_SETS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.schedules import max_wait
-from unmoor.policy.disruption.types import Candidate, RemovalRejection, block_candidate
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Reason
 from unmoor.policy.workload_health import Workload
 
 ENDS_WITH_WORK = "endsWithWork"
 """The evidence key of a hold that ends by itself, because the volume's pods run to completion."""
 
 
-def check(view: View, candidate: Candidate, method: Method, moment: Moment) -> Iterator[Verdict]:
-    """Yield a verdict if a local volume keeps the node."""
-    node = candidate.node
+def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
+    view, node, moment = ctx.view, candidate.node, ctx.moment
+    if ctx.is_draining:
+        if cause := describe_data_loss_blocker(view, node):
+            yield Hold(Reason.LOCAL_VOLUME, cause, "", Ends.BY_USER)
+        return
     used = [local for local in local_volumes.list_on_node(view, node) if local.is_in_use]
+    if not used:
+        return
     # The simulation finds out whether a pod can move to another node that has its volume.
     confined = [local for local in used if not _has_other_node(view, node, local)]
-    if method not in EVENTUAL_METHODS:
+    if ctx.method not in EVENTUAL_METHODS:
         # It also keeps the node for a running pod, but it does not see one that is restarting.
         for local in [local for local in confined if not _is_simulated(local)][:1]:
-            message = f"{_describe(local)}; {max_wait.describe_release(node)}"
-            yield _block(candidate, method, local, message)
-    elif used and max_wait.is_over(view, node, moment.wall):
+            yield _build(local, _describe(local), max_wait.describe_release(node), Ends.WITH_CAUSE)
+    elif max_wait.is_over(view, node, moment.wall):
         if cause := _describe_missing_replica(view, node, moment):
             message = (
                 f"{_describe(used[0])}, and only one node of a workload loses its data at a time"
                 f"{max_wait.describe_expiry(view, node)}; {cause}"
             )
-            yield _block(candidate, method, used[0], message)
+            yield _build(used[0], message, "", Ends.WITH_CAUSE)
     elif confined:
-        yield _hold(view, candidate, method, confined, moment)
+        yield _hold(view, node, confined, moment)
 
 
 def describe_data_loss_blocker(view: View, node: Node) -> str:
@@ -61,32 +68,28 @@ def describe_data_loss_blocker(view: View, node: Node) -> str:
     return f"{_describe(local)}, {max_wait.describe_no_deadline(view, node, local)}"
 
 
-def _hold(
-    view: View, candidate: Candidate, method: Method, used: list[LocalVolume], moment: Moment
-) -> Verdict:
-    node, local = candidate.node, max(used, key=lambda local: local.is_pinned)
+def _hold(view: View, node: Node, used: list[LocalVolume], moment: Moment) -> Hold:
+    local = max(used, key=lambda local: local.is_pinned)
     if max_wait.get_limit_s(view, node) is not None:
-        message = (
-            f"{_describe(local)}; move its data before the wait ends, after which the nodes of a "
-            "workload go one at a time"
+        remedy = (
+            "move its data before the wait ends, after which the nodes of a workload go one at a "
+            "time"
         )
-        verdict = block_candidate(candidate, method, RemovalRejection(Reason.LOCAL_VOLUME, message))
-        return max_wait.add_deadline(view, node, verdict, moment.wall)
+        hold = Hold(Reason.LOCAL_VOLUME, _describe(local), remedy, Ends.BY_USER)
+        return max_wait.add_deadline(view, node, hold, moment.wall)
     message = f"{_describe(local)}, {max_wait.describe_no_deadline(view, node, local)}"
-    ends = all(v.pods and all(pod.runs_to_completion for pod in v.pods) for v in used)
-    return _block(candidate, method, local, message, {ENDS_WITH_WORK: "true"} if ends else {})
+    hold = _build(local, message, "", Ends.BY_USER)
+    if all(v.pods and all(pod.runs_to_completion for pod in v.pods) for v in used):
+        return replace(
+            hold, ends=Ends.WITH_CAUSE, evidence={**hold.evidence, ENDS_WITH_WORK: "true"}
+        )
+    return hold
 
 
-def _block(
-    candidate: Candidate,
-    method: Method,
-    local: LocalVolume,
-    message: str,
-    evidence: dict[str, str] | None = None,
-) -> Verdict:
-    evidence = {max_wait.KEPT_CLAIM: local.claim_name, **(evidence or {})}
-    rejection = RemovalRejection(Reason.LOCAL_VOLUME, message, evidence)
-    return block_candidate(candidate, method, rejection)
+def _build(local: LocalVolume, cause: str, remedy: str, ends: Ends) -> Hold:
+    return Hold(
+        Reason.LOCAL_VOLUME, cause, remedy, ends, evidence={max_wait.KEPT_CLAIM: local.claim_name}
+    )
 
 
 def _describe(local: LocalVolume) -> str:

@@ -15,7 +15,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
+from functools import partial
 from math import ceil
+
+from msgspec.structs import replace
 
 from unmoor.model import names
 from unmoor.model.core.node import Node
@@ -29,8 +32,9 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import node_health
 from unmoor.policy.disruption.health.node_health import Fault
 from unmoor.policy.disruption.health.node_recovery import get_recovery_time, has_started
-from unmoor.policy.disruption.types import RemovalRejection
-from unmoor.policy.verdict import Method, Reason
+from unmoor.policy.disruption.holds.types import HoldContext, describe_until
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.verdict import Ends, Hold, Method, Reason, Scope
 
 MAX_UNHEALTHY_PERCENT = 20
 RECOVERY_S = 600.0
@@ -41,20 +45,31 @@ HALT_S = 6 * 3600.0
 """Repair is tried again this long after the launch of the node that halted it."""
 
 
-def find_hold(
+def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
+    pool, zone = candidate.node_pool, candidate.node.metadata.labels.get(names.ZONE, "")
+    find = partial(_find_hold, ctx.view, pool, zone, ctx.state.other_commands, ctx.moment)
+    if hold := ctx.get_cached((check, pool.name, zone), find):
+        yield replace(hold, scope=Scope.POOL)
+
+
+def _find_hold(
     view: View, pool: NodePool, zone: str, running: Iterable[Disruption], moment: Moment
-) -> RemovalRejection | None:
+) -> Hold | None:
     """Return why the pool's nodes in this zone are not repaired now."""
     if node_health.is_enabled(pool):
         for command, node, fault in _find_failed_repairs(view, pool, moment):
-            until = rfc3339(add_seconds(node.created_at, HALT_S))
-            message = (
+            until = add_seconds(node.created_at, HALT_S)
+            return Hold(
+                Reason.REPAIR_HALTED,
                 f"repair is halted in {pool.display_name}: node {node.name} was launched after "
-                f"{command.name}, and {fault.cause}; fix the cause, then run kubectl delete "
-                f"disruption {command.name} to resume, or wait until {until}"
+                f"{command.name}, and {fault.cause}",
+                f"fix the cause, then run kubectl delete disruption {command.name} to resume, or "
+                f"wait until {rfc3339(until)}",
+                Ends.WITH_CAUSE,
+                until,
+                {"disruption": command.name, **describe_until(until)},
+                is_warning=True,
             )
-            evidence = {"disruption": command.name, "until": until}
-            return RemovalRejection(Reason.REPAIR_HALTED, message, evidence)
         nodes = [node for node in view.present_nodes() if not node.is_deleting]
         scopes = {pool.display_name: [n for n in nodes if n.node_pool_name == pool.name]}
         if zone:
@@ -67,7 +82,7 @@ def find_hold(
             f"it waits for disruption {command.name}, since {pool.display_name} repairs one node "
             "at a time"
         )
-        return RemovalRejection(Reason.REPAIR_QUEUED, message)
+        return Hold(Reason.REPAIR_QUEUED, message, "", Ends.SOON)
     return None
 
 
@@ -132,7 +147,7 @@ def _find_failed_repairs(
 
 def _check_outage(
     view: View, pool: NodePool, scope: str, nodes: Sequence[Node], moment: Moment
-) -> RemovalRejection | None:
+) -> Hold | None:
     unhealthy, recovered = [], list[datetime]()
     for node in nodes:
         if not node.is_initialized and not node.node_pool_name:
@@ -151,12 +166,14 @@ def _check_outage(
     if len(unhealthy) > limit:
         message = (
             f"{len(unhealthy)} {share} are unhealthy ({format_names(unhealthy)}), which is more "
-            f"than {MAX_UNHEALTHY_PERCENT}%; look for a common cause, or use kubectl delete node"
+            f"than {MAX_UNHEALTHY_PERCENT}%"
         )
-        return RemovalRejection(Reason.REPAIR_OUTAGE, message)
-    until = rfc3339(add_seconds(sorted(recovered)[len(unhealthy) - limit - 1], RECOVERY_S))
+        remedy = "look for a common cause, or use kubectl delete node"
+        return Hold(Reason.REPAIR_OUTAGE, message, remedy, Ends.WITH_CAUSE)
+    until = add_seconds(sorted(recovered)[len(unhealthy) - limit - 1], RECOVERY_S)
     message = (
         f"{len(unhealthy) + len(recovered)} {share} were unhealthy in the last "
-        f"{format_duration(RECOVERY_S)}, so this one may recover too; waiting until {until}"
+        f"{format_duration(RECOVERY_S)}, so this one may recover too; "
+        f"waiting until {rfc3339(until)}"
     )
-    return RemovalRejection(Reason.REPAIR_OUTAGE, message, {"until": until})
+    return Hold(Reason.REPAIR_OUTAGE, message, "", Ends.AT_TIME, until, describe_until(until))

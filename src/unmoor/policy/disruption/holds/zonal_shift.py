@@ -6,12 +6,24 @@ marks its nodes with a taint, which is all that unmoor sees of a shift.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import NODES
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health.zone_outage import find_replacement_zones
+from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.verdict import Ends, Hold, Reason
+
+
+def check(_: HoldContext, candidate: Candidate) -> Iterator[Hold]:
+    if candidate.node.has_taint(names.ZONAL_SHIFT):
+        cause = f"it has the taint {names.ZONAL_SHIFT}"
+        remedy = "wait for the zonal shift to end, or cancel it"
+        yield Hold(Reason.ZONAL_SHIFT, cause, remedy, Ends.WITH_CAUSE)
 
 
 def explain_shift(node: Node) -> str:

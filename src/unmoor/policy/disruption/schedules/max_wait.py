@@ -2,7 +2,7 @@
 
 unmoor keeps some nodes that Karpenter would replace: for running work, for a gang, for a workload
 that cannot spare a pod, for something that is not simulated, or because it predicts that the drain
-would go badly. A verdict for such a cause goes through ``add_deadline``. The controller then
+would go badly. A hold for such a cause goes through ``add_deadline``. The controller then
 announces the deadline, and stores the start of the wait in an annotation of the node.
 
 The wait lasts for the NodeClaim's ``terminationGracePeriod``, or else for ``unmoor.maxWait``. Once
@@ -14,6 +14,7 @@ Karpenter would find no other place for the volume's pod, it has none at all.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import datetime
 from math import inf
 
@@ -31,7 +32,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import node_health
 from unmoor.policy.modes import get_mode
 from unmoor.policy.termination import forced_drain
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.policy.verdict import Hold, Reason
 
 SETTING = MAX_WAIT
 DEFAULT_LIMIT_S = DEFAULT_MAX_WAIT_S
@@ -165,26 +166,29 @@ def is_over(view: View, node: Node, now: datetime) -> bool:
     return deadline is not None and now >= deadline
 
 
-def add_deadline(view: View, node: Node, verdict: Verdict, now: datetime) -> Verdict:
-    """Return a blocking verdict of repair, expiration or drift with the end of its wait."""
+def limit(view: View, node: Node, holds: Iterable[Hold], now: datetime) -> list[Hold]:
+    """Return the holds with their deadline, or none once it has passed."""
+    return [] if is_over(view, node, now) else [add_deadline(view, node, h, now) for h in holds]
+
+
+def add_deadline(view: View, node: Node, hold: Hold, now: datetime) -> Hold:
+    """Return a hold against repair, expiration or drift with the end of its wait."""
     if (limit_s := get_limit_s(view, node)) is None:
         if (local := find_kept_volume(view, node)) is None:
-            return verdict
-        note = f"; claim {local.claim_name} has a local volume on the node, "
+            return hold
+        note = f"claim {local.claim_name} has a local volume on the node, "
         note += describe_no_deadline(view, node, local)
-        return _extend(verdict, note, {**verdict.evidence, KEPT_CLAIM: local.claim_name})
+        return replace(hold, note=note, evidence={**hold.evidence, KEPT_CLAIM: local.claim_name})
     has_period = forced_drain.get_grace_period_s(view, node) is not None
     limit = "terminationGracePeriod" if has_period else SETTING
-    evidence = {**verdict.evidence, LIMITED_BY: limit}
-    note = f"; the wait lasts for at most {format_duration(limit_s)} ({limit})"
-    if (start := get_valid_start(node, now)) and (deadline := get_deadline(view, node, start)):
+    evidence = {**hold.evidence, LIMITED_BY: limit}
+    note = f"the wait lasts for at most {format_duration(limit_s)} ({limit})"
+    # If the wait has not started, the controller starts it in its next pass.
+    start = get_valid_start(node, now)
+    deadline = get_deadline(view, node, start or now)
+    if start and deadline:
         end = rfc3339(deadline)
         evidence["until"] = min(end, str(evidence.get("until", end)))
-        note = f"; the wait ends by {end} ({limit})"
-    return _extend(verdict, note, evidence)
-
-
-def _extend(verdict: Verdict, note: str, evidence: dict[str, str | int | float | bool]) -> Verdict:
-    return replace(
-        verdict, message=verdict.message + note, cause=verdict.cause + note, evidence=evidence
-    )
+        note = f"the wait ends by {end} ({limit})"
+    until = min(filter(None, (hold.until, deadline)), default=None)
+    return replace(hold, note=note, evidence=evidence, until=until)

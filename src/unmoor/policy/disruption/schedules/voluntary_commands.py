@@ -19,6 +19,13 @@ def is_voluntary(method: str) -> bool:
     return method in _REASONS or method == Method.CONSOLIDATION
 
 
+def get_budget_reason(method: str, *, is_empty: bool) -> str:
+    """Return the reason under which a method removes a node, or "" if it is no such method."""
+    if method == Method.CONSOLIDATION:
+        return budgets.EMPTY if is_empty else budgets.UNDERUTILIZED
+    return budgets.UNHEALTHY if method == Method.REPAIR else _REASONS.get(method, "")
+
+
 def list_ahead(view: View, own: Disruption | None = None) -> list[Disruption]:
     """Return the commands that a new one must respect, oldest first.
 

@@ -112,3 +112,8 @@ def get_wait_s(view: View, command: Disruption, kept: KeptPod) -> float:
     start = last_replica.get_start_time(view, kept.pod, command.moved)
     wait_s = workload_health.get_timeout_s(view, LAST_REPLICA_WAIT, start.limit_s)
     return max(wait_s, FAILURE_GRACE_S) if kept.failure else wait_s
+
+
+def has_begun(view: View, command: Disruption, node: Node) -> bool:
+    is_draining = node.has_drain_signal or bool(surge.list_released(view, node.name))
+    return command.phase is DisruptionPhase.DELETING and is_draining

@@ -1,10 +1,5 @@
 """Applies disruption budgets and concurrency limits to candidates.
 
-It also filters candidates by observe mode: a disruption pass covers either the nodes that are
-really disrupted or those that are only observed, never both. Nodes that a running command locks
-are filtered too, as are nodes with pods while their pool's rollout waits or is halted, and nodes
-that ``drain_timing`` holds. While a zone is down, no node is removed to save money.
-
 A NodePool's budgets are based on its initialized nodes. Nodes that are deleted, in a command,
 being rebooted by Karpenter or NotReady consume them. Nodes that are merely NotReady count neither
 against the concurrency limits in the settings, nor against repair, which is there to replace them.
@@ -19,33 +14,37 @@ from __future__ import annotations
 
 from bisect import insort
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from datetime import datetime
+from functools import partial
 
 import msgspec
+from msgspec.structs import replace
 
 from unmoor.model import names
 from unmoor.model.core.meta import find_condition
+from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODES
-from unmoor.policy import observe_mode
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode, ownership
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import rollout, zone_outage
+from unmoor.policy.disruption.health import stall, zone_outage
+from unmoor.policy.disruption.holds.types import HoldContext, Stage, build_failure
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.schedules.budgets import AllowedDisruptions
 from unmoor.policy.disruption.schedules.drain_timing import find_in_other_domains
 from unmoor.policy.disruption.types import (
     Candidate,
-    CandidateScan,
-    RemovalRejection,
-    block_candidate,
-    reject_candidate,
 )
+from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.ownership import is_managed_node
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
+from unmoor.policy.verdict import Ends, Hold, Reason, Scope
 
+RULE = "budgets"
+_build = partial(Hold, omits_remedy=True, has_event=False, scope=Scope.POOL, rule=RULE)
 CLUSTER_LIMIT_KEY = "unmoor.maxDisruptedNodes"
 NODE_POOL_LIMIT_KEY = "unmoor.maxDisruptedNodesPerProvisioner"
 RECOVERY_S = 300.0
@@ -78,69 +77,100 @@ class _NodeCounts(msgspec.Struct):
         )
 
 
-def select_within_budgets(
-    ctx: DisruptionContext,
-    scan: CandidateScan,
+def check_cluster(ctx: HoldContext) -> Iterator[Hold]:
+    if ctx.view.settings.max_disrupted_nodes is not None:
+        yield from filter(None, [_get_tracker(ctx).check_limits()])
+
+
+def check_pool(ctx: HoldContext, pool: NodePool, reason: str) -> Iterator[Hold]:
+    yield from filter(None, [_get_tracker(ctx).check(pool, reason)])
+
+
+def check_node(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
+    """A proposal checks each node by itself, whereas the nodes of a command share the budgets."""
+    if (command := ctx.command) is None:
+        pool, reason = candidate.node_pool, ctx.get_reason(candidate)
+        is_free = is_exempt(ctx.state, candidate)
+        key = (check_node, pool.name, reason, is_free)
+        hold = ctx.get_cached(key, lambda: _get_tracker(ctx).check(pool, reason, is_free=is_free))
+    elif _needs_budget(ctx.view, command, candidate.node):
+        hold = ctx.get_cached(check_node, lambda: _check_command(ctx, command)).get(
+            candidate.node.uid
+        )
+    else:
+        return
+    if hold:
+        yield hold
+
+
+def admit(
+    ctx: HoldContext,
     ordered: Sequence[Candidate],
-    reason: str,
-    already_selected: Iterable[Candidate] = (),
-) -> tuple[CandidateScan, tuple[Candidate, ...]]:
-    """Select, in order, the nodes that budgets allow together. The others get a blocking verdict.
-
-    ``reason`` is a reason that budgets can list, such as ``Drifted``. The ``already_selected``
-    nodes may join the same command, so they consume budgets first.
-    """
-    scan, eligible = _filter_available(ctx, scan, ordered, lambda _: reason)
-    if not ctx.follows_karpenter:
-        scan, eligible = _exclude(scan, eligible, find_in_other_domains(eligible, scan.method))
-    scan, eligible = _filter_job_limits(ctx, scan, eligible)
-    if not _is_limited(ctx, eligible):
-        return scan, eligible
-    blocked = _BudgetTracker(ctx, already_selected).admit(eligible, scan.method, lambda _: reason)
-    return _exclude(scan, eligible, blocked)
-
-
-def filter_individually_allowed(
-    ctx: DisruptionContext,
-    scan: CandidateScan,
-    ordered: Sequence[Candidate],
-    get_reason: Callable[[Candidate], str],
-) -> tuple[CandidateScan, tuple[Candidate, ...]]:
-    """Return the nodes that budgets allow individually. The others get a verdict.
-
-    No budget is consumed, so a node that cannot be removed does not block another.
-    """
-    scan, eligible = _filter_available(ctx, scan, ordered, get_reason)
-    if not _is_limited(ctx, eligible):
-        return scan, eligible
-    tracker = _BudgetTracker(ctx)
-    blocked = {
-        candidate.node.uid: verdict
-        for candidate in eligible
-        if (verdict := tracker.check(candidate, scan.method, get_reason(candidate))) is not None
-    }
-    return _exclude(scan, eligible, blocked)
+    selected: Iterable[Candidate] = (),
+    ignored: Collection[str] = (),
+) -> Iterator[tuple[Candidate, Hold]]:
+    """Let the nodes consume budgets in turn, after the ``selected``. Yield each one that cannot."""
+    if not _is_limited(ctx.state, ordered):
+        return
+    tracker = _BudgetTracker(ctx.state, selected, ignored=ignored)
+    for candidate in ordered:
+        try:
+            is_free = is_exempt(ctx.state, candidate)
+            hold = tracker.check(candidate.node_pool, ctx.get_reason(candidate), is_free=is_free)
+        except Exception as error:  # noqa: BLE001 - as in find_holds
+            hold = build_failure(RULE, Scope.POOL, error)
+        if hold:
+            yield candidate, hold
+        else:
+            tracker.consume(candidate)
 
 
-def find_over_budget(
-    ctx: DisruptionContext,
-    command: Disruption,
-    nodes: Sequence[Candidate],
-    method: Method,
-    get_reason: Callable[[Candidate], str],
-) -> tuple[Verdict, ...]:
-    """Return verdicts for those of the command's ``nodes`` that budgets no longer allow.
+def _get_tracker(ctx: HoldContext) -> _BudgetTracker:
+    return ctx.get_cached(_BudgetTracker, lambda: _BudgetTracker(ctx.state))
+
+
+def _needs_budget(view: View, command: Disruption, node: Node) -> bool:
+    """A drain that has begun goes on, unless its node needed no budget and has since recovered."""
+    changed_at, since = node.ready_changed_at, command.status.phase_since
+    has_recovered = node.is_ready and changed_at and since and changed_at > since
+    return bool(has_recovered) or not held_drains.has_begun(view, command, node)
+
+
+def _check_command(ctx: HoldContext, command: Disruption) -> dict[str, Hold]:
+    """Return a hold, by UID, for each of the command's nodes that budgets no longer allow.
 
     Its other nodes consume budgets first, unless it has excluded them.
     """
-    if mixed := find_in_other_domains(nodes, method):  # An empty node may have gained a pod.
-        return tuple(mixed.values())
-    if not _is_limited(ctx, nodes):
-        return ()
-    own = {candidate.node.name for candidate in nodes}.union(command.status.excluded)
-    marked = ctx.view.nodes_in(command.name) if command.name else ()
-    tracker = _BudgetTracker(ctx, ignored={n.name for n in marked if n.name in own})
-    return tuple(tracker.admit(nodes, method, get_reason).values())
+    view = ctx.view
+    nodes = [c for c in ctx.nodes if _needs_budget(view, command, c.node)]
+    if mixed := find_in_other_domains(nodes, ctx.method):  # An empty node may have gained a pod.
+        held = {
+            uid: _build(v.reason, v.message, "", Ends.SOON, scope=Scope.NODE)
+            for uid, v in mixed.items()
+        }
+    else:
+        own = {candidate.node.name for candidate in nodes}.union(command.status.excluded)
+        marked = view.nodes_in(command.name) if command.name else ()
+        ignored = {node.name for node in marked if node.name in own}
+        held = {c.node.uid: hold for c, hold in admit(ctx, nodes, ignored=ignored)}
+    may_wait = bool(held) and ctx.stage is Stage.LAUNCHING and is_budget_freed_soon(view, command)
+    return {uid: replace(hold, may_wait=may_wait) for uid, hold in held.items()}
+
+
+def is_budget_freed_soon(view: View, command: Disruption) -> bool:
+    """Return whether a node of the command's pools is being removed, as after an interruption.
+
+    Waiting for that is better than throwing ready replacements away. A node that another command
+    has only marked is not waited for, since that command may be waiting for this one.
+    """
+    pools = {node.node_pool_name for node in stall.list_remaining_nodes(view, command)}
+    members = (node for node in view.present_nodes() if node.node_pool_name in pools)
+    return any(
+        ownership.is_being_removed(view, node)
+        or node.has_drain_signal
+        or node.has_taint(names.KARPENTER_DISRUPTED)
+        for node in members
+    )
 
 
 def get_allowed_disruptions(
@@ -219,75 +249,86 @@ class _BudgetTracker:
         *,
         ignored: Collection[str] = (),
     ) -> None:
-        self._ctx = ctx
+        self._settings, self._now = ctx.view.settings, ctx.moment.wall
         self.counts = _count_nodes(ctx, ignored)
         self._allowed_cache: dict[tuple[str, str], AllowedDisruptions] = {}
+        self._ends = ctx.get_cached(_new_end_cache)
         for candidate in selected:
-            self._consume(candidate)
+            self.consume(candidate)
 
-    def check(self, candidate: Candidate, method: Method, reason: str) -> Verdict | None:
-        settings, name = self._ctx.view.settings, candidate.node_pool.name
-        counts = self.counts.for_reason(reason)
-        allowed = self.get_allowed(candidate.node_pool, reason)
-        in_use = 0 if is_exempt(self._ctx, candidate) else counts.unavailable[name]
+    def check(self, pool: NodePool, reason: str, *, is_free: bool = False) -> Hold | None:
+        """Check for one more node. With ``is_free``, only a budget of zero holds it."""
+        counts, allowed = self.counts.for_reason(reason), self.get_allowed(pool, reason)
+        in_use = 0 if is_free else counts.unavailable[pool.name]
         if allowed.max_nodes is not None and in_use >= allowed.max_nodes:
-            return self._build_exhausted_verdict(candidate, method, allowed, counts)
-        limits = (
-            (
-                settings.max_disrupted_nodes_per_provisioner,
-                counts.disrupting[name],
-                f" of {name}",
-                NODE_POOL_LIMIT_KEY,
-            ),
-            (settings.max_disrupted_nodes, counts.disrupting.total(), "", CLUSTER_LIMIT_KEY),
-        )
-        for limit, disrupting, scope, key in limits:
-            if limit is not None and disrupting >= limit:
-                message = f"{key} allows disrupting {pluralize(limit, 'node')}{scope} at once"
-                message += f"; {disrupting} disrupted now" if limit else ""
-                return reject_candidate(
-                    candidate, method, Reason.CONCURRENCY_LIMIT, message, setting=key
+            return self._build_exhausted(pool, reason, counts, in_use)
+        return self.check_limits(pool.name)
+
+    def check_limits(self, pool: str = "") -> Hold | None:
+        settings, disrupting = self._settings, self.counts.disrupting
+        per_pool = settings.max_disrupted_nodes_per_provisioner if pool else None
+        for key, limit, count, scope in (
+            (NODE_POOL_LIMIT_KEY, per_pool, disrupting[pool], Scope.POOL),
+            (CLUSTER_LIMIT_KEY, settings.max_disrupted_nodes, disrupting.total(), Scope.CLUSTER),
+        ):
+            if limit is not None and count >= limit:
+                of = f" of {pool}" if scope is Scope.POOL else ""
+                cause = f"{key} allows disrupting {pluralize(limit, 'node')}{of} at once"
+                remedy, ends = "raise that setting", Ends.BY_USER
+                if limit:
+                    cause += f"; {count} disrupted now"
+                    remedy, ends = (
+                        f"{remedy}, or wait for the current disruptions to finish",
+                        Ends.SOON,
+                    )
+                return _build(
+                    Reason.CONCURRENCY_LIMIT,
+                    cause,
+                    remedy,
+                    ends,
+                    evidence={"setting": key},
+                    scope=scope,
                 )
         return None
 
-    def admit(
-        self, ordered: Iterable[Candidate], method: Method, get_reason: Callable[[Candidate], str]
-    ) -> dict[str, Verdict]:
-        """Let the nodes consume budgets in turn. Return a verdict, by UID, for each that cannot."""
-        blocked = {}
-        for candidate in ordered:
-            if verdict := self.check(candidate, method, get_reason(candidate)):
-                blocked[candidate.node.uid] = verdict
-            else:
-                self._consume(candidate)
-        return blocked
-
-    def _consume(self, candidate: Candidate) -> None:
+    def consume(self, candidate: Candidate) -> None:
         self.counts.unavailable[candidate.node_pool.name] += not is_free_to_remove(candidate)
         self.counts.disrupting[candidate.node_pool.name] += 1
 
-    def _build_exhausted_verdict(
-        self, candidate: Candidate, method: Method, allowed: AllowedDisruptions, counts: _NodeCounts
-    ) -> Verdict:
+    def _build_exhausted(
+        self, pool: NodePool, reason: str, counts: _NodeCounts, in_use: int
+    ) -> Hold:
         """Name the nodes that use the budget. If waiting does not help, publish an event."""
-        name, reason = candidate.node_pool.name, Reason.BUDGET_EXHAUSTED
+        name, allowed = pool.name, self.get_allowed(pool, reason)
+        if (key := (name, reason, in_use)) not in self._ends:
+            self._ends[key] = budgets.get_next_allowed_time(
+                pool, reason, counts.nodes[name] or 1, in_use, self._now
+            )
+        build = partial(_build, Reason.BUDGET_EXHAUSTED, until=self._ends[key])
+        remedy = f"raise the budget in {pool.terms.budgets}"
         if not allowed.max_nodes:
-            return reject_candidate(candidate, method, reason, allowed.message)
-        message = f"{allowed.message}; {counts.unavailable[name]} disrupted now"
+            is_invalid = bool(budgets.parse_budgets(pool)[1])  # The message then has the remedy.
+            ends = Ends.AT_TIME if self._ends[key] else Ends.BY_USER
+            return build(allowed.message, "" if is_invalid else remedy, ends)
+        cause = f"{allowed.message}; {counts.unavailable[name]} disrupted now"
         if len(not_ready := counts.not_ready[name]) >= allowed.max_nodes:
-            message += f"; {describe_not_ready(not_ready)}"
-            return block_candidate(candidate, method, RemovalRejection(reason, message))
+            cause += f"; {describe_not_ready(not_ready)}"
+            return build(cause, remedy, Ends.WITH_CAUSE, has_event=True)
         if consumers := counts.consumers[name]:
-            message += f", including {format_names(consumers)}"
-        return reject_candidate(candidate, method, reason, message)
+            cause += f", including {format_names(consumers)}"
+        return build(cause, remedy, Ends.SOON)
 
     def get_allowed(self, node_pool: NodePool, reason: str) -> AllowedDisruptions:
         key = (node_pool.name, reason)
         if key not in self._allowed_cache:
             # A percentage must also allow a removal in a pool none of whose nodes is initialized.
-            nodes, now = self.counts.nodes[node_pool.name] or 1, self._ctx.moment.wall
+            nodes, now = self.counts.nodes[node_pool.name] or 1, self._now
             self._allowed_cache[key] = budgets.get_allowed(node_pool, reason, nodes, now)
         return self._allowed_cache[key]
+
+
+def _new_end_cache(_: DisruptionContext) -> dict[tuple[str, str, int], datetime | None]:
+    return {}
 
 
 def _is_limited(ctx: DisruptionContext, ordered: Iterable[Candidate]) -> bool:
@@ -295,82 +336,6 @@ def _is_limited(ctx: DisruptionContext, ordered: Iterable[Candidate]) -> bool:
     if (settings.max_disrupted_nodes, settings.max_disrupted_nodes_per_provisioner) != (None, None):
         return True
     return any(budgets.has_budgets(candidate.node_pool) for candidate in ordered)
-
-
-def _filter_available(
-    ctx: DisruptionContext,
-    scan: CandidateScan,
-    ordered: Sequence[Candidate],
-    get_reason: Callable[[Candidate], str],
-) -> tuple[CandidateScan, tuple[Candidate, ...]]:
-    is_optional = ordered and scan.method not in EVENTUAL_METHODS
-    outage = zone_outage.explain_hold(ctx.outages) if is_optional else None
-    timing = None if ctx.follows_karpenter else ctx.drain_timing
-
-    excluded = {
-        c.node.uid: verdict
-        for c in ordered
-        if (
-            verdict := _check_mode(ctx, scan, c)
-            or (block_candidate(c, scan.method, outage) if outage else None)
-            or (timing and timing.check(c, scan.method, get_reason(c)))
-            or _check_rollout(ctx, scan, c)
-            or ctx.locks.check(c, scan.method)
-        )
-    }
-    return _exclude(scan, ordered, excluded)
-
-
-def _filter_job_limits(
-    ctx: DisruptionContext, scan: CandidateScan, ordered: tuple[Candidate, ...]
-) -> tuple[CandidateScan, tuple[Candidate, ...]]:
-    """The nodes of a command share the retries that a Job has left."""
-    cache = ctx.candidate_cache
-    work = ((candidate, cache.get_work_pods(candidate.node.name)) for candidate in ordered)
-    excluded = {
-        candidate.node.uid: reject_candidate(candidate, scan.method, Reason.RUNNING_WORK, message)
-        for candidate, message in cache.running_work.find_over_job_limits(work)
-    }
-    return _exclude(scan, ordered, excluded)
-
-
-def _exclude(
-    scan: CandidateScan, ordered: Sequence[Candidate], verdicts: Mapping[str, Verdict]
-) -> tuple[CandidateScan, tuple[Candidate, ...]]:
-    remaining = tuple(candidate for candidate in ordered if candidate.node.uid not in verdicts)
-    return scan.with_verdicts(verdicts), remaining
-
-
-def _check_rollout(
-    ctx: DisruptionContext, scan: CandidateScan, candidate: Candidate
-) -> Verdict | None:
-    needs_capacity = candidate.pods or candidate.node_pool.is_static
-    state = ctx.rollouts.get(candidate.node_pool.name) if needs_capacity else None
-    if state is None or (held := state.rejection) is None:
-        return None
-    if state.stage is rollout.Stage.HALTED and rollout.passes_halt(scan.method, candidate):
-        return None
-    return reject_candidate(candidate, scan.method, held.reason, held.message, **held.evidence)
-
-
-def _check_mode(
-    ctx: DisruptionContext, scan: CandidateScan, candidate: Candidate
-) -> Verdict | None:
-    """Return a verdict if the node is in observe mode and this pass is not, or the reverse.
-
-    An observing pass also rejects nodes that are already part of an observed command.
-    """
-    if ctx.is_observing and candidate.node.name in ctx.assumed_removed:
-        message = f"node {candidate.node.name} is already part of an observed command"
-        return reject_candidate(candidate, scan.method, Reason.OBSERVED, message)
-    reason = observe_mode.get_observe_reason(ctx.view, scan.method, candidate.node_pool)
-    if bool(reason) is ctx.is_observing:
-        return None
-    message = (
-        f"node {candidate.node.name} is only observed: {reason}" if reason else "it is not observed"
-    )
-    evidence = {"setting": observe_mode.SETTING} if scan.method in ctx.view.settings.observe else {}
-    return reject_candidate(candidate, scan.method, Reason.OBSERVED, message, **evidence)
 
 
 def _count_nodes(ctx: DisruptionContext, ignored: Collection[str] = ()) -> _NodeCounts:

@@ -1,0 +1,135 @@
+"""Holds a node for a while after a command had to go on without it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption
+from unmoor.model.moment import HOUR, Moment, add_seconds, exponential_delay_s, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.health.pool_backoff import get_retry_time
+from unmoor.policy.disruption.health.pool_breaker import is_recent_failure
+from unmoor.policy.disruption.holds.types import HoldContext, describe_until
+from unmoor.policy.disruption.schedules import max_wait
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.termination import forced_drain, surge, surge_eligibility
+from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason
+
+MAX_BACKOFF_S = 4 * HOUR
+
+
+def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
+    view, node, moment = ctx.view, candidate.node, ctx.moment
+    if not view.disruptions_excluding(node.uid):
+        return
+    backoffs = (
+        _check_replacement_backoff(view, candidate, ctx.method, moment),
+        _check_exclusion_cooldown(view, node, moment),
+        _check_surge_backoff(view, candidate, ctx.method, moment),
+    )
+    yield from filter(None, backoffs)
+    if hold := _check_recovery_backoff(view, node, moment):
+        # It protects a workload, so it has the same deadline as the rule that cancelled the drain.
+        is_due = ctx.method in EVENTUAL_METHODS
+        yield from max_wait.limit(view, node, [hold], moment.wall) if is_due else [hold]
+
+
+def _check_replacement_backoff(
+    view: View, candidate: Candidate, method: Method, moment: Moment
+) -> Hold | None:
+    """Return a hold while this method backs off from a failed replacement of the node.
+
+    An empty node is not blocked, as it needs no replacement. Nor are other methods, which may
+    choose a different one.
+    """
+    timing, uid = view.settings.timing, candidate.node.uid
+    failed = [
+        (command.status.finished_at, command.name, command.status.insufficient_capacity)
+        for command in view.disruptions_excluding(uid)
+        if uid in command.unreplaced_uids
+        and command.spec.method == method
+        and command.status.finished_at is not None
+        and is_recent_failure(command.status.finished_at, timing, moment)
+    ]
+    until = get_retry_time((finished_at for finished_at, *_ in failed), timing, moment)
+    if until is None or not candidate.pods:
+        return None
+    _, name, is_shortage = max(failed)
+    outcome = "found no capacity" if is_shortage else "failed"
+    cause = f"its replacement in disruption {name} {outcome}"
+    return _skip_until(Reason.REPLACEMENT_FAILED, cause, name, until)
+
+
+def _check_exclusion_cooldown(view: View, node: Node, moment: Moment) -> Hold | None:
+    """Return a hold if a running or recent command had to continue without this node.
+
+    That happens when a user uncordons the node or the API server rejects an update to it.
+    """
+    cooldown_s = view.settings.timing.uncordon_cooldown_s
+    for command in view.disruptions_excluding(node.uid):
+        since = command.status.finished_at
+        if not (command.is_running or moment.is_recent(since, cooldown_s)):
+            continue
+        if node.uid in (*command.unreplaced_uids, *command.failed_surge_uids, *command.kept_uids):
+            continue
+        if node.uid in command.uncordoned_uids:
+            reason = Reason.MANUALLY_UNCORDONED
+            cause = f"it was manually uncordoned during disruption {command.name}"
+        else:
+            reason, exclusion = Reason.NODE_UPDATE_REJECTED, command.status.excluded[node.name]
+            cause = f"disruption {command.name} excluded it: {exclusion.message}"
+        if since is None:
+            message = f"{cause}; skipped until timing.uncordonCooldown after that command ends"
+            return Hold(reason, message, "", Ends.WITH_CAUSE, evidence={"disruption": command.name})
+        return _skip_until(reason, cause, command.name, add_seconds(since, cooldown_s))
+    return None
+
+
+def _check_surge_backoff(
+    view: View, candidate: Candidate, method: Method, moment: Moment
+) -> Hold | None:
+    """Return a hold after a failed surge, for twice as long with each failure.
+
+    The backoff ends early once no pod on the node would surge.
+    """
+    node = candidate.node
+    failed = [c for c in view.disruptions_excluding(node.uid) if node.uid in c.failed_surge_uids]
+    if not failed or forced_drain.is_forced(view, node, method, moment.wall):
+        return None
+    for pod in candidate.pods:
+        if pod.is_released and not surge.is_replaced(view, pod):
+            # Its surge could not be undone, and another command would wait for the same pods.
+            return Hold(Reason.SURGE_FAILED, surge.describe_wait(pod), "", Ends.WITH_CAUSE)
+    if not any(p.is_released or surge_eligibility.will_surge(view, p) for p in candidate.pods):
+        return None
+    return _back_off(view, node, failed, Reason.SURGE_FAILED, moment)
+
+
+def _check_recovery_backoff(view: View, node: Node, moment: Moment) -> Hold | None:
+    """Back off from a node whose drain was cancelled repeatedly because its pods did not recover.
+
+    A pod that finds no other node returns to this one after the cancellation, and looks healthy.
+    """
+    failed = [c for c in view.disruptions_excluding(node.uid) if node.uid in c.kept_uids]
+    repeats = sorted(failed, key=lambda command: command.sort_key)[1:]
+    return _back_off(view, node, repeats, Reason.REPLICAS_LOST, moment) if repeats else None
+
+
+def _back_off(
+    view: View, node: Node, failed: Sequence[Disruption], reason: Reason, moment: Moment
+) -> Hold | None:
+    last = max(failed, key=lambda c: c.sort_key)
+    cooldown_s = view.settings.timing.uncordon_cooldown_s
+    delay_s = exponential_delay_s(cooldown_s, len(failed) - 1, MAX_BACKOFF_S)
+    since = last.status.finished_at or moment.wall
+    if not moment.is_recent(since, delay_s):
+        return None
+    cause, until = last.status.excluded[node.name].message, add_seconds(since, delay_s)
+    return _skip_until(reason, cause, last.name, until)
+
+
+def _skip_until(reason: Reason, cause: str, command: str, until: datetime) -> Hold:
+    cause, evidence = f"{cause}; skipped until {rfc3339(until)}", describe_until(until)
+    return Hold(reason, cause, "", Ends.AT_TIME, until, {"disruption": command, **evidence})

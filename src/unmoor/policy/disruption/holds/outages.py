@@ -1,0 +1,35 @@
+"""Holds nodes while a zone is down.
+
+The pods of that zone need the spare room of all others, so no node is removed to save money. The
+other methods go on, as long as their replacements are not in that zone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from unmoor.policy.disruption.health import zone_outage
+from unmoor.policy.disruption.holds.types import HoldContext, describe_until
+from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason
+
+
+def check(ctx: HoldContext) -> Iterator[Hold]:
+    if ctx.method not in EVENTUAL_METHODS:
+        if outages := ctx.state.outages:
+            yield _build(max(outages.values(), key=lambda outage: outage.until))
+    elif (command := ctx.command) and command.replacements:
+        outages = ctx.state.outages
+        if ctx.method is Method.REPAIR:
+            # A repair that was planned during the outage has already avoided the zone if it could.
+            outages = {z: o for z, o in outages.items() if o.since and o.since > command.created_at}
+        for zone in zone_outage.find_replacement_zones(ctx.view, command, outages):
+            hold = _build(outages[zone])
+            yield replace(hold, cause=f"its replacement may be in {zone}, and {hold.cause}")
+
+
+def _build(outage: zone_outage.Outage) -> Hold:
+    ends = Ends.AT_TIME if outage.is_recovering else Ends.WITH_CAUSE
+    evidence = {"zone": outage.zone, **describe_until(outage.until)}
+    return Hold(Reason.ZONE_OUTAGE, outage.cause, outage.remedy, ends, outage.until, evidence)

@@ -1,0 +1,32 @@
+"""Holds the nodes with pods while their pool's rollout is halted or waits for its canary."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.policy.disruption.health import rollout
+from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.verdict import Ends, Hold, Reason
+
+
+def check_pool(ctx: HoldContext, pool: NodePool, _reason: str = "") -> Iterator[Hold]:
+    """A command is stopped only by a halt, since it may be the canary itself."""
+    state = None if ctx.command else ctx.state.rollouts.get(pool.name)
+    if state and state.stage is rollout.Stage.WAITING and state.rejection:
+        yield state.rejection.to_hold(Ends.SOON, has_event=False)
+    elif (state or ctx.command) and (halt := rollout.find_halt(ctx.view, pool, ctx.moment)):
+        hold = halt.rejection.to_hold(Ends.WITH_CAUSE, halt.remedy, has_event=False)
+        yield replace(hold, omits_remedy=ctx.command is not None)
+
+
+def check_node(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
+    pool = candidate.node_pool
+    if candidate.pods or (pool.is_static and ctx.command is None):
+        for hold in ctx.get_cached((check_pool, pool.name), lambda: [*check_pool(ctx, pool)]):
+            is_halt = hold.reason is Reason.ROLLOUT_HALTED
+            if not (is_halt and rollout.passes_halt(ctx.method, candidate)):
+                yield hold
