@@ -13,14 +13,19 @@ from pathlib import Path
 
 import yaml
 
+from tests.support.app import usage_dumps
+from tests.support.app.kubectl_dumps import encode_list
+from tests.support.lifecycle.usage import RecordedCluster
 from tests.support.scenarios import objects
 from tests.support.sim.beside import POOL, beside_cluster
 from unmoor.app.drain.runner import DrainPorts, NodeDrainer
+from unmoor.app.pause import Pauser, PauseRequest
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Ref
 from unmoor.model.moment import rfc3339
+from unmoor.policy.pause import make_pause
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.sim.apiserver.options import ServerFeatures
@@ -34,6 +39,9 @@ CONSOLIDATE = {"spec": {"disruption": {"consolidateAfter": "0s"}}}
 SETTLE_S = 900
 SURGE_TIMEOUT_S = 60
 MAX_WAIT_S = 300
+PACE_S = 600
+PAUSE_ENDS = {(): "2026-01-05T08:08:00Z", ("default",): "2026-01-05T08:10:00Z"}
+"""The end of each pause, by the pools that it names."""
 COMMITMENTS = """\
 kind,instance type,zone,count,USD per hour,discount,until
 compute,,,,0.05,30%,2029-06-30
@@ -339,6 +347,7 @@ async def _wait_with_deadline(cluster):
 async def _ranked_nodes(cluster):
     """Leave a node of each rank: a spot node, an on-demand node, and an empty one."""
     await start_pool(cluster, 2, "7", "7")
+    _configure(cluster, {"unmoor.softTaints": "true"})
     requirements = cluster.server.get(POOL)["spec"]["template"]["spec"]["requirements"]
     for requirement in (r for r in requirements if r["key"] == names.CAPACITY_TYPE):
         requirement["values"] = [names.ON_DEMAND, names.SPOT]
@@ -390,6 +399,58 @@ async def _closed_window(cluster):
     return {"closed": _encode(cluster)}
 
 
+async def _paused_rollout(cluster):
+    """A drifted node waits for a pause of the cluster, and for a longer one of its pool."""
+    await start_pool(cluster, 1, "3")
+    _configure(cluster, {})
+    api, clock = cluster.env.api, cluster.env.clock
+    for pools, until in PAUSE_ENDS.items():
+        pause = make_pause("ops", "migration, part 2", datetime.fromisoformat(until))
+        request = PauseRequest(pause, pools, objects.settings("karpenter")[0], force=True)
+        assert [change async for change in Pauser(api, clock, request).change()]
+    await cluster.run_for(5)
+    _drift(cluster)
+    await cluster.run_for(60)
+    return {"paused": _encode(cluster)}
+
+
+async def _paced_rollout(cluster):
+    """One of four nodes in two zones has been replaced, and the next waits for the pace."""
+    cluster.offer_zones("zone-a", "zone-b")
+    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]})
+    for index, zone in enumerate("abab"):
+        cluster.launch_labels = {names.ZONE: f"zone-{zone}"}
+        cluster.add_node(f"old-{index}")
+        _deploy(cluster, f"app-{index}", "7")
+    cluster.launch_labels = {}
+    _annotate_pool(cluster, names.PACE, [{"interval": f"{PACE_S}s", "reasons": ["Drifted"]}])
+    cluster.server.patch(
+        POOL, {"metadata": {"annotations": {names.ROLLOUT_TOPOLOGY_KEY: names.ZONE}}}
+    )
+    await cluster.start()
+    await cluster.run_for(180)
+    _drift(cluster)
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"])
+    await cluster.run_for(PACE_S - 180)
+    return {"paced": _encode(cluster)}
+
+
+def record_fortnight():
+    """Return a dump with the daily record of a control pool, and of a pool adopted after a week."""
+    cluster = RecordedCluster("web", "batch")
+    for node, pool in {"web-0": "web", "web-1": "web", "batch-0": "batch"}.items():
+        cluster.add_node(node, pool)
+    for day in range(15):
+        if day == 7:
+            cluster.set_pool("web", is_adopted=True)
+            cluster.remove_node("web-1")
+        pods = [cluster.start_pod(f"{pool}-{day}", f"{pool}-0") for pool in ("web", "batch")]
+        cluster.run(86_400, step_s=300)
+        for pod in pods:
+            cluster.remove_pod(pod, is_evicted=True)
+    return encode_list(*usage_dumps.dump(cluster.text, ("web", "batch")))
+
+
 async def _mixed_pools(cluster):
     """Leave finished and observed commands, a blocked node and an unschedulable pod."""
     await _repack(cluster)
@@ -429,6 +490,8 @@ SCENARIOS = (
     ("standalone", "repair", _repair),
     ("beside", "repair", _requested_repair),
     ("beside", "window", _closed_window),
+    *((mode, "rollout", _paused_rollout) for mode in MODES),
+    ("beside", "zones", _paced_rollout),
 )
 
 

@@ -20,6 +20,7 @@ from tests.support.model.v1_manifests import hashed_node_pool
 from unmoor.app.cli import main
 from unmoor.app.redfish.config import RedfishConfig
 from unmoor.model.core.meta import Ref
+from unmoor.sim.demand.csv_file import read_recording
 
 UNMOOR = (sys.executable, "-c", "from unmoor.app.cli import main; main()")
 OPAQUE = {"items", "met", "moves", "nodesRefusing"}
@@ -74,6 +75,12 @@ def read_redfish_systems(path):
     return systems
 
 
+def read_demand(path):
+    """Return the times and replica counts of each workload in a demand file."""
+    series = read_recording(str(path)).series
+    return {str(name): [list(change) for change in own.changes] for name, own in series.items()}
+
+
 def reports(release, directory):
     """The commands that read the release's dump."""
     section, dump = new_section(), release / "dump.json"
@@ -97,6 +104,10 @@ def reports(release, directory):
         "version": (),
     }.items():
         add_output(section, command, invoke(*command.split(), *arguments))
+    for paced in release.glob("*-paced.json.gz"):
+        add_output(section, "rollout status", invoke("rollout", "status", "--from", paced))
+    for recorded in release.glob("recorded.json"):
+        add_output(section, "report", invoke("report", "--from", recorded))
     template = json.loads(invoke("infra", "aws"))
     section |= {f"infra aws .{key}": set(template[key]) for key in ("Parameters", "Outputs")}
     return section
@@ -155,7 +166,8 @@ async def _add_handover(section, directory):
     directory.mkdir()
     async with loopback_cluster.serve_cluster(directory, api="v1") as cluster:
         await cluster.api.create(Ref("NodePool", "default"), hashed_node_pool())
-        for command in ("adopt --all", "uninstall --dry-run", "release --all"):
+        pauses = ("pause default --reason=test --for=1h", "resume default")
+        for command in ("adopt --all", *pauses, "uninstall --dry-run", "release --all"):
             async with _start(directory, *command.split()) as process:
                 add_output(section, command, (await process.stdout.read()).decode())
 

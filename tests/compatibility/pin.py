@@ -15,7 +15,7 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from tests.compatibility import interfaces, outputs, record
-from tests.compatibility.clusters import COMMITMENTS, write_clusters
+from tests.compatibility.clusters import COMMITMENTS, record_fortnight, write_clusters
 from unmoor.app.cli import main as cli
 from unmoor.host.state_file import StateFile
 from unmoor.lifecycle.shutdown.protocol import Record
@@ -63,6 +63,15 @@ nodes:
     verifyUUID: false
 """
 """It has every field, as a default or in an entry."""
+DEMAND_FILES = {
+    "demand_rows.csv": """\
+time,kind,namespace,workload,replicas
+2026-01-05T08:00:00Z,Deployment,shop,web,3
+2026-01-05T08:00:00Z,StatefulSet,shop,db,1
+2026-01-05T09:05:00+01:00,Deployment,shop,web,5
+""",
+    "demand_columns.csv": "Time;shop/web;shop/cart\n1767600000;3;\n1767600300;5;2\n",
+}
 
 
 def event_reasons():
@@ -108,6 +117,15 @@ def main(version):
         (release / "redfish.yaml").write_text(REDFISH_CONFIG)
         systems = outputs.read_redfish_systems(release / "redfish.yaml")
         (release / "redfish.json").write_text(json.dumps(systems, indent=2) + "\n")
+        CliRunner().invoke(
+            cli, ["dump", str(release / "recorded.json"), "--from=-"], input=record_fortnight()
+        )
+        report = outputs.invoke("report", "--from", release / "recorded.json")
+        (release / "report.json").write_text(report)
+        for name, text in DEMAND_FILES.items():
+            (release / name).write_text(text)
+            demand = json.dumps(outputs.read_demand(release / name))
+            (release / name).with_suffix(".json").write_text(demand + "\n")
         times = (datetime(2024, 5, 1, 12, 0, second, 250_000, UTC) for second in (0, 30))
         asyncio.run(StateFile(release).save(Record(*times)))
 

@@ -27,7 +27,7 @@ PAGE = Path(__file__).parents[2] / "docs/reference/compatibility.md"
 CHANGELOG = Path(__file__).parents[2] / "CHANGELOG.md"
 SAMPLE_VALUES = (
     *("true", "false", "7", "0.5", "7ms", "7s", "17m", "70h", '{"a":"b"}', "drift", "least-cost"),
-    *("evict", "all", "MostAllocated"),
+    *("evict", "all", "MostAllocated", "Ignore"),
     *("https://example.com", "arn:aws:iam::123456789012:role/example", COMMITMENTS),
 )
 """Every setting accepts one of these that is not its default."""

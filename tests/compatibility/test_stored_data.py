@@ -9,6 +9,8 @@ import pytest
 
 from tests.compatibility.clusters import (
     MAX_WAIT_S,
+    PACE_S,
+    PAUSE_ENDS,
     RUNNING,
     get_phase,
     is_ready,
@@ -16,7 +18,13 @@ from tests.compatibility.clusters import (
     read_cluster,
     restore,
 )
-from tests.compatibility.outputs import COMPARE, add_output, invoke, read_redfish_systems
+from tests.compatibility.outputs import (
+    COMPARE,
+    add_output,
+    invoke,
+    read_demand,
+    read_redfish_systems,
+)
 from tests.compatibility.record import RELEASES, find_breaks, new_section
 from tests.support.scenarios import objects
 from unmoor.analysis.apply.next_action import ApplyMode
@@ -25,7 +33,7 @@ from unmoor.app.apply.cluster import TargetCluster
 from unmoor.app.apply.runner import PlanRunner
 from unmoor.app.replay.world import Restored
 from unmoor.host.state_file import StateFile
-from unmoor.model import handover, names
+from unmoor.model import handover, names, usage_record
 from unmoor.model.config.settings import Settings
 from unmoor.model.kinds import KINDS, PODS
 from unmoor.sim.virtual_time import run
@@ -106,6 +114,8 @@ def upgrade(path, directory, stored, duration_s=OBSERVED_S, *, stays_ready=False
 
     async def play():
         async with open_cluster(mode, directory, api) as cluster:
+            if "-zones-" in path.name:
+                cluster.offer_zones("zone-a", "zone-b")
             for item, restored in await restore(cluster, stored):
                 assert set(find_lost_paths(item, restored)) <= {".metadata.resourceVersion"}
             cluster.server.observers.append(functools.partial(observe, cluster.server))
@@ -117,7 +127,7 @@ def upgrade(path, directory, stored, duration_s=OBSERVED_S, *, stays_ready=False
             await cluster.start()
             await cluster.run_for(duration_s)
             assert not (stays_ready and outages)
-            return list_items(cluster.server, *CUSTOM_KINDS, "Node", "Pod")
+            return list_items(cluster.server, *CUSTOM_KINDS, "Node", "Pod", "ConfigMap")
 
     return run(play()), phases, drifted
 
@@ -364,6 +374,71 @@ def test_a_drifted_node_is_replaced_when_its_window_opens(path, tmp_path):
     [command] = by_name(after, "Disruption").values()
     assert command["metadata"]["creationTimestamp"].startswith("2026-01-05T08:20:")
     assert (get_phase(command), drifted) == ("Succeeded", list_drifted(stored["items"]))
+
+
+@each_cluster("*-paused.json.gz")
+@pytest.mark.parametrize("pools", PAUSE_ENDS, ids=["cluster", "pool"])
+def test_a_pause_holds_until_its_end(path, pools, tmp_path):
+    stored = read_cluster(path)
+    if not pools:
+        del by_name(stored["items"], "NodePool")["default"]["metadata"]["annotations"][names.PAUSED]
+
+    after, _, drifted = upgrade(path, tmp_path, stored, 480)
+
+    [command] = by_name(after, "Disruption").values()
+    assert command["metadata"]["creationTimestamp"][:16] == PAUSE_ENDS[pools][:16]
+    assert drifted == list_drifted(stored["items"])
+
+
+@each_cluster("*-paced.json.gz")
+def test_a_paced_rollout_keeps_its_interval_and_its_zone(path, tmp_path):
+    stored = read_cluster(path)
+    [(name, first)] = by_name(stored["items"], "Disruption").items()
+    nodes = by_name(stored["items"], "Node")
+    zones = {n: nodes[n]["metadata"]["labels"][names.ZONE] for n in list_drifted(stored["items"])}
+
+    after, _, drifted = upgrade(path, tmp_path, stored, 300)
+
+    [second] = (c for key, c in by_name(after, "Disruption").items() if key != name)
+    started_at = datetime.fromisoformat(second["metadata"]["creationTimestamp"])
+    interval = started_at - datetime.fromisoformat(first["status"]["finishedAt"])
+    assert interval.total_seconds() == pytest.approx(PACE_S, abs=30)
+    zone = zones.pop(second["spec"]["nodes"][0]["name"])
+    assert zone not in zones.values(), "it takes the last drifted node of the first zone"
+    assert drifted == list_drifted(stored["items"])
+
+
+def read_record(items):
+    config = by_name(items, "ConfigMap")[usage_record.CONFIG_MAP_NAME]
+    return usage_record.read(msgspec.convert(config, KINDS["ConfigMap"].type))
+
+
+@each_cluster("*-paced.json.gz")
+def test_the_daily_record_continues(path, tmp_path):
+    stored = read_cluster(path)
+
+    after, _, _ = upgrade(path, tmp_path, stored, 400)
+
+    old, new = (read_record(items).pools["default"] for items in (stored["items"], after))
+    before, now = (usage_record.sum_usage(day.usage for day in p.days) for p in (old, new))
+    assert new.adopted_at == old.adopted_at
+    assert now.hours > before.hours > 0
+    assert (before.evictions, now.evictions) == (1, 2)
+
+
+@each_cluster("recorded.json")
+def test_the_report_shows_every_recorded_day(path):
+    texts = (path.with_name("report.json").read_text(), invoke("report", "--from", path))
+
+    stored, now = ({p["pool"]: p["days"] for p in json.loads(text)["pools"]} for text in texts)
+
+    assert len(stored["web"]) >= 14
+    assert find_lost_paths(stored, now) == []
+
+
+@each_cluster("demand_*.csv")
+def test_a_demand_file_gives_the_same_replicas(path):
+    assert read_demand(path) == json.loads(path.with_suffix(".json").read_text())
 
 
 @each_cluster("commitments.csv")

@@ -25,7 +25,13 @@ from unmoor.model.crds.definitions import all_crds
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 
-RELEASES = {"0.1.0": "ef46e87", "0.2.0": "95ab7e9a", "0.3.0": "3f903583", "0.4.0": "0bffa424"}
+RELEASES = {
+    "0.1.0": "ef46e87",
+    "0.2.0": "95ab7e9a",
+    "0.3.0": "3f903583",
+    "0.4.0": "0bffa424",
+    "0.5.0": "5b72311f",
+}
 VALUES = {"cloud": "simulated", "api": "v1alpha5", "aws": {"region": ""}}
 LOCAL = ("--address=127.0.0.1", "--metrics-port=0", "--health-port=0")
 CLASS = {"apiVersion": "karpenter.k8s.aws/v1alpha1", "kind": "AWSNodeTemplate"}
