@@ -1,7 +1,7 @@
 """Builds the wheel, the source archive and the chart package of one version.
 
 python hack/release/dist.py                 build them into dist/
-python hack/release/dist.py --tag v0.5.0    also require this version in the tag and changelog
+python hack/release/dist.py --tag v0.6.0    also require this version in the tag and changelog
 python hack/release/dist.py --image NAME    make that image repository the default of the chart
 """
 

@@ -9,4 +9,4 @@ This module defines only the version, so importing it is cheap.
 
 __all__ = ["__version__"]
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
