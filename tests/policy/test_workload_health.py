@@ -183,3 +183,19 @@ def stuck(*names, reason="ContainerCreating", **more):
 )
 def test_a_node_is_blamed_if_the_newest_pods_of_several_workloads_are_stuck(pods, is_stuck):
     assert [*workload_health.StuckNodes(*load(*pods)).find_all()] == (["b"] if is_stuck else [])
+
+
+@pytest.mark.parametrize(("slow", "usual_s"), [(1, 15), (4, 15), (5, 6000)])
+def test_a_few_late_changes_of_readiness_do_not_set_the_start_time(slow, usual_s):
+    view, _ = load(*(replica(f"web-{n}", "a", start_s=6000 if n < slow else 15) for n in range(12)))
+
+    assert workload_health.get_start_time(view, view.get(PODS, "web-0", "shop")).usual_s == usual_s
+
+
+@pytest.mark.parametrize(("kind", "is_excused"), [("DaemonSet", True), ("ReplicaSet", False)])
+def test_a_crash_is_put_down_to_the_node_only_if_a_daemon_set_fails_there_too(kind, is_excused):
+    other = [replica("x-0", "a", kind=kind), *stuck("x-1", reason="CrashLoopBackOff", kind=kind)]
+
+    failure = find_failure(owner("web", 2), WEB, *stuck("web-1", reason="CrashLoopBackOff"), *other)
+
+    assert (failure == "") is is_excused

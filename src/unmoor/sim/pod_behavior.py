@@ -16,6 +16,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.core.meta import JSON, Ref, Struct, without_nulls
+from unmoor.model.core.quota import parse_quota_refusal
 from unmoor.model.moment import HOUR, MINUTE, to_utc
 from unmoor.sim.apiserver.pod_admission import POD_QUOTA, REFUSE_PODS
 from unmoor.sim.controllers.controller_revision import REVISION_HASH_LABEL
@@ -51,6 +52,7 @@ class _StateDetails(Struct):
 
 
 class _ContainerStatus(Struct):
+    name: str = ""
     state: dict[str, _StateDetails] = {}
     restart_count: int = 0
 
@@ -73,6 +75,8 @@ class _Probe(Struct):
 
 
 class _Container(Struct):
+    name: str = ""
+    image: str = ""
     startup_probe: _Probe = _Probe()
     readiness_probe: _Probe = _Probe()
 
@@ -105,6 +109,12 @@ class _DumpedPod(NamedTuple):
         statuses = (*self.status.init_container_statuses, *self.status.container_statuses)
         return [s.state["waiting"].reason for s in statuses if "waiting" in s.state]
 
+    @property
+    def images(self) -> dict[str, tuple[str, str]]:
+        """Each container's image, with the namespace whose credentials pull it."""
+        containers = (*self.spec.init_containers, *self.spec.containers)
+        return {c.name: (self.ref.namespace, c.image) for c in containers}
+
 
 def annotate(objects: dict[Ref, JSON], now: datetime) -> None:
     """Replace the objects that need annotations or labels. Those that they have already win."""
@@ -121,8 +131,10 @@ def annotate(objects: dict[Ref, JSON], now: datetime) -> None:
         if (reason := _find_stuck_reason(pod, usual_s, now.timestamp()))
     }
     all_pods = [pod for _, pods in groups for pod in pods]
-    for node, victims in _find_broken_nodes(all_pods, stuck).items():
-        _add(objects, Ref(kind="Node", name=node), "labels", {STUCK: NO_SANDBOX})
+    lost_images = dict(_find_lost_images(all_pods))
+    broken = _find_crashing_nodes(all_pods, stuck) | _find_broken_nodes(all_pods, stuck)
+    for node, victims in broken.items():
+        _add(objects, Ref(kind="Node", name=node), "labels", {STUCK: stuck[victims[0].ref]})
         for victim in victims:  # It would start on another node.
             del stuck[victim.ref]
     for ref, reason in stuck.items():
@@ -130,7 +142,8 @@ def annotate(objects: dict[Ref, JSON], now: datetime) -> None:
         _add(objects, ref, "annotations", own)
     for (owner, pods), usual_s in zip(groups, start_s, strict=True):
         shared = {START_SECONDS: f"{usual_s:.0f}"} if usual_s > QUICK_START_S else {}
-        if reason := _find_reason_of_successors(pods, stuck):
+        pulls = (lost_images[i] for pod in pods for i in pod.images.values() if i in lost_images)
+        if reason := next(pulls, "") or _find_reason_of_successors(pods, stuck):
             shared[STUCK] = reason
         is_whole = owner.kind in pod_start.OWNER_KINDS and len(revisions[owner]) == 1
         for ref in [owner] if is_whole and owner in objects else [pod.ref for pod in pods]:
@@ -230,6 +243,41 @@ def _find_broken_nodes(
     }
 
 
+def _find_crashing_nodes(
+    pods: list[_DumpedPod], stuck: dict[Ref, str]
+) -> dict[str, list[_DumpedPod]]:
+    """Return the nodes on which no pod is ready, and DaemonSets crash that work elsewhere."""
+    ready = [pod for pod in pods if pod.is_ready]
+    working = {pod.spec.node_name for pod in ready if not pod.spec.host_network}
+    agents = {pod.owner for pod in ready if pod.owner.kind == "DaemonSet"}
+    crashing: defaultdict[str, list[_DumpedPod]] = defaultdict(list)
+    for pod in pods:
+        if stuck.get(pod.ref) == pod_start.CRASH_LOOP and pod.spec.node_name not in working:
+            crashing[pod.spec.node_name].append(pod)
+    return {
+        node: victims
+        for node, victims in crashing.items()
+        if len(agents & {pod.owner for pod in victims}) >= MIN_STUCK_WORKLOADS
+    }
+
+
+def _find_lost_images(pods: list[_DumpedPod]) -> Iterator[tuple[tuple[str, str], str]]:
+    """Yield the images that fail to pull, unless a node has since run one for the first time."""
+    first_runs: defaultdict[tuple[str, str], dict[str, float]] = defaultdict(dict)
+    for pod in sorted(pods, key=lambda pod: pod.started_at or 0.0):
+        for image in pod.images.values() if pod.is_ready else ():
+            # An old node may have cached the image for a pod that is gone.
+            pulled_at = min(pod.started_at or 0.0, (pod.node_ready_at or 0.0) + HOUR)
+            first_runs[image].setdefault(pod.spec.node_name, pulled_at)
+    for pod in pods:
+        for status in (*pod.status.init_container_statuses, *pod.status.container_statuses):
+            reason = status.state.get("waiting", _StateDetails()).reason
+            if "Image" in reason and (image_key := pod.images.get(status.name)):
+                pulls = first_runs[image_key].values()
+                if all(pulled_at <= (pod.started_at or pulled_at) for pulled_at in pulls):
+                    yield image_key, reason
+
+
 def _find_reason_of_successors(pods: list[_DumpedPod], stuck: dict[Ref, str]) -> str:
     """Return why every new pod of a workload would be stuck, or "".
 
@@ -256,7 +304,8 @@ def _annotate_refusals(objects: dict[Ref, JSON]) -> None:
         if failure.status != "True" or failure.reason == "FailedDelete":
             continue
         refusal = {REFUSE_PODS: failure.message.split(" is forbidden: ", 1)[-1] or "refused"}
-        if "exceeded quota" in failure.message:
+        quota = parse_quota_refusal(failure.message)
+        if "exceeded quota" in failure.message and (quota is None or quota.fits_after({})):
             count = sum(
                 _get_owner(other, body["metadata"]) == ref
                 and _read(body.get("status"), _Status).phase in {"Pending", "Running"}

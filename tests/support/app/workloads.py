@@ -36,6 +36,20 @@ def unready(name, node_name, reason="", *, age_s=3600, **more):
     return merge(replica(name, node_name, age_s=age_s, **more), {"status": status})
 
 
+def failed_late(name, node_name, reason="", *, age_s=DAY_S):
+    """Return a pod that was ready until an hour ago."""
+    status = unready(name, node_name, reason)["status"] | {"startTime": after(seconds=-age_s)}
+    return replica(name, node_name, age_s=age_s) | {"status": status}
+
+
+def crashing(name, node_name, *, restarts=200, run_s=90, up_s=10, **more):
+    """Return a pod that is Ready, because its container was restarted ``up_s`` ago."""
+    times = {"startedAt": after(seconds=-up_s - run_s), "finishedAt": after(seconds=-up_s)}
+    status = {"name": "c", "restartCount": restarts, "lastState": {"terminated": times}}
+    body = replica(name, node_name, start_s=DAY_S - up_s, **more)
+    return merge(body, {"status": {"containerStatuses": [status]}})
+
+
 def owner(name, replicas, kind="ReplicaSet", refusal="", **spec):
     failure = {"type": "ReplicaFailure", "status": "True", "reason": "FailedCreate"}
     status = {"conditions": [failure | {"message": refusal}]} if refusal else {}

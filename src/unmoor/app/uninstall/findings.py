@@ -104,7 +104,8 @@ class Leftovers:
             changes.append(f"remove label {label}")
         # Karpenter copies all of a claim's annotations to its node.
         changes += _remove_annotations(body, meta, (*REPLACEMENT_RECORDS, names.REPLACEMENT_FOR))
-        changes += _remove_annotations(body, meta, (names.STATUS_CHECK_FAILED, names.WAITING_SINCE))
+        records = (names.STATUS_CHECK_FAILED, names.WAITING_SINCE, names.ZONE_OUTAGES)
+        changes += _remove_annotations(body, meta, records)
         if is_managed and not self._keeps_finalizers:
             changes += _remove_finalizer(body, meta)
             # Without the finalizer, deleting the owner or its CRD would delete the node undrained.

@@ -18,6 +18,7 @@ from unmoor.lifecycle.disruption import (
     cleanup,
     events,
     orchestration,
+    outage_record,
     phases,
     proposer,
     recovery,
@@ -108,7 +109,8 @@ def report_outages(view: View, moment: Moment) -> Step[Any]:
     all_series: dict[str, str] = {}
     gauges = [MetricSample("zone_down", all_series, None)]
     gauges += (MetricSample("zone_down", {"zone": zone}, 1.0) for zone in outages)
-    return join(report_step(*verdicts), Step(metrics=tuple(gauges)))
+    patches = tuple(outage_record.update(view, outages, moment))
+    return join(report_step(*verdicts), Step(effects=patches, metrics=tuple(gauges)))
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:

@@ -238,12 +238,14 @@ class DisruptionContext:
 
     @cached_property
     def unready_zones(self) -> frozenset[str]:
-        """The zones that have nodes, none of which is Ready. They may be too small to tell an
-        outage from a broken node.
+        """The zones that have nodes or have lost them, and in which none is Ready. They may be too
+        small to tell an outage from a broken node.
         """
         ready = (node for node in self.view.all(NODES).values() if node.is_ready)
         started = (node for node in self.view.present_nodes() if node.is_initialized)
-        return frozenset(map(zone_outage.get_zone, started)) - set(map(zone_outage.get_zone, ready))
+        lost = zone_outage.read_record(self.view, self.moment)
+        known = frozenset(map(zone_outage.get_zone, started)).union(lost)
+        return known - set(map(zone_outage.get_zone, ready))
 
     @cached_property
     def simulation(self) -> SchedulingSimulation | None:

@@ -28,6 +28,7 @@ from unmoor.policy.workload_health.refusals import describe_refusal, get_quota_r
 from unmoor.policy.workload_health.replicas import (
     Workload,
     count_ready,
+    get_parent_replicas,
     get_workload,
     is_complete,
     is_reliable,
@@ -73,6 +74,7 @@ __all__ = [
     "describe_timeout",
     "find_claim_of_all_replicas",
     "find_start_failure",
+    "get_parent_replicas",
     "get_quota_refusal",
     "get_start_error",
     "get_start_time",

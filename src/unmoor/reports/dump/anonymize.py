@@ -233,6 +233,7 @@ _VERBATIM_ANNOTATIONS = {
     names.ADOPTED,
     names.STATUS_CHECK_FAILED,
     names.WAITING_SINCE,
+    names.ZONE_OUTAGES,
     names.DRAIN_DEADLINE,
     names.PROVISIONER_HASH,
     names.NODE_TEMPLATE_HASH,

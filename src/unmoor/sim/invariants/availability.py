@@ -53,7 +53,7 @@ class LastReplicaInvariant:
         if entry.old is None or not _loses_ready_pod(entry):
             return
         pod = entry.old
-        if not self._must_wait(pod, writer):
+        if not self._must_wait(pod, writer) or not self._is_protected(pod):
             return
         yield Check.APPLIES
         controllers = self._list_controllers(pod)
@@ -74,6 +74,20 @@ class LastReplicaInvariant:
                 self._disturbed_at[uid_of(obj)] = self._truth.time_s()
         elif old and _loses_ready_pod(entry) and not (writer and self._is_foreseen(old, writer)):
             self._disturbed_at[owner_uid(old)] = self._truth.time_s()
+
+    def _is_protected(self, pod: JSON) -> bool:
+        """Return False for a pod that has opted out, is unreachable, or is a single replica."""
+        owners = [c for c in self._list_controllers(pod) if uid_of(c) == owner_uid(pod)]
+        values = (get_annotations(obj).get(names.WORKLOAD_PROTECTION) for obj in (pod, *owners))
+        parents = {owner_uid(owner) for owner in owners}
+        deployments = (d for d in self._truth.all("Deployment") if uid_of(d) in parents)
+        node = self._truth.get("Node", pod["spec"].get("nodeName", "")) or {}
+        states = ((c["type"], c["status"]) for c in node.get("status", {}).get("conditions") or ())
+        return (
+            next(filter(None, values), "") != names.FALSE
+            and ("Ready", "Unknown") not in states
+            and all(deployment["spec"].get("replicas", 1) > 1 for deployment in deployments)
+        )
 
     def _is_foreseen(self, pod: JSON, writer: str) -> bool:
         """Return whether the next eviction must take account of this one, however soon it is."""

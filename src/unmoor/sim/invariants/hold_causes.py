@@ -12,6 +12,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from unmoor.model import names
+from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import Resource
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
@@ -39,6 +40,9 @@ PASS_S = 60.0
 """A pass may report a verdict this long after it has read its view."""
 ZONE_CALM_S = 300.0
 """A zone counts as down for this long after its nodes are back."""
+LOST_ZONE_S = 4 * 3600.0
+"""A failed node that is deleted counts for at most this long, until one is Ready in its zone."""
+CRASH_CALM_S = 600.0
 MIN_FAILED_NODES = 2
 WORKLOAD_REASONS = frozenset({"pods-cannot-start", "last-replica"})
 
@@ -50,6 +54,10 @@ class HoldCauseChecker:
         self._history, self._truth = history, history.truth
         self._failures: dict[str, tuple[str, float]] = {}
         """By UID of a node that has ceased to be Ready: its zone, and when it was back or gone."""
+        self._lost_at: dict[str, float] = {}
+        """By UID of a failed node: when it was deleted."""
+        self._ready_since: dict[str, tuple[str, float]] = {}
+        """By UID of a Ready node: its zone, and when it became Ready."""
         self._pods_changed_at: dict[str, float] = {}
         """By owner UID, and by node name: when its pods, or their desired number, last changed."""
         self._tainted_until: dict[str, float] = {}
@@ -86,9 +94,7 @@ class HoldCauseChecker:
                 nodes = {p["spec"].get("nodeName", "") for p in replicas} - {verdict.subject.name}
                 ends += map(self._get_removal_end_s, nodes)
         elif verdict.method == "lifecycle":
-            ends = (
-                [inf] if sum(get_status(pod).get("phase") == "Pending" for pod in pods) > 1 else []
-            )
+            ends = [inf] if sum(not has_condition(pod, "Ready") for pod in pods) > 1 else []
         else:
             return None
         return max([*ends, self._pods_changed_at.get(verdict.subject.name, -inf)])
@@ -119,16 +125,34 @@ class HoldCauseChecker:
         desired = sum(obj["spec"].get("replicas", 1) for obj in related)
         if len(pods) < desired or not all(map(is_serving, pods)):
             return inf
-        return max(self._pods_changed_at.get(uid, -inf) for uid in uids)
+        ends = [self._pods_changed_at.get(uid, -inf) for uid in uids]
+        return max([*ends, *map(self._get_doubt_end_s, pods)])
+
+    def _get_doubt_end_s(self, pod: JSON) -> float:
+        """Return until when a failed node or recent crashes contradicted a Ready pod."""
+        node = self._truth.get("Node", pod["spec"].get("nodeName", ""))
+        _, end_s = self._failures.get(uid_of(node) if node else "", ("", -inf))
+        if any(s.get("restartCount") for s in get_status(pod).get("containerStatuses") or ()):
+            return max(end_s, self._pods_changed_at.get(owner_uid(pod), -inf) + CRASH_CALM_S)
+        return end_s
 
     def _get_outage_end_s(self) -> float:
         """Return until when some zone has had several nodes that were NotReady or just back."""
         seen: Counter[str] = Counter()
-        for zone, end_s in sorted(self._failures.values(), key=lambda failure: -failure[1]):
+        failures = ((zone, self._limit_loss_s(uid)) for uid, (zone, _) in self._failures.items())
+        for zone, end_s in sorted(failures, key=lambda failure: -failure[1]):
             seen[zone] += 1
             if seen[zone] >= MIN_FAILED_NODES:
                 return end_s + ZONE_CALM_S
         return -inf
+
+    def _limit_loss_s(self, uid: str) -> float:
+        """Return the end of a node's failure. A later node that works in its zone ends its loss."""
+        zone, end_s = self._failures[uid]
+        if (lost_s := self._lost_at.get(uid)) is None:
+            return end_s
+        later = (at_s for own, at_s in self._ready_since.values() if own == zone and at_s > lost_s)
+        return min((end_s, *later))
 
     def _observe(self, _resource: Resource[Any], entry: WriteRecord) -> None:
         obj, now_s = entry.obj, self._truth.time_s()
@@ -149,8 +173,15 @@ class HoldCauseChecker:
         elif self._tainted_until.get(name_of(obj)) == inf:
             self._tainted_until[name_of(obj)] = now_s
         zone, end_s = self._failures.get(uid_of(obj), (get_zone(obj), -inf))
+        if entry.type != "DELETED" and has_condition(obj, "Ready"):
+            self._ready_since.setdefault(uid_of(obj), (get_zone(obj), now_s))
+        else:
+            self._ready_since.pop(uid_of(obj), None)
+        if entry.type == "DELETED" and end_s == inf:
+            self._lost_at[uid_of(obj)] = now_s
         if entry.type == "DELETED" or has_condition(obj, "Ready"):
+            is_back = entry.type != "DELETED"
             if end_s == inf:
-                self._failures[uid_of(obj)] = (zone, now_s)
+                self._failures[uid_of(obj)] = (zone, now_s if is_back else now_s + LOST_ZONE_S)
         elif has_condition(entry.old, "Ready"):
             self._failures[uid_of(obj)] = (zone, inf)

@@ -22,7 +22,7 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.termination import drain, surge
-from unmoor.policy.workload_health import get_workload
+from unmoor.policy.workload_health import get_parent_replicas, get_workload
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.controller import Key
 from unmoor.sim.controllers.replay import workload_uid
@@ -143,7 +143,7 @@ class ViolationWatcher:
         if pod.is_ready and (workload := get_workload(view, pod)):
             remaining = (p for p in workload.list_pods(view) if p.uid not in self.removed)
             is_down = not any(sibling.is_ready for sibling in remaining)
-            if workload.has_several_replicas(view):
+            if workload.has_several_replicas(view) and get_parent_replicas(view, pod) != 1:
                 self._replicated.add(workload.controller_uids)
             elif workload.replicas is not None:  # It may have been scaled down since.
                 self._replicated.discard(workload.controller_uids)

@@ -15,8 +15,10 @@ from tests.support.app.v1_dumps import (
     requirement,
     run,
 )
+from unmoor.lifecycle.disruption import outage_record
 from unmoor.model import names
 from unmoor.model.moment import HOUR, Moment, add_seconds, rfc3339
+from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health.zone_outage import find_outages
 from unmoor.policy.shutdown.status import NOT_READY_MESSAGE
 from unmoor.sim.apiserver.json_patch import merge
@@ -62,6 +64,11 @@ def elsewhere(name, *conditions, **fields):
     return member(name, *conditions, labels={names.ZONE: OTHER}, **fields)
 
 
+def recording(name, text):
+    own, claim = elsewhere(name)
+    return [merge(own, {"metadata": {"annotations": {names.ZONE_OUTAGES: text}}}), claim]
+
+
 STATES = {
     "ready": member,
     "failed": failed,
@@ -80,6 +87,14 @@ STATES = {
     "no-time": patched({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}),
     "no-zone": patched({"metadata": {"labels": {names.ZONE: None}}}),
     "deleted": patched({"metadata": {"deletionTimestamp": ago(700)}}),
+    "deleted-after-failing": patched({"metadata": {"deletionTimestamp": ago(480)}}),
+    "stopped": lambda name: [
+        *patched({"metadata": {"deletionTimestamp": ago(630)}})(name),
+        pod(name, name),
+    ],
+    "drained": patched({"metadata": {"deletionTimestamp": ago(630)}}),
+    "record": lambda name: recording(name, f"{DOWN}={ago(600)}"),
+    "bad-record": lambda name: recording(name, f"=,{DOWN}=soon,{DOWN}=0001-01-01T00:00:00+09:00"),
     "shut-down": lambda name: with_ready(member(name), "False", 60, message=NOT_READY_MESSAGE),
     "announced": patched(
         {"spec": {"taints": [{"key": names.SHUTTING_DOWN, "effect": "NoSchedule"}]}}
@@ -119,6 +134,13 @@ STATES = {
         ("starting starting", None),
         ("unmanaged-starting unmanaged-starting", None),
         ("deleted deleted", None),
+        ("drained drained", None),
+        ("deleted-after-failing stopped", 4 * HOUR - 600),
+        ("record", 4 * HOUR - 600),
+        ("record ready", 1200),
+        ("record new", 240),
+        ("record proven", None),
+        ("bad-record", None),
         ("shut-down shut-down", None),
         ("announced announced", None),
         ("failed failed starting deleted shut-down", 4 * HOUR - 600),
@@ -233,3 +255,25 @@ def test_a_repack_avoids_a_zone_whose_only_node_is_dead():
     [command] = plan_commands([pool, *dead, *elsewhere("big"), *pods])
 
     assert [allows_zone(r, DOWN) for r in command["replacements"]] == [False, False]
+
+
+def list_record_writes(*items):
+    view = load_snapshot(node_pool(), *items).store.freeze()
+    patches = outage_record.update(view, find_outages(view, MOMENT), MOMENT)
+    return {p.ref.name: p.body["metadata"]["annotations"][names.ZONE_OUTAGES] for p in patches}
+
+
+def test_two_survivors_record_an_outage_until_a_node_works_in_the_zone():
+    text, others = f"{DOWN}={ago(600)}", [*elsewhere("x"), *elsewhere("y")]
+
+    assert list_record_writes(*OUTAGE, *others, *elsewhere("z")) == {"x": text, "y": text}
+    assert list_record_writes(*others, *recording("z", text)) == {"x": text}
+    assert list_record_writes(*others, *recording("z", text), *launched("n", 400)) == {"z": None}
+
+
+def test_a_zone_without_nodes_is_avoided_after_its_outage_has_timed_out():
+    view = load_snapshot(node_pool(), *recording("x", f"{DOWN}={ago(5 * HOUR)}")).store.freeze()
+
+    ctx = DisruptionContext(view, MOMENT)
+
+    assert (ctx.outages, ctx.unready_zones) == ({}, {DOWN})

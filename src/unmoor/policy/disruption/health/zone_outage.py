@@ -9,7 +9,11 @@ the others, and its nodes are expected back. No command relies on a node in the 
 | NotReady | failed, for at most ``MAX_OUTAGE_S``: dead nodes must not hold the cluster for ever |
 | Ready again for less than ``CALM_S`` | recovered: nodes return one by one, and may fail again |
 | NotReady because it is starting, leaving or shut down on purpose | nothing |
+| deleted because it has failed | failed: Karpenter deletes such nodes within minutes |
 | launched after a failure, and Ready for ``CALM_S`` | proof that its zone was not the cause |
+
+Once the failed nodes are gone, only an annotation on surviving nodes shows the outage. It lasts
+until a node has become Ready in the zone, or for ``LOST_NODES_S`` if some have stayed Ready there.
 
 A zonal shift is not an outage by itself. Its nodes still run, and it may be a drill that lasts for
 days; see ``zonal_shift``.
@@ -19,6 +23,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import datetime
 from typing import NamedTuple
 
@@ -28,7 +33,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.kinds import NODES
-from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, rfc3339
+from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, rfc3339, to_utc
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health.node_recovery import get_recovery_time, has_started
@@ -39,11 +44,17 @@ from unmoor.policy.verdict import Reason
 MIN_FAILED_NODES = 2
 CALM_S = 5 * MINUTE
 MAX_OUTAGE_S = 4 * HOUR
+LOST_NODES_S = 30 * MINUTE
+RECORD_TTL_S = 24 * HOUR
+"""For this long, no replacement is pinned to a zone that has had no Ready node since its outage."""
+DETECTION_S = 1 * MINUTE
+"""A stopped instance may be deleted this long before its node turns NotReady."""
 
 
 class Outage(NamedTuple):
     """A zone that is down. ``failed`` names its NotReady nodes, the first of which failed at
-    ``since``. If no node changes, the zone counts as down ``until`` that time.
+    ``since``. If no node changes, the zone counts as down ``until`` that time. ``is_recorded``
+    means that only the record shows it, because failed nodes have been deleted.
     """
 
     zone: str
@@ -51,14 +62,17 @@ class Outage(NamedTuple):
     failed: tuple[str, ...]
     since: datetime | None
     until: datetime
+    is_recorded: bool = False
 
     @property
     def is_recovering(self) -> bool:
         """Whether the zone counts as down only because of nodes that are Ready again."""
-        return len(self.failed) < _get_threshold(self.size)
+        return not self.is_recorded and len(self.failed) < _get_threshold(self.size)
 
     @property
     def cause(self) -> str:
+        if self.is_recorded:
+            return f"zone {self.zone} is down: most of its nodes have failed and were deleted"
         if self.is_recovering:
             return f"zone {self.zone} was down less than {format_duration(CALM_S)} ago"
         return (
@@ -70,6 +84,11 @@ class Outage(NamedTuple):
     def remedy(self) -> str:
         if self.is_recovering:
             return f"wait until {rfc3339(self.until)}"
+        forget = f"kubectl annotate nodes --all {names.ZONE_OUTAGES}-"
+        if self.is_recorded:
+            return (
+                f"wait until a new node works there or until {rfc3339(self.until)}, or run {forget}"
+            )
         return (
             "wait for those nodes, or use kubectl delete node if they are lost; they count as "
             f"an outage until {rfc3339(self.until)} at the latest"
@@ -85,8 +104,51 @@ def find_outages(view: View, moment: Moment) -> dict[str, Outage]:
     zones = defaultdict[str, list[Node]](list)
     for node in view.all(NODES).values():
         zones[get_zone(node)].append(node)
-    found = (_check_zone(view, zone, zones[zone], moment) for zone in sorted(zones) if zone)
+    recorded = read_record(view, moment)
+    found = (
+        _check_zone(view, zone, zones[zone], moment)
+        or (zone in recorded and _check_record(zone, zones[zone], recorded[zone], moment))
+        for zone in sorted({*zones, *recorded} - {""})
+    )
     return {outage.zone: outage for outage in found if outage}
+
+
+def read_record(view: View, moment: Moment) -> dict[str, datetime]:
+    """Return when each recorded zone failed. Entries that are old or malformed are ignored."""
+    texts = {n.metadata.annotations.get(names.ZONE_OUTAGES, "") for n in view.all(NODES).values()}
+    record: dict[str, datetime] = {}
+    for zone, _, text in sorted(entry.partition("=") for t in texts for entry in t.split(",")):
+        with suppress(ValueError, OverflowError):
+            if moment.is_recent(at := to_utc(datetime.fromisoformat(text)), RECORD_TTL_S):
+                record[zone] = at
+    return record
+
+
+def build_record(view: View, outages: Mapping[str, Outage], moment: Moment) -> str:
+    """Return the annotation that records the outages, and the zones that still lack a node."""
+    record = read_record(view, moment)
+    working = {get_zone(node) for node in view.all(NODES).values() if record and node.is_ready}
+    record = {zone: at for zone, at in record.items() if zone in outages or zone not in working}
+    for zone, outage in outages.items():
+        if outage.is_recovering:
+            record.pop(zone, None)
+        elif not outage.is_recorded:
+            nodes = filter(None, map(view.node, outage.failed))
+            record[zone] = max(node.ready_changed_at or moment.wall for node in nodes)
+    return ",".join(f"{zone}={rfc3339(at)}" for zone, at in sorted(record.items()))
+
+
+def _check_record(
+    zone: str, nodes: Sequence[Node], failed_at: datetime, moment: Moment
+) -> Outage | None:
+    ready_times = [node.ready_changed_at or failed_at for node in nodes if node.is_ready]
+    ends = [add_seconds(failed_at, MAX_OUTAGE_S)]
+    ends += (
+        add_seconds(at, CALM_S) if at > failed_at else add_seconds(failed_at, LOST_NODES_S)
+        for at in ready_times
+    )
+    outage = Outage(zone, len(nodes), (), failed_at, min(ends), is_recorded=True)
+    return outage if moment.wall < outage.until else None
 
 
 def explain_hold(outages: Mapping[str, Outage]) -> RemovalRejection | None:
@@ -146,7 +208,11 @@ def _list_failures(
 ) -> Iterator[tuple[str, datetime]]:
     for node in nodes:
         at = None if node.is_ready else node.ready_changed_at
-        if at is None or not moment.is_recent(at, MAX_OUTAGE_S) or _is_stopped(view, node, moment):
+        if (
+            at is None
+            or not moment.is_recent(at, MAX_OUTAGE_S)
+            or _is_stopped(view, node, at, moment)
+        ):
             continue
         is_undated = not any(c.last_transition_time for c in node.status.conditions)
         has_run = has_started(view, node, at) or (node.is_initialized and is_undated)
@@ -154,13 +220,19 @@ def _list_failures(
             yield node.name, at
 
 
-def _is_stopped(view: View, node: Node, moment: Moment) -> bool:
-    """Return whether the node is being removed, shut down or rebooted on purpose."""
+def _is_stopped(view: View, node: Node, failed_at: datetime, moment: Moment) -> bool:
+    """Return whether the node is NotReady because it is removed, shut down or rebooted."""
     claim = view.node_claim_for_node(node)
+    deletions = (obj.metadata.deletion_timestamp for obj in (node, claim) if obj)
+    if deleted_at := min(filter(None, deletions), default=None):
+        # An orderly removal stops the instance only after the drain.
+        pods = view.pods_on(node.name)
+        is_drained = all(pod.is_daemon_or_static or pod.is_terminal for pod in pods)
+        if failed_at >= add_seconds(deleted_at, 0.0 if is_drained else DETECTION_S):
+            return True
     return (
-        node.is_deleting
-        or node.has_taint(names.TO_BE_DELETED)
+        node.has_taint(names.TO_BE_DELETED)
         or node.has_shutdown_taint
         or is_announced_by_kubelet(node)
-        or (claim is not None and (claim.is_deleting or claim.is_rebooting(moment)))
+        or (claim is not None and claim.is_rebooting(moment))
     )

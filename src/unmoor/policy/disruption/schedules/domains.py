@@ -7,11 +7,13 @@ makes a rollout slow, but neither stops it nor lets it drain two zones at once.
 A drain that stalls releases its domain once the pods that it has moved are ready, and evicts again
 only between the drains of other domains. If moved pods do not become ready, the hold ends after
 ``unmoor.maxWait``.
+
+If the domains are zones, one that is down counts as the current domain.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from datetime import datetime
 from math import inf
 from typing import NamedTuple
@@ -94,6 +96,13 @@ def get_domain(pool: NodePool, node: Node) -> Domain | None:
 def get_drain_domain(candidate: Candidate) -> Domain | None:
     """Return the domain that the node's drain needs. An empty node moves no pod, and needs none."""
     return get_domain(candidate.node_pool, candidate.node) if candidate.pods else None
+
+
+def waits_for_outage(candidate: Candidate, down_zones: Collection[str]) -> bool:
+    """Return whether draining the node would take pods from a second zone."""
+    domain = get_drain_domain(candidate) if down_zones else None
+    is_zonal = domain is not None and domain.key in {names.ZONE, names.ZONE_ID}
+    return is_zonal and candidate.node.metadata.labels.get(names.ZONE) not in down_zones
 
 
 def record(view: View, command: Command) -> dict[str, str]:
