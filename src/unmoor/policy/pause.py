@@ -162,17 +162,6 @@ def explain_pause(view: View, node: Node, node_pool: NodePool | None, moment: Mo
     return ""
 
 
-def get_pause_end(view: View, node: Node, node_pool: NodePool, moment: Moment) -> datetime | None:
-    """Return when the last of a node's pauses ends, or None if one of them is indefinite."""
-    pauses = (
-        get_annotated_pause(node, moment),
-        get_annotated_pause(node_pool, moment),
-        get_cluster_pause(view, moment),
-    )
-    ends = [active.until for active in pauses if active is not None]
-    return None if None in ends else max(filter(None, ends), default=None)
-
-
 def get_active(text: str, moment: Moment) -> Pause | None:
     pause = parse_pause(text)
     return None if pause is None or pause.is_expired(moment) else pause

@@ -379,6 +379,10 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """The hold that the verdict reports, if a rule of the table has blocked the node."""
 
     @property
+    def may_wait(self) -> bool:
+        return self.hold is not None and self.hold.may_wait
+
+    @property
     def ends_soon(self) -> bool:
         return self.hold is not None and self.hold.ends is Ends.SOON
 

@@ -119,6 +119,6 @@ def test_a_started_command_queues_behind_the_evictions_of_another(phase, desired
     ctx = build(*pods, exhausted, own="second", phase=phase)
     second = disruption("second", method="consolidation", nodes=("b",))
 
-    result = registry.revalidate_node(ctx.view, second, ctx.view.node("b"), ctx.moment)
+    result = registry.revalidate_nodes(ctx.view, second, [ctx.view.node("b")], ctx.moment)[0]
 
     assert (result.candidate is not None) is is_kept

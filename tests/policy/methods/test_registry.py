@@ -64,15 +64,17 @@ def test_running_command_does_not_block_its_own_nodes() -> None:
     view = make_view(annotated, EMPTY, node_pool(ttl_after_empty_s=30))
 
     assert (
-        methods_registry.revalidate_node(view, disruption(), annotated, moment()).candidate
+        methods_registry.revalidate_nodes(view, disruption(), [annotated], moment())[0].candidate
         is not None
     )
     assert (
-        methods_registry.revalidate_node(view, disruption("other"), annotated, moment()).candidate
+        methods_registry.revalidate_nodes(view, disruption("other"), [annotated], moment())[
+            0
+        ].candidate
         is None
     )
-    unknown = methods_registry.revalidate_node(
-        view, disruption(method="magic"), annotated, moment()
-    )
+    unknown = methods_registry.revalidate_nodes(
+        view, disruption(method="magic"), [annotated], moment()
+    )[0]
     assert unknown.candidate is None
     assert "magic" in unknown.verdict.message

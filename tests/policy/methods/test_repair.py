@@ -351,7 +351,7 @@ def test_condition_and_holds_are_checked_again(status, others, expected):
     pair = sick("a", status=status, disruption=running.name)
     ctx = make_context(pool(), pair, running, *others)
 
-    result = registry.revalidate_node(ctx.view, running, pair[0], ctx.moment)
+    result = registry.revalidate_nodes(ctx.view, running, [pair[0]], ctx.moment)[0]
 
     assert result.verdict.reason is expected
     assert (result.candidate is not None) is (expected is Reason.UNHEALTHY)

@@ -9,21 +9,35 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from copy import copy
+from datetime import datetime
+from typing import Any, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.analysis.plan.schema import PlanCommand, RiskKind
-from unmoor.model import names
-from unmoor.model.core.meta import JSON
+from unmoor.model import kinds, names
+from unmoor.model.core.meta import JSON, with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import MovedOwner
+from unmoor.model.disruption import (
+    Disruption,
+    DisruptionPhase,
+    DisruptionSpec,
+    DisruptionStatus,
+    MovedOwner,
+)
+from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.kinds import NODES
+from unmoor.model.kinds import NODES, Resource
+from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import workload_recovery
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext, Stage
 from unmoor.policy.disruption.schedules import pace
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import do_not_disrupt
@@ -32,6 +46,44 @@ from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 
 CORDON_OWNER = "apply"
 """The value of ``unmoor.dev/cordoned`` on a node that ``unmoor apply`` has cordoned."""
+
+
+class DirectDrain(NamedTuple):
+    """The drain of a validated node. ``candidate`` has its pool and NodeClaim from a snapshot."""
+
+    candidate: Candidate
+    method: str
+    started_at: datetime
+
+    def list_watched(self) -> list[Resource[Any]]:
+        """Return the kinds that the rules read during a drain, as this cluster serves them."""
+        origin = self.candidate.node_pool.origin
+        api = KarpenterApi.V1 if origin is Origin.NODE_POOL else KarpenterApi.V1ALPHA5
+        read = dict.fromkeys(resource for rule in table.RULES for resource in rule.reads)
+        if origin is Origin.NODE_GROUP:
+            del read[kinds.NODE_POOLS]
+        return [kinds.served_as(resource.kind, api) for resource in read]
+
+    def check_aborted(self, view: View, moment: Moment) -> str:
+        """Return why the drain must stop, or "". ``view`` has nodes, pods and the watched kinds."""
+        validated = self.candidate
+        if (node := view.node(validated.node.name)) is None:
+            return ""
+        if node.uid != validated.node.uid:
+            return f"node {node.name} was recreated"
+        if not node.is_cordoned:
+            return f"node {node.name} was uncordoned"
+        status = DisruptionStatus(phase=DisruptionPhase.DELETING, phase_since=self.started_at)
+        command = Disruption(spec=DisruptionSpec(method=self.method), status=status)
+        ctx = HoldContext.for_command(view, command, moment, Stage.EVICTION)
+        # A snapshot converts the pool's spec, so only the annotations are taken from the live one.
+        pool = validated.node_pool
+        pool = with_meta(pool, annotations=(view.node_pool(pool.name) or pool).metadata.annotations)
+        ctx.nodes = [
+            replace(ctx.to_candidate(node), node_claim=validated.node_claim, node_pool=pool)
+        ]
+        holds = find_holds(ctx, ctx.nodes[0])
+        return f"node {node.name} stays: {holds[0].message}" if holds else ""
 
 
 def is_cordoned_by_apply(node: Node) -> bool:

@@ -22,14 +22,14 @@ from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.api import Origin
-from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.kinds import NODE_CLAIMS, NODES
+from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import permission
 from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import workload_recovery
+from unmoor.policy.disruption.types import Candidate
 
 TRANSIENT_TIMEOUT_S = 90.0
 """How long PDBs, conditions and nominations may take to catch up after a node is removed."""
@@ -93,10 +93,8 @@ class CordonAction(msgspec.Struct, frozen=True):
 class RemoveAction(msgspec.Struct, frozen=True):
     """Drain one node, wait for the ``moved`` workloads to recover, and delete the node."""
 
-    node: Node
-    node_claim: NodeClaim
+    drain: direct_mode.DirectDrain
     moved: tuple[MovedOwner, ...]
-    method: str
 
 
 class DoneAction(msgspec.Struct, frozen=True):
@@ -246,6 +244,6 @@ def _start_directly(
     if uncordoned := tuple(node.name for node in nodes if not node.is_cordoned):
         raise PreconditionError(f"uncordoned during the run: {format_names(uncordoned)}")
     node_claim = view.all(NODE_CLAIMS)["", first.node_claim]
-    return RemoveAction(
-        node, node_claim, workload_recovery.record_baseline(view, [first], moment), command.method
-    )
+    candidate = Candidate(node, node_claim, view.all(NODE_POOLS)["", node.node_pool_name])
+    drain = direct_mode.DirectDrain(candidate, command.method, moment.wall)
+    return RemoveAction(drain, workload_recovery.record_baseline(view, [first], moment))

@@ -24,12 +24,10 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, DisruptionSpec
 from unmoor.model.formatting import pluralize
-from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, diagnose
 from unmoor.policy.disruption.context import DisruptionContext
@@ -38,46 +36,33 @@ from unmoor.policy.disruption.holds.find import find_open_breakers
 from unmoor.policy.disruption.selection import backoff
 from unmoor.policy.disruption.selection.eligibility import OVERRIDES
 from unmoor.policy.disruption.types import Candidate, CandidateResult, Command, RemovalRejection
-from unmoor.policy.disruption.workloads import do_not_disrupt, unready_pods
+from unmoor.policy.disruption.workloads import unready_pods
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.methods import rolling_replacement, static_replacement
 from unmoor.policy.methods.registry import (
     MethodSpec,
     get_method_spec,
-    revalidate_budgets,
-    revalidate_node,
+    revalidate_nodes,
 )
 from unmoor.policy.methods.rolling_replacement import RollingMethod
-from unmoor.policy.orchestration import drain_start, validation
+from unmoor.policy.orchestration import held_nodes, validation
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination import forced_drain
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.verdict import Ends, Method, Reason, Verdict
 
 GENERATE_NAME_CHARS = 58
 """The API server truncates ``generateName`` to this length."""
 _SUFFIXES = {"StatefulSet": "[0-9]+", "Job": "([0-9]+-)?[a-z0-9]+"}
-TRANSIENT_REASONS = frozenset(
+_TRANSIENT_REASONS = frozenset(
     {
-        Reason.NOMINATED,
         Reason.TTL_NOT_EXPIRED,
         Reason.NOT_EMPTY,
         Reason.NOT_EXPIRED,
         Reason.LOW_SAVINGS_OR_COOLDOWN,
         Reason.PDB_BLOCKED,
-        Reason.REPLICAS_LOST,
-        Reason.PODS_CANNOT_START,
-        Reason.LAST_REPLICA,
-        Reason.SURGE_BLOCKED,
-        Reason.BUDGET_EXHAUSTED,
-        Reason.OUTSIDE_WINDOW,
-        Reason.POD_WINDOW,
-        Reason.PACE,
-        Reason.OTHER_DOMAIN,
-        Reason.DOMAIN_NOT_RECOVERED,
-        Reason.ZONE_OUTAGE,
-        Reason.CONCURRENCY_LIMIT,
     }
 )
+"""What an earlier command of the plan causes for a while. A PDB's status may lag behind it."""
 
 
 class PreconditionError(Exception):
@@ -200,21 +185,20 @@ def validate_command(
     ]:
         raise PreconditionError(*open_breakers)
     draft = Disruption(spec=DisruptionSpec(method=planned.method))
-    results = [revalidate_node(view, draft, node, moment) for node in nodes]
+    results = revalidate_nodes(view, draft, nodes, moment)
     _raise_if_blocked([verdict for r in results if r.candidate is None for verdict in r.verdicts])
     _check_forced_drains(planned, results)
     candidates = tuple(result.candidate for result in results if result.candidate is not None)
     _check_local_data(view, planned, candidates)
     _raise_if_blocked(
-        drain_start.check_outages(view, draft, nodes, moment)
-        or revalidate_budgets(view, draft, candidates, moment)
+        held_nodes.check_transition(view, draft, candidates, moment)
         or validation.find_deadlocked_nodes(view, draft, candidates, moment)
     )
     if unplanned := list(_find_unplanned_pods(plan, index, candidates)):
         raise PreconditionError(*unplanned)
     ctx = DisruptionContext(view, moment, exclusions=exclusions.find_exclusions(view, {}, moment))
     spec = get_method_spec(draft)
-    assert spec is not None, "revalidate_node rejects unknown methods"
+    assert spec is not None, "revalidate_nodes rejects unknown methods"
     is_repack = spec.is_cost_driven and (planned.is_repack or len(planned.replacements) > 1)
     command = Command(
         method=spec.method,
@@ -275,32 +259,15 @@ def _check_local_data(view: View, planned: PlanCommand, candidates: Sequence[Can
             )
 
 
-def check_drain_aborted(node: Node, node_claim: NodeClaim, view: View, moment: Moment) -> str:
-    """Return why the drain of a validated node must stop, or "".
-
-    ``view`` must contain the node and its pods.
-    """
-    if (current := view.node(node.name)) is None:
-        return ""
-    if current.uid != node.uid:
-        return f"node {node.name} was recreated"
-    if not current.is_cordoned:
-        return f"node {node.name} was uncordoned"
-    if annotation := do_not_disrupt.get_node_protection(current, node_claim):
-        return f"node {node.name} is now protected by {annotation}"
-    timeouts = pods.get_stuck_timeouts(view)
-    for pod in pods.filter_evictable(view.pods_on(node.name), moment, timeouts):
-        protected = do_not_disrupt.get_pod_protection(pod, moment, node_claim.origin)
-        if protected and not pod.is_deleting:
-            return f"pod {pod.namespace}/{pod.name} is now protected by {protected.annotation}"
-    return ""
-
-
 def _raise_if_blocked(verdicts: Sequence[Verdict]) -> None:
     if verdicts:
         messages = (f"node {verdict.subject.name}: {verdict.message}" for verdict in verdicts)
-        is_transient = all(v.reason in TRANSIENT_REASONS or "until" in v.evidence for v in verdicts)
-        raise PreconditionError(*messages, is_transient=is_transient)
+        raise PreconditionError(*messages, is_transient=all(map(_is_transient, verdicts)))
+
+
+def _is_transient(verdict: Verdict) -> bool:
+    may_end = verdict.hold is not None and verdict.hold.ends is not Ends.BY_USER
+    return may_end or verdict.reason in _TRANSIENT_REASONS or "until" in verdict.evidence
 
 
 def _find_unplanned_pods(

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
 from http import HTTPStatus
 
 from unmoor.analysis.apply import direct_mode
-from unmoor.analysis.apply.preconditions import PreconditionError, check_drain_aborted
+from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.app.apply.cluster import TargetCluster, is_rejection
 from unmoor.app.drain.runner import DrainEvent, DrainPorts, NodeDrainer
 from unmoor.errors import Failure
@@ -29,6 +28,7 @@ from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.termination import surge
 from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query
 from unmoor.runtime.recorder import EventRecorder
+from unmoor.snapshot.types import ClusterSnapshot
 
 MAX_CONFLICTS = 5
 UNCORDON_TIMEOUT_S = 30.0
@@ -110,26 +110,29 @@ class NodeRemover:
             self._add_note(f"could not remove stale annotations from node {node.name}: {error}")
 
     async def remove(
-        self, node: Node, node_claim: NodeClaim, moved: Sequence[MovedOwner], method: str
+        self, drain: direct_mode.DirectDrain, moved: Sequence[MovedOwner], view: View
     ) -> None:
-        """Drain and delete a node.
+        """Drain and delete a node that was validated on ``view``.
 
         ``moved`` lists the owners of the pods to evict. It is first recorded on the Node, so that a
         later run can resume waiting for their pods.
         """
+        node = drain.candidate.node
         await self._record_moved_owners(node, moved)
-        view = (await self._target.take_snapshot()).store if moved else None
-        if view is not None and (other := direct_mode.find_concurrent_drain(view, node)):
+        view = (await self._target.take_snapshot()).store if moved else view
+        if moved and (other := direct_mode.find_concurrent_drain(view, node)):
             await self._record_moved_owners(node, ())
             raise PreconditionError(
                 f"another `unmoor apply` is draining node {other.name}: wait for it to finish",
                 direct_mode.describe_skip_remedy(other),
             )
-        await self._drain(node, node_claim, moved, method, view)
+        await self._drain(drain, moved, view)
         if moved:  # Keep the node as a fallback until the moved pods are ready.
-            await self.wait_for_recovery(moved, direct_mode.describe_skip_remedy(node))
+            latest = await self.wait_for_recovery(moved, direct_mode.describe_skip_remedy(node))
             await self._record_moved_owners(node, ())
-        await self._delete(node, node_claim)
+            if reason := drain.check_aborted(latest.store, latest.moment):
+                raise Failure(reason)
+        await self._delete(node, drain.candidate.node_claim)
 
     async def _record_moved_owners(self, node: Node, moved: Sequence[MovedOwner]) -> None:
         await self._retry_on_conflict(
@@ -137,29 +140,27 @@ class NodeRemover:
         )
 
     async def _drain(
-        self,
-        node: Node,
-        node_claim: NodeClaim,
-        moved: Sequence[MovedOwner],
-        method: str,
-        view: View | None,
+        self, drain: direct_mode.DirectDrain, moved: Sequence[MovedOwner], view: View
     ) -> None:
-        """Evict the pods, respecting PDBs, with no deadline; stop if the user intervenes.
+        """Evict the pods, respecting PDBs, with no deadline; stop if something holds the node.
 
         The last ready replica of a workload waits for another one, and pods surge, as the settings
         in ``view`` say.
         """
-        api, clock = self._target.api, self._target.clock
+        api, clock, node = self._target.api, self._target.clock, drain.candidate.node
         recorder = EventRecorder(api, clock, component="unmoor-apply")
         recorder_task = asyncio.create_task(recorder.run())
         try:
-            abort_reason = partial(check_drain_aborted, node, node_claim)
             drainer = NodeDrainer(
-                DrainPorts(api, clock, recorder), node.name, self._report_drain_event, abort_reason
+                DrainPorts(api, clock, recorder),
+                node.name,
+                self._report_drain_event,
+                drain.check_aborted,
             )
-            if view is not None:
-                drainer.keep_serving(moved, method, view.settings)
-            if view is not None and surge.is_requested_on(view, node.name):
+            drainer.watch(drain.list_watched(), view, drain.candidate.node_claim)
+            if moved:
+                drainer.keep_serving(moved, drain.method, view.settings)
+            if moved and surge.is_requested_on(view, node.name):
                 drainer.enable_surges(view.settings.surge, view.settings.timing.surge_timeout_s)
             result = await drainer.run(deadline_s=None, timeout_s=None)
         finally:
@@ -203,13 +204,15 @@ class NodeRemover:
 
         await self._retry_on_conflict(node, write)
 
-    async def wait_for_recovery(self, moved: Sequence[MovedOwner], remedy: str) -> None:
-        """Wait until these owners have as many ready pods as before."""
-        async for waited_s in self._target.backoff():
-            view = (await self._target.take_snapshot()).store
+    async def wait_for_recovery(self, moved: Sequence[MovedOwner], remedy: str) -> ClusterSnapshot:
+        """Wait until these owners have as many ready pods as before, and return that snapshot."""
+        backoff = self._target.backoff()
+        while True:
+            waited_s, snapshot = await anext(backoff), await self._target.take_snapshot()
+            view = snapshot.store
             if not (unrecovered := workload_recovery.find_unrecovered(view, moved)):
-                return
-            if waited_s >= view.settings.timing.workload_recovery_timeout_s:
+                return snapshot
+            if waited_s >= workload_recovery.get_timeout_s(view, (w.owner for w in unrecovered)):
                 raise Failure(
                     "timed out waiting for moved pods to become ready",
                     [*map(str, unrecovered), remedy],

@@ -177,8 +177,8 @@ class PlanRunner:
                             snapshot.store.settings.timing.cordon_propagation_delay_s
                         )
                         self._progress = replace(self._progress, has_cordoned=True)
-                    case RemoveAction(node, node_claim, moved, method):
-                        await remover.remove(node, node_claim, moved, method)
+                    case RemoveAction(drain, moved):
+                        await remover.remove(drain, moved, snapshot.store)
                     case never:
                         assert_never(never)
                 state, self._progress = ApplyState.DONE, replace(self._progress, has_acted=True)

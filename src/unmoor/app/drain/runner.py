@@ -31,9 +31,20 @@ from unmoor.lifecycle.step import Step
 from unmoor.lifecycle.termination import drain
 from unmoor.lifecycle.termination.events import describe_stuck_pod
 from unmoor.lifecycle.termination.eviction import Memory
+from unmoor.model.config import settings as config_settings
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import MovedOwner
-from unmoor.model.kinds import NODES, PDBS, PODS, REPLICA_SETS, STATEFUL_SETS, Resource
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import (
+    CONFIG_MAPS,
+    NODE_CLAIMS,
+    NODES,
+    PDBS,
+    PODS,
+    REPLICA_SETS,
+    STATEFUL_SETS,
+    Resource,
+)
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
@@ -124,6 +135,7 @@ class NodeDrainer:
         self._moved_owners: tuple[MovedOwner, ...] | None = None
         self._purpose = ""
         self._surges = False
+        self._also_watched: dict[Resource[Any], Query] = {}
         self._trace = Trace()
         self._deduplicator = Deduplicator()
         self._warnings: dict[DrainWarning, tuple[str, ...]] = {}
@@ -141,6 +153,23 @@ class NodeDrainer:
         """
         self._moved_owners, self._purpose = tuple(moved), method
         self._store.configure(settings)
+
+    def watch(self, resources: Iterable[Resource[Any]], snapshot: View, claim: NodeClaim) -> None:
+        """Let ``abort_reason`` see all nodes, these kinds, the settings and the node's NodeClaim.
+
+        Call this before ``run``.
+        """
+        name, namespace = snapshot.identity.settings_name, snapshot.identity.namespace
+        self._also_watched = dict.fromkeys((NODES, *resources), Query())
+        self._also_watched[CONFIG_MAPS] = Query(namespace=namespace, fields=f"metadata.name={name}")
+        self._store.configure(snapshot.settings)
+        self._store.put(NODE_CLAIMS, claim)
+
+        def update_settings(kind: str, _old: Any, new: Any) -> None:
+            if kind == CONFIG_MAPS.kind and new is not None:
+                self._store.configure(config_settings.read(new.data, self._store.settings)[0])
+
+        self._store.subscribe(update_settings)
 
     def enable_surges(self, scope: str, timeout_s: float) -> None:
         """Start replacements first, as ``unmoor.surge: SCOPE`` does. Call this before ``run``."""
@@ -217,6 +246,8 @@ class NodeDrainer:
             watched, queries = (*watched, REPLICA_SETS, STATEFUL_SETS), {}
         if self._surges:
             watched, queries = tuple(dict.fromkeys((*watched, *surges.KINDS))), {}
+        watched = tuple(dict.fromkeys((*watched, *self._also_watched)))
+        queries |= {resource.kind: query for resource, query in self._also_watched.items()}
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(informer.run(watched, queries))
             await informer.wait_synced()

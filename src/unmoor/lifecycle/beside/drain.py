@@ -10,7 +10,6 @@ pods remain; see ``deadline``.
 from __future__ import annotations
 
 from unmoor.lifecycle.beside import deadline
-from unmoor.lifecycle.beside.objections import check_node
 from unmoor.lifecycle.disruption import events, replacements
 from unmoor.lifecycle.effects import Delete, MetricSample, Publish
 from unmoor.lifecycle.step import Step, join
@@ -23,9 +22,8 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
-from unmoor.policy.beside import permission
 from unmoor.policy.disruption.workloads import unready_pods
-from unmoor.policy.orchestration import drain_start
+from unmoor.policy.orchestration import held_nodes
 from unmoor.policy.termination.last_replica import get_draining_command
 from unmoor.policy.verdict import Method
 
@@ -81,12 +79,8 @@ def _must_stop(view: View, command: Disruption, node: Node, moment: Moment) -> b
     members = (m for m in view.nodes_in(command.name) if m.name not in command.status.excluded)
     if not all(m.has_disrupted_taint or ownership.is_being_removed(view, m) for m in members):
         return True
-    return bool(
-        permission.check_karpenter(view, moment)
-        or check_node(view, command, node, moment)
-        or replacements.describe_lost(view, command)
-        or drain_start.is_held(view, command, node, moment)
-    )
+    is_lost = bool(replacements.describe_lost(view, command))
+    return is_lost or held_nodes.must_stop(view, command, node, moment)
 
 
 def _delete_claim(view: View, command: Disruption, node: Node, claim: NodeClaim) -> Step[Memory]:

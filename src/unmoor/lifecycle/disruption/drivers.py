@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 from unmoor.engine import node_classes
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.beside import capacity, claims, objections
+from unmoor.lifecycle.beside import capacity, claims
 from unmoor.lifecycle.disruption import events, record
 from unmoor.lifecycle.effects import (
     AnyEffect,
@@ -27,18 +27,16 @@ from unmoor.lifecycle.step import Step, join
 from unmoor.lifecycle.termination.surge import announce
 from unmoor.model.core.meta import Object
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import Disruption, DisruptionPhase, ReplacementSpec
+from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy import modes, pause
+from unmoor.policy import modes
 from unmoor.policy.beside import limits
-from unmoor.policy.disruption.workloads import do_not_disrupt, held_drains
+from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.provisioning import reservations
-from unmoor.policy.termination import surge
-from unmoor.policy.verdict import Verdict
 
 
 class NodeDriver(Protocol):
@@ -51,11 +49,6 @@ class NodeDriver(Protocol):
 
     def mark(self, node: Node, command: Disruption, cause: str) -> Patch:
         """Keep new pods off the node, and set the disruption annotation in the same patch."""
-
-    def check_node(
-        self, view: View, command: Disruption, node: Node, moment: Moment
-    ) -> Verdict | None:
-        """Check, in every phase, a node whose removal has not begun."""
 
     def find_over_limits(
         self, view: View, command: Disruption, pending: Sequence[ReplacementSpec]
@@ -111,18 +104,6 @@ class StandaloneDriver(NodeDriver):
 
     def mark(self, node: Node, command: Disruption, cause: str) -> Patch:
         return cordon(node, disruption=command.name, cause=cause)
-
-    def check_node(
-        self, view: View, command: Disruption, node: Node, moment: Moment
-    ) -> Verdict | None:
-        if command.phase is not DisruptionPhase.DELETING:
-            return None
-        if cause := pause.explain_pause(view, node, view.node_pool(node.node_pool_name), moment):
-            return events.kept_verdict(command, node, cause)
-        is_draining = held_drains.delays_deletion(view, command, node, moment)
-        if is_draining and (cause := do_not_disrupt.describe_protection(view, node, moment)):
-            return events.kept_verdict(command, node, cause)
-        return surge.check_node(view, command, node, moment)
 
     def find_over_limits(
         self, view: View, command: Disruption, pending: Sequence[ReplacementSpec]
@@ -198,11 +179,6 @@ class BesideDriver(NodeDriver):
 
     def mark(self, node: Node, command: Disruption, cause: str) -> Patch:
         return taint_disrupted(node, command.name, cause=cause)
-
-    def check_node(
-        self, view: View, command: Disruption, node: Node, moment: Moment
-    ) -> Verdict | None:
-        return objections.check_node(view, command, node, moment)
 
     def find_over_limits(
         self, view: View, command: Disruption, pending: Sequence[ReplacementSpec]

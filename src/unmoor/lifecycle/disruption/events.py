@@ -219,18 +219,6 @@ def replacement_lost_verdict(command: Disruption, node: Node, cause: str) -> Ver
     )
 
 
-def kept_verdict(command: Disruption, node: Node, cause: str) -> Verdict:
-    return Verdict(
-        subject=object_ref(node),
-        method=get_method(command),
-        reason=Reason.VALIDATION_FAILED,
-        message=f"{command.name} keeps node {node.name}: {cause}",
-        cause=cause,
-        evidence={"disruption": command.name},
-        event="DeprovisioningCancelled",
-    )
-
-
 def terminating_events(
     view: View, node: Node, identity: DisruptedNode, command: Disruption
 ) -> list[Publish]:

@@ -1,4 +1,4 @@
-"""Cancels the drain of a node whose pods have been held for too long, or have missed their window.
+"""Cancels the drain of a node whose pods have been held for too long.
 
 ``policy.disruption.workloads.held_drains`` decides which pods those are. The timers are in memory,
 so a restart can lengthen a wait but never cuts it short.
@@ -16,7 +16,6 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
 from unmoor.policy.disruption.health import stall
-from unmoor.policy.disruption.schedules import drain_timing
 from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.disruption.workloads.serving_pods import KeptPod
 from unmoor.policy.methods.registry import get_method
@@ -34,8 +33,6 @@ def find_kept_nodes(
         return (), {}
     verdicts, timers = dict[str, Verdict](), dict[str, float]()
     for node in stall.list_remaining_nodes(view, command):
-        if closed := _check_pod_windows(view, command, node, moment):
-            verdicts[node.name] = closed
         held = held_drains.list_held(view, command, node, moment)
         if not (held and held_drains.may_keep_node(view, command, node, moment)):
             continue
@@ -49,24 +46,6 @@ def find_kept_nodes(
             if any(moment.mono >= timers[key] + wait_s for key, wait_s in waits.items()):
                 verdicts.setdefault(node.name, _build_verdict(view, command, node, kept))
     return tuple(verdicts.values()), timers
-
-
-def _check_pod_windows(
-    view: View, command: Disruption, node: Node, moment: Moment
-) -> Verdict | None:
-    """A node whose pod has missed its window would otherwise stay cordoned until the next one."""
-    windowed = drain_timing.list_windowed_pods(view, command, node, moment.wall)
-    cause = next((cause for _, cause in windowed if cause), "")
-    if not (cause and held_drains.can_cancel(view, command, node, moment)):
-        return None
-    return Verdict(
-        subject=object_ref(node),
-        method=get_method(command),
-        reason=Reason.POD_WINDOW,
-        message=f"{command.name} keeps node {node.name}: {cause}",
-        evidence={"disruption": command.name},
-        event="DeprovisioningCancelled",
-    )
 
 
 def _build_verdict(view: View, command: Disruption, node: Node, kept: KeptPod) -> Verdict:

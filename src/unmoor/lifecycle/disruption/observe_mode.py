@@ -52,7 +52,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.modes import get_mode
-from unmoor.policy.orchestration import drain_start, validation
+from unmoor.policy.orchestration import validation
 
 M = TypeVar("M")
 _USD_DIGITS = 6
@@ -259,12 +259,10 @@ def _revalidate(
         node = view.node(recorded.name)
         if node is None or node.uid != recorded.uid:
             return f"node {recorded.name} no longer exists"
-        result = methods_registry.revalidate_node(view, command, node, moment)
+        result = methods_registry.revalidate_nodes(view, command, [node], moment)[0]
         if result.candidate is None:
             return result.verdict.message
         candidates.append(result.candidate)
-    if held := drain_start.check_outages(view, command, [c.node for c in candidates], moment):
-        return held[0].cause
     excluded = exclusions.find_exclusions(view, {}, moment)
     ctx = DisruptionContext(view, moment, simulator, excluded, observed_removals=earlier_nodes)
     if validation.can_skip_simulation(view, command, candidates) or ctx.simulation is None:

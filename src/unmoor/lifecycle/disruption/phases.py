@@ -5,7 +5,7 @@ stored ``status.phase``:
 
 * Pending: cordon the nodes, wait, then validate on fresh state.
 * Launching: create the replacements, wait for them, then validate again.
-* Deleting: check budgets and outages for each node, delete it, and wait until all are gone.
+* Deleting: check the holds of each node, delete it, and wait until all are gone.
 * Settling: wait for the evicted workloads to recover.
 
 In every phase, uncordoning a node cancels whatever part of the command can still be stopped, and a
@@ -15,7 +15,7 @@ the command, it is cancelled.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Any, NamedTuple, TypeAlias, assert_never
 
@@ -41,29 +41,23 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership
-from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import failed_workloads, stall, workload_recovery
+from unmoor.policy.disruption.health import stall, workload_recovery
 from unmoor.policy.disruption.health.workload_recovery import UnrecoveredWorkload
-from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.types import Candidate, CandidateResult
+from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.methods.registry import (
-    check_still_removable,
     get_method,
     get_method_spec,
     get_validation_delay_s,
-    revalidate_budgets,
-    revalidate_node,
+    revalidate_nodes,
 )
 from unmoor.policy.modes import get_mode
-from unmoor.policy.orchestration import drain_start, validation
+from unmoor.policy.orchestration import held_nodes, validation
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
-from unmoor.policy.verdict import Method, Reason, Verdict
-
-_TEMPORARY_REASONS = (Reason.PDB_BLOCKED, Reason.SURGE_BLOCKED, Reason.LAST_REPLICA)
-"""While replacements launch, a PDB may recover, a rollout end and another replica become ready."""
+from unmoor.policy.verdict import Verdict
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -205,18 +199,14 @@ Situation: TypeAlias = (
 def determine_situation(
     view: View, command: Disruption, memory: Memory, moment: Moment
 ) -> Situation:
-    if not command.phase.is_final:
-        check_node = get_driver(view).check_node
+    if command.phase in {DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING}:
         nodes = _filter_undeleted(view, stall.list_remaining_nodes(view, command))
-        kept = tuple(filter(None, (check_node(view, command, n, moment) for n in nodes)))
-        if kept := kept or drain_start.check_outages(view, command, nodes, moment):
-            return ExcludingNodes(kept)
+        if released := held_nodes.find_released(view, command, nodes, moment):
+            return ExcludingNodes(released)
     situation = _determine_next(view, command, memory, moment)
-    if isinstance(situation, Transitioning) and not command.has_drained:
-        situation = _check_earlier_evictions(view, command, memory, moment) or situation
     # A paused command can still be cancelled, but it does not advance or time out.
     is_progress = isinstance(situation, Transitioning | CreatingReplacements | ReplacementsFailed)
-    if is_progress or (isinstance(situation, DeletingNodes) and situation.pending):
+    if is_progress or isinstance(situation, DeletingNodes | TemporarilyBlocked):
         cause = get_mode(view.identity).check_provisioner(view, moment)
         return (
             AwaitingProvisioning(cause)
@@ -226,20 +216,14 @@ def determine_situation(
     return situation
 
 
-def _check_earlier_evictions(
-    view: View, command: Disruption, memory: Memory, moment: Moment
-) -> TemporarilyBlocked | ExcludingNodes | None:
-    """Hold a command that was proposed before the pods of other commands failed to come back."""
-    if not command.moved or command.spec.method == Method.REPAIR:
-        return None
-    breaker = failed_workloads.find_breaker(view, moment)
-    cause = breaker.message if breaker else concurrency.describe_uncreated_pods(view)
-    nodes = _filter_undeleted(view, stall.list_remaining_nodes(view, command)) if cause else ()
-    if not (verdicts := tuple(events.kept_verdict(command, node, cause) for node in nodes)):
-        return None
-    is_lasting = breaker and not any(found.is_early for found in breaker.failed)
-    is_final = is_lasting or _has_timed_out(view, command, memory, moment)
-    return ExcludingNodes(verdicts) if is_final else TemporarilyBlocked(verdicts)
+def _wait_or_exclude(
+    view: View, command: Disruption, memory: Memory, held: tuple[Verdict, ...], moment: Moment
+) -> TemporarilyBlocked | ExcludingNodes:
+    """Wait for the holds that may end, until the phase times out."""
+    if _has_timed_out(view, command, memory, moment):
+        return ExcludingNodes(held)
+    released = tuple(verdict for verdict in held if not verdict.may_wait)
+    return ExcludingNodes(released) if released else TemporarilyBlocked(held)
 
 
 def _has_nodes_to_keep(view: View, command: Disruption) -> bool:
@@ -271,12 +255,12 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
     if uncordoned := tuple(node for node in nodes if _was_uncordoned(view, node, command)):
         return NodesUncordoned(uncordoned)
     remaining = _filter_undeleted(view, nodes)
-    results = [revalidate_node(view, command, node, moment) for node in remaining]
+    results = revalidate_nodes(view, command, remaining, moment)
     if blocked := _blocking_verdicts(results) or validation.find_deadlocked_nodes(
         view, command, _candidates(results), moment
     ):
         # Only the blocked nodes are left out, so that one busy node does not cancel the others.
-        return ExcludingNodes(blocked)
+        return _wait_or_exclude(view, command, memory, blocked, moment)
     if unmarked := _unmarked(remaining, command):
         return _exclude_unwritable(view, command, memory, MarkingNodes(unmarked), moment)
     if not nodes:
@@ -291,8 +275,8 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
     failure = _validate(view, command, memory, _candidates(results), wait, moment)
     if failure is not None:
         return failure
-    if over_budget := revalidate_budgets(view, command, _candidates(results), moment):
-        return ExcludingNodes(over_budget)
+    if held := held_nodes.check_transition(view, command, _candidates(results), moment):
+        return _wait_or_exclude(view, command, memory, held, moment)
     if command.spec.replacements and remaining:
         ctx = _build_context(view, command, memory, moment)
         skipped = validation.find_surplus_replacements(ctx, command, _candidates(results))
@@ -312,11 +296,10 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
         return Transitioning(DisruptionPhase.DELETING)
     limit_s = _get_timeout_s(view, command)
     has_timed_out = _has_timed_out(view, command, memory, moment)
-    results = [revalidate_node(view, command, node, moment) for node in remaining]
-    blocked = _blocking_verdicts(results) or validation.find_deadlocked_nodes(
-        view, command, _candidates(results), moment
-    )
-    if permanent := blocked if has_timed_out else _blocking_verdicts(results, _TEMPORARY_REASONS):
+    results = revalidate_nodes(view, command, remaining, moment)
+    held = _blocking_verdicts(results)
+    blocked = held or validation.find_deadlocked_nodes(view, command, _candidates(results), moment)
+    if permanent := blocked if has_timed_out else tuple(v for v in held if not v.may_wait):
         return ExcludingNodes(permanent)
     if unmarked := _unmarked(remaining, command):
         return _exclude_unwritable(view, command, memory, MarkingNodes(unmarked), moment)
@@ -327,9 +310,8 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
         return state
     if blocked:
         return TemporarilyBlocked(blocked)
-    if over_budget := drain_start.check_budgets(view, command, remaining, moment):
-        may_wait = not has_timed_out and budget_accounting.is_budget_freed_soon(view, command)
-        return TemporarilyBlocked(over_budget) if may_wait else ExcludingNodes(over_budget)
+    if held := held_nodes.check_transition(view, command, _candidates(results), moment):
+        return _wait_or_exclude(view, command, memory, held, moment)
     wait = _ValidationWait(0.0, "replacements are ready")
     failure = _validate(view, command, memory, _candidates(results), wait, moment)
     return failure or _start_deleting(view, command, memory, remaining, moment)
@@ -431,15 +413,10 @@ def memory_for_phase(command: Disruption, memory: Memory, moment: Moment) -> Mem
     return Memory(command.name, command.phase, started_at, simulator=memory.simulator)
 
 
-def _blocking_verdicts(
-    results: Sequence[CandidateResult], ignore: Collection[Reason] = ()
-) -> tuple[Verdict, ...]:
-    per_node = ([v for v in result.verdicts if v.reason not in ignore] for result in results)
-    return tuple(
-        verdicts[0]
-        for result, verdicts in zip(results, per_node, strict=True)
-        if result.candidate is None and verdicts
-    )
+def _blocking_verdicts(results: Sequence[CandidateResult]) -> tuple[Verdict, ...]:
+    """Return a verdict for each blocked node, preferably one that is not worth waiting for."""
+    blocked = (result.verdicts for result in results if result.candidate is None)
+    return tuple(min(verdicts, key=lambda verdict: verdict.may_wait) for verdicts in blocked)
 
 
 def _candidates(results: Sequence[CandidateResult]) -> tuple[Candidate, ...]:
@@ -464,9 +441,6 @@ def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Mom
             return NodesUncordoned(uncordoned)
         # Deleting a node cannot be undone, so only the nodes that remain are released.
         return ExcludingNodes(events.partial_cancel_verdicts(command, remaining, uncordoned))
-    verdicts = [check_still_removable(view, command, node) for node in remaining]
-    if blocked := tuple(verdict for verdict in verdicts if verdict is not None):
-        return ExcludingNodes(blocked)
     is_cancellable = partial(driver.drains_before_deleting, view, command, moment=moment)
     undeleted = tuple(
         node for node in remaining if node.uid not in memory.writing_uids or is_cancellable(node)
@@ -476,10 +450,17 @@ def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Mom
         return ExcludingNodes(
             tuple(events.replacement_lost_verdict(command, node, cause) for node in undeleted)
         )
-    # Budgets come second, because a lost replacement consumes them and would hide the true cause.
-    if over_budget := drain_start.check_budgets(view, command, remaining, moment):
-        return ExcludingNodes(over_budget)
-    return _exclude_unwritable(view, command, memory, DeletingNodes(remaining, nodes), moment)
+    # Holds come second, because a lost replacement consumes budgets and would hide the true cause.
+    held = held_nodes.check_drains(view, command, remaining, moment)
+    waiting = {verdict.subject.name for verdict in held if verdict.may_wait}
+    if _has_timed_out(view, command, memory, moment):
+        waiting &= {n.name for n in remaining if held_drains.has_begun(view, command, n)}
+    if released := tuple(verdict for verdict in held if verdict.subject.name not in waiting):
+        return ExcludingNodes(released)
+    if len(waiting) == len(nodes):
+        return TemporarilyBlocked(held)
+    pending = tuple(node for node in remaining if node.name not in waiting)
+    return _exclude_unwritable(view, command, memory, DeletingNodes(pending, nodes), moment)
 
 
 def _exclude_unwritable(

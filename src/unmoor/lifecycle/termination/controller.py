@@ -38,13 +38,13 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads import do_not_disrupt, held_drains
+from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.managed_by import is_managed_scheme
 from unmoor.policy.node_heartbeat import find_liveness_evidence
+from unmoor.policy.orchestration import held_nodes
 from unmoor.policy.ownership import explain_unmanaged_node, is_managed_node, is_managed_node_claim
 from unmoor.policy.shutdown.non_graceful import format_items
 from unmoor.policy.termination import forced_drain, last_replica
-from unmoor.policy.termination import surge as surge_policy
 from unmoor.policy.termination.drain import find_deadline
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -209,11 +209,8 @@ def _drain_before_deletion(
     if node is None or command is None or not node.has_drain_signal:
         return Step()
     # The orchestrator is about to release or delete the node, but may be busy with a search.
-    if (
-        not (node.is_cordoned and held_drains.delays_deletion(view, command, node, moment))
-        or surge_policy.check_node(view, command, node, moment)
-        or do_not_disrupt.describe_protection(view, node, moment)
-    ):
+    is_delayed = node.is_cordoned and held_drains.delays_deletion(view, command, node, moment)
+    if not is_delayed or held_nodes.must_stop(view, command, node, moment):
         return Step(memory=memory, wake_at=moment.after(view.settings.timing.drain_poll_interval_s))
     options = drain.DrainOptions(method=Method.TERMINATION, excludes_from_load_balancers=True)
     return drain.reconcile(view, node, options, memory, moment).step

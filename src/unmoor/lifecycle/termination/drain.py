@@ -33,12 +33,12 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import node_health
-from unmoor.policy.disruption.schedules import drain_timing
 from unmoor.policy.disruption.workloads import running_work, unready_pods
 from unmoor.policy.disruption.workloads.do_not_disrupt import (
     check_do_not_disrupt,
     get_pod_protection,
 )
+from unmoor.policy.orchestration import held_nodes
 from unmoor.policy.pods import StuckPodTimeouts
 from unmoor.policy.rescheduling import eviction_order
 from unmoor.policy.termination import drain, last_replica, reclaim
@@ -396,23 +396,22 @@ def _keep_until_allowed(
     if deleted_at and not (options.is_forced and deleted_at >= started_at):
         return plan, ()
     left_s = options.deadline.get_remaining_s(moment.wall)
-    due = {pod.uid for pod in plan.to_evict if not drain.is_urgent(pod, left_s)}
-    windowed = drain_timing.list_windowed_pods(view, command, node, moment.wall)
-    kept = {pod.uid: cause for pod, cause in windowed if cause and pod.uid in due}
-    reason, causes = Reason.POD_WINDOW, [*kept.values()]
-    if due and (wait := drain_timing.describe_domain_wait(view, command, node, moment.wall)):
-        reason, causes, kept = Reason.OTHER_DOMAIN, [wait], dict.fromkeys(due, wait)
+    due = {pod.key for pod in plan.to_evict if not drain.is_urgent(pod, left_s)}
+    found = held_nodes.find_pod_holds(view, command, node, moment)
+    holds = [hold for hold in found if due.intersection(hold.pods or due)]
+    kept = due.intersection(key for hold in holds for key in hold.pods or due)
     verdicts = tuple(
         Verdict(
             subject=object_ref(node),
             method=options.method,
-            reason=reason,
-            message=f"the drain of node {node.name} waits: {cause}",
+            reason=hold.reason,
+            message=f"the drain of node {node.name} waits: {hold.message}",
             event="DisruptionBlocked",
+            is_warning=hold.is_warning,
         )
-        for cause in causes[:MAX_REPORTED_PROTECTED]
+        for hold in holds[:MAX_REPORTED_PROTECTED]
     )
-    to_evict = tuple(pod for pod in plan.to_evict if pod.uid not in kept)
+    to_evict = tuple(pod for pod in plan.to_evict if pod.key not in kept)
     return msgspec.structs.replace(plan, to_evict=to_evict), verdicts
 
 

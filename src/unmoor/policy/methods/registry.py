@@ -20,14 +20,13 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import ownership
 from unmoor.policy.consolidation import long_rollouts
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation import validation as consolidation_validation
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import local_data, table, zonal_shift
-from unmoor.policy.disruption.holds.find import find_holds, find_verdicts
-from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import Action, HoldContext
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.selection.availability import Availability
@@ -209,9 +208,15 @@ def get_method_spec(disruption: Disruption) -> MethodSpec | None:
     return next((spec for spec in METHODS if spec.method == disruption.spec.method), None)
 
 
-def revalidate_node(
-    view: View, disruption: Disruption, node: Node, moment: Moment
-) -> CandidateResult:
+def revalidate_nodes(
+    view: View, disruption: Disruption, nodes: Iterable[Node], moment: Moment
+) -> list[CandidateResult]:
+    """Check that the method would still choose these nodes, and that nothing holds them."""
+    ctx = HoldContext.for_command(view, disruption, moment)
+    return [_revalidate(ctx, disruption, node) for node in nodes]
+
+
+def _revalidate(ctx: HoldContext, disruption: Disruption, node: Node) -> CandidateResult:
     spec = get_method_spec(disruption)
     if spec is None:
         unknown = Verdict(
@@ -224,20 +229,19 @@ def revalidate_node(
     should_disrupt = spec.should_disrupt
     if spec.is_cost_driven and disruption.phase is DisruptionPhase.LAUNCHING:
         should_disrupt = partial(_ignore_pod_events, should_disrupt)
-    ctx = HoldContext.for_command(view, disruption, moment)
     result = eligibility.evaluate(ctx, node, should_disrupt)
     if (candidate := result.candidate) is None:
         return result
-    turns = table.select("rollout", "pod-windows", "pool-windows", "pace", "domain", "observe-mode")
-    for hold in find_holds(
-        ctx, candidate, table.SCREENS + (() if disruption.is_observed else turns)
-    ):
-        verdict = to_verdict(candidate, spec.method, hold)
-        is_timing = table.get_rule(hold.rule) in turns[1:-1]
-        return CandidateResult(
-            replace(verdict, event="DeprovisioningCancelled") if is_timing else verdict
-        )
-    return result
+    # An observed command does not take a turn, so only an outage can make it wrong.
+    turns = table.select("zone-outage") if disruption.is_observed else table.TURNS
+    rules = table.select_by_action(
+        ctx.stage, Action.RELEASE, Action.WAIT, rules=table.SCREENS + turns
+    )
+    verdicts = [
+        replace(to_verdict(candidate, spec.method, hold), event="DeprovisioningCancelled")
+        for hold in find_holds(ctx, candidate, rules)
+    ]
+    return CandidateResult(verdicts[0], other_verdicts=tuple(verdicts[1:])) if verdicts else result
 
 
 def _ignore_pod_events(check: ShouldDisrupt, candidate: Candidate, moment: Moment) -> Verdict:
@@ -247,40 +251,10 @@ def _ignore_pod_events(check: ShouldDisrupt, candidate: Candidate, moment: Momen
     return replace(verdict, is_blocking=False) if is_waiting else verdict
 
 
-def revalidate_budgets(
-    view: View, disruption: Disruption, nodes: Sequence[Candidate], moment: Moment
-) -> tuple[Verdict, ...]:
-    """Return a verdict for each node of a running command that budgets or the claims of other
-    commands no longer allow.
-    """
-    spec = get_method_spec(disruption)
-    if spec is None:
-        return ()
-    ctx = HoldContext.for_command(view, disruption, moment)
-    ctx.nodes = nodes
-    locked = find_verdicts(ctx, nodes, table.select("command-locks"))
-    return tuple((locked or find_verdicts(ctx, nodes, table.BUDGETS)).values())
-
-
 def get_validation_delay_s(view: View, disruption: Disruption) -> float:
     """Return how long a command's nodes stay cordoned before validation."""
     spec, timing = get_method_spec(disruption), view.settings.timing
     return timing.cordon_propagation_delay_s if spec is None else spec.validation_delay_s(timing)
-
-
-def check_still_removable(view: View, disruption: Disruption, node: Node) -> Verdict | None:
-    """Return why a validated command must keep a node whose removal can still be cancelled."""
-    method, evidence = get_method(disruption), {"disruption": disruption.name}
-    keep = partial(Verdict, subject=object_ref(node), method=method, evidence={**evidence})
-    if cause := zonal_shift.explain_shift(node):
-        message = f"{disruption.name} keeps node {node.name}: {cause}"
-        return keep(reason=Reason.ZONAL_SHIFT, message=message, event="DeprovisioningCancelled")
-    if cause := local_data.describe_data_loss_blocker(view, node):
-        message = f"{disruption.name} keeps node {node.name}: {cause}"
-        return keep(reason=Reason.LOCAL_VOLUME, message=message, event="DeprovisioningCancelled")
-    if ownership.is_managed_node(view, node):
-        return None
-    return keep(reason=Reason.NOT_MANAGED, message=ownership.explain_unmanaged_node(view, node))
 
 
 def get_method(disruption: Disruption) -> Method:

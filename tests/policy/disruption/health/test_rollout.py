@@ -201,7 +201,7 @@ def test_pods_of_another_pool_do_not_move_to_a_halted_template():
 def test_a_halt_excludes_the_nodes_of_a_command_that_has_not_drained_yet():
     ctx = context(command(result=FAILED))
     pending = disruption("next", nodes=("old",), method="drift")
-    result = registry.revalidate_node(ctx.view, pending, ctx.view.node("old"), ctx.moment)
+    result = registry.revalidate_nodes(ctx.view, pending, [ctx.view.node("old")], ctx.moment)[0]
     assert result.verdict.reason is Reason.ROLLOUT_HALTED
 
 
@@ -230,7 +230,7 @@ def test_a_halt_does_not_hold_the_repair_of_a_node_with_the_new_template(name, i
     ctx, draft = make_context(POOL, *objects, settings=ON), disruption(method="repair")
 
     assert (registry.propose(ctx, [Method.REPAIR]).command is not None) is is_repaired
-    result = registry.revalidate_node(ctx.view, draft, ctx.view.node(name), ctx.moment)
+    result = registry.revalidate_nodes(ctx.view, draft, [ctx.view.node(name)], ctx.moment)[0]
     assert result.verdict.reason is (
         Reason.REPLACEMENT_REQUESTED if is_repaired else Reason.ROLLOUT_HALTED
     )

@@ -256,7 +256,7 @@ def test_of_two_commands_in_different_domains_only_the_later_one_fails_validatio
     view = make_context(*objects, settings=NO_CANARY).view
 
     results = (
-        registry.revalidate_node(view, own, view.node(name), moment())
+        registry.revalidate_nodes(view, own, [view.node(name)], moment())[0]
         for own, name in ((first, "a"), (second, "b"))
     )
 

@@ -124,7 +124,7 @@ def test_a_command_loses_its_node_when_the_window_closes():
     def revalidate(after_s):
         ctx = make_context(pool(WINDOWS), DRIFTED, after_s=SATURDAY_S + after_s)
         command = disruption(method="drift", nodes=("old",))
-        return registry.revalidate_node(ctx.view, command, ctx.view.node("old"), ctx.moment)
+        return registry.revalidate_nodes(ctx.view, command, [ctx.view.node("old")], ctx.moment)[0]
 
     assert revalidate(6 * 3600 - 1).candidate is not None
     assert [v.reason for v in revalidate(6 * 3600).verdicts] == [Reason.OUTSIDE_WINDOW]

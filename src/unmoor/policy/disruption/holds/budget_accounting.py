@@ -93,7 +93,7 @@ def check_node(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
         is_free = is_exempt(ctx.state, candidate)
         key = (check_node, pool.name, reason, is_free)
         hold = ctx.get_cached(key, lambda: _get_tracker(ctx).check(pool, reason, is_free=is_free))
-    elif _needs_budget(ctx.view, command, candidate.node):
+    elif ctx.stage is not Stage.EVICTION or _has_recovered(command, candidate.node):
         hold = ctx.get_cached(check_node, lambda: _check_command(ctx, command)).get(
             candidate.node.uid
         )
@@ -129,11 +129,10 @@ def _get_tracker(ctx: HoldContext) -> _BudgetTracker:
     return ctx.get_cached(_BudgetTracker, lambda: _BudgetTracker(ctx.state))
 
 
-def _needs_budget(view: View, command: Disruption, node: Node) -> bool:
+def _has_recovered(command: Disruption, node: Node) -> bool:
     """A drain that has begun goes on, unless its node needed no budget and has since recovered."""
     changed_at, since = node.ready_changed_at, command.status.phase_since
-    has_recovered = node.is_ready and changed_at and since and changed_at > since
-    return bool(has_recovered) or not held_drains.has_begun(view, command, node)
+    return bool(node.is_ready and changed_at and since and changed_at > since)
 
 
 def _check_command(ctx: HoldContext, command: Disruption) -> dict[str, Hold]:
@@ -142,7 +141,11 @@ def _check_command(ctx: HoldContext, command: Disruption) -> dict[str, Hold]:
     Its other nodes consume budgets first, unless it has excluded them.
     """
     view = ctx.view
-    nodes = [c for c in ctx.nodes if _needs_budget(view, command, c.node)]
+    nodes = [
+        c
+        for c in ctx.nodes
+        if _has_recovered(command, c.node) or not held_drains.has_begun(view, command, c.node)
+    ]
     if mixed := find_in_other_domains(nodes, ctx.method):  # An empty node may have gained a pod.
         held = {
             uid: _build(v.reason, v.message, "", Ends.SOON, scope=Scope.NODE)
@@ -153,11 +156,11 @@ def _check_command(ctx: HoldContext, command: Disruption) -> dict[str, Hold]:
         marked = view.nodes_in(command.name) if command.name else ()
         ignored = {node.name for node in marked if node.name in own}
         held = {c.node.uid: hold for c, hold in admit(ctx, nodes, ignored=ignored)}
-    may_wait = bool(held) and ctx.stage is Stage.LAUNCHING and is_budget_freed_soon(view, command)
+    may_wait = bool(held) and ctx.stage is Stage.LAUNCHING and _is_freed_soon(view, command)
     return {uid: replace(hold, may_wait=may_wait) for uid, hold in held.items()}
 
 
-def is_budget_freed_soon(view: View, command: Disruption) -> bool:
+def _is_freed_soon(view: View, command: Disruption) -> bool:
     """Return whether a node of the command's pools is being removed, as after an interruption.
 
     Waiting for that is better than throwing ready replacements away. A node that another command

@@ -27,6 +27,7 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import permission
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.health import alerts, failed_workloads, workload_recovery
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.modes import get_mode
@@ -66,10 +67,14 @@ def check_karpenter(ctx: HoldContext) -> Iterator[Hold]:
 
 
 def check_failed_workloads(ctx: HoldContext) -> Iterator[Hold]:
-    if ctx.view.settings.checks_workload_health and (
-        breaker := failed_workloads.find_breaker(ctx.view, ctx.moment)
-    ):
-        yield Hold(_OPEN, breaker.message, "", Ends.WITH_CAUSE, breaker.until)
+    view, command = ctx.view, ctx.command
+    if not (command.moved if command else view.settings.checks_workload_health):
+        return
+    if breaker := failed_workloads.find_breaker(view, ctx.moment):
+        is_early = any(found.is_early for found in breaker.failed)
+        yield Hold(_OPEN, breaker.message, "", Ends.WITH_CAUSE, breaker.until, may_wait=is_early)
+    elif command and (cause := concurrency.describe_uncreated_pods(view)):
+        yield Hold(Reason.COMMAND_RUNNING, cause, "", Ends.SOON)
 
 
 def check_not_ready(ctx: HoldContext) -> Iterator[Hold]:

@@ -141,11 +141,18 @@ def _apply_deadline(
     view, now = ctx.view, ctx.moment.wall
     if ctx.method not in EVENTUAL_METHODS or holds[0].reason is Reason.RULE_FAILED:
         return holds
-    if rule.yields_to is Deadline.GRACE_PERIOD and forced_drain.is_forced(
-        view, node, ctx.method, now
-    ):
+    if rule.yields_to is Deadline.GRACE_PERIOD and _is_forced(ctx, node):
         ctx.overridden.setdefault(node.name, holds[0])
         return ()
     if rule.yields_to is Deadline.MAX_WAIT:
         return max_wait.limit(view, node, holds, now)
     return holds
+
+
+def _is_forced(ctx: HoldContext, node: Node) -> bool:
+    """A drain is forced from its start or not at all. That of direct ``apply`` has no deadline."""
+    command = ctx.command if ctx.is_draining else None
+    if command and not command.name:
+        return False
+    since = command.status.phase_since if command else None
+    return forced_drain.is_forced(ctx.view, node, ctx.method, since or ctx.moment.wall)

@@ -34,7 +34,7 @@ ENDS_WITH_WORK = "endsWithWork"
 def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     view, node, moment = ctx.view, candidate.node, ctx.moment
     if ctx.is_draining:
-        if cause := describe_data_loss_blocker(view, node):
+        if cause := _describe_data_loss(view, node):
             yield Hold(Reason.LOCAL_VOLUME, cause, "", Ends.BY_USER)
         return
     used = [local for local in local_volumes.list_on_node(view, node) if local.is_in_use]
@@ -57,7 +57,7 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
         yield _hold(view, node, confined, moment)
 
 
-def describe_data_loss_blocker(view: View, node: Node) -> str:
+def _describe_data_loss(view: View, node: Node) -> str:
     """Return why a drain that has begun must not end in the node's deletion, or "".
 
     An earlier release may have begun it, or the user may have removed the limit since.

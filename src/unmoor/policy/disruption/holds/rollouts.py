@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from msgspec.structs import replace
-
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds.types import HoldContext
@@ -19,8 +17,7 @@ def check_pool(ctx: HoldContext, pool: NodePool, _reason: str = "") -> Iterator[
     if state and state.stage is rollout.Stage.WAITING and state.rejection:
         yield state.rejection.to_hold(Ends.SOON, has_event=False)
     elif (state or ctx.command) and (halt := rollout.find_halt(ctx.view, pool, ctx.moment)):
-        hold = halt.rejection.to_hold(Ends.WITH_CAUSE, halt.remedy, has_event=False)
-        yield replace(hold, omits_remedy=ctx.command is not None)
+        yield halt.rejection.to_hold(Ends.WITH_CAUSE, halt.remedy, has_event=False)
 
 
 def check_node(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:

@@ -5,6 +5,8 @@ The sections are in the order in which a pass reaches them.
 
 from __future__ import annotations
 
+from functools import cache
+
 from unmoor.model import kinds
 from unmoor.policy.disruption.holds import (
     budget_accounting,
@@ -32,6 +34,7 @@ from unmoor.policy.disruption.holds.types import (
     Gate,
     Ignore,
     Rule,
+    Stage,
     Stages,
 )
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
@@ -405,7 +408,6 @@ BUDGETS = (
         cluster=budget_accounting.check_cluster,
         pool=budget_accounting.check_pool,
         node=budget_accounting.check_node,
-        reads=(kinds.NODE_POOLS,),
     ),
 )
 """What the nodes of a command share."""
@@ -420,3 +422,10 @@ def get_rule(name: str) -> Rule:
 
 def select(*names: str) -> tuple[Rule, ...]:
     return tuple(map(get_rule, names))
+
+
+@cache
+def select_by_action(
+    stage: Stage, *actions: Action, rules: tuple[Rule, ...] = RULES
+) -> tuple[Rule, ...]:
+    return tuple(rule for rule in rules if rule.get_cell(stage) in actions)

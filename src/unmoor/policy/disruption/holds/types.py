@@ -12,16 +12,20 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
 
 import msgspec
 
+from unmoor.model.core.meta import ObjectMeta
+from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool, with_disruption
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy import pods
+from unmoor.policy import ownership, pods
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.health import stall
 from unmoor.policy.disruption.schedules import voluntary_commands
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason, Scope
@@ -141,8 +145,6 @@ class HoldContext:
     stage = Stage.PROPOSAL
     command: Disruption | None = None
     """The command that is checked, after the proposal. That of ``unmoor apply`` has no name."""
-    nodes: Sequence[Candidate] = ()
-    """The nodes that the command has yet to remove, which share its budgets."""
     started_at = -inf
     """The monotonic time of the controller's first pass."""
     reason = ""
@@ -195,6 +197,25 @@ class HoldContext:
         return (
             self.state.candidate_cache if self._is_pass else CandidateCache(self.view, self.moment)
         )
+
+    @cached_property
+    def nodes(self) -> Sequence[Candidate]:
+        """The nodes that the command has yet to remove, which share its budgets."""
+        remaining = stall.list_remaining_nodes(self.view, self.command) if self.command else ()
+        return [
+            self.to_candidate(n) for n in remaining if not ownership.is_being_removed(self.view, n)
+        ]
+
+    def to_candidate(self, node: Node) -> Candidate:
+        """Describe a command's node. A pause must still stop its drain if its pool is gone."""
+        view, name = self.view, node.node_pool_name
+        pool = view.node_pool(name) or with_disruption(
+            NodePool(metadata=ObjectMeta(name=name)), budgets=()
+        )
+        counted = pods.filter_counted(
+            view.pods_on(node.name), self.moment, pods.get_stuck_timeouts(view)
+        )
+        return Candidate(node, view.node_claim_for_node(node) or NodeClaim(), pool, counted)
 
     @property
     def is_draining(self) -> bool:

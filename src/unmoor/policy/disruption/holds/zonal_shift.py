@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from unmoor.model import names
-from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import NODES
 from unmoor.model.state.snapshot import View
@@ -24,13 +23,6 @@ def check(_: HoldContext, candidate: Candidate) -> Iterator[Hold]:
         cause = f"it has the taint {names.ZONAL_SHIFT}"
         remedy = "wait for the zonal shift to end, or cancel it"
         yield Hold(Reason.ZONAL_SHIFT, cause, remedy, Ends.WITH_CAUSE)
-
-
-def explain_shift(node: Node) -> str:
-    """Return why the node must stay, or "" if no shift affects it."""
-    if not node.has_taint(names.ZONAL_SHIFT):
-        return ""
-    return f"it has the taint {names.ZONAL_SHIFT}; wait for the zonal shift to end, or cancel it"
 
 
 def find_shifted_zones(view: View) -> frozenset[str]:

@@ -150,15 +150,3 @@ def _parse_seconds(text: str) -> float:
         return duration.parse(text)
     except duration.DurationError:
         return 0.0
-
-
-def describe_protection(view: View, node: Node, moment: Moment) -> str:
-    """Describe an annotation that protects the node or one of its pods, or return ""."""
-    claim = view.node_claim_for_node(node)
-    if claim is not None and (annotation := get_node_protection(node, claim)):
-        return f'it has the annotation "{annotation}"'
-    running = (p for p in view.pods_on(node.name) if not (p.is_deleting or p.is_terminal))
-    for pod in (p for p in running if not p.is_daemon_or_static):
-        if protection := get_pod_protection(pod, moment):
-            return f'pod {"/".join(pod.key)} has the annotation "{protection.annotation}"'
-    return ""
