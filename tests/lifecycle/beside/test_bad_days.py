@@ -3,9 +3,19 @@
 import pytest
 
 from tests.support.sim.beside import POOL, in_virtual_time
-from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NAMESPACES, NODE_CLAIMS, NODES, PODS
+from unmoor.model.kinds import (
+    DAEMON_SETS,
+    DEPLOYMENTS,
+    DISRUPTIONS,
+    NAMESPACES,
+    NODE_CLAIMS,
+    NODES,
+    PODS,
+    STATEFUL_SETS,
+)
 from unmoor.model.moment import HOUR, MINUTE
-from unmoor.model.names import HOSTNAME
+from unmoor.model.names import HOSTNAME, SIM_GROUP, WORKLOAD_PROTECTION
+from unmoor.sim import fixtures
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
 
@@ -187,3 +197,57 @@ async def test_replicas_that_would_return_to_their_node_are_not_consolidated_tog
 
     assert await watch_fewest(cluster, 5 * MINUTE) == 2
     assert "all serving replicas" in cluster.events("Unconsolidatable")
+
+
+@pytest.mark.parametrize("worked_before", [True, False])
+@in_virtual_time
+async def test_a_daemon_set_that_crashes_only_on_the_canary_halts_the_rollout(
+    cluster, worked_before
+):
+    crash = {STUCK: "CrashLoopBackOff"}
+    pod = fixtures.pod_template("logs", {} if worked_before else crash)
+    agent, body = fixtures.workload(DAEMON_SETS, "logs", "default", pod)
+    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]})
+    cluster.server.create(agent, body)
+    for name in "ab":
+        cluster.add_node(name)
+    siblings = {"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "web"}}}
+    apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [siblings]}}
+    cluster.deploy(replicas=2, affinity=apart)
+    await cluster.until(lambda: count_ready(cluster) == (4 if worked_before else 2))
+    annotate(cluster, agent, crash)
+    for name in "ab":
+        cluster.set_conditions(NODE_CLAIMS.ref(name), "Drifted")
+    await cluster.start()
+
+    await cluster.run_for(16 * MINUTE)
+
+    assert len({"a", "b"}.intersection(cluster.get_names(NODES))) == worked_before
+    assert ("DaemonSet default/logs" in cluster.events("RolloutHalted")) is worked_before
+
+
+@in_virtual_time
+async def test_the_wait_for_a_replica_begins_once_the_evicted_one_has_stopped(cluster):
+    cluster.add_pool()
+    cluster.add_node("old")
+    slow = {f"{SIM_GROUP}/stop-seconds": "480"}
+    pod = fixtures.pod_template("db", slow, terminationGracePeriodSeconds=600)
+    cluster.server.create(*fixtures.workload(STATEFUL_SETS, "db", "default", pod, replicas=2))
+    await cluster.until(lambda: count_ready(cluster) == 2)
+    await cluster.start()
+
+    assert await watch_fewest(cluster, 20 * MINUTE) == 1
+    assert list_outcomes(cluster) == [("Succeeded", None)]
+
+
+@in_virtual_time
+async def test_opting_out_releases_the_node_of_a_workload_that_has_not_recovered(cluster):
+    await add_two_replicas(cluster)
+    annotate(cluster, WEB, FAULTS["image"])
+    await cluster.start()
+    await cluster.until(lambda: ("Cancelled", "NotRecovered") in list_outcomes(cluster), HOUR)
+
+    annotate(cluster, WEB, {WORKLOAD_PROTECTION: "false"})
+
+    await cluster.until(lambda: "old" not in cluster.get_names(NODES), 20 * MINUTE)
+    assert read_gauge(cluster, "workloads_not_recovered") == 0

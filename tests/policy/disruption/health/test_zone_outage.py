@@ -6,6 +6,7 @@ from datetime import datetime
 import pytest
 
 from tests.support.app.kubectl_dumps import NOW, load_snapshot, node, pod
+from tests.support.app.running_work import drift_pool, removed
 from tests.support.app.v1_dumps import (
     member,
     node_pool,
@@ -277,3 +278,19 @@ def test_a_zone_without_nodes_is_avoided_after_its_outage_has_timed_out():
     ctx = DisruptionContext(view, MOMENT)
 
     assert (ctx.outages, ctx.unready_zones) == ({}, {DOWN})
+
+
+@pytest.mark.parametrize(
+    ("key", "state", "is_replaced"),
+    [
+        (names.ZONE, "failed", False),
+        (names.ZONE, "record", False),
+        (names.ZONE, "ready", True),
+        (names.HOSTNAME, "failed", True),
+    ],
+)
+def test_a_zone_that_is_down_is_the_current_domain_of_a_zonal_rollout(key, state, is_replaced):
+    pool = merge(drift_pool(), {"metadata": {"annotations": {names.ROLLOUT_TOPOLOGY_KEY: key}}})
+    items = [*STATES[state]("a"), *STATES[state]("b"), *elsewhere("x", "Drifted"), pod("on-x", "x")]
+
+    assert (["x"] in removed([pool, *items])) is is_replaced

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.verdict import Ends, Hold, Method, Reason
+from unmoor.policy.workload_health import OPT_OUT_REMEDY
 
 
 def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
@@ -24,8 +25,8 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
         yield Hold(
             Reason.REPLICAS_LOST,
             f"disruption {command.name} evicted pods, and {workload}",
-            f"fix the workload, or run kubectl delete disruption {command.name} to allow further "
-            "evictions",
+            f"fix the workload, {OPT_OUT_REMEDY}, or run kubectl delete disruption {command.name} "
+            "to allow further evictions",
             Ends.WITH_CAUSE,
             evidence={"disruption": command.name},
             may_wait=False,
@@ -33,6 +34,6 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     for kept in cache.serving_pods.find_kept(candidate.node, candidate.pods, method):
         if reported.isdisjoint(kept.workload.controller_uids):
             reported.update(kept.workload.controller_uids)
-            hold = kept.rejection.to_hold(Ends.WITH_CAUSE)
+            hold = kept.rejection.to_hold(Ends.WITH_CAUSE, kept.remedy)
             # Another replica may become ready while the replacements launch.
-            yield replace(hold, pods=(kept.pod.key,), may_wait=not kept.failure)
+            yield replace(hold, pods=(kept.pod.key,), may_wait=kept.is_new or not kept.failure)

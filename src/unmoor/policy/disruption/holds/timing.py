@@ -57,6 +57,7 @@ def check_domain(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     view, now, remedy = ctx.view, ctx.moment.wall, "wait until that domain is done"
     if not (key := domains.get_key(candidate.node_pool)) or ctx.state.follows_karpenter:
         return
+    yield from _check_down_zone(ctx, candidate)
     if ctx.command and ctx.is_draining:
         kept = tuple(pod.key for pod in candidate.pods)
         if kept and (
@@ -72,7 +73,28 @@ def check_domain(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
         yield (
             held.to_hold(Ends.SOON, remedy, has_event=False)
             if is_routine
-            else held.to_hold(Ends.WITH_CAUSE)
+            else held.to_hold(Ends.WITH_CAUSE, domains.get_remedy(held.evidence["disruption"]))
+        )
+
+
+def _check_down_zone(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
+    """Treat a zone that is down as the current domain, unless Karpenter soon expires the node."""
+    outages, node = ctx.state.outages, candidate.node
+    if node.is_deleting or not domains.waits_for_outage(candidate, outages):
+        return
+    outage = max(outages.values(), key=lambda found: found.until)
+    is_due = ctx.method in EVENTUAL_METHODS
+    latest = max_wait.get_deadline(ctx.view, node, None) if is_due else None
+    if (until := min(outage.until, latest or outage.until)) > ctx.moment.wall:
+        yield Hold(
+            Reason.OTHER_DOMAIN,
+            f"its pool drains one zone at a time, and {outage.cause}",
+            outage.remedy,
+            Ends.WITH_CAUSE,
+            until,
+            {"domain": outage.zone, **describe_until(until)},
+            pods=tuple(pod.key for pod in candidate.pods),
+            may_wait=ctx.is_draining,
         )
 
 

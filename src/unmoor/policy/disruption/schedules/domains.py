@@ -32,6 +32,7 @@ from unmoor.policy.disruption.health.workload_recovery import UnrecoveredWorkloa
 from unmoor.policy.disruption.schedules import voluntary_commands
 from unmoor.policy.disruption.types import Candidate, Command, RemovalRejection
 from unmoor.policy.verdict import Reason
+from unmoor.policy.workload_health import OPT_OUT_REMEDY
 
 FIELD = f"metadata.annotations[{names.ROLLOUT_TOPOLOGY_KEY}]"
 UNLABELED_PREFIX = "node/"
@@ -187,14 +188,16 @@ def check(view: View, candidate: Candidate, holds: Iterable[Hold]) -> RemovalRej
         evidence = {"disruption": name, "domain": hold.value}
         if hold.unready:
             end = f", or until {rfc3339(hold.until)} ({MAX_WAIT})" if hold.until else ""
-            message += (
-                f"{end}: {hold.unready[0]}; fix the workload, or run kubectl delete disruption "
-                f"{name} to go on"
-            )
+            message += f"{end}: {hold.unready[0]}; {get_remedy(name)}"
             evidence |= {"until": rfc3339(hold.until)} if hold.until else {}
             return RemovalRejection(Reason.DOMAIN_NOT_RECOVERED, message, evidence)
         return RemovalRejection(Reason.OTHER_DOMAIN, message, evidence)
     return None
+
+
+def get_remedy(command_name: str) -> str:
+    delete = f"kubectl delete disruption {command_name}"
+    return f"fix the workload, {OPT_OUT_REMEDY}, or run {delete} to go on"
 
 
 def describe_hold(domain: Domain, hold: Hold) -> str:

@@ -45,19 +45,24 @@ class KeptPod(NamedTuple):
     is_new: bool = False
 
     @property
+    def remedy(self) -> str:
+        if self.failure:
+            return f"fix {self.workload}, scale it down, or {OPT_OUT_REMEDY}"
+        return f"wait for the other pods, fix {self.workload}, or {OPT_OUT_REMEDY}"
+
+    @property
     def rejection(self) -> RemovalRejection:
         name = "/".join(self.pod.key)
         evidence = {"pod": name, "owner": str(self.workload)}
         if self.failure:
             message = (
-                f"pod {name} would not come back after an eviction: {self.failure}; fix "
-                f"{self.workload}, scale it down, or {OPT_OUT_REMEDY}"
+                f"pod {name} would not come back after an eviction: {self.failure}; {self.remedy}"
             )
             return RemovalRejection(Reason.PODS_CANNOT_START, message, evidence)
         message = (
             f"pod {name} is the last serving replica of {self.workload}, whose other pods are "
             "missing, not ready, crashing, in a shifted zone or on nodes that are down or being "
-            f"removed; wait for them, restore the workload, or {OPT_OUT_REMEDY}"
+            f"removed; {self.remedy}"
         )
         return RemovalRejection(Reason.LAST_REPLICA, message, evidence)
 
