@@ -197,7 +197,7 @@ def test_circuit_breaker_closes_at_reported_time() -> None:
         cluster = gates.build_cluster_section(make_context(command, pending, after_s=after_s))
         return [gate.until for gate in cluster.failures]
 
-    [until] = get_ends(0)
+    [until] = get_ends(20)  # Provisioning has had time to launch a node for the pod.
     after_s = (until - NOW).total_seconds()
     assert (get_ends(after_s - 1), get_ends(after_s)) == ([until], [])
 

@@ -250,3 +250,21 @@ def test_an_invalid_opt_out_is_reported_and_the_hold_agent_namesthe_right_value(
 
     assert "'none', so the protections still apply" in finding["why"]
     assert f"{names.WORKLOAD_PROTECTION}=false" in explain(items, "node/a")
+
+
+@pytest.mark.parametrize(
+    ("items", "nodes"),
+    [
+        ([annotated(owner("web", 2), OPT_OUT), WEB, STANDBY], 1),
+        ([owner("web", 3, refusal=quota("3", "payroll")), WEB, SECOND], 1),
+        ([owner("web", 2), WEB, crashing("web-1", "spare")], 0),
+        ([owner("web", 2), WEB, SECOND, unready("next-0", "spare", PULL, image="web:1")], 0),
+    ],
+    ids=["opt-out", "quota", "crashes", "image"],
+)
+@pytest.mark.slow
+def test_an_anonymized_dump_keeps_the_evidence(items, nodes):
+    text = run(cluster(*items), "dump", "--anonymize", "-")
+
+    assert "payroll" not in text
+    assert len(removed(json.loads(text)["items"])) == nodes
