@@ -6,6 +6,7 @@ import socket
 from subprocess import PIPE
 
 import pytest
+from aiohttp import web
 from click.testing import CliRunner
 
 from tests.support.app.kubectl_dumps import encode_list, node_with_claim, obj, pod, pool
@@ -22,6 +23,7 @@ from tests.support.kube.fake_server import (
 from unmoor.app import karpenter
 from unmoor.app.cli import main
 from unmoor.app.karpenter import AVAILABLE_METRIC, PRICE_METRIC, Timeouts
+from unmoor.app.operator.probes import listen
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.errors import Failure
 from unmoor.kube.auth.types import TokenAuth
@@ -180,6 +182,20 @@ async def test_inside_the_cluster_the_leaders_pod_is_read_directly_and_gets_no_c
     assert ["Authorization" in request.headers for request in server.requests] == [True, True]
     [request] = leader.requests
     assert (request.path, "Authorization" in request.headers) == ("/metrics", False)
+
+
+@pytest.mark.usefixtures("in_cluster")
+async def test_a_leader_is_read_at_its_ipv6_address():
+    async def answer(_):
+        return web.Response(text=METRICS)
+
+    async with listen([web.get("/metrics", answer)], "::1", 0, "") as port:
+        leader = leader_pod({"name": "http-metrics", "containerPort": port}, address="::1")
+        async with FakeServer(leases(), leader) as server, server.api() as api:
+            direct = await karpenter.read_leader_prices(api, ManualClock(), may_proxy=False)
+        by_url = await karpenter.read_url_prices(f"http://[::1]:{port}/metrics")
+
+    assert direct == by_url == karpenter.parse_metrics(METRICS)
 
 
 async def test_a_pod_that_is_connected_to_another_cluster_uses_the_proxy(monkeypatch, closed_port):

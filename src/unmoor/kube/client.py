@@ -57,6 +57,7 @@ from unmoor.kube.request import (
 )
 from unmoor.kube.rest_config import RestConfig
 from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.formatting import format_host_port
 from unmoor.model.kinds import KINDS, OPTIONAL_KINDS, Resource
 from unmoor.runtime.ports import (
     ALL,
@@ -411,7 +412,8 @@ def _describe_transport_error(error: Exception) -> str:
         cause = error.os_error
         error_number = 0 if isinstance(cause, ssl.SSLError) else cause.errno or 0
         reason = os.strerror(error_number) if error_number > 0 else cause.strerror or str(cause)
-        return f"cannot connect to {error.host}:{error.port}: {reason or type(cause).__name__}"
+        endpoint = format_host_port(error.host, error.port)
+        return f"cannot connect to {endpoint}: {reason or type(cause).__name__}"
     for error_type, message in _TRANSPORT_ERROR_MESSAGES:
         if isinstance(error, error_type):
             return message

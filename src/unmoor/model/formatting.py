@@ -116,3 +116,8 @@ def join_limited(items: Iterable[str], separator: str = ", ") -> str:
             return first + (f" and {omitted:,} more" if omitted else "")
         text = longer
     return text
+
+
+def format_host_port(host: str, port: object) -> str:
+    """Join them as in a URL, where an IPv6 address needs brackets."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

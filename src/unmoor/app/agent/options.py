@@ -34,7 +34,7 @@ class AgentOptions(ConfigOptions, frozen=True, kw_only=True):
     kubeconfig: str
     context: str
     host_root: Path
-    address: str
+    address: str | None
     metrics_port: int
 
     @property

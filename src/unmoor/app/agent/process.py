@@ -16,7 +16,7 @@ from unmoor import __version__
 from unmoor.app.agent.options import AgentOptions
 from unmoor.app.connect import connect
 from unmoor.app.observability.logging import DEDUPE_HISTORY, ERROR_REPEAT_INTERVAL_S, Deduplicator
-from unmoor.app.operator.probes import BoundPorts, ProbeHandlers, serve_probes
+from unmoor.app.operator.probes import LOOPBACK, BoundPorts, ProbeHandlers, serve_probes
 from unmoor.errors import Failure
 from unmoor.host.drop_ins import DropIns
 from unmoor.host.logind import INHIBITOR_NAME, DbusLogind
@@ -124,7 +124,10 @@ async def run(
     async with (
         api,
         serve_probes(
-            handlers, address=options.address, metrics_port=port, health_port=port
+            handlers,
+            address=LOOPBACK if options.address is None else options.address,
+            metrics_port=port,
+            health_port=port,
         ) as bound,
         asyncio.TaskGroup() as tasks,
     ):

@@ -73,7 +73,7 @@ def _validate_pod_name(_context: click.Context, _option: click.Parameter, value:
     help="The node's root file system, for logind's configuration and /var/lib/unmoor.",
 )
 @cluster_options
-@click.option("--address", default="127.0.0.1", show_default=True, help="Address to listen on.")
+@click.option("--address", help="Listen on this address, instead of on 127.0.0.1 and ::1.")
 @click.option(
     "--metrics-port",
     type=PORT,

@@ -150,9 +150,7 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
 )
 @click.option(
     "--address",
-    default="0.0.0.0",  # noqa: S104  # probes and scrapes come from outside the pod
-    show_default=True,
-    help="Address to listen on; :: for IPv6.",
+    help="Listen only on this address, instead of on all interfaces over IPv4 and IPv6.",
 )
 @click.option(
     "--metrics-port",

@@ -6,15 +6,33 @@ watch, write or Lease request is forbidden, whether or not this replica is the l
 
 from __future__ import annotations
 
+import errno
 import os
+import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from http import HTTPStatus
+from typing import NamedTuple
 
 import msgspec
 from aiohttp import web
 
+from unmoor.model.formatting import format_host_port
+
 TEXT_FORMAT = "text/plain; version=0.0.4; charset=utf-8"
+
+
+class DualStack(NamedTuple):
+    """An address of each family. It is enough that the host has one of them."""
+
+    ipv4: str
+    ipv6: str
+
+
+ALL_INTERFACES = DualStack("0.0.0.0", "::")  # noqa: S104  # probes come from outside the pod
+LOOPBACK = DualStack("127.0.0.1", "::1")
+MAX_BIND_ATTEMPTS = 10
+_MISSING_FAMILY = frozenset({errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT, errno.EADDRNOTAVAIL})
 
 
 class ProbeHandlers(msgspec.Struct, frozen=True):
@@ -38,7 +56,7 @@ class ListenError(Exception):
 
 @asynccontextmanager
 async def serve_probes(
-    handlers: ProbeHandlers, *, address: str, metrics_port: int, health_port: int
+    handlers: ProbeHandlers, *, address: str | DualStack, metrics_port: int, health_port: int
 ) -> AsyncIterator[BoundPorts]:
     """Serve on both ports, or on one if they are equal, until the block exits."""
     metrics = [web.get("/metrics", _metrics_handler(handlers))]
@@ -60,7 +78,7 @@ async def serve_probes(
 
 @asynccontextmanager
 async def listen(
-    routes: list[web.RouteDef], address: str, port: int, option: str
+    routes: list[web.RouteDef], address: str | DualStack, port: int, option: str
 ) -> AsyncIterator[int]:
     """Serve the routes and yield the bound port. ``option`` is named in a ListenError."""
     application = web.Application()
@@ -69,17 +87,47 @@ async def listen(
     await runner.setup()
     try:
         try:
-            await web.TCPSite(runner, address, port).start()
+            if isinstance(address, DualStack):
+                for listener in _bind_families(address, port):
+                    await web.SockSite(runner, listener).start()
+            else:
+                await web.TCPSite(runner, address, port).start()
         except OSError as error:
             code = error.errno or 0  # Name resolution errors are negative.
             reason = os.strerror(code) if code > 0 else error.strerror
+            hosts = address if isinstance(address, DualStack) else (address,)
+            where = " and ".join(format_host_port(host, port) for host in hosts)
             raise ListenError(
-                f"{option}: cannot listen on {address}:{port}: {reason}; choose another "
+                f"{option}: cannot listen on {where}: {reason}; choose another "
                 "port, or 0 for a free one"
             ) from None
         yield int(runner.addresses[0][1])
     finally:
         await runner.cleanup()
+
+
+def _bind_families(
+    address: DualStack, port: int, attempts: int = MAX_BIND_ATTEMPTS
+) -> list[socket.socket]:
+    """Return a socket for each family that the host has, on one port. Raises OSError.
+
+    asyncio would give each family a different free port.
+    """
+    listeners: list[socket.socket] = []
+    with ExitStack() as stack:
+        for host, family in zip(address, (socket.AF_INET, socket.AF_INET6), strict=True):
+            shared_port = listeners[0].getsockname()[1] if listeners else port
+            try:
+                listener = socket.create_server((host, shared_port), family=family)
+            except OSError as error:
+                if error.errno == errno.EADDRINUSE and port == 0 and attempts > 1:
+                    return _bind_families(address, port, attempts - 1)  # It was free only in IPv4.
+                if error.errno not in _MISSING_FAMILY or (host == address.ipv6 and not listeners):
+                    raise
+            else:
+                listeners.append(stack.enter_context(listener))
+        stack.pop_all()
+    return listeners
 
 
 def _metrics_handler(handlers: ProbeHandlers) -> Callable[[web.Request], Awaitable[web.Response]]:

@@ -24,7 +24,7 @@ from unmoor.app.operator.beside import BesideOptions, check_crds, log_handover
 from unmoor.app.operator.initial_settings import log_misplaced_settings, read_initial_settings
 from unmoor.app.operator.live_prices import LiveCatalog
 from unmoor.app.operator.permissions import WritePermissions, list_writes
-from unmoor.app.operator.probes import BoundPorts, ProbeHandlers, serve_probes
+from unmoor.app.operator.probes import ALL_INTERFACES, BoundPorts, ProbeHandlers, serve_probes
 from unmoor.app.operator.prometheus import PrometheusClient
 from unmoor.app.operator.readiness import ReadinessLog
 from unmoor.app.ui.server import serve_ui
@@ -104,7 +104,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     has_lease: bool = True
     observe: bool = False
     wait_for_setup: bool = False
-    address: str = "0.0.0.0"  # noqa: S104  # probes and scrapes come from outside the pod
+    address: str | None = None
     metrics_port: int = 8000
     health_port: int = 8081
     ui_port: int | None = None
@@ -250,7 +250,7 @@ def _serve_probes(
 ) -> AbstractAsyncContextManager[BoundPorts]:
     return serve_probes(
         handlers,
-        address=options.address,
+        address=ALL_INTERFACES if options.address is None else options.address,
         metrics_port=options.metrics_port,
         health_port=options.health_port,
     )

@@ -18,7 +18,7 @@ from aiohttp import web
 
 from unmoor.analysis import pool_history
 from unmoor.analysis.history import build_entries, list_commands
-from unmoor.app.operator.probes import listen
+from unmoor.app.operator.probes import LOOPBACK, listen
 from unmoor.app.ui.plan_cache import PlanCache
 from unmoor.app.ui.record_cache import RecordCache
 from unmoor.model.formatting import escape_json
@@ -26,7 +26,6 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.reports.render import history_text
 from unmoor.runtime.operator import Operator
 
-ADDRESS = "127.0.0.1"
 LOCAL_HOST = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.IGNORECASE)
 """Any other Host is refused, since a web site could point its own name at the forwarded port."""
 MAX_COMMANDS = 100
@@ -69,7 +68,7 @@ async def serve_ui(controller: Operator, port: int, prices: str) -> AsyncIterato
         return web.Response(body=body, content_type=content_type, headers=HEADERS)
 
     routes = [web.get(path, handle, allow_head=False) for path in (*FILES, "/status", "/plan")]
-    async with listen(routes, ADDRESS, port, "--ui-port") as bound:
+    async with listen(routes, LOOPBACK, port, "--ui-port") as bound:
         task = asyncio.create_task(plans.run())
         try:
             yield bound

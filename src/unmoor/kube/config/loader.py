@@ -16,6 +16,7 @@ from unmoor.kube.auth.types import AuthError, TokenFileAuth, read_token
 from unmoor.kube.config import kubeconfig
 from unmoor.kube.proxy import proxy_from_environment
 from unmoor.kube.rest_config import ConfigError, RestConfig
+from unmoor.model.formatting import format_host_port
 
 __all__ = ["ConfigError", "RestConfig", "load", "load_in_cluster"]
 
@@ -71,7 +72,7 @@ def load_in_cluster(environ: Mapping[str, str], root: Path = SERVICE_ACCOUNT_DIR
             origin, "token", str(error), "set automountServiceAccountToken: true on the pod"
         ) from None
     namespace = _read_file(root / "namespace").strip() if (root / "namespace").exists() else ""
-    server = f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
+    server = f"https://{format_host_port(host, port)}"
     return RestConfig(
         server=server,
         origin=origin,

@@ -19,6 +19,7 @@ import structlog
 from aiohttp import web
 
 from unmoor.model.core.meta import JSON
+from unmoor.model.formatting import format_host_port
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import ApiError, Clock
 from unmoor.sim.apiserver import errors
@@ -107,7 +108,7 @@ class HttpApiServer:
     def url(self) -> str:
         """The URL for local clients."""
         host = self._host
-        return f"https://[{host}]:{self.port}" if ":" in host else f"https://{host}:{self.port}"
+        return f"https://{format_host_port(host, self.port)}"
 
     @property
     def ca_pem(self) -> str:
