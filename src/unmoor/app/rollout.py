@@ -84,20 +84,6 @@ def _get_replacer(snapshot: ClusterSnapshot, pool: NodePool) -> str:
     return status.UNMOOR if is_own else status.KARPENTER
 
 
-async def with_controller_status(
-    api: Api, clock: Clock, snapshot: ClusterSnapshot
-) -> ClusterSnapshot:
-    """Set ``has_controller``, if a pool is adopted and Leases can be listed."""
-    if not any(map(permission.is_handed_over, snapshot.karpenter_pools.values())):
-        return snapshot
-    try:
-        page = await api.list(kinds.LEASES, Query(fields=f"metadata.name={LEASE_NAME}"))
-    except PortError:
-        return snapshot
-    is_held = judge_leases(page.items, clock.now().wall).state == "alive"
-    return replace(snapshot, has_controller=is_held)
-
-
 async def with_server_version(api: KubeApi, snapshot: ClusterSnapshot) -> ClusterSnapshot:
     """Set ``server_version`` if an image depends on it. Raises Failure if it cannot be read."""
     if not any(c.spec.alias for c in snapshot.store.all(kinds.NODE_CLASSES).values()):

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from unmoor.policy.karpenter_lease import judge_leases
 from unmoor.analysis.mistakes.config_maps import find_unread
 from unmoor.errors import Failure
 from unmoor.model import kinds, names
@@ -176,11 +177,19 @@ def assemble(
         unserved_notes=unserved,
         raw=found.raw,
         installation=found.installation,
+        has_controller=_has_controller(found, moment),
         record_problem=found.record_problem,
         unconverted=found if found.objects["NodePool"] and not is_managed else None,
         is_one_namespace=bool(namespace_warning),
         is_manifests=completeness.has_only_manifests(found),
     )
+
+
+def _has_controller(inventory: Inventory, moment: Moment) -> bool | None:
+    if inventory.installation.leaders is None:
+        return None
+    leases = inventory.installation.list_leases(names.CONTROLLER_LEASE)
+    return judge_leases(leases, moment.wall).state == "alive"
 
 
 def _prepare_managed(inventory: Inventory, store: Store) -> list[str]:

@@ -32,6 +32,7 @@ COMMANDS = {
     "run": "Run the controller against a cluster.",
     "adopt": "Take over the disruption of NodePools from Karpenter.",
     "release": "Hand the disruption of NodePools back to Karpenter.",
+    "status": "Show what unmoor is doing, and why nothing is happening.",
     "pause": "Stop the disruption of a pool or of all, as during an incident.",
     "resume": "End a pause, and show what still holds disruption.",
     "rollout": "Follow the replacement of drifted nodes, or end its halt.",
@@ -59,12 +60,12 @@ COMMANDS = {
 _EVERYDAY_COMMANDS = {
     "Evaluate a cluster": ("plan", "explain", "check", "dump", "sim", "demo"),
     "Adopt NodePools": ("adopt", "history", "report", "release"),
-    "Control disruption": ("pause", "resume", "rollout", "replace", "drain", "apply"),
+    "Control disruption": ("status", "pause", "resume", "rollout", "replace", "drain"),
 }
 _OTHER_COMMANDS = {
     "Installation": ("run", "crds", "infra", "uninstall"),
     "Node shutdowns": ("agent", "rescue", "power"),
-    "Tools": ("completion", "swarm", "version"),
+    "Tools": ("apply", "completion", "swarm", "version"),
 }
 """The overview lists these without their summaries, so that it fits a terminal of 80 by 40."""
 _SIMULATOR_COMMANDS = frozenset({"demo", "sim", "swarm"})

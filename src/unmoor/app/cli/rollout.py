@@ -167,12 +167,12 @@ def _describe_ending(report: RolloutReport) -> str:
 
 async def _add_live_facts(source: SourceOptions, snapshot: ClusterSnapshot) -> ClusterSnapshot:
     from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.app.rollout import with_controller_status, with_server_version  # noqa: PLC0415
+    from unmoor.app.rollout import with_server_version  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
     clock = SystemClock()
     async with connect(source.kubeconfig, source.context, clock) as api:
-        return await with_controller_status(api, clock, await with_server_version(api, snapshot))
+        return await with_server_version(api, snapshot)
 
 
 async def _read(
@@ -192,7 +192,7 @@ async def _wait(
     source: SourceOptions, prices: PriceSource, request: StatusRequest, timeout_s: float | None
 ) -> tuple[ClusterSnapshot, RolloutReport]:
     from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.app.rollout import RolloutWaiter, with_controller_status, with_server_version  # noqa: PLC0415
+    from unmoor.app.rollout import RolloutWaiter, with_server_version  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
     clock = SystemClock()
@@ -200,8 +200,7 @@ async def _wait(
     async with connect(source.kubeconfig, source.context, clock) as api:
 
         async def read() -> ClusterSnapshot:
-            snapshot = await with_server_version(api, await _read(api, clock, source, prices))
-            return await with_controller_status(api, clock, snapshot)
+            return await with_server_version(api, await _read(api, clock, source, prices))
 
         waiter = RolloutWaiter(read, clock, request, partial(terminal.echo_lines, err=True))
         return await waiter.wait(timeout_s or None)

@@ -57,6 +57,22 @@ function drawPools(pools) {
   byId("pools").lastElementChild.replaceChildren(...pools.map(draw));
 }
 
+function drawItems(id, title, items) {
+  byId(id).hidden = !items.length;
+  byId(id).firstElementChild.textContent = `${title}: ${items.length}`;
+  if (!hasChanged(id, items)) return;
+  const draw = ([heading, text, remedy]) =>
+    element("li", element("strong", heading), element("p", text), remedy && element("p", `Fix: ${remedy}`));
+  byId(id).lastElementChild.replaceChildren(...items.map(draw));
+}
+
+function drawOverview({ answer, facts = "", holdsTitle = "", problems = [], holds = [] }) {
+  if (hasChanged("answer", answer)) byId("answer").textContent = answer;
+  if (hasChanged("facts", facts)) byId("facts").textContent = facts;
+  drawItems("problems", "Problems", problems);
+  drawItems("holds", holdsTitle, holds);
+}
+
 function showError(text) {
   byId("error").textContent = text;
   byId("error").hidden = !text;
@@ -75,6 +91,7 @@ function drawFreshness({ plannedAt, ageSeconds, isOutdated, progress, waitSecond
 
 function draw(status) {
   byId("status").textContent = `Read-only, from the ${status.role}.`;
+  drawOverview(status.overview);
   drawFreshness(status);
   showError(status.error && `Planning failed: ${status.error}`);
   drawPools(status.pools);

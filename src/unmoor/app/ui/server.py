@@ -1,4 +1,4 @@
-"""Serves the live page on loopback: the plan in a frame, below the savings and latest commands.
+"""Serves the live page on loopback: the plan in a frame, below the status and the commands.
 
 There is no authentication; any user who may use ``kubectl port-forward`` on the pod can read it.
 """
@@ -21,6 +21,7 @@ from unmoor.analysis.history import build_entries, list_commands
 from unmoor.app.operator.probes import LOOPBACK, listen
 from unmoor.app.ui.plan_cache import PlanCache
 from unmoor.app.ui.record_cache import RecordCache
+from unmoor.app.ui.status_cache import StatusCache
 from unmoor.model.formatting import escape_json
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.reports.render import history_text
@@ -46,6 +47,7 @@ HEADERS = {
 async def serve_ui(controller: Operator, port: int, prices: str) -> AsyncIterator[int]:
     """Serve until the block exits, and yield the bound port. Raises ListenError."""
     plans, record = PlanCache(controller, prices), RecordCache(controller)
+    status = StatusCache(controller, prices)
     static = {
         path: (files(package).joinpath(name).read_bytes(), content_type)
         for path, (package, name, content_type) in FILES.items()
@@ -57,7 +59,8 @@ async def serve_ui(controller: Operator, port: int, prices: str) -> AsyncIterato
         if request.path == "/":
             plans.request()
         if request.path == "/status":
-            body = escape_json(_encode_status(controller, plans, await record.get_sections()))
+            overview, measured = await status.get_overview(), await record.get_sections()
+            body = escape_json(_encode_status(controller, plans, overview, measured))
             content_type = "application/json"
         elif request.path == "/plan":
             if not plans.page:
@@ -77,17 +80,21 @@ async def serve_ui(controller: Operator, port: int, prices: str) -> AsyncIterato
             await asyncio.wait({task})
 
 
-def _encode_status(controller: Operator, plans: PlanCache, measured: Sequence[object]) -> bytes:
+def _encode_status(
+    controller: Operator, plans: PlanCache, overview: object, measured: Sequence[object]
+) -> bytes:
     view, leader, planned_at = controller.store, controller.leader, plans.planned_at
     role = "leader" if leader is None or leader.may_act() else "standby"
     stored = view.all(DISRUPTIONS).values()
     latest = nlargest(MAX_COMMANDS, stored, key=lambda c: (c.is_running, c.sort_key))
     commands = [command for command in list_commands(view) if command.is_observed]
     pools = pool_history.summarize(view, commands, controller.ports.clock.now())
-    observed = (" ".join(history_text.describe_observed(pool)) for pool in pools.observed)
+    current = (pool for pool in pools.observed if not pool.has_ended)
+    observed = (" ".join(history_text.describe_observed(pool)) for pool in current)
     return msgspec.json.encode(
         {
             "role": f"{role}, observe mode" if view.identity.is_observing else role,
+            "overview": overview,
             "plannedAt": planned_at and planned_at.wall,
             "ageSeconds": planned_at and round(controller.ports.clock.now().mono - planned_at.mono),
             "isOutdated": plans.is_outdated(),

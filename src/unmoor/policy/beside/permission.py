@@ -32,12 +32,14 @@ def check_karpenter(view: View, moment: Moment) -> str:
     if view.identity.is_observing or not view.settings.require_karpenter_lease:
         return ""
     status = get_karpenter_status(view, moment)
+    remedy = get_karpenter_remedy(status)
+    return remedy and f"{status.message}: {remedy}"
+
+
+def get_karpenter_remedy(status: karpenter_lease.KarpenterStatus) -> str:
     if status.state == "absent":
-        return (
-            f"{status.message}: start Karpenter, or set {LEASE_SETTING} to false if your cloud "
-            "provider runs it"
-        )
-    return "" if status.state == "alive" else f"{status.message}: check that Karpenter is running"
+        return f"start Karpenter, or set {LEASE_SETTING} to false if your cloud provider runs it"
+    return "" if status.state == "alive" else "check that Karpenter is running"
 
 
 def is_left_to_controller(view: View, pool: NodePool) -> bool:

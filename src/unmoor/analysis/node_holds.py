@@ -1,0 +1,109 @@
+"""Lists what holds each node, for the reports. It runs the table of holds, and no simulation.
+
+The controller stops at the first section of the table that holds a node. A report needs every hold,
+since the node goes only when the last one has ended.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from math import inf
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.disruption.selection import eligibility
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.methods.registry import select_methods
+from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Ends, Hold, Method, Reason, Scope, Verdict
+
+_ENDS_OUTSIDE_TABLE = {
+    Reason.NOT_DRIFTED: Ends.SOON,
+    Reason.NOT_INITIALIZED: Ends.SOON,
+    Reason.OTHER_DOMAIN: Ends.SOON,
+    Reason.ROLLOUT_WAITING: Ends.SOON,
+    Reason.COMMAND_RUNNING: Ends.SOON,
+    Reason.TTL_NOT_EXPIRED: Ends.AT_TIME,
+    Reason.FAULT_RECENT: Ends.AT_TIME,
+    Reason.VALIDATION_BACKOFF: Ends.AT_TIME,
+    Reason.NOT_MANAGED: Ends.BY_USER,
+    Reason.NO_NODE_CLAIM: Ends.BY_USER,
+    Reason.LABEL_MISSING: Ends.BY_USER,
+    Reason.NODE_POOL_MISSING: Ends.BY_USER,
+    Reason.NOT_CONFIGURED: Ends.BY_USER,
+    Reason.DO_NOT_CONSOLIDATE: Ends.BY_USER,
+    Reason.DO_NOT_REPAIR: Ends.BY_USER,
+    Reason.REPAIR_INVALID: Ends.BY_USER,
+}
+"""For the verdicts that a method gives by itself. Any other ends with its cause."""
+
+
+class NodeHolds(NamedTuple):
+    """What keeps a node from one method. With ``is_triggered``, the method would remove it."""
+
+    candidate: Candidate
+    method: Method
+    holds: Sequence[Hold]
+    is_triggered: bool
+
+
+def list_node_holds(
+    ctx: DisruptionContext, method: Method, started_at: float = -inf
+) -> Iterator[NodeHolds]:
+    """Yield the nodes to which the method applies, except those that are starting or leaving."""
+    [spec], context = select_methods({method}), HoldContext.for_pass(ctx, method)
+    context.started_at = started_at
+    for result in spec.screen(ctx, eligibility.scan_pass(ctx, method, spec.should_disrupt)).results:
+        if (candidate := ctx.candidate_cache.candidates.get(result.verdict.subject.name)) is None:
+            continue
+        trigger = spec.should_disrupt(candidate, ctx.moment)
+        if trigger.reason in NOT_APPLICABLE_REASONS:
+            continue
+        own = [to_hold(ctx, v) for v in result.verdicts if v.is_blocking and v.hold is None]
+        if result.verdict.reason is Reason.NOT_INITIALIZED:  # A candidate has given up starting.
+            own = [replace(hold, ends=Ends.WITH_CAUSE) for hold in own]
+        holds = [_correct_end(ctx, hold) for hold in find_holds(context, candidate, table.RULES)]
+        if any(hold.scope is not Scope.NODE for hold in holds):
+            # The wording for the pool names no node, so that a report can group the nodes.
+            shared = {_get_key(h): h for h in find_holds(context, candidate.node_pool, table.RULES)}
+            holds = [shared.get(_get_key(hold), hold) for hold in holds]
+        yield NodeHolds(candidate, method, (*holds, *own), not trigger.is_blocking)
+
+
+def _get_key(hold: Hold) -> tuple[object, ...]:
+    return hold.rule, hold.reason, hold.scope, hold.ends, hold.until, *hold.evidence.items()
+
+
+def may_last(hold: Hold) -> bool:
+    """Return whether the hold may outlast any wait. Such a node counts as blocked."""
+    return hold.ends in {Ends.WITH_CAUSE, Ends.BY_USER}
+
+
+def to_hold(ctx: DisruptionContext, verdict: Verdict) -> Hold:
+    """Return a blocking verdict as a hold. It has no ``rule`` unless it comes from the table."""
+    if verdict.hold is not None:
+        return _correct_end(ctx, verdict.hold)
+    evidence, until = verdict.evidence, None
+    if "until" in evidence:
+        until = datetime.fromisoformat(str(evidence["until"]))
+    elif "left_s" in evidence:
+        until = ctx.moment.plus(float(evidence["left_s"]))
+    ends = _ENDS_OUTSIDE_TABLE.get(verdict.reason, Ends.WITH_CAUSE)
+    cause = verdict.cause or verdict.message
+    return Hold(verdict.reason, cause, "", ends, until, evidence, scope=Scope.NODE)
+
+
+def _correct_end(ctx: DisruptionContext, hold: Hold) -> Hold:
+    """The unready pods of a PDB are expected to recover soon only while nodes are being drained."""
+    is_unexplained = hold.reason is Reason.PDB_BLOCKED and not ctx.get_cached(_is_busy)
+    return replace(hold, ends=Ends.WITH_CAUSE) if is_unexplained and not may_last(hold) else hold
+
+
+def _is_busy(ctx: DisruptionContext) -> bool:
+    nodes = ctx.view.present_nodes()
+    return bool(ctx.other_commands) or any(n.disruption or n.is_deleting for n in nodes)

@@ -1,0 +1,5 @@
+"""What unmoor is doing, and why nothing happens, for ``unmoor status`` and the live page.
+
+It runs no search and no scheduling simulation, so it cannot tell whether the pods of a node would
+fit elsewhere, or whether that would save money. ``explain`` and ``plan`` do that.
+"""

@@ -1,0 +1,146 @@
+"""Groups the holds of many nodes, and orders the groups by their importance."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from math import inf
+from typing import NamedTuple
+
+from unmoor.analysis.node_holds import NodeHolds, list_node_holds, may_last
+from unmoor.analysis.status.schema import HoldGroup
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.moment import MAX_TIME
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.methods.registry import METHODS
+from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Reason, Scope
+
+FAILED_REPLACEMENTS = "failed-replacements"
+
+
+class _Entry(NamedTuple):
+    """A hold against one method. ``node`` is "" for the pool as a whole."""
+
+    hold: Hold
+    method: str
+    pool: str
+    node: str = ""
+
+
+class HoldSummary(NamedTuple):
+    """The results for each node and method, and their groups, the most important first."""
+
+    nodes: Sequence[NodeHolds]
+    groups: tuple[HoldGroup, ...]
+
+    @property
+    def free(self) -> list[NodeHolds]:
+        """The results without a hold, in the order of the methods."""
+        return [found for found in self.nodes if not found.holds]
+
+    def find_main_cause(self) -> HoldGroup | None:
+        """Return the group that best explains why nothing happens, if any does.
+
+        A few protected nodes do not, as long as consolidation may still take others.
+        """
+        has_free = bool(self.free)
+        for group in self.groups:
+            is_major = group.scope != Scope.NODE or EVENTUAL_METHODS.intersection(group.methods)
+            if not has_free or (is_major and group.nodes) or group.rule == FAILED_REPLACEMENTS:
+                return group
+        return None
+
+
+def summarize_holds(
+    ctx: DisruptionContext, pools: Sequence[NodePool], started_at: float = -inf
+) -> HoldSummary:
+    names = {pool.name for pool in pools}
+    nodes = [
+        found
+        for spec in METHODS
+        for found in list_node_holds(ctx, spec.method, started_at)
+        if found.candidate.node_pool.name in names
+    ]
+    entries = [
+        _Entry(hold, found.method, found.candidate.node_pool.name, found.candidate.node.name)
+        for found in nodes
+        for hold in found.holds
+    ]
+    grouped: dict[tuple[object, ...], list[_Entry]] = {}
+    for entry in (*entries, *_list_pool_entries(ctx, pools, started_at)):
+        hold = entry.hold
+        grouped.setdefault((hold.rule, hold.reason, hold.scope, hold.ends), []).append(entry)
+    return HoldSummary(nodes, tuple(map(_build_group, sorted(grouped.values(), key=_rank))))
+
+
+def _list_pool_entries(
+    ctx: DisruptionContext, pools: Sequence[NodePool], started_at: float
+) -> Iterator[_Entry]:
+    """Yield the holds of whole pools, since a pause matters even while no node is due."""
+    for spec in METHODS:
+        context = HoldContext.for_pass(ctx, spec.method)
+        context.started_at = started_at
+        for pool in pools:
+            holds = find_holds(context, pool, table.RULES)
+            yield from (_Entry(h, spec.method, pool.name) for h in holds if h.ends is not Ends.SOON)
+    # Only a search shows which nodes need a replacement from such a pool.
+    for pool in pools:
+        if failed := ctx.pool_breakers.get(pool.name) or ctx.pool_backoffs.get(pool.name):
+            is_open = pool.name in ctx.pool_breakers
+            hold = Hold(
+                Reason.CIRCUIT_BREAKER_OPEN if is_open else Reason.REPLACEMENT_FAILED,
+                failed.message,
+                f"see unmoor explain disruption/{failed.failures[-1].name}",
+                Ends.WITH_CAUSE,
+                scope=Scope.POOL,
+                rule=FAILED_REPLACEMENTS,
+            )
+            yield _Entry(hold, "", pool.name)
+
+
+def _rank(entries: Sequence[_Entry]) -> tuple[int, ...]:
+    """A wide hold comes first, since no narrower remedy helps while it lasts.
+
+    Then come the holds against nodes that must be replaced, before those that only cost money.
+    """
+    hold, held = entries[0].hold, [entry for entry in entries if entry.node]
+    return (
+        not held and hold.rule != FAILED_REPLACEMENTS,
+        hold.ends is Ends.SOON,
+        [*Scope].index(hold.scope or Scope.NODE),
+        not any(entry.method in EVENTUAL_METHODS for entry in held),
+        not may_last(hold),
+        -len({entry.node for entry in held}),
+    )
+
+
+def _build_group(entries: Sequence[_Entry]) -> HoldGroup:
+    held = [entry for entry in entries if entry.node] or entries
+    held = sorted(held, key=lambda e: (e.method not in EVENTUAL_METHODS, e.hold.until or MAX_TIME))
+    first, methods = held[0].hold, {entry.method for entry in held}
+    return HoldGroup(
+        rule=first.rule or str(first.reason),
+        reason=str(first.reason),
+        scope=str(first.scope),
+        cause="; ".join(filter(None, (first.cause, first.note))),
+        remedy=first.remedy,
+        ends=str(first.ends),
+        until=first.until,
+        methods=tuple(str(spec.method) for spec in METHODS if spec.method in methods),
+        pools=tuple(dict.fromkeys(entry.pool for entry in (*held, *entries))),
+        nodes=tuple(dict.fromkeys(entry.node for entry in held if entry.node)),
+        is_example=any(entry.hold.cause != first.cause for entry in entries),
+    )
+
+
+def describe_cause(group: HoldGroup) -> str:
+    """Return the cause in one clause for a headline."""
+    cause = group.cause.partition("; ")[0]
+    if group.scope == Scope.CLUSTER:
+        return cause
+    if group.scope == Scope.NODE:
+        node = f"node {group.nodes[0]}"
+        return cause if node in cause else f"on {node}, {cause}"
+    return cause if f" {group.pools[0]} " in f"{cause} " else f"in pool {group.pools[0]}, {cause}"

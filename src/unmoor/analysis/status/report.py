@@ -1,0 +1,176 @@
+"""Builds the status from a view and a moment, and chooses its answer."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from math import inf
+
+from unmoor.analysis.explain.disruption import describe_state
+from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.node_holds import NodeHolds
+from unmoor.analysis.status.groups import HoldSummary, describe_cause, summarize_holds
+from unmoor.analysis.status.schema import (
+    Activity,
+    CommandStatus,
+    ControllerState,
+    PoolStatus,
+    SetupProblem,
+    StatusReport,
+)
+from unmoor.analysis.status.setup import INPUT, KARPENTER, NO_OWNER, UNMOOR, Setup, list_problems
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode, ownership
+from unmoor.policy.methods.registry import METHODS
+from unmoor.policy.verdict import Ends, Scope
+
+_COST_DRIVEN = frozenset(spec.method for spec in METHODS if spec.is_cost_driven)
+
+
+def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
+    """Evaluate unmoor's pools. If it has none, evaluate all pools as if it had."""
+    pools = view.sorted(NODE_POOLS)
+    owned = [pool for pool in pools if setup.get_owner(pool.name) == UNMOOR]
+    evaluated = {pool.name: pool for pool in owned or pools}
+    ctx = FocusedContext(view, moment, (n for n in view.present_nodes() if n.node_pool_name in evaluated))
+    since = setup.controller.leader_since
+    started_at = moment.mono - moment.since_s(since) if since else -inf
+    summary = summarize_holds(ctx, [*evaluated.values()], started_at)
+    problems, commands = list_problems(view, moment.wall, setup), tuple(_list_commands(view))
+    statuses = sorted(
+        _list_pools(view, setup, summary, set(evaluated)),
+        key=lambda pool: (pool.owner != NO_OWNER, pool.owner != UNMOOR, -pool.nodes),
+    )
+    if found := _answer_problems(problems):
+        state, answer = found
+    elif commands:
+        state, answer = Activity.DISRUPTING, _answer_running(commands, summary)
+    elif not owned:
+        state, answer = Activity.INACTIVE, _answer_inactive(setup, statuses)
+    else:
+        state, answer = _answer_waiting(summary, owned)
+    return StatusReport(
+        state=state,
+        answer=answer,
+        controller=setup.controller,
+        problems=tuple(problems),
+        pools=tuple(statuses),
+        commands=commands,
+        holds=summary.groups,
+    )
+
+
+def _list_commands(view: View) -> Iterator[CommandStatus]:
+    running = (command for command in view.sorted(DISRUPTIONS) if command.is_running)
+    for command in sorted(running, key=lambda c: (not c.stall, c.sort_key)):
+        yield CommandStatus(
+            name=command.name,
+            action=command.action,
+            phase=str(command.phase),
+            nodes=tuple(node.name for node in command.nodes),
+            started_at=command.metadata.creation_timestamp,
+            is_stalled=bool(command.stall),
+            message=f"it {describe_state(command)}",
+        )
+
+
+def _is_due(found: NodeHolds) -> bool:
+    return found.is_triggered and not (found.method in _COST_DRIVEN and found.candidate.pods)
+
+
+def _list_pools(
+    view: View, setup: Setup, summary: HoldSummary, evaluated: set[str]
+) -> Iterator[PoolStatus]:
+    nodes = [*view.present_nodes()]
+    due = {found.candidate.node.name for found in summary.nodes if _is_due(found)}
+    # A drifted node that waits for its window is held, even if consolidation may look at it.
+    results = [f for f in summary.nodes if _is_due(f) or f.candidate.node.name not in due]
+    held = {found.candidate.node.name for found in results}
+    held -= {found.candidate.node.name for found in results if not found.holds}
+    leaving = {n.name for n in nodes if n.disruption or ownership.is_being_removed(view, n)}
+    sizes = Counter(node.node_pool_name for node in nodes)
+    due_counts, held_counts, leaving_counts = (
+        Counter(node.node_pool_name for node in nodes if node.name in names)
+        for names in (due, held, leaving)
+    )
+    for pool in view.sorted(NODE_POOLS):
+        owner = setup.get_owner(pool.name)
+        yield PoolStatus(
+            name=pool.name,
+            object=pool.display_ref,
+            owner=owner,
+            is_observed=observe_mode.has_observe_annotation(pool)
+            or (setup.controller.has_observer and owner != UNMOOR),
+            nodes=sizes[pool.name],
+            leaving=leaving_counts[pool.name],
+            due=due_counts[pool.name] if pool.name in evaluated else None,
+            held=held_counts[pool.name] if pool.name in evaluated else None,
+        )
+
+
+def _answer_problems(problems: Sequence[SetupProblem]) -> tuple[Activity, str] | None:
+    for problem in problems:
+        if problem.pools:
+            pools = f"pool{'s' if problem.pools[1:] else ''} {format_names(problem.pools)}"
+            return Activity.UNSERVED, f"Nothing disrupts {pools}, because {problem.cause}."
+        if problem.kind == INPUT:
+            return Activity.UNKNOWN, f"The status may be wrong, because {problem.cause}."
+        if problem.kind == "crd":
+            return Activity.INACTIVE, f"unmoor cannot run here, because {problem.cause}."
+    return None
+
+
+def _answer_running(commands: Sequence[CommandStatus], summary: HoldSummary) -> str:
+    nodes = pluralize(sum(len(command.nodes) for command in commands), "node")
+    answer = f"unmoor is running {pluralize(len(commands), 'command')} on {nodes}."
+    if commands[0].is_stalled:
+        return f"{answer} {commands[0].name}{commands[0].message.removeprefix('it')}."
+    wide = (g for g in summary.groups if g.nodes and g.scope != Scope.NODE and g.ends != Ends.SOON)
+    group = next(wide, None)
+    return f"{answer} Other nodes are held: {describe_cause(group)}." if group else answer
+
+
+def _answer_inactive(setup: Setup, pools: Sequence[PoolStatus]) -> str:
+    if setup.autoscaler != KARPENTER or not pools:
+        return "unmoor disrupts no node, because the cluster has no NodePools."
+    if not setup.karpenter_pools:
+        return "unmoor disrupts no node, because Karpenter manages the Provisioners."
+    answer = "unmoor disrupts no node, because no pool is adopted."
+    is_observing = setup.controller.has_observer or (
+        setup.controller.state is ControllerState.RUNNING and any(p.is_observed for p in pools)
+    )
+    if is_observing:
+        return f"{answer} It only observes, and `unmoor history` shows what it would have done."
+    return f"{answer} To take one over from Karpenter, run `unmoor adopt nodepool/NAME`."
+
+
+def _answer_waiting(summary: HoldSummary, pools: Sequence[NodePool]) -> tuple[Activity, str]:
+    free, lead = summary.free, "No command is running"
+    group = summary.find_main_cause()
+    if due := [found for found in free if _is_due(found)]:
+        name, method = due[0].candidate.node.name, due[0].method
+        count = pluralize(sum(found.method is method for found in due), "node")
+        if group and not group.nodes:
+            return Activity.HELD, f"{lead}: {describe_cause(group)}."
+        return Activity.IDLE, (
+            f"{lead}, but nothing holds {count} due for {method}. If none starts, "
+            f"`unmoor explain node/{name}` shows whether the pods fit elsewhere."
+        )
+    if group and (not free or not group.nodes):
+        return Activity.HELD, f"{lead}: {describe_cause(group)}."
+    if group:
+        held = pluralize(len(group.nodes), "node")
+        return Activity.HELD, f"{lead}, and a hold keeps {held}: {describe_cause(group)}."
+    answer = f"{lead}, and no node is due for repair, expiration or drift."
+    if free:
+        return Activity.IDLE, (
+            f"{answer} Consolidation may take {pluralize(len(free), 'node')} if that saves enough, "
+            "which `unmoor plan` shows."
+        )
+    if off := [pool.name for pool in pools if not pool.is_consolidation_enabled]:
+        answer += f" Underutilized nodes are not consolidated in {format_names(off)}."
+    return Activity.IDLE, answer

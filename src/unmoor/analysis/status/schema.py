@@ -1,0 +1,119 @@
+"""The output schema of ``unmoor status -o json``."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from enum import StrEnum
+
+from unmoor.analysis.plan.schema import ReportStruct
+
+
+class ControllerState(StrEnum):
+    """What the Leases say about unmoor's controller."""
+
+    RUNNING = "running"
+    OBSERVING = "observing"
+    """Only a process with ``--observe`` runs."""
+    STOPPED = "stopped"
+    """Its Lease has expired or was released."""
+    ABSENT = "absent"
+    UNKNOWN = "unknown"
+
+
+class ControllerStatus(ReportStruct):
+    """The controller. ``mode`` and ``prices`` are "" unless it has published them."""
+
+    state: ControllerState
+    message: str
+    leader_since: datetime | None = None
+    mode: str = ""
+    prices: str = ""
+    has_observer: bool = False
+
+
+class SetupProblem(ReportStruct):
+    """Something that is missing, such as a controller, a CRD or a permission.
+
+    It keeps unmoor from disrupting ``pools``. If there are none, it may only hide a fact.
+    """
+
+    kind: str
+    cause: str
+    remedy: str
+    pools: tuple[str, ...] = ()
+
+
+class PoolStatus(ReportStruct, kw_only=True):
+    """A pool. ``owner`` is the controller that disrupts its nodes, or "none".
+
+    ``due`` counts the nodes that are unhealthy, expired, drifted or empty. ``held`` counts those
+    of them that a hold keeps, and the others that one keeps from consolidation. Both
+    are None if the pool was not evaluated.
+    """
+
+    name: str
+    object: str
+    owner: str
+    is_observed: bool
+    nodes: int
+    leaving: int
+    due: int | None = None
+    held: int | None = None
+
+
+class CommandStatus(ReportStruct, kw_only=True):
+    """A running command. ``message`` says what it is doing."""
+
+    name: str
+    action: str
+    phase: str
+    nodes: tuple[str, ...]
+    started_at: datetime | None
+    is_stalled: bool
+    message: str
+
+
+class HoldGroup(ReportStruct, kw_only=True):
+    """The holds of one rule that end in the same way.
+
+    ``cause``, ``remedy`` and ``until`` are those of the first node and pool. With
+    ``is_example``, the others have other causes, such as other PDBs.
+    """
+
+    rule: str
+    reason: str
+    scope: str
+    cause: str
+    remedy: str
+    ends: str
+    until: datetime | None
+    methods: tuple[str, ...]
+    pools: tuple[str, ...]
+    nodes: tuple[str, ...]
+    is_example: bool
+
+
+class Activity(StrEnum):
+    """The answer of ``unmoor status`` in one word."""
+
+    UNSERVED = "unserved"
+    """A problem keeps both unmoor and Karpenter from disrupting a pool."""
+    UNKNOWN = "unknown"
+    """The input lacks something that could change the answer."""
+    DISRUPTING = "disrupting"
+    INACTIVE = "inactive"
+    """unmoor owns no pool."""
+    HELD = "held"
+    IDLE = "idle"
+
+
+class StatusReport(ReportStruct, kw_only=True):
+    """The result of ``unmoor status``. The most important problem and hold come first."""
+
+    state: Activity
+    answer: str
+    controller: ControllerStatus
+    problems: tuple[SetupProblem, ...]
+    pools: tuple[PoolStatus, ...]
+    commands: tuple[CommandStatus, ...]
+    holds: tuple[HoldGroup, ...]

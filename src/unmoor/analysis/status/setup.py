@@ -1,0 +1,152 @@
+"""Finds out which controllers run, which of them disrupts each pool, and what is missing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from datetime import datetime
+from typing import NamedTuple
+
+from unmoor.analysis.status.schema import ControllerState, ControllerStatus, SetupProblem
+from unmoor.model import handover, names
+from unmoor.model.cloudprovider import price_status
+from unmoor.model.formatting import format_price_book
+from unmoor.model.installation import Installation, Leader
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, PROVISIONERS
+from unmoor.model.moment import MIN_TIME, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy import karpenter_lease, modes
+from unmoor.policy.beside import handover_state, permission
+
+UNMOOR, KARPENTER, NO_OWNER = "unmoor", "karpenter", "none"
+INPUT = "input"
+"""The kind of a problem that may make the whole answer wrong."""
+
+
+class Setup(NamedTuple):
+    """The facts that a view lacks.
+
+    ``autoscaler`` launches the cluster's nodes. ``karpenter_pools`` has its NodePools as they were
+    read, if unmoor would run beside it. ``gaps`` says what could not be read.
+    """
+
+    controller: ControllerStatus
+    autoscaler: str
+    karpenter_pools: Mapping[str, NodePool] = {}
+    installation: Installation = Installation()
+    gaps: tuple[SetupProblem, ...] = ()
+
+    def get_owner(self, pool_name: str) -> str:
+        """Return which controller is meant to disrupt the pool's nodes."""
+        if (pool := self.karpenter_pools.get(pool_name)) is None:
+            return self.autoscaler
+        if permission.is_handed_over(pool):
+            return UNMOOR
+        half = handover.find_missing_half(pool.metadata.annotations, pool.spec.disruption.budgets)
+        return NO_OWNER if half == "annotation" else self.autoscaler
+
+
+def find_leader(installation: Installation, name: str, now: datetime) -> Leader | None:
+    """Return the Lease of this name, if it is held."""
+    status = karpenter_lease.judge_leases(installation.list_leases(name), now)
+    leaders = (installation.leaders or ()) if status.state == "alive" else ()
+    return next((x for x in leaders if (x.namespace, x.name) == (status.namespace, name)), None)
+
+
+def judge_controller(installation: Installation, now: datetime) -> ControllerStatus:
+    if installation.leaders is None:
+        cause = "cannot be listed" if installation.lease_problem else "are not in the input"
+        return ControllerStatus(ControllerState.UNKNOWN, f"unknown, because Leases {cause}")
+    acting = find_leader(installation, names.CONTROLLER_LEASE, now)
+    observer = find_leader(installation, names.OBSERVER_LEASE, now)
+    if leader := acting or observer:
+        state = ControllerState.RUNNING if acting else ControllerState.OBSERVING
+        mode = f" in {leader.mode} mode" if leader.mode else ""
+        message = f"{state}{mode} as {leader.namespace}/{leader.holder.partition('_')[0]}"
+        prices = describe_prices(leader.prices, leader.spot_prices)
+        since = leader.acquired_at
+        return ControllerStatus(state, message, since, leader.mode, prices, bool(observer))
+    own = (x for x in installation.leaders if x.name != karpenter_lease.LEASE_NAME)
+    if (last := max(own, key=lambda x: x.renewed_at or MIN_TIME, default=None)) is None:
+        message = f"not found: no namespace has a Lease named {names.CONTROLLER_LEASE}"
+        return ControllerStatus(ControllerState.ABSENT, message)
+    when = f" since {rfc3339(last.renewed_at.replace(microsecond=0))}" if last.renewed_at else ""
+    message = f"stopped: its Lease {last.namespace}/{last.name} has not been renewed{when}"
+    return ControllerStatus(ControllerState.STOPPED, message)
+
+
+def describe_prices(source: str, spot_prices: str) -> str:
+    """Describe the annotations of a Lease. Older controllers write only the second."""
+    kind, _, problem = spot_prices.partition(": ")
+    spot = f"spot prices are {kind}" if kind and not source else ""
+    if kind == price_status.ESTIMATED:
+        spot = "without real spot prices, consolidation neither launches nor replaces spot nodes"
+    return "; ".join(filter(None, (format_price_book(source), spot, problem)))
+
+
+def list_problems(view: View, now: datetime, setup: Setup) -> list[SetupProblem]:
+    """Return what is missing. The problems that leave pools without disruption come first."""
+    pools = [pool for pool in view.sorted(NODE_POOLS) if setup.get_owner(pool.name) == UNMOOR]
+    owned = tuple(pool.name for pool in pools)
+    problems = [*_check_crds(setup, owned), *_check_controller(setup, pools)]
+    if setup.autoscaler == KARPENTER:
+        problems += (*_check_karpenter(view, now, setup, owned), *_check_handovers(setup))
+    if problem := setup.installation.lease_problem:
+        error, _, remedy = problem.partition("; ")
+        cause = f"leases cannot be listed in all namespaces ({error})"
+        problems.append(SetupProblem("permission" if remedy else "request", cause, remedy))
+    return sorted((*problems, *setup.gaps), key=lambda p: (not p.pools, p.kind != INPUT))
+
+
+def _check_crds(setup: Setup, owned: tuple[str, ...]) -> Iterator[SetupProblem]:
+    unserved = setup.installation.unserved_kinds
+    remedies = {DISRUPTIONS: "run `unmoor crds --mode beside | kubectl apply -f -`"}
+    if PROVISIONERS.kind in unserved:
+        remedy = "check --context, or install Karpenter 1.1 or later"
+        remedies |= dict.fromkeys((NODE_POOLS, NODE_CLAIMS), remedy)
+    for resource, remedy in remedies.items():
+        if resource.kind in unserved:
+            cause = f"the CRD {resource.plural}.{resource.group} is not installed"
+            yield SetupProblem("crd", cause, remedy, owned)
+
+
+def _check_controller(setup: Setup, pools: list[NodePool]) -> Iterator[SetupProblem]:
+    controller, is_beside = setup.controller, setup.autoscaler == KARPENTER
+    if not pools or controller.state is ControllerState.UNKNOWN:
+        return
+    if controller.state is ControllerState.OBSERVING:
+        cause = "the only controller runs with --observe"
+    elif controller.state is not ControllerState.RUNNING:
+        cause = f"no controller holds the Lease {names.CONTROLLER_LEASE}"
+    elif is_beside and controller.mode == modes.STANDALONE.name:
+        cause = "the controller runs in standalone mode, which ignores adopted pools"
+    else:
+        return
+    remedy = f"start `unmoor run{' --mode beside' if is_beside else ''}` without --observe"
+    if is_beside:
+        remedy += f", or run `unmoor release {'--all' if pools[1:] else pools[0].display_ref}`"
+    if controller.state is not ControllerState.RUNNING:
+        remedy += "; a controller with --no-leader-election cannot be seen"
+    yield SetupProblem("controller", cause, remedy, tuple(pool.name for pool in pools))
+
+
+def _check_karpenter(
+    view: View, now: datetime, setup: Setup, owned: tuple[str, ...]
+) -> Iterator[SetupProblem]:
+    """The controller's rule for this reads Karpenter's Lease, which a report's view lacks."""
+    if owned and setup.installation.leaders is not None and view.settings.require_karpenter_lease:
+        leases = setup.installation.list_leases(karpenter_lease.LEASE_NAME)
+        status = karpenter_lease.judge_leases(leases, now)
+        if remedy := permission.get_karpenter_remedy(status):
+            yield SetupProblem(KARPENTER, status.message, remedy, owned)
+
+
+def _check_handovers(setup: Setup) -> Iterator[SetupProblem]:
+    for name, pool in setup.karpenter_pools.items():
+        owner = setup.get_owner(name)
+        if incomplete := handover_state.describe_missing_half(pool):
+            cause = f"the handover of {pool.display_ref} is incomplete: {incomplete[0]}"
+            frozen = (name,) if owner == NO_OWNER else ()
+            yield SetupProblem("handover", cause, incomplete[1], frozen)
+        elif owner == UNMOOR and (unserved := handover_state.describe_unserved(pool)):
+            yield SetupProblem("handover", *unserved, (name,))

@@ -1,0 +1,170 @@
+"""Renders the status as one screen of text. The live page uses the same wording."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+from itertools import chain
+from typing import NamedTuple
+
+import msgspec
+
+from unmoor.analysis.status.schema import CommandStatus, HoldGroup, PoolStatus, StatusReport
+from unmoor.analysis.status.setup import KARPENTER, UNMOOR
+from unmoor.model.duration import format_rounded
+from unmoor.model.formatting import escape_unprintable, format_names, pluralize
+from unmoor.model.moment import rfc3339
+from unmoor.policy.verdict import Ends
+from unmoor.reports import terminal
+from unmoor.reports.render.json_output import print_json
+from unmoor.snapshot.types import ClusterSnapshot
+
+WIDTH, HEIGHT = 80, 39
+"""The screen leaves a line for the next prompt in a terminal of 80 by 40."""
+MAX_PARAGRAPH_LINES = 4
+MAX_NAME_CHARS = 24
+_ENDS: dict[str, str] = {
+    Ends.SOON: "ends soon",
+    Ends.AT_TIME: "ends by itself",
+    Ends.WITH_CAUSE: "ends with its cause",
+    Ends.BY_USER: "until you act",
+}
+
+
+class Item(NamedTuple):
+    """A problem, a command or a group of holds, as plain text."""
+
+    heading: str
+    text: str = ""
+    remedy: str = ""
+
+
+def print_status(
+    snapshot: ClusterSnapshot, output: str, report: StatusReport, *, shows_all: bool
+) -> None:
+    if output == "json":
+        print_json(msgspec.to_builtins(report) | {"input": snapshot.summary()})
+    else:
+        now = snapshot.moment.wall
+        terminal.echo_lines(format_status(report, now, snapshot.source, shows_all=shows_all))
+
+
+def format_status(
+    report: StatusReport, now: datetime, source: str, *, shows_all: bool = False
+) -> list[str]:
+    limit = None if shows_all else MAX_PARAGRAPH_LINES
+    controller, since = report.controller, report.controller.leader_since
+    uptime = f", for {_format_span(since, now)}" if since else ""
+    head = [*_wrap("", report.answer, limit), ""]
+    head += _wrap("Controller: ", controller.message + uptime, limit and 2)
+    head += _wrap("Prices:     ", controller.prices or "not reported by a controller", limit)
+    as_of = f"As of {rfc3339(now.replace(microsecond=0))}, from {source}."
+    foot = ["", *_wrap("", as_of, limit and 1)]
+    header, *rows = _format_pools(report.pools, None if shows_all else MAX_NAME_CHARS)
+    commands = (_describe_command(command, now) for command in report.commands)
+    sections = {
+        "Problems": [_format_item(item, limit) for item in describe_problems(report)],
+        header: [[row] for row in rows],
+        "Running commands": [_format_item(item, limit) for item in commands],
+        get_holds_title(report): [_format_item(i, limit) for i in describe_holds(report, now)],
+    }
+    sections = {title: blocks for title, blocks in sections.items() if blocks}
+    counts = {title: len(blocks) for title, blocks in sections.items()}
+    if not shows_all:
+        counts = _fit(sections, HEIGHT - len(head) - len(foot))
+    return [*head, *_format_sections(sections, counts), *foot]
+
+
+def _fit(sections: dict[str, list[list[str]]], height: int) -> dict[str, int]:
+    """Return how many blocks of each section fit. The shortest section gets the next one."""
+    counts, growing = dict.fromkeys(sections, 0), [*sections]
+    while growing:
+        title = min(growing, key=lambda t: sum(map(len, sections[t][: counts[t]])))
+        more = counts | {title: counts[title] + 1}
+        if more[title] > len(sections[title]) or len([*_format_sections(sections, more)]) > height:
+            growing.remove(title)
+        else:
+            counts = more
+    return counts
+
+
+def _format_sections(sections: dict[str, list[list[str]]], counts: dict[str, int]) -> Iterator[str]:
+    for title, blocks in sections.items():
+        yield from ("", title, *chain.from_iterable(blocks[: counts[title]]))
+        if omitted := len(blocks) - counts[title]:
+            yield f"... and {omitted:,} more; --all lists them."
+
+
+def get_holds_title(report: StatusReport) -> str:
+    is_acting = any(pool.owner == UNMOOR for pool in report.pools)
+    return "Holds" if is_acting else "Holds that would apply under unmoor"
+
+
+def describe_problems(report: StatusReport) -> list[Item]:
+    return [Item(problem.cause, remedy=problem.remedy) for problem in report.problems]
+
+
+def describe_holds(report: StatusReport, now: datetime) -> list[Item]:
+    return [_describe_hold(group, now) for group in report.holds]
+
+
+def _describe_hold(group: HoldGroup, now: datetime) -> Item:
+    subject = f"{pluralize(len(group.nodes), 'node')} of " if group.nodes else ""
+    subject += format_names(group.pools) if group.scope != "cluster" else "the cluster"
+    methods = f" ({', '.join(group.methods)})" if group.nodes else ""
+    end = _ENDS[group.ends]
+    if group.until:
+        at = f"{group.until.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
+        latest = "" if group.ends == Ends.AT_TIME else " at the latest"
+        end = f"ends in {_format_span(now, group.until)}{latest} ({at})"
+    place = f"on {group.nodes[0]}, " if group.scope == "node" else ""
+    example = "for example, " if group.is_example else ""
+    heading = f"{group.rule}: {subject}{methods}, {end}"
+    return Item(heading, f"{example}{place}{group.cause}", group.remedy)
+
+
+def _describe_command(command: CommandStatus, now: datetime) -> Item:
+    age = f", for {_format_span(command.started_at, now)}" if command.started_at else ""
+    heading = f"{command.name}: {command.action} of {pluralize(len(command.nodes), 'node')}{age}"
+    remedy = f"see unmoor explain disruption/{command.name}" if command.is_stalled else ""
+    return Item(heading, command.message, remedy)
+
+
+def describe_owner(pool: PoolStatus) -> str:
+    owner = "Karpenter" if pool.owner == KARPENTER else pool.owner
+    return f"{owner}, observed" if pool.is_observed else owner
+
+
+def _format_pools(pools: Sequence[PoolStatus], max_chars: int | None) -> list[str]:
+    rows = [("POOL", "OWNER", "NODES", "DUE", "HELD", "LEAVING")]
+    for pool in pools:
+        name = escape_unprintable(pool.name)
+        if max_chars and len(name) > max_chars:
+            # Generated names tend to differ at their ends.
+            name = f"{name[: max_chars // 2 - 3]}...{name[-(max_chars // 2) :]}"
+        counts = (pool.nodes, pool.due, pool.held, pool.leaving)
+        nodes, due, held, leaving = ("-" if count is None else str(count) for count in counts)
+        rows.append((name, describe_owner(pool), nodes, due, held, leaving))
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+
+
+def _format_item(item: Item, limit: int | None) -> list[str]:
+    parts = zip(("- ", "  ", "  Fix: "), item, strict=True)
+    return [line for prefix, text in parts for line in _wrap(prefix, text, limit)]
+
+
+def _format_span(start: datetime, end: datetime) -> str:
+    return format_rounded(max((end - start).total_seconds(), 0))
+
+
+def _wrap(prefix: str, text: str, max_lines: int | None) -> list[str]:
+    return textwrap.wrap(
+        escape_unprintable(text),
+        WIDTH,
+        initial_indent=prefix,
+        subsequent_indent=" " * len(prefix),
+        break_on_hyphens=False,
+        max_lines=max_lines,
+    )

@@ -1,0 +1,40 @@
+"""Collects what a snapshot knows about the controllers, and about the gaps in its input."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from unmoor.analysis.status.schema import SetupProblem
+from unmoor.analysis.status.setup import INPUT, UNMOOR, Setup, judge_controller
+from unmoor.model.formatting import join_limited
+from unmoor.model.kinds import LEASES, NODE_CLAIMS
+from unmoor.policy import modes
+from unmoor.policy.beside.permission import is_handed_over
+from unmoor.snapshot.types import INPUT_KINDS, ClusterSnapshot, MissingKind
+
+
+def get_setup(snapshot: ClusterSnapshot) -> Setup:
+    controller = judge_controller(snapshot.installation, snapshot.moment.wall)
+    pools = snapshot.karpenter_pools
+    # Until a standalone controller has launched a node, only its Lease shows who owns the pools.
+    is_standalone = controller.mode == modes.STANDALONE.name and not (
+        snapshot.store.all(NODE_CLAIMS) or any(map(is_handed_over, pools.values()))
+    )
+    autoscaler = UNMOOR if is_standalone else str(snapshot.controller)
+    return Setup(controller, autoscaler, pools, snapshot.installation, (*_list_gaps(snapshot),))
+
+
+def _list_gaps(snapshot: ClusterSnapshot) -> Iterator[SetupProblem]:
+    refused: dict[str, list[MissingKind]] = {}
+    for gap in snapshot.unread:
+        if gap.why.startswith("forbidden; ") and gap.kind != LEASES.kind:
+            refused.setdefault(gap.why.partition("; ")[2], []).append(gap)
+    is_explained = False
+    for remedy, gaps in refused.items():
+        plurals = join_limited(INPUT_KINDS[gap.kind].plural for gap in gaps)
+        # Without NodeClaims a plan is safe, but no node would seem to have drifted.
+        is_explained |= any(not gap.is_safe or gap.kind == NODE_CLAIMS.kind for gap in gaps)
+        cause = f"the permission to list {plurals} is missing"
+        yield SetupProblem(INPUT if is_explained else "permission", cause, remedy)
+    if not (snapshot.is_safe or is_explained):
+        yield SetupProblem(INPUT, snapshot.unsafe_cause, "")

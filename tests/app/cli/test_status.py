@@ -1,0 +1,143 @@
+"""``unmoor status`` against the embedded API server: the controllers, CRDs and permissions."""
+
+import json
+
+import pytest
+from click.testing import CliRunner
+
+from tests.support.app.loopback_cluster import LoopbackCluster
+from tests.support.app.run import run_controller
+from tests.support.model.v1_manifests import hashed_node_pool
+from unmoor.app.cli import main
+from unmoor.model import handover, names
+from unmoor.model.core.meta import Ref
+from unmoor.model.moment import rfc3339_micro
+from unmoor.policy.karpenter_lease import LEASE_NAME as KARPENTER
+
+POOL = Ref("NodePool", "default")
+PUBLISHED = {names.MODE: "beside", names.PRICE_SOURCE: "/etc/acme.csv", names.SPOT_PRICES: "real"}
+
+
+@pytest.fixture
+async def cluster(tmp_path):
+    created = LoopbackCluster(tmp_path)
+    pool = await created.api.create(POOL, hashed_node_pool())
+    await created.api.patch(POOL, handover.adopt_patch(pool))
+    await add_lease(created, KARPENTER, {})
+    return created
+
+
+async def add_lease(cluster, name="unmoor", annotations=PUBLISHED, age_s=0):
+    at = rfc3339_micro(cluster.clock.now().plus(-age_s))
+    spec = {"holderIdentity": "acme-0_1", "leaseDurationSeconds": 600, "renewTime": at}
+    body = {"metadata": {"name": name, "annotations": annotations}, "spec": spec}
+    await cluster.api.create(Ref("Lease", name, namespace="default"), body)
+
+
+async def read(cluster, *command):
+    result = await cluster.run(*(command or ["status"]), "-o", "json")
+    assert result.exit_code == 0, result.output
+    return json.loads(result.stdout)
+
+
+async def test_it_shows_the_controller_and_its_prices_and_only_lists(cluster):
+    await add_lease(cluster)
+
+    result = await cluster.run("status")
+
+    assert "Controller: running in beside mode as default/acme-0\n" in result.stdout
+    assert "Prices:     /etc/acme.csv\n" in result.stdout
+    assert "Problems" not in result.stdout
+    assert {request.verb for request in cluster.requests} == {"list"}
+
+
+async def test_an_older_controller_still_says_why_it_lacks_spot_prices(cluster):
+    await add_lease(cluster, annotations={names.SPOT_PRICES: "estimated: the port is blocked"})
+
+    assert "the port is blocked" in (await read(cluster))["controller"]["prices"]
+
+
+@pytest.mark.parametrize(
+    ("lease", "state", "cause"),
+    [
+        (None, "absent", "no controller holds the Lease"),
+        ({"age_s": 700}, "stopped", "no controller holds the Lease"),
+        ({"name": names.OBSERVER_LEASE}, "observing", "runs with --observe"),
+        ({"annotations": {names.MODE: "standalone"}}, "running", "runs in standalone mode"),
+    ],
+)
+async def test_status_and_explain_name_a_missing_controller(cluster, lease, state, cause):
+    if lease:
+        await add_lease(cluster, **lease)
+
+    report, explanation = await read(cluster), await read(cluster, "explain", "nodepool/default")
+
+    assert (report["state"], report["controller"]["state"]) == ("unserved", state)
+    assert cause in report["answer"]
+    assert "unmoor release nodepool/default" in report["problems"][0]["remedy"]
+    assert (explanation["outcome"], cause in explanation["answer"]) == ("restricted", True)
+
+
+async def test_it_says_that_karpenter_is_down(cluster):
+    await add_lease(cluster)
+    await cluster.api.delete(Ref("Lease", KARPENTER, namespace="default"))
+
+    assert KARPENTER in (await read(cluster))["answer"]
+
+
+@pytest.mark.parametrize(
+    ("kinds", "crd"),
+    [
+        ({"Disruption"}, "disruptions.unmoor.dev"),
+        ({"NodePool", "NodeClaim", "Provisioner"}, "nodepools.karpenter.sh"),
+    ],
+)
+async def test_it_names_a_missing_crd(cluster, kinds, crd):
+    cluster.unserved_kinds |= kinds
+
+    assert f"the CRD {crd} is not installed" in (await read(cluster))["answer"]
+
+
+@pytest.mark.parametrize("kind", ["Pod", "NodePool", "NodeClaim", "Disruption", "ConfigMap"])
+async def test_it_names_a_missing_permission_instead_of_guessing(cluster, kind):
+    await add_lease(cluster)
+    cluster.forbidden.add(("list", kind))
+
+    report = await read(cluster)
+
+    assert report["state"] == "unknown"
+    assert f"the permission to list {kind.lower()}s is missing" in report["answer"]
+    assert report["problems"][0]["remedy"] == "grant deploy/rbac-reader.yaml"
+
+
+async def test_a_controller_that_cannot_be_seen_is_not_called_absent(cluster):
+    cluster.forbidden.add(("list", "Lease"))
+
+    report = await read(cluster)
+
+    assert report["controller"]["state"] == "unknown"
+    assert [problem["kind"] for problem in report["problems"]] == ["permission"]
+
+
+@pytest.mark.parametrize("flags", [(), ("--anonymize", "--verify-steps=0")])
+async def test_a_dump_keeps_the_state_of_the_controller(cluster, tmp_path, flags):
+    await add_lease(cluster)
+    path = tmp_path / "dump.json"
+    await cluster.run("dump", str(path), *flags)
+
+    output = CliRunner().invoke(main, ["status", f"--from={path}"]).stdout
+
+    assert "Controller: running in beside mode" in output
+    assert ("acme" in path.read_text()) is not bool(flags)
+
+
+@pytest.mark.slow
+async def test_a_real_controller_publishes_its_mode_and_prices(tmp_path):
+    cluster = LoopbackCluster(tmp_path, "v1alpha5")
+    await cluster.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
+    leases = cluster.server.store.tables["Lease"].objects
+    async with cluster.serve(), run_controller(cluster):
+        await cluster.wait_until("the Lease is renewed", lambda: names.MODE in str(leases), 60)
+        controller = (await read(cluster))["controller"]
+
+    assert (controller["mode"], controller["prices"]) == ("standalone", "simulated")
