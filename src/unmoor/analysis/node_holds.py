@@ -17,6 +17,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.holds.find import find_holds
 from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods.registry import select_methods
@@ -84,6 +85,13 @@ def may_last(hold: Hold) -> bool:
     return hold.ends in {Ends.WITH_CAUSE, Ends.BY_USER}
 
 
+def is_held(verdict: Verdict) -> bool:
+    """Return whether the verdict keeps a node that its method would remove."""
+    # Without a pool, it is not known which methods apply.
+    is_reported = verdict.hold or (verdict.event and verdict.reason is not Reason.NODE_POOL_MISSING)
+    return verdict.is_blocking and bool(is_reported)
+
+
 def to_hold(ctx: DisruptionContext, verdict: Verdict) -> Hold:
     """Return a blocking verdict as a hold. It has no ``rule`` unless it comes from the table."""
     if verdict.hold is not None:
@@ -92,7 +100,12 @@ def to_hold(ctx: DisruptionContext, verdict: Verdict) -> Hold:
     if "until" in evidence:
         until = datetime.fromisoformat(str(evidence["until"]))
     elif "left_s" in evidence:
-        until = ctx.moment.plus(float(evidence["left_s"]))
+        # The time left is rounded, and counts from a timestamp in whole seconds.
+        until = ctx.moment.plus(float(evidence["left_s"]) + 0.5).replace(microsecond=0)
+    elif max_wait.LIMITED_BY in evidence and (node := ctx.view.node(verdict.subject.name)):
+        until = max_wait.get_deadline(
+            ctx.view, node, ctx.moment.wall
+        )  # The wait is about to start.
     ends = _ENDS_OUTSIDE_TABLE.get(verdict.reason, Ends.WITH_CAUSE)
     cause = verdict.cause or verdict.message
     return Hold(verdict.reason, cause, "", ends, until, evidence, scope=Scope.NODE)

@@ -3,6 +3,9 @@
 The estimate replaces nodes in rounds, as the budgets, windows, paces, topology keys and canaries of
 their pools allow. It does not simulate scheduling, and assumes that every replacement succeeds.
 Pools that share a topology key are estimated together.
+
+The table of holds says what keeps the nodes now. A hold with a known end delays them, and one that
+may last stops the pool or leaves its node out. A round takes as long as a command in a plan.
 """
 
 from __future__ import annotations
@@ -16,13 +19,14 @@ from statistics import mean, median
 from typing import NamedTuple
 
 from unmoor.analysis import history
+from unmoor.analysis.node_holds import list_node_holds, may_last
 from unmoor.analysis.plan import commands
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.duration import format_duration, format_rounded
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.moment import HOUR, add_seconds, rfc3339
+from unmoor.model.moment import HOUR, MAX_TIME, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
@@ -36,11 +40,8 @@ from unmoor.policy.disruption.schedules import (
     pod_windows,
     windows,
 )
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.types import MAX_BATCH_NODES, Candidate, CandidateResult
-from unmoor.policy.methods import drift
-from unmoor.policy.methods.rolling_replacement import TRANSIENT_BLOCKERS
-from unmoor.policy.verdict import Method
+from unmoor.policy.disruption.types import MAX_BATCH_NODES, Candidate
+from unmoor.policy.verdict import Hold, Method, Reason, Scope
 
 MAX_SAMPLED_ROUNDS = 20
 """The length of a round is the mean of at most this many, spread over the pool."""
@@ -62,7 +63,18 @@ class Control(StrEnum):
     TOPOLOGY_KEY = "topology-key"
     HALT = "halt"
     BLOCKED = "blocked"
-    """Every remaining node is blocked."""
+    """Another hold keeps the whole pool, or every remaining node."""
+
+
+_CONTROLS = {
+    Reason.BUDGET_EXHAUSTED: Control.BUDGET,
+    Reason.OUTSIDE_WINDOW: Control.WINDOWS,
+    Reason.POD_WINDOW: Control.POD_WINDOWS,
+    Reason.PACE: Control.PACE,
+    Reason.ROLLOUT_WAITING: Control.CANARY,
+    Reason.ROLLOUT_HALTED: Control.HALT,
+}
+"""The holds that the rounds also meet later. Any other counts as ``Control.BLOCKED``."""
 
 
 class RolloutEstimate(NamedTuple):
@@ -140,20 +152,19 @@ def estimate_drift(
     ``stuck`` names further blocked nodes, such as those whose pods fit nowhere else.
     """
     view, cache = ctx.view, ctx.candidate_cache
-    scan = drift.screen(ctx, eligibility.scan_pass(ctx, Method.DRIFT, drift.should_disrupt))
+    held = {found.candidate.node.name: found.holds for found in list_node_holds(ctx, Method.DRIFT)}
     due, blocked = list[Candidate](), defaultdict[str, list[str]](list)
-    for result in scan.results:
-        node = view.node(result.verdict.subject.name)
-        claim = cache.get_node_claim(node) if node else None
-        pool = view.node_pool(node.node_pool_name) if node else None
-        if not (node and claim and pool and claim.has(CLAIM_DRIFTED)):
+    for node in cache.nodes:
+        claim, pool = cache.get_node_claim(node), view.node_pool(node.node_pool_name)
+        if not (claim and pool and claim.has(CLAIM_DRIFTED)) or claim.is_gone:
             continue
         member = Candidate(node, claim, pool, cache.get_counted_pods(node.name))
-        if node.name not in stuck and (_is_leaving(member) or _may_go(view, result)):
+        may_go = node.name in held and not any(map(_blocks_node, held[node.name]))
+        if node.name not in stuck and (_is_leaving(member) or may_go):
             due.append(member)
         else:
             blocked[pool.name].append(node.name)
-    estimates = estimate_rounds(ctx, due, budgets.DRIFTED, assumed)
+    estimates = estimate_rounds(ctx, due, budgets.DRIFTED, assumed, held)
     nothing = RolloutEstimate(0, None, Control.BLOCKED, "what blocks its nodes", "")
     return {
         name: estimates.get(name, nothing)._replace(blocked=tuple(blocked[name]))
@@ -161,11 +172,9 @@ def estimate_drift(
     }
 
 
-def _may_go(view: View, result: CandidateResult) -> bool:
-    return result.candidate is not None or all(
-        verdict.reason in TRANSIENT_BLOCKERS and not eligibility.is_lasting_pdb_block(view, verdict)
-        for verdict in result.verdicts
-    )
+def _blocks_node(hold: Hold) -> bool:
+    """The rounds know when the windows of pods open, and the deadline if they never do."""
+    return hold.scope is Scope.NODE and may_last(hold) and hold.reason is not Reason.POD_WINDOW
 
 
 def estimate_rounds(
@@ -173,8 +182,12 @@ def estimate_rounds(
     due: Iterable[Candidate],
     reason: str,
     assumed: tuple[float, str] | None = None,
+    held: Mapping[str, Sequence[Hold]] | None = None,
 ) -> dict[str, RolloutEstimate]:
-    """Return, by pool, when these nodes have been replaced for a reason such as ``Drifted``."""
+    """Return, by pool, when these nodes have been replaced for a reason such as ``Drifted``.
+
+    ``held`` has the present holds of each node.
+    """
     measured_s, basis = measure_replacements(ctx.view)
     if measured_s is None and assumed:
         measured_s, basis = assumed
@@ -185,7 +198,10 @@ def estimate_rounds(
         groups[key, "" if key else pool.name].setdefault(pool.name, []).append(candidate)
     estimates: dict[str, RolloutEstimate] = {}
     for (key, _), by_pool in groups.items():
-        pools = [_PoolRounds(ctx, members, reason, measured_s) for members in by_pool.values()]
+        pools = [
+            _PoolRounds(ctx, members, reason, measured_s, held or {})
+            for members in by_pool.values()
+        ]
         _run(ctx, key, pools)
         estimates |= {rounds.pool.name: rounds.build_estimate(basis) for rounds in pools}
     return estimates
@@ -198,6 +214,8 @@ class _Queue(NamedTuple):
     deadline: datetime | None
     """When the nodes go although these windows never overlap."""
     nodes: Counter[str]
+    is_held: bool
+    """The nodes have holds of their own, and are assumed to wait until the last of them ends."""
 
 
 class _PoolRounds:
@@ -209,6 +227,7 @@ class _PoolRounds:
         members: Sequence[Candidate],
         reason: str,
         measured_s: float | None,
+        held: Mapping[str, Sequence[Hold]],
     ) -> None:
         view, now = ctx.view, ctx.moment.wall
         self._view, self._reason, self._size = view, reason, len(members)
@@ -222,7 +241,8 @@ class _PoolRounds:
         self._spent_s = Counter[Control]()
         self._at_once = self._largest_round = 1
         self.stopped_by: Control | None = None
-        self.queues: dict[tuple[str, ...], _Queue] = {}
+        self._other_hold: Hold | None = None
+        self.queues: dict[tuple[object, ...], _Queue] = {}
         state = ctx.rollouts.get(pool.name) if reason == budgets.DRIFTED else None
         self._needs_canary = state is not None and state.stage is rollout.Stage.CANARY
         waiting = [member for member in members if not _is_leaving(member)]
@@ -230,7 +250,7 @@ class _PoolRounds:
         is_paced = pace.get_interval_s(pool, reason) is not None
         with_pods = [member for member in waiting if member.pods or is_paced or pool.is_static]
         for member in with_pods or waiting[:1]:
-            self._add(member, now)
+            self._add(member, held.get(member.node.name, ()), now)
         if len(waiting) < len(members):
             running = filter(None, (view.disruption(member.node.disruption) for member in members))
             since = max((command.created_at for command in running), default=now)
@@ -238,31 +258,44 @@ class _PoolRounds:
             end = max(add_seconds(since, self._round_s), add_seconds(now, self._round_s / 4))
             self.wait(end, control)
             self.ends_at = end
-        if self.queues:
-            self._wait_for_start(state, now)
+        holds = (hold for member in waiting for hold in held.get(member.node.name, ()))
+        for hold in {h.cause: h for h in holds if h.scope is not Scope.NODE}.values():
+            self._wait_for_hold(hold)
 
-    def _add(self, member: Candidate, now: datetime) -> None:
+    def _add(self, member: Candidate, holds: Iterable[Hold], now: datetime) -> None:
         sources = pod_windows.list_sources(self._view, member.node.name, self._reason)
         start = max_wait.get_valid_start(member.node, now) or now
         deadline = max_wait.get_deadline(self._view, member.node, start) if sources else None
         key = tuple(source.text for source in sources)
-        queue = self.queues.setdefault(key, _Queue(sources, deadline, Counter()))
+        own = [h for h in holds if h.scope is Scope.NODE and h.reason not in _CONTROLS and h.until]
+        for hold in own:
+            self._note_hold(hold)
+        queue = self.queues.setdefault(
+            (*key, bool(own)), _Queue(sources, deadline, Counter(), bool(own))
+        )
         domain = domains.get_domain(self.pool, member.node)
         queue.nodes[domain.value if domain else ""] += 1
 
-    def _wait_for_start(self, state: rollout.Rollout | None, now: datetime) -> None:
-        """Allow for the canary and the pace of the commands so far."""
-        view, pool = self._view, self.pool
-        if state and state.stage is rollout.Stage.HALTED:
-            self.stopped_by = Control.HALT
-        elif state and state.rejection:
-            until = state.rejection.evidence.get("until")
-            baked_at = add_seconds(self.free_at, view.settings.drift_bake_time_s)
-            self.wait(datetime.fromisoformat(until) if until else baked_at, Control.CANARY)
-        if pace.parse_paces(pool)[1]:
-            self.stopped_by = Control.PACE
-        elif wait := pace.find_wait(view, pool, self._reason, now):
-            self.wait(wait.until or add_seconds(self.ends_at, wait.pace.interval_s), Control.PACE)
+    def _wait_for_hold(self, hold: Hold) -> None:
+        """Allow for a hold of the whole pool."""
+        if self.stopped_by:
+            return
+        control = _CONTROLS.get(hold.reason, Control.BLOCKED)
+        if may_last(hold):
+            self.stopped_by, self._other_hold = control, hold
+        elif control is Control.CANARY:
+            baked_at = add_seconds(self.ends_at, self._view.settings.drift_bake_time_s)
+            self.wait(hold.until or baked_at, control)
+        elif control is Control.PACE:
+            interval_s = pace.get_interval_s(self.pool, self._reason) or 0.0
+            self.wait(hold.until or add_seconds(self.ends_at, interval_s), control)
+        elif control is Control.BLOCKED and hold.until:
+            self._note_hold(hold)
+            self.wait(hold.until, control)
+
+    def _note_hold(self, hold: Hold) -> None:
+        """Remember which of the holds without a control of their own ends last."""
+        self._other_hold = max(hold, self._other_hold or hold, key=lambda h: h.until or MAX_TIME)
 
     def wait(self, until: datetime, control: Control) -> None:
         if until > self.free_at:
@@ -272,6 +305,8 @@ class _PoolRounds:
     def find_start(self, queue: _Queue, since: datetime) -> datetime | None:
         """Return when the queue's next node may go, as far as windows and budgets say."""
         pool, reason, at = self.pool, self._reason, max(since, self.free_at)
+        if queue.is_held and self._other_hold:
+            at = max(at, self._other_hold.until or at)
         start = pod_windows.get_next_open_time(pool, queue.sources, reason, at)
         if start is None and queue.deadline:
             return pod_windows.get_next_open_time(pool, (), reason, max(at, queue.deadline))
@@ -282,6 +317,8 @@ class _PoolRounds:
         self.wait(since, Control.TOPOLOGY_KEY)
         allowed_at = pod_windows.get_next_open_time(self.pool, (), self._reason, self.free_at)
         self.wait(min(allowed_at or start, start), self._find_pool_control())
+        if self._other_hold and self._other_hold.until == start:
+            self.wait(start, Control.BLOCKED)
         self.wait(start, Control.POD_WINDOWS)
         self._at_once, control = count_at_once(
             self._view, self.pool, self._pool_size, self._reason, start
@@ -327,6 +364,7 @@ class _PoolRounds:
         # Small domains or the windows of pods may keep every round below what the budget allows.
         per_round = f"{pluralize(self._largest_round, 'node')} at a time"
         is_waiting = self.stopped_by or self._spent_s[Control.BUDGET] > self._size * self._round_s
+        other = self._other_hold.cause.partition("; ")[0] if self._other_hold else ""
         causes: Mapping[Control, str] = {
             Control.BUDGET: "the times at which its budgets allow no node"
             if is_waiting and not self.stopped_by
@@ -340,6 +378,7 @@ class _PoolRounds:
             Control.POD_WINDOWS: "the windows of its pods",
             Control.TOPOLOGY_KEY: f"draining one {domains.get_key(self.pool)} at a time",
             Control.HALT: "its halt",
+            Control.BLOCKED: f"a hold ({other})",
         }
         return causes[control]
 

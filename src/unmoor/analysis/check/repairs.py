@@ -9,12 +9,11 @@ from itertools import chain
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.kept_nodes import NOT_BLOCKERS
+from unmoor.analysis.node_holds import to_hold
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.policy.disruption.health import node_health
 from unmoor.policy.methods import repair
-from unmoor.policy.verdict import Reason
-
-_BRIEF = frozenset({Reason.COMMAND_RUNNING, Reason.NOMINATED, Reason.REPAIR_QUEUED})
+from unmoor.policy.verdict import Ends, Reason
 
 
 def check_blocked(cluster: CheckContext) -> Iterator[Finding]:
@@ -39,7 +38,8 @@ def check_blocked(cluster: CheckContext) -> Iterator[Finding]:
     nodes = filter(None, map(cluster.view.node, sorted(due)))
     for verdict in repair.propose(FocusedContext(cluster.view, cluster.moment, nodes)).verdicts:
         name = verdict.subject.name
-        if name in due and verdict.is_blocking and verdict.reason not in NOT_BLOCKERS | _BRIEF:
+        is_held = name in due and verdict.is_blocking and verdict.reason not in NOT_BLOCKERS
+        if is_held and to_hold(cluster.ctx, verdict).ends is not Ends.SOON:
             due.remove(name)
             message = f"it is due for repair, but {verdict.cause or verdict.message}"
             fix = f"run unmoor explain node/{name} to see every blocker and its remedy"

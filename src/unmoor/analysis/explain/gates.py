@@ -1,13 +1,13 @@
 """Maps verdicts to gates: the named checks that ``unmoor explain`` lists for a node.
 
 A node must pass every gate, such as "PDBs" or "savings", to be disrupted. Gates are unrelated to
-feature gates. One fails exactly when the controller returned a verdict with one of its reasons.
+feature gates. The table of holds names the gate of each rule. This module adds only those for
+what is decided outside the table: a node's eligibility, the fit of its pods and the savings.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -22,146 +22,111 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import PoolTerms
 from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import budget_accounting, table
-from unmoor.policy.disruption.holds.find import find_holds, find_open_breakers, get_exempt_methods
-from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.disruption.schedules import budgets, drain_timing, pace, windows
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import Gate, HoldContext, Rule
+from unmoor.policy.disruption.schedules import budgets, windows
 from unmoor.policy.disruption.worth.removal import MIN_SAVINGS_SETTING
 from unmoor.policy.termination import drain, pdb_advice, surge_eligibility
-from unmoor.policy.verdict import Reason, Verdict
-
-
-class GateSpec(NamedTuple):
-    """A gate's name, its message on success, and the reasons that make it fail.
-
-    In messages and remedies, ``{terms.noun}`` becomes what the user's cluster calls a pool of
-    nodes: NodePool, Provisioner or node group.
-    """
-
-    name: str
-    pass_message: str
-    reasons: tuple[Reason, ...]
-
+from unmoor.policy.verdict import Hold, Reason, Verdict
 
 # The trigger gate checks whether a method applies to the node, for example because it drifted.
 TRIGGER, PDBS, NODE_BUDGET = "trigger", "PDBs", "disruption budget"
 PLACEMENT, SAVING, WORKLOADS = "placement", "savings", "workloads"
 WORK, WINDOW = "running work", "maintenance window"
 POD_WINDOWS, PACE, DOMAIN = "pod windows", "pace", "topology domain"
+SAFEGUARD, CONCURRENCY = "safeguard", "concurrency"
 
 ELIGIBILITY = (
-    GateSpec("managed", "it belongs to a {terms.noun}", (Reason.NOT_MANAGED, Reason.NO_NODE_CLAIM)),
-    GateSpec("deletion", "it is not being removed", (Reason.BEING_DELETED, Reason.IN_DISRUPTION)),
-    GateSpec("initialized", "it has finished starting", (Reason.NOT_INITIALIZED,)),
+    Gate("managed", "it belongs to a {terms.noun}"),
+    Gate("deletion", "it is not being removed"),
+    Gate("initialized", "it has finished starting"),
 )
 """The gates that are checked first. The first one that fails ends the evaluation of a node."""
-PROTECTION = (
-    GateSpec("node annotation", "no annotation protects it", (Reason.DO_NOT_DISRUPT,)),
-    GateSpec("labels", "no required label is missing", (Reason.LABEL_MISSING,)),
-    GateSpec("pause", "it is not paused", (Reason.PAUSED,)),
-    GateSpec(
-        "configuration",
-        "its {terms.noun} is valid",
-        (Reason.NODE_POOL_MISSING, Reason.NODE_POOL_INVALID),
-    ),
-    GateSpec("shutdown", "it is not shutting down", (Reason.SHUTTING_DOWN,)),
-    GateSpec("zonal shift", "its zone is not shifted", (Reason.ZONAL_SHIFT,)),
-    GateSpec("nomination", "no pending pod is nominated to it", (Reason.NOMINATED,)),
-    GateSpec(
-        "cooldown",
-        "no recent command excluded it",
-        (Reason.MANUALLY_UNCORDONED, Reason.NODE_UPDATE_REJECTED),
-    ),
-    GateSpec("pod specs", "all of its pods can be read", (Reason.UNREADABLE_POD,)),
-    GateSpec(PDBS, "no PodDisruptionBudget applies", (Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS)),
-    GateSpec("pod annotations", "no annotation forbids eviction", (Reason.DO_NOT_EVICT,)),
-    GateSpec(WORK, "no Job or gang keeps it", (Reason.RUNNING_WORK, Reason.GANG)),
-    GateSpec("local volumes", "no local volume keeps it", (Reason.LOCAL_VOLUME,)),
-    GateSpec(
-        WORKLOADS,
-        "its pods use a simulated scheduler, and their workloads can spare them",
-        (
-            Reason.OTHER_SCHEDULER,
-            Reason.REPLICAS_LOST,
-            Reason.PODS_CANNOT_START,
-            Reason.LAST_REPLICA,
-            Reason.RETURNING_PODS,
-            Reason.SURGE_BLOCKED,
-            Reason.SURGE_FAILED,
-        ),
-    ),
+_SEARCH = (
+    Gate(PLACEMENT, "every pod can be rescheduled"),
+    Gate(SAVING, "it saves money"),
+    Gate("backoff", "no recent attempt failed"),
 )
-"""The gates that protect a node from every method. All are evaluated, so that no failure hides
-another.
-"""
-PER_METHOD = (
-    GateSpec("observe mode", "observe mode is off", (Reason.OBSERVED,)),
-    GateSpec("zone outage", "no outage holds it", (Reason.ZONE_OUTAGE,)),
-    GateSpec(POD_WINDOWS, "the windows of its pods allow it now", (Reason.POD_WINDOW,)),
-    GateSpec(WINDOW, "the pool's windows allow it now", (Reason.OUTSIDE_WINDOW,)),
-    GateSpec(PACE, "the pool's pace allows it now", (Reason.PACE,)),
-    GateSpec(
-        DOMAIN, "no other domain comes first", (Reason.OTHER_DOMAIN, Reason.DOMAIN_NOT_RECOVERED)
-    ),
-    GateSpec(NODE_BUDGET, "", (Reason.BUDGET_EXHAUSTED, Reason.CONCURRENCY_LIMIT)),
-    GateSpec(
-        PLACEMENT,
-        "every pod can be rescheduled",
-        (
-            Reason.PODS_UNSCHEDULABLE,
-            Reason.DESTINATION_STUCK,
-            Reason.TYPES_UNKNOWN,
-            Reason.NODE_POOL_CONSTRAINT,
-            Reason.CAPACITY_BUFFER,
-        ),
-    ),
-    GateSpec(
-        SAVING,
-        "it saves money",
-        (
-            Reason.TOO_MANY_REPLACEMENTS,
-            Reason.PRICE_UNKNOWN,
-            Reason.NOT_CHEAPER,
-            Reason.SPOT_TO_SPOT,
-            Reason.LOW_SAVINGS_OR_COOLDOWN,
-        ),
-    ),
-    GateSpec(
-        "backoff",
-        "no recent attempt failed",
-        (Reason.VALIDATION_BACKOFF, Reason.REPLACEMENT_FAILED),
-    ),
-)
-"""The gates that each method checks, in order, on an unprotected node that it wants to disrupt."""
-
+_GATES: Mapping[str, str] = {
+    Reason.NO_NODE_CLAIM: "managed",
+    Reason.BEING_DELETED: "deletion",
+    Reason.IN_DISRUPTION: "deletion",
+    Reason.NOT_INITIALIZED: "initialized",
+    Reason.NODE_POOL_MISSING: "configuration",
+    Reason.REPLICAS_LOST: WORKLOADS,
+    Reason.RETURNING_PODS: WORKLOADS,
+    Reason.SURGE_FAILED: WORKLOADS,
+    Reason.PODS_UNSCHEDULABLE: PLACEMENT,
+    Reason.DESTINATION_STUCK: PLACEMENT,
+    Reason.TYPES_UNKNOWN: PLACEMENT,
+    Reason.NODE_POOL_CONSTRAINT: PLACEMENT,
+    Reason.CAPACITY_BUFFER: PLACEMENT,
+    Reason.TOO_MANY_REPLACEMENTS: SAVING,
+    Reason.PRICE_UNKNOWN: SAVING,
+    Reason.NOT_CHEAPER: SAVING,
+    Reason.SPOT_TO_SPOT: SAVING,
+    Reason.LOW_SAVINGS_OR_COOLDOWN: SAVING,
+    Reason.VALIDATION_BACKOFF: "backoff",
+    Reason.REPLACEMENT_FAILED: "backoff",
+}
+"""The gate of each reason that is given outside the table, or by several of its rules."""
 REMEDIES: Mapping[Reason, str] = {
     Reason.NO_NODE_CLAIM: "exactly one NodeClaim or Machine must have the node's providerID",
-    Reason.NOT_INITIALIZED: ("if it cannot finish starting, remove it with kubectl delete node"),
+    Reason.NOT_INITIALIZED: "if it cannot finish starting, remove it with kubectl delete node",
     Reason.LABEL_MISSING: "add the label with kubectl label node",
     Reason.NODE_POOL_MISSING: (
         "recreate the {terms.noun}, or remove the node with kubectl delete node"
     ),
-    Reason.SHUTTING_DOWN: "wait until it is back; if it already is, start its agent",
-    Reason.NOMINATED: "wait until that pod is scheduled",
-    Reason.OBSERVED: "remove that setting or annotation; unmoor history lists what was observed",
-    Reason.CONCURRENCY_LIMIT: "raise that setting, or wait for the current disruptions to finish",
     Reason.OTHER_DOMAIN: "wait until that domain is done",
     Reason.NODE_POOL_CONSTRAINT: "relax that limit",
     Reason.TOO_MANY_DRIFTED: "undo the change, or raise that setting",
     Reason.TYPES_UNKNOWN: "provide instance types and prices with --prices",
     Reason.PRICE_UNKNOWN: "provide its price with --prices",
 }
-"""Remedies for verdicts whose message has none. See ``remedies`` for those that depend on pods."""
+"""Remedies for verdicts from outside the table. See ``remedies`` for those that depend on pods."""
 
 
-def get_remedy(reason: Reason, terms: PoolTerms) -> str:
-    """Return the remedy for a reason, or "" if its messages include one."""
-    return REMEDIES.get(reason, "").format(terms=terms)
+def _list_gates(rules: Iterable[Rule], without: Iterable[Gate] = ()) -> list[Gate]:
+    skipped = {SAFEGUARD, *(gate.name for gate in without)}
+    return [*{r.gate.name: r.gate for r in rules if r.gate.name not in skipped}.values()]
+
+
+def list_protections() -> list[Gate]:
+    """Return the gates of every method. All are evaluated, so that no failure hides another."""
+    return _list_gates(table.PROTECTIONS, _SEARCH)
+
+
+def list_method_gates() -> list[Gate]:
+    """Return the gates that a method checks, in order, on an unprotected node."""
+    earlier = (*ELIGIBILITY, *_list_gates(table.START + table.BREAKERS))
+    return [*_list_gates(table.TURNS + table.BUDGETS, earlier), *_SEARCH]
+
+
+def find_rule(reason: str) -> Rule | None:
+    return next((rule for rule in table.RULES if reason in rule.reasons), None)
+
+
+def get_gate_name(verdict: Verdict) -> str:
+    if verdict.reason in _GATES:
+        return _GATES[verdict.reason]
+    hold = verdict.hold
+    rule = table.get_rule(hold.rule) if hold and hold.rule else find_rule(verdict.reason)
+    return rule.gate.name if rule else SAFEGUARD
+
+
+def summarize(gate: GateCheck) -> str:
+    """Return the first clause of a gate's message, for a headline."""
+    return gate.message.partition("; ")[0].partition(". ")[0]
+
+
+def build_hold_gate(name: str, hold: Hold) -> GateCheck:
+    message = "; ".join(filter(None, (hold.cause, hold.note)))
+    reason = str(hold.reason)
+    return GateCheck(name, GateResult.REFUSE, message, reason, hold.remedy, until=hold.until)
 
 
 def get_node_terms(ctx: DisruptionContext, node: Node) -> PoolTerms:
@@ -175,17 +140,13 @@ def _get_verdict_remedy(ctx: DisruptionContext, node: Node, verdict: Verdict) ->
     if verdict.reason is Reason.BUDGET_EXHAUSTED and pool is not None:
         # A verdict with an event already names the NotReady nodes.
         return _get_budget_remedy(ctx, pool, names_nodes=not verdict.event)
-    if verdict.reason is Reason.OUTSIDE_WINDOW and pool is not None:
-        return _get_window_remedy(pool)
-    if verdict.reason is Reason.PACE and verdict.evidence.keys() & {"disruption", "until"}:
-        return f"wait, or shorten {pace.FIELD}"
-    if verdict.reason is Reason.POD_WINDOW and verdict.evidence.get(drain_timing.HAS_OPENING):
-        return f"wait, or edit {windows.FIELD} of {verdict.evidence[drain_timing.WINDOWS_OF]}"
+    if (hold := verdict.hold) is not None:
+        return hold.remedy if hold.omits_remedy else ""
     if verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN:
         if not (setting := verdict.evidence.get("setting")):
             return "relax that setting"
         return "" if setting == MIN_SAVINGS_SETTING else f"lower {setting}"
-    return get_remedy(verdict.reason, get_node_terms(ctx, node))
+    return REMEDIES.get(verdict.reason, "").format(terms=get_node_terms(ctx, node))
 
 
 def _get_budget_remedy(ctx: DisruptionContext, pool: NodePool, *, names_nodes: bool = True) -> str:
@@ -260,7 +221,7 @@ def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) 
 def evaluate_gates(
     ctx: DisruptionContext,
     node: Node,
-    specs: Sequence[GateSpec],
+    specs: Sequence[Gate],
     failures: Sequence[Verdict],
     *,
     stop_on_failure: bool,
@@ -272,47 +233,34 @@ def evaluate_gates(
     ``is_evaluated`` is false, or after an earlier failure with ``stop_on_failure``.
     """
     for spec in specs:
-        matching = [verdict for verdict in failures if verdict.reason in spec.reasons]
+        matching = [verdict for verdict in failures if get_gate_name(verdict) == spec.name]
         if matching:
             yield from (build_gate(ctx, node, spec.name, verdict) for verdict in matching)
             is_evaluated = is_evaluated and not stop_on_failure
         elif is_evaluated:
-            yield GateCheck(spec.name, GateResult.PASS, spec.pass_message)
+            yield GateCheck(spec.name, GateResult.PASS, spec.passes)
         else:
             yield GateCheck(spec.name, GateResult.SKIP)
 
 
 def build_cluster_section(ctx: DisruptionContext, method: str = "") -> GateSection:
     """Return the gates of the whole cluster: a running command and circuit breakers."""
-    blockers = concurrency.find_start_blockers(ctx.view)
-    passed = f"no other disruption is {'in the way' if ctx.other_commands else 'running'}"
-    running = [
-        GateCheck(
-            "concurrency",
-            GateResult.REFUSE,
-            blockers[disruption.name],
-            str(Reason.COMMAND_RUNNING),
-            f"wait, or see unmoor explain disruption/{disruption.name}",
-            since=disruption.metadata.creation_timestamp,
-        )
-        for disruption in ctx.view.sorted(DISRUPTIONS)
-        if disruption.name in blockers
-    ] or [GateCheck("concurrency", GateResult.PASS, passed)]
-    breakers = [
-        GateCheck(
-            "circuit breakers",
-            GateResult.INFO if method in exempt else GateResult.REFUSE,
-            breaker.message + (f"; this does not hold {method}" if method in exempt else ""),
-            str(Reason.CIRCUIT_BREAKER_OPEN),
-            until=breaker.until,
-        )
-        for breaker in (
-            *find_open_breakers(ctx.view, ctx.moment),
-            *find_holds(HoldContext.for_pass(ctx), None, table.select("apply-only")),
-        )
-        for exempt in [get_exempt_methods(ctx.view, [breaker])]
-    ] or [GateCheck("circuit breakers", GateResult.PASS, "no circuit breaker is open")]
-    return GateSection("Cluster", (*running, *breakers))
+    rules, checks = table.START + table.BREAKERS, list[GateCheck]()
+    holds = find_holds(HoldContext.for_pass(ctx), None, rules)
+    for name, passes in _list_gates(rules):
+        own = [hold for hold in holds if table.get_rule(hold.rule).gate.name == name]
+        checks += (_build_cluster_gate(ctx, name, hold, method) for hold in own)
+        checks += [] if own else [GateCheck(name, GateResult.PASS, passes)]
+    return GateSection("Cluster", tuple(checks))
+
+
+def _build_cluster_gate(ctx: DisruptionContext, name: str, hold: Hold, method: str) -> GateCheck:
+    gate = build_hold_gate(name, hold)
+    if method and method not in table.get_rule(hold.rule).methods:
+        message = f"{gate.message}; this does not hold {method}"
+        return replace(gate, result=GateResult.INFO, message=message, remedy="")
+    command = ctx.view.disruption(str(hold.evidence.get("disruption", "")))
+    return replace(gate, since=command.metadata.creation_timestamp) if command else gate
 
 
 def build_budget_gate(ctx: DisruptionContext, node_pool: NodePool, reason: str) -> GateCheck:

@@ -38,8 +38,8 @@ from unmoor.policy.disruption.concurrency import CommandLocks
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import budget_accounting, table
 from unmoor.policy.disruption.holds.find import find_holds
-from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.disruption.schedules import domains, max_wait, pace, pod_windows, windows
+from unmoor.policy.disruption.holds.types import Deadline, HoldContext
+from unmoor.policy.disruption.schedules import domains, pace, pod_windows, windows
 from unmoor.policy.disruption.selection import causes, eligibility
 from unmoor.policy.disruption.types import (
     Candidate,
@@ -119,7 +119,11 @@ def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
     saving = command.saving_usd_per_h
     answer = f"Node {node.name} can be {'replaced' if command.replacements else 'removed'}"
     answer += f" by {command.method}" + (f", which saves {format_cost(saving)}" if saving else "")
-    answer += ", but must wait." if cluster.failures else ". Run unmoor plan to see the order."
+    answer += (
+        f", but must wait: {gates.summarize(cluster.failures[0])}."
+        if cluster.failures
+        else ". Run unmoor plan to see the order."
+    )
     passed = next(section.gates for section in sections if section.method == command.method)
     return replace(
         explanation,
@@ -167,16 +171,16 @@ def _find_eventual_method(ctx: DisruptionContext, node: Node) -> Method | None:
     return None
 
 
-_ENDED_BY_DEADLINE = max_wait.LIMITED_REASONS | {Reason.LOCAL_VOLUME}
-
-
 def _mark_overridden(
     ctx: DisruptionContext, node: Node, gate: GateCheck, method: Method
 ) -> GateCheck:
     """Turn a failure that does not stop this method into a note."""
+    rule = gates.find_rule(gate.reason)
     if gate.reason == Reason.NOT_INITIALIZED:
         message = f"it never initialized, which does not stop {method}"
-    elif gate.reason in _ENDED_BY_DEADLINE and node.name in ctx.overdue_nodes:
+    elif rule is None or method not in rule.methods:
+        message = f"{gate.message}; this does not hold {method}"
+    elif rule.yields_to is not Deadline.GRACE_PERIOD and node.name in ctx.overdue_nodes:
         message = f"{gate.message}; {method} goes ahead, because the node's wait is over"
     elif gate.reason == Reason.GANG:
         message = f"it has a pod of a gang, whose due nodes {method} replaces together"
@@ -199,13 +203,11 @@ def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
     eligibility_specs, specs = (
         [
             spec._replace(
-                pass_message=pdb_summary
-                if spec.name == gates.PDBS
-                else spec.pass_message.format(terms=terms)
+                passes=pdb_summary if spec.name == gates.PDBS else spec.passes.format(terms=terms)
             )
             for spec in group
         ]
-        for group in (gates.ELIGIBILITY, gates.PROTECTION)
+        for group in (gates.ELIGIBILITY, gates.list_protections())
     )
     is_eligible = node.name in ctx.candidate_cache.candidates and (
         node.is_initialized or bool(method)
@@ -298,14 +300,16 @@ def _method_gates(
     yield gates.build_gate(ctx, node, gates.TRIGGER, trigger)
     if trigger.is_blocking:
         return
-    known_reasons = {
-        reason for spec in (*gates.PROTECTION, *gates.PER_METHOD) for reason in spec.reasons
-    }
     scanned = _evaluate_node(ctx, node, spec.method, spec.should_disrupt)
-    if scanned.candidate is not None:
-        known_reasons -= {Reason.GANG}  # The gang's other nodes hold this one.
-    unlisted = [verdict for verdict in failures if verdict.reason not in known_reasons]
-    yield from (gates.build_gate(ctx, node, "safeguard", verdict) for verdict in unlisted)
+    # The search can give the reason of a protection too, as for a gang whose other nodes are held.
+    protections = () if scanned.candidate else gates.list_protections()
+    listed = {gate.name for gate in (*protections, *gates.list_method_gates())}
+    unlisted = [verdict for verdict in failures if gates.get_gate_name(verdict) not in listed]
+    for verdict in unlisted:
+        name = (
+            gates.get_gate_name(verdict) if verdict.hold and verdict.hold.rule else gates.SAFEGUARD
+        )
+        yield gates.build_gate(ctx, node, name, verdict)
     is_evaluated = not unlisted and scanned.candidate is not None
     budget = gates.build_budget_gate(ctx, candidate.node_pool, spec.budget_reason(candidate))
     note = (
@@ -323,10 +327,10 @@ def _method_gates(
         gates.DOMAIN: bool(domains.get_key(candidate.node_pool)),
     }
     specs = [
-        gate._replace(pass_message=passes.get(gate.name, gate.pass_message))
-        for gate in gates.PER_METHOD
+        gate._replace(passes=passes.get(gate.name, gate.passes))
+        for gate in gates.list_method_gates()
         if spec.is_cost_driven or gate.name != gates.SAVING
-        if is_used.get(gate.name, True)
+        if is_used.get(gate.name, True) or gate.name in map(gates.get_gate_name, failures)
     ]
     for gate in gates.evaluate_gates(
         ctx, node, specs, failures, stop_on_failure=True, is_evaluated=is_evaluated
@@ -389,10 +393,15 @@ def _explain_blocked(
         replace(gate, name=s.method) for s in triggered or sections for gate in s.failures
     ]
     if not triggered:
-        answer = f"Node {node.name} stays: no disruption method applies to it now."
+        waits = (gate for gate in method_failures if gate.reason not in NOT_APPLICABLE_REASONS)
+        # Consolidation comes last, and is the method that would take a healthy node.
+        cause = gates.summarize(next(waits, method_failures[-1]))
+        answer = f"Node {node.name} stays: no disruption method applies to it now ({cause})."
         return replace(report, answer=answer, because=(*method_failures, *report.because))
     failed_gates = {gate.name for gate in triggered[0].failures}
-    blockers = join_limited(sorted(failed_gates | {gate.name for gate in report.because}))
+    blockers = join_limited(
+        sorted({*map(_name_blocker, (*triggered[0].failures, *report.because))})
+    )
     answer = f"Node {node.name} stays: {triggered[0].method} is blocked ({blockers})."
     is_low = any(gate.reason == Reason.LOW_SAVINGS_OR_COOLDOWN for gate in method_failures)
     noted = {WAITING_GATE, HORIZON_GATE} if is_low else {WAITING_GATE}
@@ -415,9 +424,10 @@ def _explain_blocked(
         for section in triggered
         for gate in section.gates
     ):
+        cause = gates.summarize(method_failures[-1]) if method_failures else blockers
         answer = (
             f"Node {node.name} stays, unless multi-node consolidation can remove it (unmoor plan "
-            "checks that)."
+            f"checks that). By itself it is blocked: {cause}."
         )
         report = replace(
             report, outcome="stays-alone", answer=report.answer if blocking else answer
@@ -434,6 +444,10 @@ def _explain_blocked(
     return replace(
         report, moves=placement.describe_moves(ctx.view, plan), unplaced=(*detailed, *others)
     )
+
+
+def _name_blocker(gate: GateCheck) -> str:
+    return gates.summarize(gate) if gate.name == gates.SAFEGUARD else gate.name
 
 
 def _drop_remedies(report: Explanation, message: str) -> Explanation:

@@ -14,6 +14,7 @@ from unmoor.analysis.explain import calendar, gates
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.analysis.rollout_estimate import estimate_drift
+from unmoor.analysis.status.groups import describe_cause, summarize_holds
 from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.limits import NODE_COUNT, RemainingLimits, get_usage
 from unmoor.engine.reasons import rank_limit_failures
@@ -26,14 +27,17 @@ from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.karpenter.unknown_values import describe_holds
 from unmoor.model.moment import MAX_TIME, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode, pause
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import zone_outage
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.schedules import annotation_errors, budgets, domains, pace, windows
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.verdict import Reason
+from unmoor.policy.verdict import Hold, Reason
+
+_DETAILED = {Reason.NODE_POOL_INVALID, Reason.BUDGET_EXHAUSTED, Reason.OUTSIDE_WINDOW, Reason.PACE}
 
 
 def explain_node_pool(view: View, moment: Moment, node_pool: NodePool) -> Explanation:
@@ -67,10 +71,12 @@ def explain_node_pool(view: View, moment: Moment, node_pool: NodePool) -> Explan
         f"{'cannot' if launching.failures else 'can'} launch more. Candidates for removal: "
     )
     answer += f"{eligible}; unmoor plan shows which can be removed." if eligible else "none."
+    if not (eligible or node_pool.is_consolidation_enabled):
+        answer += " It does not consolidate underutilized nodes."
     return Explanation(
         object=node_pool.display_ref,
         outcome="restricted" if because else "active",
-        answer=answer,
+        answer=_describe_hold(ctx, node_pool) + answer,
         because=because,
         facts={
             "cost": format_cost(NodePricer(view).get_total_price(nodes)),
@@ -188,41 +194,36 @@ def _launch_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]
     yield build_limits_gate(template)
 
 
+def _list_hold_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]:
+    """Yield the holds of the whole pool, except those that another gate shows in more detail."""
+    rules = tuple(rule for rule in table.RULES if rule not in table.START + table.BREAKERS)
+    holds: dict[str, Hold] = {}
+    for spec in methods_registry.METHODS:
+        context = HoldContext.for_pass(ctx, spec.method)
+        for hold in (*find_holds(context, pool, rules), *find_holds(context, None, rules)):
+            holds.setdefault(hold.cause, hold)
+    for hold in (hold for hold in holds.values() if hold.reason not in _DETAILED):
+        name = table.get_rule(hold.rule).gate.name
+        yield gates.build_hold_gate(hold.rule if name == gates.SAFEGUARD else name, hold)
+
+
+def _describe_hold(ctx: DisruptionContext, pool: NodePool) -> str:
+    if group := summarize_holds(ctx, [pool]).find_main_cause():
+        subject = pluralize(len(group.nodes), "node") if group.nodes else "the pool"
+        return f"A hold keeps {subject}: {describe_cause(group)}. "
+    return ""
+
+
 def _disruption_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]:
     yield from (
         GateCheck("annotation", GateResult.INFO, str(error))
         for error in annotation_errors.validate_annotations(pool)
     )
-    pauses = (
-        ("", pause.get_annotated_pause(pool, ctx.moment), pause.describe_resume(pool)),
-        ("the cluster is ", pause.get_cluster_pause(ctx.view, ctx.moment), pause.RESUME_ALL),
-    )
-    yield from [
-        GateCheck(
-            "pause", GateResult.REFUSE, f"{lead}{p}", str(Reason.PAUSED), remedy, until=p.until
-        )
-        for lead, p, remedy in pauses
-        if p is not None
-    ] or [GateCheck("pause", GateResult.PASS, "it is not paused")]
-    observed = (
-        observe_mode.get_observe_reason(ctx.view, spec.method, pool)
-        for spec in methods_registry.METHODS
-    )
-    for message in dict.fromkeys(filter(None, observed)):
-        reason = Reason.OBSERVED
-        yield GateCheck(
-            "observe mode",
-            GateResult.REFUSE,
-            message,
-            str(reason),
-            gates.get_remedy(reason, pool.terms),
-        )
-    if hold := zone_outage.explain_hold(ctx.outages):
-        message = f"nothing is consolidated, because {hold.message}"
-        yield GateCheck("zone outage", GateResult.REFUSE, message, str(hold.reason))
-    if (state := ctx.rollouts.get(pool.name)) and (held := state.rejection):
-        yield GateCheck("rollout", GateResult.REFUSE, held.message, str(held.reason))
-    elif state:
+    checks = [*_list_hold_gates(ctx, pool)]
+    if not any(gate.name == "pause" for gate in checks):
+        yield GateCheck("pause", GateResult.PASS, "it is not paused")
+    yield from checks
+    if (state := ctx.rollouts.get(pool.name)) and not state.rejection:
         yield GateCheck("rollout", GateResult.PASS, f"its next command is a {state.stage}")
     yield from _control_gates(ctx, pool)
     for kind in budgets.list_reasons(pool):

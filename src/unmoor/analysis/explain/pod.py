@@ -27,7 +27,8 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import protected_pods, replicas
+from unmoor.policy.disruption.holds import protected_pods, replicas, table
+from unmoor.policy.disruption.holds.find import find_holds
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.selection import causes
 from unmoor.policy.disruption.types import to_verdict
@@ -108,6 +109,7 @@ def _explain_eviction(ctx: FocusedContext, node: Node, pod: Pod) -> Explanation:
         if simulation and (refusals := simulation.find_refusals(node.name, pod)):
             message = causes.describe_refusals(refusals)
             checks.append(GateCheck(gates.PLACEMENT, GateResult.INFO, message))
+    checks += _list_other_holds(ctx, node, pod, {gate.reason for gate in checks})
     outcome = "movable" if drain_class.is_evicted else "ignored"
     if any(gate.result is GateResult.REFUSE for gate in checks):
         outcome = "blocking"
@@ -147,6 +149,16 @@ def _work_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCh
     elif usd := running_work.get_restart_cost_usd(pod):
         message = f"consolidation counts its restart cost of {usd:g} USD against the saving"
         yield GateCheck(gates.WORK, GateResult.INFO, message)
+
+
+def _list_other_holds(
+    ctx: DisruptionContext, node: Node, pod: Pod, shown: set[str]
+) -> Iterator[GateCheck]:
+    """Yield the holds for the pod's sake whose rules have no gate of their own in this report."""
+    if (candidate := ctx.candidate_cache.candidates.get(node.name)) is not None:
+        for hold in find_holds(HoldContext.for_pass(ctx), candidate, table.RULES):
+            if pod.key in hold.pods and hold.reason not in shown:
+                yield gates.build_hold_gate(table.get_rule(hold.rule).gate.name, hold)
 
 
 def _workload_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCheck]:

@@ -1,4 +1,4 @@
-"""Start and expiry times of verdicts.
+"""Start and expiry times of verdicts. A hold of the table brings its own end.
 
 A time that the cluster does not record, such as the age of an annotation, is None.
 """
@@ -7,18 +7,16 @@ from __future__ import annotations
 
 from datetime import datetime
 
+from unmoor.analysis.node_holds import to_hold
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY
 from unmoor.model.kinds import PDBS
-from unmoor.model.moment import add_seconds
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import budget_accounting
-from unmoor.policy.disruption.schedules import expiry, max_wait
+from unmoor.policy.disruption.schedules import expiry
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import do_not_disrupt
-from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Reason, Verdict
 
 
@@ -59,26 +57,9 @@ def get_end_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> dateti
     candidate = ctx.candidate_cache.candidates.get(node.name)
     if candidate is None or not verdict.is_blocking:
         return None
-    node_pool, empty_since = candidate.node_pool, candidate.node_claim.since(CLAIM_EMPTY)
-    match verdict.reason:
-        case Reason.NOT_EXPIRED:
-            return _get_expiry(ctx, candidate)
-        case Reason.TTL_NOT_EXPIRED if empty_since and node_pool.ttl_after_empty_s is not None:
-            return add_seconds(empty_since, node_pool.ttl_after_empty_s)
-        case Reason.BUDGET_EXHAUSTED | Reason.OUTSIDE_WINDOW:
-            spec = next(spec for spec in methods_registry.METHODS if spec.method is verdict.method)
-            return budget_accounting.get_next_allowed_time(
-                ctx, candidate, spec.budget_reason(candidate)
-            )
-        case _:
-            until = verdict.evidence.get("until")
-            end = datetime.fromisoformat(str(until)) if until else None
-            is_started = max_wait.get_valid_start(node, ctx.moment.wall)
-            if max_wait.LIMITED_BY not in verdict.evidence or is_started:
-                return end
-            # The controller starts the wait in its next pass.
-            deadline = max_wait.get_deadline(ctx.view, node, ctx.moment.wall)
-            return min(filter(None, (end, deadline)), default=None)
+    if verdict.reason is Reason.NOT_EXPIRED:
+        return _get_expiry(ctx, candidate)
+    return to_hold(ctx, verdict).until
 
 
 def _get_expiry(ctx: DisruptionContext, candidate: Candidate) -> datetime | None:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from unmoor.analysis.node_holds import is_held, to_hold
 from unmoor.analysis.plan import blockers, lost_capacity, schema
 from unmoor.analysis.plan.commands import MONEY_DIGITS, round_hourly, to_monthly
 from unmoor.analysis.plan.lower_bound import compute_lower_bound
@@ -212,6 +213,8 @@ def _build_nodes(
         )
         if max_wait.LIMITED_BY in verdict.evidence and (until := verdict.evidence.get("until")):
             skip = replace(skip, deadline=datetime.fromisoformat(str(until)))
+        if is_held(verdict):
+            skip = replace(skip, ends=str(to_hold(ctx, verdict).ends))
         if not verdict.is_blocking:
             message = "it is a candidate, but the plan ends before reaching it"
             skip = replace(skip, reason=str(Reason.AWAITING_NEXT_COMMAND), message=message)

@@ -19,6 +19,7 @@ from enum import StrEnum
 
 import msgspec
 
+from unmoor.analysis.node_holds import to_hold
 from unmoor.engine.cluster_state import ClusterState, StateNode
 from unmoor.engine.lower_bound import problem
 from unmoor.engine.lower_bound.problem import NodeOptions
@@ -32,29 +33,18 @@ from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.provisioning import offerings
-from unmoor.policy.verdict import Reason
+from unmoor.policy.verdict import Ends, Hold, Reason
 
-PERMANENT_BLOCKERS = frozenset(
-    {
-        Reason.NOT_MANAGED,
-        Reason.NO_NODE_CLAIM,
-        Reason.LABEL_MISSING,
-        Reason.NODE_POOL_MISSING,
-        Reason.NODE_POOL_INVALID,
-        Reason.NOT_CONFIGURED,
-        Reason.DO_NOT_CONSOLIDATE,
-        Reason.DO_NOT_DISRUPT,
-        Reason.DO_NOT_EVICT,
-        Reason.MULTIPLE_PDBS,
-        Reason.UNREADABLE_POD,
-        Reason.OTHER_SCHEDULER,
-        Reason.LOCAL_VOLUME,
-        Reason.RUNNING_WORK,
-        Reason.GANG,
-        Reason.SURGE_BLOCKED,
-    }
-)
-"""Reasons that block a node until a user changes something, unless they have an end time."""
+_REMOVABLE = {Reason.PDB_BLOCKED, Reason.PAUSED}
+"""The bound assumes that the user ends these holds."""
+_FIXED = {
+    Reason.DO_NOT_EVICT,
+    Reason.RUNNING_WORK,
+    Reason.GANG,
+    Reason.SURGE_BLOCKED,
+    Reason.LOCAL_VOLUME,
+}
+"""These holds may end with a change of a workload, but workloads stand still in a plan."""
 
 
 class BoundMethod(StrEnum):
@@ -138,9 +128,14 @@ def _classify_nodes(
         verdict.subject.name
         for result in scan.results
         for verdict in result.verdicts
-        if verdict.reason in PERMANENT_BLOCKERS and "until" not in verdict.evidence
+        if verdict.is_blocking and _is_permanent(to_hold(ctx, verdict))
     }
     return {node.name: _classify_node(ctx, node, prices, unremovable) for node in state.nodes}
+
+
+def _is_permanent(hold: Hold) -> bool:
+    is_lasting = hold.ends is Ends.BY_USER or hold.reason in _FIXED
+    return is_lasting and hold.until is None and hold.reason not in _REMOVABLE
 
 
 def _classify_node(

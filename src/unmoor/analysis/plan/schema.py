@@ -330,7 +330,8 @@ class PlanSkipReason(ReportStruct):
     """Why a method does not disrupt a node at the end of the plan.
 
     ``constraints`` lists why the closest other node refuses one of its pods, if that is the cause.
-    ``deadline`` is when this cause stops keeping the node, if its wait is limited.
+    ``deadline`` is when this cause stops keeping the node, if its wait is limited. ``ends`` is set
+    if the method would otherwise take the node: soon, at-time, with-cause or by-user.
     """
 
     method: str
@@ -338,6 +339,7 @@ class PlanSkipReason(ReportStruct):
     message: str
     constraints: str = ""
     deadline: datetime | msgspec.UnsetType = msgspec.UNSET
+    ends: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class PlanNode(ReportStruct, kw_only=True):

@@ -13,8 +13,10 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from unmoor.analysis.check.adoption import NO_CONTROLLER, START_CONTROLLER
+from unmoor.analysis.explain import gates
 from unmoor.analysis.explain.disruption import describe_state
 from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.node_holds import may_last
 from unmoor.analysis.rollout import holds, unmarked_drift
 from unmoor.analysis.rollout.schema import (
     NodeProgress,
@@ -35,7 +37,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.health.rollout_health import Undecided
 from unmoor.policy.disruption.schedules import domains
-from unmoor.policy.verdict import Method, Reason
+from unmoor.policy.verdict import Ends, Hold, Method, Reason
 
 UNMOOR, KARPENTER = "unmoor", "karpenter"
 _AWAITING_TURN = (RolloutHold("it is waiting for its turn"),)
@@ -146,10 +148,10 @@ def _list_nodes(
     claims = sorted(view.present_node_claims(pool.name), key=lambda claim: claim.name)
     pairs = [(c, next(iter(view.nodes_by_provider_id(c.provider_id)), None)) for c in claims]
     due = [node for claim, node in pairs if node and _is_due(claim, node)]
-    held: dict[str, list[holds.NodeHold]] = {}
+    held: dict[str, list[Hold]] = {}
     if due:
         ctx = FocusedContext(view, moment, [node for _, node in pairs if node])
-        held = (holds.find_holds if is_own else holds.find_karpenters_holds)(ctx, pool, due)
+        held = (holds.find_own_holds if is_own else holds.find_karpenters_holds)(ctx, pool)
     listed = []
     for claim, node in pairs:
         node_holds = held.get(node.name, []) if node else []
@@ -185,7 +187,7 @@ def _is_leaving(claim: NodeClaim, node: Node | None) -> bool:
 
 
 def _classify_node(
-    view: View, pool: NodePool, claim: NodeClaim, node: Node | None, held: list[holds.NodeHold]
+    view: View, pool: NodePool, claim: NodeClaim, node: Node | None, held: list[Hold]
 ) -> tuple[NodeProgress, tuple[RolloutHold, ...]] | None:
     """Return None for a current node that is starting or leaving, which no rollout waits for."""
     is_marked = claim.has(CLAIM_DRIFTED)
@@ -201,10 +203,20 @@ def _classify_node(
     if node is None:
         hold = RolloutHold("it has no node yet", Reason.NOT_INITIALIZED)
         return NodeProgress.WAITING, (hold,)
-    if lasting := tuple(found.hold for found in held if found.is_lasting):
+    if lasting := tuple(_describe_hold(pool, hold) for hold in held if may_last(hold)):
         return NodeProgress.BLOCKED, lasting
-    temporary = tuple(found.hold for found in held)
-    return NodeProgress.WAITING, temporary or _AWAITING_TURN
+    if not node.is_initialized and all(hold.reason is Reason.NOT_INITIALIZED for hold in held):
+        message = (
+            f"node {node.name} is not initialized: {gates.describe_initialization(view, node)}"
+        )
+        held = [Hold(Reason.NOT_INITIALIZED, message, "", Ends.SOON)]
+    return NodeProgress.WAITING, tuple(_describe_hold(pool, h) for h in held) or _AWAITING_TURN
+
+
+def _describe_hold(pool: NodePool, hold: Hold) -> RolloutHold:
+    gate = gates.build_hold_gate("", hold)
+    remedy = hold.remedy or gates.REMEDIES.get(hold.reason, "").format(terms=pool.terms)
+    return RolloutHold(gate.message, gate.reason, remedy, hold.until)
 
 
 def _describe_removal(

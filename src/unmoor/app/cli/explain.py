@@ -61,8 +61,11 @@ def explain(
     cut off, using the configuration that its agent reports or --config and the shutdown flags. For
     a node that is down, it shows what happens next to its pods and volumes.
     """
+    from unmoor.analysis.explain.setup import add_problems  # noqa: PLC0415
+    from unmoor.analysis.status.setup import list_problems  # noqa: PLC0415
     from unmoor.reports.render import reports  # noqa: PLC0415 - heavy
     from unmoor.snapshot.loader import without_gc  # noqa: PLC0415
+    from unmoor.snapshot.setup import get_setup  # noqa: PLC0415
 
     if target == ("shutdown",):
         raise click.UsageError(
@@ -92,6 +95,9 @@ def explain(
         view, moment = snapshot.store, snapshot.moment
         subject = _resolve_object(view, kind, kind_arg, parts, snapshot.warnings())
         explanation = explain_subject(view, moment, subject, *extra_args)
+        if not is_shutdown:
+            problems = list_problems(view, moment.wall, get_setup(snapshot))
+            explanation = add_problems(explanation, subject, problems)
         reports.print_explanation(snapshot, output, explanation)
         gc.freeze()  # This avoids a full collection just before exit.
 

@@ -35,7 +35,7 @@ from unmoor.model.formatting import (
 )
 from unmoor.policy.disruption.health.node_health import DELETED_BY_KARPENTER
 from unmoor.policy.disruption.worth.savings import sum_usd
-from unmoor.policy.verdict import Method, Reason
+from unmoor.policy.verdict import Ends, Method, Reason
 from unmoor.reports.render import plan_cautions, plan_comparison
 from unmoor.reports.render.plan_wording import (
     RISK_PHRASES,
@@ -91,39 +91,6 @@ OUTAGES: dict[str, tuple[str, str]] = {
 """The risks that take a workload down, worst first, each worded for one and for several."""
 LONG_WAIT_S = 3600
 """The summary mentions a wait of this length before the first command."""
-BLOCKING_REASONS = {
-    Reason.PDB_BLOCKED,
-    Reason.MULTIPLE_PDBS,
-    Reason.BUDGET_EXHAUSTED,
-    Reason.OUTSIDE_WINDOW,
-    Reason.POD_WINDOW,
-    Reason.DOMAIN_NOT_RECOVERED,
-    Reason.ZONE_OUTAGE,
-    Reason.DO_NOT_EVICT,
-    Reason.DO_NOT_DISRUPT,
-    Reason.RUNNING_WORK,
-    Reason.GANG,
-    Reason.OTHER_SCHEDULER,
-    Reason.SURGE_BLOCKED,
-    Reason.SURGE_FAILED,
-    Reason.REPLICAS_LOST,
-    Reason.LOCAL_VOLUME,
-    Reason.PODS_CANNOT_START,
-    Reason.LAST_REPLICA,
-    Reason.RETURNING_PODS,
-    Reason.DO_NOT_REPAIR,
-    Reason.REPAIR_QUEUED,
-    Reason.REPAIR_OUTAGE,
-    Reason.REPAIR_HALTED,
-    Reason.PAUSED,
-    Reason.NODE_POOL_CONSTRAINT,
-    Reason.CAPACITY_BUFFER,
-    Reason.PODS_UNSCHEDULABLE,
-    Reason.DESTINATION_STUCK,
-}
-"""Reasons for which a budget, an annotation or a pod blocks an otherwise eligible node."""
-ESTIMATED_REASONS = (Reason.BUDGET_EXHAUSTED, Reason.OUTSIDE_WINDOW, Reason.POD_WINDOW)
-"""The estimated end of a rollout includes these waits, so their nodes do not count as blocked."""
 
 
 class CostRow(NamedTuple):
@@ -408,10 +375,11 @@ def _describe_rollouts(plan: PlanDocument) -> Iterator[str]:
         )
     if not rollouts and any(flag.startswith("--image") for flag in plan.what_if):
         yield "The new image replaces no node in this plan."
+    # The estimated end of a rollout includes the holds that end by themselves.
     waits = {
-        (Method.DRIFT, estimate.pool.rpartition(" ")[2], reason)
+        (Method.DRIFT, estimate.pool.rpartition(" ")[2], ends)
         for estimate in plan.rollouts or ()
-        for reason in ESTIMATED_REASONS
+        for ends in (Ends.SOON, Ends.AT_TIME)
         if estimate.ends_at
     }
     for rolling_method in ROLLING_METHODS:
@@ -420,8 +388,8 @@ def _describe_rollouts(plan: PlanDocument) -> Iterator[str]:
             for node in plan.nodes
             for skip in node.skip_reasons
             if skip.method == rolling_method
-            and skip.reason in BLOCKING_REASONS
-            and (skip.method, node.node_pool, skip.reason) not in waits
+            and skip.ends
+            and (skip.method, node.node_pool, skip.ends) not in waits
         }
         if blocked:
             name, reason = next(iter(blocked.items()))

@@ -19,6 +19,7 @@ from unmoor.analysis.plan.schema import (
 )
 from unmoor.model.formatting import CENTS_BELOW_USD, HOURS_PER_MONTH, format_monthly
 from unmoor.model.validation import describe_input_problem
+from unmoor.policy.disruption.holds import table
 from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Reason
 
@@ -205,7 +206,8 @@ def format_saving(
 
 
 def describe_reason(reason: str) -> str:
-    return REASON_PHRASES.get(reason, "another rule applies")
+    summaries = (rule.summary.replace("`", "") for rule in table.RULES if reason in rule.reasons)
+    return REASON_PHRASES.get(reason) or next(summaries, "another rule applies")
 
 
 def name_blocker(blocker: PlanBlocker) -> str:

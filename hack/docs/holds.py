@@ -1,0 +1,46 @@
+"""Renders the table of holds for the manual."""
+
+from collections.abc import Iterator
+
+from hack.docs.markup import code, table
+from unmoor.policy.disruption.holds import table as holds
+from unmoor.policy.disruption.holds.types import Action, Enforced, Rule
+from unmoor.policy.verdict import Method
+
+_STAGES = ("pending", "launching", "before a drain", "during a drain")
+_ACTIONS = {Action.RELEASE: "releases", Action.WAIT: "waits", Action.RECHECK: "rechecks"}
+
+
+def render_lines() -> Iterator[str]:
+    """A *hold* keeps a node that a method would otherwise remove. `unmoor status` shows the holds
+    of your cluster under the names of these rules. A node without a hold still stays if its pods
+    fit nowhere else, or if its removal would save too little.
+    """
+    yield from ("", "## The rules", "")
+    yield "Every rule keeps a node out of new commands. A deadline ends a hold against a node that"
+    yield "must be replaced, although its cause remains."
+    header = ("rule", "holds a node while", "reaches", "does not hold", "deadline", "reasons")
+    yield from table(header, map(_describe_rule, holds.RULES))
+    yield from ("", "## If a command is already running", "")
+    yield "The command either *releases* the node, which then takes pods again, or *waits*. One"
+    yield "that *rechecks* looks at the rule only when it is ready for its next phase. Where a rule"
+    yield "is enforced *elsewhere*, or the command *goes on*, the last column says why."
+    yield from table(("rule", *_STAGES, "why"), map(_describe_stages, holds.RULES))
+
+
+def _describe_rule(rule: Rule) -> tuple[str, ...]:
+    exempt = (method for method in Method if method in holds.ALL_METHODS - rule.methods)
+    deadline = code(rule.yields_to) if rule.yields_to else ""
+    reasons = ", ".join(map(code, rule.reasons))
+    return code(rule.name), rule.summary, rule.scope, ", ".join(exempt), deadline, reasons
+
+
+def _describe_stages(rule: Rule) -> tuple[str, ...]:
+    words, whys = [], dict[str, None]()
+    for cell in rule.stages:
+        if isinstance(cell, Action):
+            words.append(_ACTIONS[cell])
+        else:
+            words.append("elsewhere" if isinstance(cell, Enforced) else "goes on")
+            whys[f"{cell.why[0].upper()}{cell.why[1:]}."] = None
+    return code(rule.name), *words, " ".join(whys)

@@ -1,0 +1,229 @@
+"""``unmoor status`` on dumps, and its agreement with the other reports."""
+
+import json
+from datetime import datetime
+
+import pytest
+from msgspec.structs import replace
+
+from hack.docs import holds as holds_page
+from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj
+from tests.support.app.rollouts import annotated, busy_node, drift_command, node_class, rolled_pool
+from tests.support.app.running_work import PROTECTED, after, settings
+from tests.support.app.v1_dumps import plan, run
+from unmoor.app.ui.status_cache import build_overview
+from unmoor.model import names
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.types import Gate
+from unmoor.policy.verdict import Ends, Hold, Reason
+from unmoor.sim.apiserver.json_patch import merge
+
+POOL, OLD = rolled_pool(), busy_node("old", "Drifted")
+SATURDAY = '[{"days": ["sat"], "start": "02:00", "end": "04:00"}]'
+
+
+def dump(*items):
+    header = {"takenAt": NOW, "listed": ["PodDisruptionBudget"]}
+    done = obj("Pod", "done", {"namespace": "other"}, status={"phase": "Succeeded"})
+    items = [node_class(), done, *items]
+    return json.dumps({"apiVersion": "v1", "kind": "List", "unmoor": header, "items": items})
+
+
+def read(items, *command):
+    return json.loads(run(dump(*items), *(command or ["status"]), "-o", "json"))
+
+
+def read_rollout(items):
+    return read(items, "rollout", "status", "nodepool/main")["pools"][0]
+
+
+def pool_with(key, value):
+    return rolled_pool(annotations={key: value})
+
+
+HOLDS = {
+    "a pause": ([pool_with(names.PAUSED, "true")], "is paused", None),
+    "a limit of zero": ([POOL, settings(maxDisruptedNodes="0")], "maxDisruptedNodes", None),
+    "a pool limit": ([POOL, settings(maxDisruptedNodesPerProvisioner="0")], "PerProvisioner", None),
+    "a budget of zero": ([rolled_pool(budgets=["0"])], "budget", None),
+    "an unanswered query": ([POOL, settings(alertQuery="up")], "cannot be answered", None),
+    "observe mode": ([pool_with(names.OBSERVE, "true")], "is only observed", None),
+    "apply only": ([POOL, settings(applyOnly="true")], "unmoor.applyOnly", None),
+    "a short pause": (
+        [pool_with(names.PAUSED, f"until={after(minutes=5)}")],
+        "is paused",
+        after(minutes=5),
+    ),
+    "a window": (
+        [pool_with(names.MAINTENANCE_WINDOWS, SATURDAY)],
+        "window",
+        "2026-03-07T02:00:00Z",
+    ),
+}
+
+
+@pytest.mark.parametrize(("objects", "cause", "until"), HOLDS.values(), ids=HOLDS)
+def test_all_reports_agree_on_a_hold_and_its_end(objects, cause, until):
+    items = [*objects, *OLD]
+
+    status, rollout = read(items), read_rollout(items)
+    [planned] = plan(dump(*items), "--method=drift", "--steps=1")["rollouts"]
+
+    assert (status["state"], status["holds"][0]["until"]) == ("held", until)
+    assert status["holds"][0]["remedy"]
+    assert cause in status["answer"]
+    assert cause in read(items, "explain", "nodepool/main")["answer"]
+    assert rollout["nodes"][0]["state"] == ("waiting" if until else "blocked")
+    assert cause in rollout["estimate"]
+    assert cause in planned["message"]
+    for end in (rollout["estimatedEnd"], planned["endsAt"]):
+        assert end > until if until else end is None
+
+
+def test_a_timed_protection_delays_its_node_without_blocking_it():
+    kept = busy_node("kept", "Drifted", pod_annotations={names.DO_NOT_DISRUPT: "5h"})
+
+    rollout = read_rollout([POOL, *OLD, *kept])
+
+    assert rollout["counts"]["waiting"] == 2
+    assert after(hours=3) < rollout["estimatedEnd"] < after(hours=3, minutes=10)
+    assert names.DO_NOT_DISRUPT in rollout["estimate"]
+
+
+def test_a_pdb_whose_pod_is_down_without_a_drain_is_not_expected_to_recover():
+    counts = {"expectedPods": 2, "currentHealthy": 1, "desiredHealthy": 1, "disruptionsAllowed": 0}
+    spec = {"minAvailable": 1, "selector": {"matchLabels": {"app": "old"}}}
+    items = [POOL, *OLD, obj("PodDisruptionBudget", "web", spec=spec, status=counts)]
+
+    assert read(items)["holds"][0]["ends"] == "with-cause"
+    assert read_rollout(items)["estimatedEnd"] is None
+
+
+def test_the_rollout_and_the_plan_both_allow_for_slow_pods():
+    items = [rolled_pool(budgets=["1"]), settings(driftCanary="false")]
+    for name in "abc":
+        node, claim, pod = busy_node(name, "Drifted")
+        pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "6"
+        pod["spec"]["containers"][0]["readinessProbe"] = {"initialDelaySeconds": 480}
+        items += [node, claim, pod]
+
+    end = datetime.fromisoformat(read_rollout(items)["estimatedEnd"])
+    last = plan(dump(*items), "--method=drift")["commands"][-1]
+
+    length_s = (end - datetime.fromisoformat(NOW)).total_seconds()
+    assert length_s > 3 * 480
+    assert length_s == pytest.approx(last["startSeconds"] + last["durationSeconds"], abs=60)
+
+
+def test_wide_holds_come_first_and_then_those_of_nodes_that_must_go(monkeypatch):
+    items = [pool_with(names.PAUSED, "true"), settings(alertQuery="up")]
+    items += busy_node("a", annotations=PROTECTED) + busy_node("b", annotations=PROTECTED)
+    items += busy_node("c", "Drifted", pod_annotations=PROTECTED)
+    monkeypatch.delattr(DisruptionContext, "simulation")  # The status must not need it.
+
+    holds = [(hold["rule"], len(hold["nodes"])) for hold in read(items)["holds"]]
+
+    assert holds == [
+        ("alert-query", 3),
+        ("pause", 3),
+        ("pod-annotations", 1),
+        ("do-not-disrupt", 2),
+    ]
+
+
+def consolidating_after(delay):
+    return merge(POOL, {"spec": {"disruption": {"consolidateAfter": delay}}})
+
+
+DRAINING = busy_node("a", "Drifted", annotations={names.DISRUPTION: "c"})
+STALL = {"reason": "PodDisruptionBudget", "message": "PDB shop/web allows nothing"}
+
+
+@pytest.mark.parametrize(
+    ("items", "state", "expected"),
+    [
+        ([POOL, *OLD], "idle", "nothing holds 1 node due for drift"),
+        ([POOL, *busy_node("a")], "idle", "Consolidation may take 1 node"),
+        ([consolidating_after("Never"), *busy_node("a")], "idle", "not consolidated in main"),
+        ([consolidating_after("1h"), *busy_node("a")], "held", "consolidateAfter (1h)"),
+        ([rolled_pool(is_adopted=False), *OLD], "inactive", "no pool is adopted"),
+        ([annotated(POOL, {names.ADOPTED: None}), *OLD], "unserved", "neither Karpenter nor"),
+        ([POOL, *DRAINING, drift_command("c", "a", phase="Deleting")], "disrupting", "1 command"),
+        (
+            [POOL, *DRAINING, drift_command("c", "a", phase="Deleting", stalled=STALL)],
+            "disrupting",
+            "c is stalled: PDB shop/web",
+        ),
+    ],
+)
+def test_the_answer_names_the_state(items, state, expected):
+    report = read(items)
+
+    assert report["state"] == state
+    assert expected in report["answer"]
+
+
+def test_a_pause_of_karpenters_pool_is_no_hold():
+    other = rolled_pool("other", is_adopted=False, annotations={names.PAUSED: "true"})
+
+    report = read([POOL, *OLD, other, *busy_node("x", "Drifted", pool_name="other")])
+
+    assert [(p["owner"], p["due"]) for p in report["pools"]] == [("unmoor", 1), ("karpenter", None)]
+    assert report["holds"] == []
+
+
+def test_many_pools_and_long_texts_fit_one_screen_as_text():
+    items = []
+    for number in range(30):
+        name, reason = f"{'p' * 60}{number}", "\x1b[2J\n\u202e<b>" + "x" * 500
+        items += [rolled_pool(name, annotations={names.PAUSED: reason})]
+        items += busy_node(f"{'n' * 200}{number}", "Drifted", pool_name=name, annotations=PROTECTED)
+        items += [drift_command(f"c-{number}", phase="Launching")]
+
+    lines = run(dump(*items), "status").splitlines()
+
+    assert len(lines) < 40
+    assert all(len(line) <= 80 and line.isprintable() for line in lines)
+    assert {"Holds", "Running commands"} < set(lines)
+    assert r"\x1b[2J" in "".join(map(str.strip, lines))
+    assert "--all lists" in str(lines)
+    assert "--all lists" not in run(dump(*items), "status", "--all")
+
+
+def hold_for_audit(*_):
+    yield Hold(Reason.STUCK_POD, "an audit is running", "finish it", Ends.BY_USER)
+
+
+def fail(*_):
+    raise ValueError("an audit is running")
+
+
+@pytest.mark.parametrize(
+    ("section", "check"),
+    [
+        ("BREAKERS", {"cluster": hold_for_audit}),
+        ("TURNS", {"pool": hold_for_audit}),
+        ("PROTECTIONS", {"node": hold_for_audit}),
+        ("PROTECTIONS", {"node": fail}),
+    ],
+)
+def test_a_new_row_appears_in_every_report(monkeypatch, section, check):
+    fields = {"gate": Gate("audit", "no audit runs"), "reasons": (Reason.STUCK_POD,), "node": None}
+    rule = replace(table.get_rule("do-not-disrupt"), name="audit", **(fields | check))
+    for name in (section, "RULES"):
+        monkeypatch.setattr(table, name, (*getattr(table, name), rule))
+    monkeypatch.setitem(vars(table)["_BY_NAME"], rule.name, rule)
+    items = [POOL, *OLD]
+    snapshot, rollout = load_snapshot(*items), read_rollout(items)
+
+    for text in (
+        read(items)["answer"],
+        read(items, "explain", "nodepool/main")["answer"],
+        read(items, "explain", "node/old")["because"][0]["message"],
+        rollout["nodes"][0]["holds"][0]["message"],
+        build_overview(snapshot.store, snapshot.moment, "catalog")["answer"],
+    ):
+        assert "an audit is running" in text
+    assert rollout["estimatedEnd"] is None
+    assert "| `audit` |" in "".join(holds_page.render_lines())
