@@ -20,6 +20,7 @@ from tests.support.app.sample_plans import INJECTION_PAYLOAD, halving_plan, plan
 from tests.support.tools import require
 from unmoor.analysis.plan.schema import PlanTotals
 from unmoor.app.cli import main
+from unmoor.model import names
 from unmoor.model.core.meta import Ref
 from unmoor.reports.render.page import render_page
 from unmoor.reports.render.plan_wording import escape_unprintable
@@ -236,3 +237,22 @@ async def test_live_page_fits_a_phone_and_flags_an_outdated_plan(
                 assert await page.evaluate("document.documentElement.scrollWidth") <= width
             for cell in await page.locator("#past td:visible").all():
                 await expect(cell).to_be_in_viewport(ratio=0.99)
+
+
+async def test_live_page_opens_with_the_present_state(browser: Browser, tmp_path: Path) -> None:
+    pause = {"metadata": {"annotations": {names.PAUSED: "reason=<img src=x> audit"}}}
+    consolidate = {"spec": {"consolidation": {"enabled": True}}}
+    async with serve_cluster(tmp_path) as cluster, await browser.new_page() as page:
+        await cluster.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
+        await cluster.create_node_claim("m", cluster_name="shop")
+        cluster.server.patch(Ref("Provisioner", "default"), pause | consolidate)
+        async with run_controller(cluster, "--ui-port=0") as unmoor:
+            await page.goto(f"http://127.0.0.1:{unmoor.ports['ui_port']}/")
+
+            await expect(page.locator("#answer")).to_contain_text("<img src=x> audit")
+            await expect(page.locator("#holds")).to_contain_text("pause: 1 node of default")
+            await expect(page.locator("img")).to_have_count(0)
+            for width in (1280, 360):
+                await page.set_viewport_size({"width": width, "height": 900})
+                await page.screenshot(path=tmp_path / f"status-{width}.png")
+                assert await page.evaluate("document.documentElement.scrollWidth") <= width

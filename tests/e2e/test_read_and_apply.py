@@ -37,6 +37,7 @@ READ_ONLY_COMMANDS = (
     "explain provisioner/dear",
     "check",
     "history",
+    "status",
     "dump",
     "sim replay --hours=0.005",
 )

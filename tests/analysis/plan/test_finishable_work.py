@@ -120,6 +120,16 @@ def test_check_and_explain_agree_on_a_pod_whose_sidecar_runs(kind, state, is_kep
     assert ("[running work]" in run(items, "explain", "node/a")) is is_kept
 
 
+@pytest.mark.parametrize("value", ["true", "false"])
+def test_check_promises_a_wait_only_for_work_that_has_not_opted_out(value):
+    work = step("w", "a", annotations={names.WORKLOAD_PROTECTION: value})
+
+    findings = json.loads(run([pool(), *member("a"), work], "check", "-ojson"))["findings"]
+
+    [impact] = (found["cost"] for found in findings if found["rule"] == "eviction-loses-work")
+    assert ("consolidation keeps them" in impact) is (value == "true")
+
+
 @pytest.mark.parametrize(
     ("state", "nodes"), [(waits("CrashLoopBackOff"), [["a"]]), (exited(1), [["a"]]), (RUNNING, [])]
 )

@@ -16,6 +16,7 @@ from unmoor.model import names
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.holds.types import Gate
+from unmoor.policy.disruption.selection import batches
 from unmoor.policy.verdict import Ends, Hold, Reason
 from unmoor.sim.apiserver.json_patch import merge
 
@@ -213,6 +214,7 @@ def test_a_new_row_appears_in_every_report(monkeypatch, section, check):
     rule = replace(table.get_rule("do-not-disrupt"), name="audit", **(fields | check))
     for name in (section, "RULES"):
         monkeypatch.setattr(table, name, (*getattr(table, name), rule))
+    monkeypatch.setattr(batches, "_TURNS_AND_BUDGETS", table.TURNS + table.BUDGETS)
     monkeypatch.setitem(vars(table)["_BY_NAME"], rule.name, rule)
     items = [POOL, *OLD]
     snapshot, rollout = load_snapshot(*items), read_rollout(items)

@@ -31,7 +31,7 @@ def on_sample(example: str) -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", ["plan", "explain", "check", "history", "dump"])
+@pytest.mark.parametrize("command", ["plan", "status", "explain", "check", "history", "dump"])
 def test_examples_work_on_the_sample(command: str, tmp_path: Path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("kubelet-config.yaml").write_text("shutdownGracePeriod: 30s\n")

@@ -15,8 +15,9 @@ from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.workloads import running_work
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.termination.forced_drain import get_grace_period_s
 
@@ -144,7 +145,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         Severity.WARNING,
         "nothing is consolidated, and no node is replaced in that zone",
     ),
-    "alert-query-holds": (Severity.WARNING, "no command starts"),
+    "alert-query-holds": (Severity.WARNING, "no command starts, except a repair"),
     "commitments-invalid": (Severity.ERROR, "no on-demand node with pods is consolidated"),
     "commitment-ignored": (Severity.WARNING, "nodes that it should cover count at list prices"),
     "commitment-note": (Severity.INFO, "the bill in reports may differ from what you expect"),
@@ -237,7 +238,6 @@ _OVERRIDDEN_RULES = frozenset(
     }
 )
 """The rules about pods that only delay a forced drain."""
-_AWAITED_RULES = frozenset({"eviction-fails-job", "eviction-loses-work"})
 
 
 def get_adopted_impact(rule: str) -> str:
@@ -305,16 +305,27 @@ class CheckContext:
                 f", except that on {pluralize(periods, 'node')} expiration and drift delete the "
                 "pods within terminationGracePeriod"
             )
-        if rule in _AWAITED_RULES and any(
-            running_work.is_enabled(self.view, self.view.node_pool(node.node_pool_name))
-            for node in affected
-        ):
-            cost += ", so consolidation keeps them, and drift and expiration wait for the pods"
         if affected:
             cost += f"; affects {pluralize(len(affected), 'node')}, {format_cost(price)}"
         node_names = tuple(node.name for node in affected)
         return Finding(
             rule, severity, subject, message, cost, fix, node_names, price and round(price, 6)
+        )
+
+    def is_keeping_a_node(self, rule_name: str, members: Iterable[Pod]) -> bool:
+        """Return whether a rule of the table of holds keeps a node for one of these pods."""
+        by_node: dict[str, list[Pod]] = {}
+        for pod in members:
+            by_node.setdefault(pod.node_name, []).append(pod)
+        context, check = HoldContext.for_pass(self.ctx), table.get_rule(rule_name).node
+        # The check is called directly, since find_holds reports only the first pods of a node.
+        return any(
+            pod.key in hold.pods
+            for group in self.managed.values()
+            for candidate in group
+            if check and (own := by_node.get(candidate.node.name))
+            for hold in check(context, candidate)
+            for pod in own
         )
 
     def group_by_workload(self, members: Iterable[Pod]) -> dict[str, list[Pod]]:

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 from functools import partial
 
-from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.analysis.check.finding import RULES, CheckContext, Finding
 from unmoor.analysis.check.local_volumes import find_limited_pods
 from unmoor.analysis.explain import remedies
 from unmoor.engine.pods import replacement
@@ -66,10 +66,18 @@ def check_jobs(cluster: CheckContext) -> Iterator[Finding]:
 
     exposed = (pod for pod in cluster.evictable if describe(pod) and _may_lose_work(cluster, pod))
     for name, pods in cluster.group_by_workload(exposed).items():
-        nodes = (pod.node_name for pod in pods)
-        yield cluster.make_finding(
-            "eviction-fails-job", name, describe(pods[0]), job_failure.REMEDY, nodes
+        yield _report_work(
+            cluster, "eviction-fails-job", name, describe(pods[0]), job_failure.REMEDY, pods
         )
+
+
+def _report_work(
+    cluster: CheckContext, rule: str, name: str, message: str, fix: str, pods: list[Pod]
+) -> Finding:
+    impact, nodes = RULES[rule][1], (pod.node_name for pod in pods)
+    if cluster.is_keeping_a_node("running-work", pods):
+        impact += ", so consolidation keeps them, and drift and expiration wait for the pods"
+    return cluster.make_finding(rule, name, message, fix, nodes, impact=impact)
 
 
 def check_template_sizes(cluster: CheckContext) -> Iterator[Finding]:
@@ -91,8 +99,7 @@ def check_run_once_pods(cluster: CheckContext) -> Iterator[Finding]:
             "make its controller retry evicted pods, or annotate them with "
             f"{names.DO_NOT_DISRUPT}=true"
         )
-        nodes = (pod.node_name for pod in pods)
-        yield cluster.make_finding("eviction-loses-work", name, describe(pods[0]), fix, nodes)
+        yield _report_work(cluster, "eviction-loses-work", name, describe(pods[0]), fix, pods)
 
 
 def check_schedulers(cluster: CheckContext) -> Iterator[Finding]:

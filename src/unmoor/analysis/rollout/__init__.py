@@ -23,9 +23,9 @@ Reading the status
 - ``done``: It has the current template. A new node counts once it is initialized.
 - ``running``: It is being replaced.
 - ``waiting``: Its turn will come without any action, for example after the canary, another zone,
-  the pace, the budget or a window.
-- ``blocked``: Something that may last keeps it, such as a PDB, a protected pod, a pause, a budget
-  of zero or a stalled drain.
+  the pace, the budget, a window or a pause that has an end.
+- ``blocked``: Something that may last keeps it, such as a PDB, a protected pod, a pause without
+  an end, a budget or limit of zero, or a stalled drain.
 
 The status names what holds each node, the current zone, and an estimate of the end with the control
 that decides it. The estimate leaves out blocked nodes. In the JSON, ``state`` is ``complete``,
