@@ -24,10 +24,8 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy.beside import permission
 from unmoor.policy.disruption.health import rollout
-from unmoor.policy.karpenter_lease import judge_leases
 from unmoor.reports.render import rollout_text
-from unmoor.runtime.leader_election import LEASE_NAME
-from unmoor.runtime.ports import Api, ApiError, Clock, PortError, Query
+from unmoor.runtime.ports import Api, ApiError, Clock, PortError
 from unmoor.snapshot.types import ClusterSnapshot, NodeAutoscaler
 
 MIN_POLL_INTERVAL_S = 5.0

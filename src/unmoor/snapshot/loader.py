@@ -16,7 +16,6 @@ from pathlib import Path
 
 import msgspec
 
-from unmoor.policy.karpenter_lease import judge_leases
 from unmoor.analysis.mistakes.config_maps import find_unread
 from unmoor.errors import Failure
 from unmoor.model import kinds, names
@@ -36,6 +35,7 @@ from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy import modes
 from unmoor.policy.beside import handover_state, permission
 from unmoor.policy.disruption import bill
+from unmoor.policy.karpenter_lease import judge_leases
 from unmoor.policy.managed_by import check_cluster_name, get_scheme
 from unmoor.policy.provisioning import buffers
 from unmoor.runtime.cache.store import Store
@@ -131,9 +131,7 @@ def assemble(
     completeness.report_inconsistencies(found)
     controller = _detect_autoscaler(found)
     store = _build_store(found, cluster_name, prices.commitments)
-    store.identity = msgspec.structs.replace(store.identity, reports_beside=_is_beside(found, mode))
-    if store.identity.reports_beside and found.karpenter_options:
-        store.configure(msgspec.structs.replace(store.settings, karpenter=found.karpenter_options))
+    _set_mode(found, store, mode)
     is_managed = controller is NodeAutoscaler.UNMOOR
     has_pools = bool(found.objects["NodePool"] or found.objects["Provisioner"])
     if not is_managed and not has_pools:
@@ -183,6 +181,12 @@ def assemble(
         is_one_namespace=bool(namespace_warning),
         is_manifests=completeness.has_only_manifests(found),
     )
+
+
+def _set_mode(found: Inventory, store: Store, mode: str) -> None:
+    store.identity = msgspec.structs.replace(store.identity, reports_beside=_is_beside(found, mode))
+    if store.identity.reports_beside and found.karpenter_options:
+        store.configure(msgspec.structs.replace(store.settings, karpenter=found.karpenter_options))
 
 
 def _has_controller(inventory: Inventory, moment: Moment) -> bool | None:

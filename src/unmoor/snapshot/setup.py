@@ -6,7 +6,10 @@ from collections.abc import Iterator
 
 from unmoor.analysis.status.schema import SetupProblem
 from unmoor.analysis.status.setup import INPUT, UNMOOR, Setup, judge_controller
+from unmoor.model import names
+from unmoor.model.core.meta import with_meta
 from unmoor.model.formatting import join_limited
+from unmoor.model.karpenter.node_pool import NodePool, with_disruption
 from unmoor.model.kinds import LEASES, NODE_CLAIMS
 from unmoor.policy import modes
 from unmoor.policy.beside.permission import is_handed_over
@@ -15,13 +18,24 @@ from unmoor.snapshot.types import INPUT_KINDS, ClusterSnapshot, MissingKind
 
 def get_setup(snapshot: ClusterSnapshot) -> Setup:
     controller = judge_controller(snapshot.installation, snapshot.moment.wall)
-    pools = snapshot.karpenter_pools
+    pools = {name: _with_edits(snapshot, pool) for name, pool in snapshot.karpenter_pools.items()}
     # Until a standalone controller has launched a node, only its Lease shows who owns the pools.
     is_standalone = controller.mode == modes.STANDALONE.name and not (
         snapshot.store.all(NODE_CLAIMS) or any(map(is_handed_over, pools.values()))
     )
     autoscaler = UNMOOR if is_standalone else str(snapshot.controller)
     return Setup(controller, autoscaler, pools, snapshot.installation, (*_list_gaps(snapshot),))
+
+
+def _with_edits(snapshot: ClusterSnapshot, pool: NodePool) -> NodePool:
+    """Return the pool as it was read, but with any change that ``--set`` made to its handover."""
+    edited = snapshot.store.node_pool(pool.name)
+    if edited is None or edited.uid != pool.uid:
+        return pool
+    annotations = {k: v for k, v in pool.metadata.annotations.items() if k != names.ADOPTED}
+    annotations |= {k: v for k, v in edited.metadata.annotations.items() if k == names.ADOPTED}
+    pool = with_disruption(pool, budgets=edited.spec.disruption.budgets)
+    return with_meta(pool, annotations=annotations)
 
 
 def _list_gaps(snapshot: ClusterSnapshot) -> Iterator[SetupProblem]:

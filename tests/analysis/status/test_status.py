@@ -1,23 +1,24 @@
 """``unmoor status`` on dumps, and its agreement with the other reports."""
 
 import json
+import os
+import shutil
+import subprocess
+import sys
 from datetime import datetime
+from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from hack.docs import holds as holds_page
 from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj
 from tests.support.app.rollouts import annotated, busy_node, drift_command, node_class, rolled_pool
 from tests.support.app.running_work import PROTECTED, after, settings
 from tests.support.app.v1_dumps import plan, run
+from unmoor.analysis.status.groups import summarize_holds
 from unmoor.app.ui.status_cache import build_overview
 from unmoor.model import names
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.types import Gate
-from unmoor.policy.disruption.selection import batches
-from unmoor.policy.verdict import Ends, Hold, Reason
 from unmoor.sim.apiserver.json_patch import merge
 
 POOL, OLD = rolled_pool(), busy_node("old", "Drifted")
@@ -117,11 +118,10 @@ def test_the_rollout_and_the_plan_both_allow_for_slow_pods():
     assert length_s == pytest.approx(last["startSeconds"] + last["durationSeconds"], abs=60)
 
 
-def test_wide_holds_come_first_and_then_those_of_nodes_that_must_go(monkeypatch):
+def test_wide_holds_come_first_and_then_those_of_nodes_that_must_go():
     items = [pool_with(names.PAUSED, "true"), settings(alertQuery="up")]
     items += busy_node("a", annotations=PROTECTED) + busy_node("b", annotations=PROTECTED)
     items += busy_node("c", "Drifted", pod_annotations=PROTECTED)
-    monkeypatch.delattr(DisruptionContext, "simulation")  # The status must not need it.
 
     holds = [(hold["rule"], len(hold["nodes"])) for hold in read(items)["holds"]]
 
@@ -131,6 +131,14 @@ def test_wide_holds_come_first_and_then_those_of_nodes_that_must_go(monkeypatch)
         ("pod-annotations", 1),
         ("do-not-disrupt", 2),
     ]
+
+
+def test_no_simulation_is_built():
+    snapshot = load_snapshot(POOL, *OLD, *busy_node("a"))
+    ctx = DisruptionContext(snapshot.store, snapshot.moment)
+
+    assert summarize_holds(ctx, [snapshot.store.node_pool("main")]).free
+    assert not ctx.is_simulated
 
 
 def consolidating_after(delay):
@@ -192,40 +200,50 @@ def test_many_pools_and_long_texts_fit_one_screen_as_text():
     assert "--all lists" not in run(dump(*items), "status", "--all")
 
 
-def hold_for_audit(*_):
-    yield Hold(Reason.STUCK_POD, "an audit is running", "finish it", Ends.BY_USER)
+ROOT = Path(__file__).parents[3]
+NEW_ROWS = """
+from unmoor.policy.verdict import Ends, Hold
+
+def audit(name, scope):
+    def check(ctx, *_):
+        if ctx.view.node_pool("main").metadata.annotations["audit"] == name:
+            if name == "failing":
+                raise ValueError("an audit is running")
+            yield Hold(Reason.STUCK_POD, "an audit is running", "finish it", Ends.BY_USER)
+
+    gate, reasons = Gate(name, "no audit runs"), (Reason.STUCK_POD,)
+    return Rule(name, gate, "an audit runs", reasons, _ALWAYS, **{scope: check})
+
+BREAKERS += (audit("of-cluster", "cluster"),)
+TURNS += (audit("of-pool", "pool"),)
+PROTECTIONS += (audit("of-node", "node"), audit("failing", "node"))
+"""
 
 
-def fail(*_):
-    raise ValueError("an audit is running")
+@pytest.mark.slow
+def test_a_new_row_appears_in_every_report(tmp_path):
+    """The rows are added to a copy of the source, in which nothing else changes."""
+    source = shutil.copytree(ROOT / "src/unmoor", tmp_path / "unmoor")
+    table = source / "policy/disruption/holds/table.py"
+    table.write_text(table.read_text().replace("\nRULES:", f"{NEW_ROWS}\nRULES:"))
+    script = "from tests.analysis.status.test_status import check_new_rows; check_new_rows()"
+    environment = os.environ | {"PYTHONPATH": str(tmp_path)}
+
+    assert subprocess.call([sys.executable, "-c", script], cwd=ROOT, env=environment) == 0
 
 
-@pytest.mark.parametrize(
-    ("section", "check"),
-    [
-        ("BREAKERS", {"cluster": hold_for_audit}),
-        ("TURNS", {"pool": hold_for_audit}),
-        ("PROTECTIONS", {"node": hold_for_audit}),
-        ("PROTECTIONS", {"node": fail}),
-    ],
-)
-def test_a_new_row_appears_in_every_report(monkeypatch, section, check):
-    fields = {"gate": Gate("audit", "no audit runs"), "reasons": (Reason.STUCK_POD,), "node": None}
-    rule = replace(table.get_rule("do-not-disrupt"), name="audit", **(fields | check))
-    for name in (section, "RULES"):
-        monkeypatch.setattr(table, name, (*getattr(table, name), rule))
-    monkeypatch.setattr(batches, "_TURNS_AND_BUDGETS", table.TURNS + table.BUDGETS)
-    monkeypatch.setitem(vars(table)["_BY_NAME"], rule.name, rule)
-    items = [POOL, *OLD]
-    snapshot, rollout = load_snapshot(*items), read_rollout(items)
-
-    for text in (
-        read(items)["answer"],
-        read(items, "explain", "nodepool/main")["answer"],
-        read(items, "explain", "node/old")["because"][0]["message"],
-        rollout["nodes"][0]["holds"][0]["message"],
-        build_overview(snapshot.store, snapshot.moment, "catalog")["answer"],
-    ):
-        assert "an audit is running" in text
-    assert rollout["estimatedEnd"] is None
-    assert "| `audit` |" in "".join(holds_page.render_lines())
+def check_new_rows():
+    for name in ("of-cluster", "of-pool", "of-node", "failing"):
+        items = [pool_with("audit", name), *OLD]
+        snapshot, rollout = load_snapshot(*items), read_rollout(items)
+        for text in (
+            read(items)["answer"],
+            read(items, "explain", "nodepool/main")["answer"],
+            read(items, "explain", "node/old")["because"][0]["message"],
+            rollout["nodes"][0]["holds"][0]["message"],
+            str(plan(dump(*items), "--method=drift")["nodes"]),
+            build_overview(snapshot.store, snapshot.moment, "catalog")["answer"],
+        ):
+            assert "an audit is running" in text, (name, text)
+        assert rollout["estimatedEnd"] is None, name
+        assert f"| `{name}` |" in "".join(holds_page.render_lines())

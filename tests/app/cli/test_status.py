@@ -21,6 +21,7 @@ PUBLISHED = {names.MODE: "beside", names.PRICE_SOURCE: "/etc/acme.csv", names.SP
 @pytest.fixture
 async def cluster(tmp_path):
     created = LoopbackCluster(tmp_path)
+    await created.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
     pool = await created.api.create(POOL, hashed_node_pool())
     await created.api.patch(POOL, handover.adopt_patch(pool))
     await add_lease(created, KARPENTER, {})
@@ -31,7 +32,7 @@ async def add_lease(cluster, name="unmoor", annotations=PUBLISHED, age_s=0):
     at = rfc3339_micro(cluster.clock.now().plus(-age_s))
     spec = {"holderIdentity": "acme-0_1", "leaseDurationSeconds": 600, "renewTime": at}
     body = {"metadata": {"name": name, "annotations": annotations}, "spec": spec}
-    await cluster.api.create(Ref("Lease", name, namespace="default"), body)
+    await cluster.api.create(Ref("Lease", name, namespace="karpenter"), body)
 
 
 async def read(cluster, *command):
@@ -45,7 +46,7 @@ async def test_it_shows_the_controller_and_its_prices_and_only_lists(cluster):
 
     result = await cluster.run("status")
 
-    assert "Controller: running in beside mode as default/acme-0\n" in result.stdout
+    assert "Controller: running in beside mode as karpenter/acme-0\n" in result.stdout
     assert "Prices:     /etc/acme.csv\n" in result.stdout
     assert "Problems" not in result.stdout
     assert {request.verb for request in cluster.requests} == {"list"}
@@ -78,9 +79,18 @@ async def test_status_and_explain_name_a_missing_controller(cluster, lease, stat
     assert (explanation["outcome"], cause in explanation["answer"]) == ("restricted", True)
 
 
+async def test_it_notices_that_it_has_not_read_the_controllers_settings(cluster):
+    await add_lease(cluster)
+
+    report = await read(cluster, "status", "--namespace=default")
+
+    assert report["state"] == "unknown"
+    assert "--namespace karpenter" in report["problems"][0]["remedy"]
+
+
 async def test_it_says_that_karpenter_is_down(cluster):
     await add_lease(cluster)
-    await cluster.api.delete(Ref("Lease", KARPENTER, namespace="default"))
+    await cluster.api.delete(Ref("Lease", KARPENTER, namespace="karpenter"))
 
     assert KARPENTER in (await read(cluster))["answer"]
 
@@ -128,6 +138,7 @@ async def test_a_dump_keeps_the_state_of_the_controller(cluster, tmp_path, flags
     output = CliRunner().invoke(main, ["status", f"--from={path}"]).stdout
 
     assert "Controller: running in beside mode" in output
+    assert "Problems" not in output
     assert ("acme" in path.read_text()) is not bool(flags)
 
 

@@ -73,9 +73,8 @@ def execute_and_describe(
     is_estimate: bool,
     deadlocked_pdb: str = "",
 ) -> schema.PlanCommand:
-    """Apply a command to the projection and describe it. ``start_s`` counts from the start of the
-    plan.
-    """
+    """Apply a command to the projection and describe it. The plan begins at ``start_s`` 0."""
+    moment = projection.moment
     nodes = [*filter(None, (projection.node(ref.name) for ref in command.nodes))]
     command = lost_data.without_stranded_pods(projection, command)
     pods_by_node = {node.name: _list_evictable(projection, node) for node in nodes}
@@ -95,13 +94,11 @@ def execute_and_describe(
     held += lost_work.find_awaited_pods(projection, command, nodes)
     risks = (*(pod.risk for pod in held if pod.risk), *_list_risks(projection, command, evictions))
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
-    grace_s = [_get_effective_grace_s(projection, projection.moment, *pair) for pair in evictions]
+    grace_s = [_get_effective_grace_s(projection, moment, node, pod) for node, pod in evictions]
     grace_s += (pod.wait_s for pod in held)
     duration_s = _estimate_drain_s(projection, command.method, grace_s, budgets, evicted.values())
     duration_s += LAUNCH_S if command.replacements else 0
-    duration_s += _estimate_replica_wait_s(
-        projection, projection.moment, tuple(pods_by_node), evicted.values()
-    )
+    duration_s += _estimate_replica_wait_s(projection, moment, [*pods_by_node], evicted.values())
     bill = read_bill(projection, projection.moment.wall)
     worst_case_saving = compute_saving_usd_per_h(projection, command, bill)
     stage, bake_s = _get_stage(projection, command)

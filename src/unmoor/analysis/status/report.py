@@ -36,7 +36,9 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     pools = view.sorted(NODE_POOLS)
     owned = [pool for pool in pools if setup.get_owner(pool.name) == UNMOOR]
     evaluated = {pool.name: pool for pool in owned or pools}
-    ctx = FocusedContext(view, moment, (n for n in view.present_nodes() if n.node_pool_name in evaluated))
+    ctx = FocusedContext(
+        view, moment, (n for n in view.present_nodes() if n.node_pool_name in evaluated)
+    )
     since = setup.controller.leader_since
     started_at = moment.mono - moment.since_s(since) if since else -inf
     summary = summarize_holds(ctx, [*evaluated.values()], started_at)

@@ -91,6 +91,15 @@ def list_problems(view: View, now: datetime, setup: Setup) -> list[SetupProblem]
     problems = [*_check_crds(setup, owned), *_check_controller(setup, pools)]
     if setup.autoscaler == KARPENTER:
         problems += (*_check_karpenter(view, now, setup, owned), *_check_handovers(setup))
+    leader = find_leader(setup.installation, names.CONTROLLER_LEASE, now)
+    if leader and leader.namespace != view.identity.namespace:
+        cause = (
+            f"the controller reads its settings in namespace {leader.namespace}, and this report "
+            f"in {view.identity.namespace}"
+        )
+        problems.append(
+            SetupProblem(INPUT, cause, f"read the cluster with --namespace {leader.namespace}")
+        )
     if problem := setup.installation.lease_problem:
         error, _, remedy = problem.partition("; ")
         cause = f"leases cannot be listed in all namespaces ({error})"

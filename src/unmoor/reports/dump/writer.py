@@ -127,7 +127,7 @@ def _build_header(inventory: Inventory, anonymizer: Anonymizer | None) -> DumpHe
         broken=tuple(inventory.broken),
         settings=inventory.settings_key,
         karpenter=inventory.karpenter_options,
-        installation=_get_installation(inventory, is_anonymous=anonymizer is not None),
+        installation=_get_installation(inventory, anonymizer),
     )
     if anonymizer is None:
         return header
@@ -149,15 +149,16 @@ def _build_header(inventory: Inventory, anonymizer: Anonymizer | None) -> DumpHe
 
 
 def _get_installation(
-    inventory: Inventory, *, is_anonymous: bool
+    inventory: Inventory, anonymizer: Anonymizer | None
 ) -> Installation | msgspec.UnsetType:
     installation = inventory.installation
-    if is_anonymous and installation.leaders:
+    if anonymizer and installation.leaders:
+        own = inventory.settings_key[0]
         # A holder is a host name, and the source of prices may be a path or a URL.
         leaders = (
             replace(
                 leader,
-                namespace="withheld",
+                namespace=anonymizer.anonymize_name(own) if leader.namespace == own else "withheld",
                 holder=leader.holder and "withheld",
                 prices="",
                 spot_prices=leader.spot_prices.partition(":")[0],
