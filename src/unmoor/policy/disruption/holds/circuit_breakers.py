@@ -9,9 +9,8 @@
 | a Prometheus query fires or fails | an incident may be under way (``unmoor.alertQuery``) |
 | Karpenter is down, in beside mode | nothing would launch a node for a pod that does not fit |
 
-Each closes as soon as its condition ends. A running command continues, since its nodes are already
-cordoned. Manual deletions and cloud interruptions are not affected. Failed replacements stop only
-their own pool; see ``pool_breaker``.
+Each closes as soon as its condition ends. Manual deletions and cloud interruptions are not
+affected. Failed replacements stop only their own pool; see ``pool_breaker``.
 
 The query does not hold repair: a broken node raises alerts that need not name it, and may be the
 one that runs Prometheus. Repair has its own holds for an outage; see ``repair_holds``.

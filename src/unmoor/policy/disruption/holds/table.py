@@ -99,7 +99,7 @@ BREAKERS = (
         _BREAKERS,
         "more nodes are NotReady than `unmoor.maxNotReadyRatio` allows",
         (Reason.CIRCUIT_BREAKER_OPEN,),
-        _only_proposals("validation checks the budgets and the room that is left"),
+        Stages(RELEASE, RELEASE, RELEASE, _HALF_DONE),
         cluster=circuit_breakers.check_not_ready,
     ),
     Rule(
@@ -124,7 +124,7 @@ BREAKERS = (
         _BREAKERS,
         "`unmoor.alertQuery` returns a series, or cannot be answered",
         (Reason.CIRCUIT_BREAKER_OPEN,),
-        _only_proposals("its nodes are already cordoned"),
+        Stages(WAIT, WAIT, WAIT, _HALF_DONE),
         cluster=circuit_breakers.check_alert_query,
         methods=_VOLUNTARY,
     ),
